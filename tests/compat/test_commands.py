@@ -25,7 +25,7 @@ def test_every_command_has_help(command: str, capsys: pytest.CaptureFixture[str]
     assert "--celery VERSION" in capsys.readouterr().out
 
 
-def test_sigterm_interrupts(
+def test_sigterm_interrupts_a_command(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     before = signal.getsignal(signal.SIGTERM)
@@ -55,7 +55,7 @@ def test_help_names_every_command(capsys: pytest.CaptureFixture[str]) -> None:
         (["all", "flowr"], "no suite is called flowr (did you mean flower?)"),
     ],
 )
-def test_a_mistake_is_one_line(
+def test_a_usage_error_is_reported_in_one_line(
     arguments: list[str],
     complaint: str,
     capsys: pytest.CaptureFixture[str],
@@ -87,7 +87,9 @@ def test_every_suite_is_listed(capsys: pytest.CaptureFixture[str]) -> None:
         ),
     ],
 )
-def test_a_wrong_catalog_is_one_line(tmp_path: Path, text: str, complaint: str) -> None:
+def test_an_invalid_catalog_is_reported_in_one_line(
+    tmp_path: Path, text: str, complaint: str
+) -> None:
     path = tmp_path / "suites.toml"
     path.write_text(text)
     with pytest.raises(Problem, match=complaint):
@@ -106,25 +108,25 @@ def archive(tmp_path: Path) -> Path:
     return path
 
 
-def test_what_is_kept_is_taken_and_nothing_else(archive: Path, tmp_path: Path) -> None:
+def test_only_the_configured_paths_are_extracted(archive: Path, tmp_path: Path) -> None:
     unpack(archive, ["t"], tmp_path / "out")
     found = [path for path in (tmp_path / "out").rglob("*") if path.is_file()]
     assert found == [tmp_path / "out" / "t" / "unit" / "test_a.py"]
 
 
-def test_what_an_sdist_lacks_is_told(archive: Path, tmp_path: Path) -> None:
+def test_a_path_missing_from_an_sdist_is_reported(archive: Path, tmp_path: Path) -> None:
     with pytest.raises(Problem, match="has no docs, u"):
         unpack(archive, ["t", "u", "docs"], tmp_path / "out")
 
 
-def test_an_sdist_that_is_there_is_not_fetched(
+def test_a_cached_sdist_is_not_fetched_again(
     archive: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(fetch, "SDISTS", archive.parent)
     assert sdist("Celery", "1.0") == archive
 
 
-def test_a_checkout_gives_the_same(tmp_path: Path) -> None:
+def test_a_checkout_gives_the_same_files_as_an_sdist(tmp_path: Path) -> None:
     (tmp_path / "source" / "t").mkdir(parents=True)
     (tmp_path / "source" / "t" / "test_a.py").touch()
     (tmp_path / "source" / "setup.cfg").touch()

@@ -27,14 +27,14 @@ def item(name: str, seconds: float, seats: int = 1) -> Item:
     return Item(work.Request(suite, Environment(SHIM, "1.0"), processes=seats), seconds)
 
 
-def test_runs_start_as_seats_get_free() -> None:
+def test_runs_start_as_slots_become_free() -> None:
     long, short, last = item("long", 100), item("short", 50), item("last", 20)
     found, end = starts([long, short, last], jobs=2)
     assert found == [(0, long), (0, short), (50, last)]
     assert end == 100
 
 
-def test_runs_of_several_processes_go_one_after_the_other() -> None:
+def test_multi_process_runs_are_sequential() -> None:
     wide, other = item("wide", 30, seats=2), item("other", 20, seats=2)
     one, two, three = item("one", 100), item("two", 60), item("three", 10)
     found, end = starts([one, wide, other, two, three], jobs=4)
@@ -42,12 +42,12 @@ def test_runs_of_several_processes_go_one_after_the_other() -> None:
     assert end == 100
 
 
-def test_a_run_that_needs_every_seat_gets_them() -> None:
+def test_a_run_that_needs_all_slots_gets_them() -> None:
     wide, one = item("wide", 30, seats=3), item("one", 100)
     assert starts([one, wide], jobs=3) == ([(0, wide), (30, one)], 130)
 
 
-def test_a_run_never_has_more_processes_than_there_are_seats() -> None:
+def test_a_run_never_has_more_processes_than_slots() -> None:
     catalog = read_catalog()
     made = {SHIM: Environment(SHIM, "5.7.0")}
     items = items_of(catalog, made, [], jobs=3, stretch=1.0)
@@ -58,7 +58,7 @@ def test_a_run_never_has_more_processes_than_there_are_seats() -> None:
     assert listed == {(each.name, pair) for each in wanted for pair in each.pairs or ("",)}
 
 
-def test_a_plan_says_how_long_it_takes() -> None:
+def test_a_plan_estimates_its_duration() -> None:
     said = io.StringIO()
     show_plan(Console(file=said, width=200), [item("long", 1200), item("short", 600)], jobs=1)
     assert "+20 min" in said.getvalue()
@@ -96,7 +96,7 @@ def whole(bench: Bench, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Whol
     return Whole(bench, tmp_path / "runs")
 
 
-def test_every_run_has_a_result_and_is_done_once(bench: Bench, whole: Whole) -> None:
+def test_every_run_executes_once_and_has_a_result(bench: Bench, whole: Whole) -> None:
     ran = bench.sources / "ran"
     bench.seed(f"def test_a(): open({str(ran)!r}, 'a').write('a')\n")
     whole.make().run(whole.items)
@@ -112,7 +112,7 @@ def test_every_run_has_a_result_and_is_done_once(bench: Bench, whole: Whole) -> 
     assert not Progress(whole.folder / "all.json", "1").has(whole.items[0])
 
 
-def test_another_commit_begins_anew(
+def test_a_new_commit_restarts_the_runs(
     bench: Bench, whole: Whole, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     bench.seed("def test_a(): pass\n")
@@ -156,7 +156,7 @@ def interrupt_when(whole: Whole) -> object:
     return wait
 
 
-def test_what_failed_beside_others_is_run_once_more_alone(bench: Bench, whole: Whole) -> None:
+def test_a_run_that_failed_in_parallel_is_repeated_alone(bench: Bench, whole: Whole) -> None:
     mark = bench.sources / "mark"
     bench.seed(
         "from pathlib import Path\n"
@@ -176,7 +176,7 @@ def test_what_failed_beside_others_is_run_once_more_alone(bench: Bench, whole: W
     assert bench.found().flaky() == ["test_seeded.py::test_b"]
 
 
-def test_what_is_known_to_fail_is_named(bench: Bench) -> None:
+def test_known_failures_are_listed(bench: Bench) -> None:
     bench.passes_on_celery(["test_a", "test_b"])
     bench.expect(test_b="missing")
     assert known_to_fail(bench.request()) == {"test_seeded.py::test_b"}

@@ -41,21 +41,21 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         ("t/c.py::test_beaten", False),
     ],
 )
-def test_a_star_stands_for_any_text_and_brackets_for_themselves(test: str, matches: bool) -> None:
+def test_a_star_is_a_wildcard_and_brackets_are_literal(test: str, matches: bool) -> None:
     assert (Expectations([ENTRY]).of(test) is ENTRY) is matches
 
 
-def test_an_entry_may_count_for_some_pairs_only() -> None:
+def test_an_entry_can_apply_to_some_pairs_only() -> None:
     entry = Expectation(NOT_YET, "reason", ("t/a.py::*",), ("redis+redis",))
     assert Expectations([entry], "redis+redis").of("t/a.py::test") is entry
     assert Expectations([entry], "sqlite+sqlite").of("t/a.py::test") is None
 
 
-def test_what_no_test_has_is_stale() -> None:
+def test_an_entry_that_matches_no_test_is_stale() -> None:
     assert Expectations([ENTRY]).stale(["t/a.py::test_one[x]"]) == ["t/b.py::*", "*::test_beat"]
 
 
-def test_what_is_written_is_read(folder: Path) -> None:
+def test_expectations_round_trip_through_a_file(folder: Path) -> None:
     entries = [
         Expectation(NOT_YET, 'says "no"', ("t/a.py::test[\\n é]",)),
         Expectation(PRIVATE_INTERNALS, "a private name", ("t/b.py::*",), ("redis+redis",), True),
@@ -64,7 +64,7 @@ def test_what_is_written_is_read(folder: Path) -> None:
     assert expectations.read("suite") == entries
 
 
-def test_where_everything_passes_there_is_no_file(folder: Path) -> None:
+def test_no_file_is_written_when_everything_passes(folder: Path) -> None:
     expectations.write("suite", [ENTRY])
     expectations.write("suite", [])
     assert list(folder.iterdir()) == []
@@ -81,14 +81,14 @@ def test_where_everything_passes_there_is_no_file(folder: Path) -> None:
         ("class = not-yet", "Invalid"),
     ],
 )
-def test_a_wrong_file_is_told_in_one_line(folder: Path, text: str, complaint: str) -> None:
+def test_an_invalid_file_is_reported_in_one_line(folder: Path, text: str, complaint: str) -> None:
     (folder / "suite.toml").write_text(f"[[expected]]\n{text}\n")
     with pytest.raises(Problem, match=complaint) as caught:
         expectations.read("suite")
     assert "\n" not in str(caught.value)
 
 
-def test_all_files_of_the_repository_are_right() -> None:
+def test_all_expectation_files_in_the_repository_are_valid() -> None:
     """Also that suites.toml is: each file is that of a suite, each pair is one of it."""
     for path in EXPECTATIONS.glob("*.toml"):
         suite = read_catalog().suite(path.stem)
@@ -126,24 +126,24 @@ def revise(entries: list[Expectation], **outcomes: str) -> list[Expectation]:
     return revised(entries, {"": (verdict, BASELINE)}, ())
 
 
-def test_new_failures_that_say_the_same_are_one_entry() -> None:
+def test_new_failures_with_the_same_message_share_an_entry() -> None:
     assert revise([], **{"a.py::C::x": "KeyError: 1", "b.py::q": "KeyError: 1"}) == [
         Expectation(NOT_YET, "KeyError: 1", ("t/a.py::C::x", "t/b.py::q"), made=True)
     ]
 
 
-def test_a_pattern_stands_for_a_class_or_for_parameters_of_which_none_passes() -> None:
+def test_a_class_or_parametrized_test_with_no_pass_becomes_a_pattern() -> None:
     failing = dict.fromkeys(["a.py::C::x", "a.py::C::y", "b.py::p[1]", "b.py::p[2]"], "no")
     (entry,) = revise([], **failing)
     assert entry.tests == ("t/a.py::C::*", "t/b.py::p[*")
 
 
-def test_a_pattern_stands_for_a_file_of_which_none_passes() -> None:
+def test_a_file_with_no_pass_becomes_a_pattern() -> None:
     (entry,) = revise([], **dict.fromkeys(["b.py::p[1]", "b.py::p[2]", "b.py::q"], "no"))
     assert entry.tests == ("t/b.py::*",)
 
 
-def test_what_needs_another_image_is_recorded_and_stays() -> None:
+def test_a_test_that_needs_another_image_is_recorded_and_kept() -> None:
     needs = Expectation(NEEDS_IMAGE, "needs RabbitMQ 4", ("t/c.py::*",))
     assert revise([needs], **{"a.py::C::x": "no"}) == [
         needs,
@@ -151,19 +151,19 @@ def test_what_needs_another_image_is_recorded_and_stays() -> None:
     ]
 
 
-def test_what_needs_another_image_may_pass_where_there_is_one() -> None:
+def test_a_test_that_needs_another_image_may_pass_when_it_is_available() -> None:
     needs = Expectation(NEEDS_IMAGE, "needs three processors", ("t/a.py::C::x",))
     late = Expectation(NOT_YET, "no", ("t/a.py::C::y",))
     verdict = compare(BASELINE, BASELINE, Expectations([needs, late]))
     assert [each.test for each in verdict.unexpected_passes] == ["t/a.py::C::y"]
 
 
-def test_rare_messages_are_one_entry_of_their_file() -> None:
+def test_rare_messages_share_one_entry_per_file() -> None:
     (entry,) = revise([], **{"a.py::C::x": "one", "a.py::C::y": "one", "a.py::D::x": "two"})
     assert entry.reason == "a.py: 2 different failures, 2 of them one"
 
 
-def test_what_passes_leaves_its_entry_and_the_reason_stays() -> None:
+def test_a_passing_test_leaves_its_entry_and_the_reason_is_kept() -> None:
     entry = Expectation(PRIVATE_INTERNALS, "by hand", ("t/a.py::C::*",))
     assert revise([entry], **{"a.py::C::y": "whatever"}) == [
         Expectation(PRIVATE_INTERNALS, "by hand", ("t/a.py::C::y",))
@@ -171,20 +171,20 @@ def test_what_passes_leaves_its_entry_and_the_reason_stays() -> None:
     assert revise([entry]) == []
 
 
-def test_a_reason_that_no_person_wrote_is_made_anew() -> None:
+def test_a_generated_reason_is_regenerated() -> None:
     (entry,) = revise([], **{"a.py::C::x": "KeyError: 1"})
     assert revise([entry], **{"a.py::C::x": "KeyError: 2"}) == [
         Expectation(NOT_YET, "KeyError: 2", ("t/a.py::C::x",), made=True)
     ]
 
 
-def test_a_missing_module_is_told_in_four_words() -> None:
+def test_a_missing_module_gets_a_short_reason() -> None:
     message = "ModuleNotFoundError: No module named 'celery.beat'"
     (entry,) = revise([], **{"a.py::C::x": message})
     assert entry.reason == "no module celery.beat"
 
 
-def test_pairs_that_were_not_run_keep_what_they_have() -> None:
+def test_pairs_that_were_not_run_keep_their_entries() -> None:
     pairs = ("redis+redis", "sqlite+sqlite")
     old = Expectation(NOT_YET, "both", ("t/a.py::C::x",))
     verdict = compare(BASELINE, BASELINE, Expectations([old], "redis+redis"))
@@ -193,7 +193,7 @@ def test_pairs_that_were_not_run_keep_what_they_have() -> None:
     ]
 
 
-def test_what_fails_for_all_pairs_names_none() -> None:
+def test_a_failure_on_all_pairs_lists_no_pair() -> None:
     pairs = ("redis+redis", "sqlite+sqlite")
     run = Run("suite", "shim", "1.0", "", results={"t/a.py": Result(ERROR, 0, "no")})
     verdict = compare(run, BASELINE, Expectations([]))
@@ -202,7 +202,7 @@ def test_what_fails_for_all_pairs_names_none() -> None:
     assert (rest.reason, rest.tests) == ("not collected", ("t/b.py::*",))
 
 
-def test_what_passes_sometimes_is_no_news() -> None:
+def test_a_pass_of_a_flaky_test_is_not_reported() -> None:
     entry = Expectation(NOT_YET, "a race", ("t.py::a", "t.py::b"), sometimes=True)
     baseline = Run("s", "celery", "1", "", results={t: Result(PASSED) for t in entry.tests})
     found = Run(

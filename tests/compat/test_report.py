@@ -47,12 +47,12 @@ def record(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Record:
     return records.record_of(run, baseline, compare(run, baseline, Expectations(ENTRIES)))
 
 
-def test_totals(record: Record) -> None:
+def test_totals_count_passes_and_failure_classes(record: Record) -> None:
     assert (record.shim, record.celery, record.collected) == (1, 3, 4)
     assert record.classes == {NOT_YET: 1, PRIVATE_INTERNALS: 1}
 
 
-def test_page(record: Record) -> None:
+def test_the_page_has_a_row_per_suite_and_file(record: Record) -> None:
     page = report.page([record], CATALOG)
     assert "| unit | 1 | 3 | 4 | 0 | 1 | 1 | 2026-12-01, Celery 1.0, abc |" in page
     assert "| t/a.py | 1 | 2 | 2 | 0 | 0 | 1 |" in page
@@ -60,7 +60,7 @@ def test_page(record: Record) -> None:
     assert f"| integration (redis+redis) | | | | | | | {report.NOT_RUN} |" in page
 
 
-def test_what_only_the_real_celery_has_run_is_told(
+def test_a_suite_run_only_on_real_celery_is_reported(
     record: Record, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(baselines, "BASELINES", tmp_path)
@@ -70,7 +70,7 @@ def test_what_only_the_real_celery_has_run_is_told(
     assert told in report.page([record], CATALOG)
 
 
-def test_every_red_number_leads_to_its_reason(record: Record) -> None:
+def test_every_failure_count_links_to_its_reason(record: Record) -> None:
     page = html([record], [], CATALOG)
     links = set(re.findall(r'href="#([^"]+)"', page))
     assert links == set(re.findall(r' id="([^"]+)"', page))
@@ -83,24 +83,24 @@ def test_a_trend_needs_two_points(record: Record) -> None:
     assert "<polyline" in html([record], [point, {**point, "shim": 2}], CATALOG)
 
 
-def test_a_measurement_is_one_point_of_the_history(record: Record) -> None:
+def test_a_measurement_adds_one_point_to_the_history(record: Record) -> None:
     records.extend_history([record])
     records.extend_history([record])
     (point,) = read_history()
     assert (point["shim"], point["celery"], point["collected"]) == (1, 3, 4)
 
 
-def test_what_is_in_no_commit_is_no_point_of_the_history(record: Record) -> None:
+def test_uncommitted_changes_add_no_point_to_the_history(record: Record) -> None:
     assert records.extend_history([replace(record, revision="abc+")]) == []
 
 
-def test_what_was_not_measured_again_stays(record: Record) -> None:
+def test_results_that_were_not_measured_again_are_kept(record: Record) -> None:
     records.update([record], CATALOG)
     assert read_records() == [record]
     assert records.update([], CATALOG) == [record]
 
 
-def test_lines_of_the_readme(
+def test_the_readme_table_is_replaced_between_its_markers(
     record: Record, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     readme = tmp_path / "README.md"
@@ -114,7 +114,7 @@ def test_lines_of_the_readme(
     assert "old" not in text
 
 
-def test_a_readme_without_marks(
+def test_a_readme_without_markers_is_an_error(
     record: Record, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     readme = tmp_path / "README.md"
@@ -124,7 +124,7 @@ def test_a_readme_without_marks(
         report.write_readme([record])
 
 
-def test_a_baseline_that_is_kept_is_the_same_later(
+def test_a_saved_baseline_is_read_back_unchanged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(baselines, "BASELINES", tmp_path)
@@ -138,7 +138,7 @@ def test_a_baseline_that_is_kept_is_the_same_later(
     assert baselines.kept("unit", "redis+redis", Environment("celery", "1.0")) == run
 
 
-def test_the_repository_says_what_was_measured() -> None:
+def test_the_committed_report_matches_the_measurements() -> None:
     """Of a test that fails: `python -m compat report` writes these files."""
     every, catalog = read_records(), read_catalog()
     assert report.page(every, catalog) == PAGE.read_text()

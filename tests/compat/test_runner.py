@@ -62,46 +62,46 @@ def seen(module_bench: Bench) -> Seen:
     return Seen(status, said, module_bench.found(), module_bench.request().folder)
 
 
-def test_what_differs_makes_the_exit_status(seen: Seen) -> None:
+def test_unexpected_outcomes_set_the_exit_status(seen: Seen) -> None:
     assert seen.status == 1
 
 
-def test_an_unexpected_failure(seen: Seen) -> None:
+def test_an_unexpected_failure_is_reported(seen: Seen) -> None:
     assert seen.outcome("test_fails") == FAILED
     assert seen.message("test_fails") == "ValueError: seeded failure"
     assert seen.has_line("fails unexpectedly", "::test_fails", "seeded failure")
 
 
-def test_an_expected_failure_is_no_news(seen: Seen) -> None:
+def test_an_expected_failure_is_not_reported(seen: Seen) -> None:
     assert seen.outcome("test_is_expected_to_fail") == FAILED
     assert not seen.has_line("fails unexpectedly", "test_is_expected_to_fail")
     assert seen.has_line("1 not-yet")
 
 
-def test_an_unexpected_pass(seen: Seen) -> None:
+def test_an_unexpected_pass_is_reported(seen: Seen) -> None:
     assert seen.outcome("test_passes_unexpectedly") == PASSED
     assert seen.has_line("passes unexpectedly", "::test_passes_unexpectedly")
 
 
-def test_a_hang(seen: Seen) -> None:
+def test_a_hang_is_reported_as_an_unexpected_failure(seen: Seen) -> None:
     assert seen.outcome("test_hangs") == HUNG
     assert seen.has_line("hung", "::test_hangs", "still running after 1 s")
     assert seen.has_line("fails unexpectedly", "::test_hangs")
 
 
-def test_a_hang_says_where(seen: Seen) -> None:
+def test_a_hang_report_has_the_stack(seen: Seen) -> None:
     detail = seen.run.results["test_seeded.py::test_hangs"].detail
     assert "test_seeded.py" in detail
     assert "in test_hangs" in detail
 
 
-def test_a_crash(seen: Seen) -> None:
+def test_a_crash_is_reported_with_its_signal(seen: Seen) -> None:
     assert seen.outcome("test_crashes") == CRASHED
     assert seen.has_line("crashed", "::test_crashes", "SIGKILL")
     assert seen.has_line("fails unexpectedly", "::test_crashes")
 
 
-def test_a_flaky_test_has_passed(seen: Seen) -> None:
+def test_a_flaky_test_counts_as_passed(seen: Seen) -> None:
     assert seen.outcome("test_is_flaky") == PASSED
     assert seen.run.flaky() == ["test_seeded.py::test_is_flaky"]
     assert seen.has_line("flaky", "::test_is_flaky")
@@ -117,21 +117,21 @@ def test_a_skip_counts_as_a_failure_where_celery_passes(seen: Seen) -> None:
     assert seen.has_line("fails unexpectedly", "::test_is_skipped", "not here")
 
 
-def test_what_comes_after_the_bad_ones_is_run(seen: Seen) -> None:
+def test_tests_after_a_hang_or_crash_still_run(seen: Seen) -> None:
     assert [seen.outcome(each) for each in (*PARAMETERS, "test_comes_last")] == [PASSED] * 3
 
 
-def test_an_expectation_of_no_test(seen: Seen) -> None:
+def test_an_expectation_without_a_test_is_reported(seen: Seen) -> None:
     assert seen.has_line("there is no such test", "test_no_longer_there")
 
 
-def test_totals(seen: Seen) -> None:
+def test_totals_are_printed(seen: Seen) -> None:
     passes = {"test_passes", "test_passes_unexpectedly", "test_is_flaky", "test_comes_last"}
     total = len(TESTS) + len(PARAMETERS)
     assert seen.has_line(f"shim {len(passes) + 2} / Celery {total} / collected {total}")
 
 
-def test_junit(seen: Seen) -> None:
+def test_the_junit_file_lists_every_test(seen: Seen) -> None:
     suite = ElementTree.parse(seen.folder / "junit.xml").getroot()  # noqa: S314  # our own
     assert suite.get("tests") == str(len(TESTS) + len(PARAMETERS))
     failed = {case.get("name"): case.find("failure") for case in suite.iter("testcase")}
@@ -140,7 +140,7 @@ def test_junit(seen: Seen) -> None:
     assert hang.get("type") == HUNG
 
 
-def test_all_as_expected(bench: Bench) -> None:
+def test_the_exit_status_is_0_when_all_outcomes_are_expected(bench: Bench) -> None:
     bench.seed("def test_good(): pass\ndef test_bad(): raise ValueError\n")
     bench.passes_on_celery(["test_good", "test_bad"])
     bench.expect(test_bad="known")
@@ -156,7 +156,7 @@ def test_a_module_that_does_not_import_fails_its_tests(bench: Bench) -> None:
     assert "fails unexpectedly: test_seeded.py::test_good (ModuleNotFoundError" in said
 
 
-def test_what_pytest_itself_cannot_do_fails_all_tests(bench: Bench) -> None:
+def test_a_pytest_startup_error_fails_all_tests(bench: Bench) -> None:
     bench.seed("def test_good(): pass\n")
     bench.suite = dataclasses.replace(bench.suite, arguments=("--no-such-option",))
     bench.passes_on_celery(["test_good"])
@@ -166,7 +166,7 @@ def test_what_pytest_itself_cannot_do_fails_all_tests(bench: Bench) -> None:
     assert "unrecognized arguments: --no-such-option" in said
 
 
-def test_an_interrupted_run_goes_on(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_interrupted_run_resumes(bench: Bench, monkeypatch: pytest.MonkeyPatch) -> None:
     bench.seed(
         "from pathlib import Path\n"
         f"ran = Path({str(bench.sources)!r}) / 'ran'\n"
@@ -187,7 +187,7 @@ def interrupt(screen: Screen, test: str, result: Result) -> None:
     raise KeyboardInterrupt
 
 
-def test_a_part_of_a_suite_is_judged_alone(bench: Bench) -> None:
+def test_a_partial_run_is_checked_only_against_its_own_expectations(bench: Bench) -> None:
     bench.seed("def test_good(): pass\ndef test_bad(): raise ValueError\n")
     bench.passes_on_celery(["test_good", "test_bad", "test_more"])
     bench.expect(test_gone="is no business of this run")
@@ -210,17 +210,17 @@ def test_two_processes_share_the_files(bench: Bench) -> None:
     assert len(list(bench.request().folder.glob("process-*.log"))) == 2
 
 
-def test_what_shares_services_has_one_process(bench: Bench) -> None:
+def test_a_suite_with_shared_services_uses_one_process(bench: Bench) -> None:
     with pytest.raises(Problem, match="-n 1 only"):
         bench.run(bench.request(processes=2))
 
 
-def test_what_is_in_no_sdist_needs_a_checkout(bench: Bench) -> None:
+def test_a_suite_missing_from_the_sdist_needs_a_checkout(bench: Bench) -> None:
     with pytest.raises(Problem, match="--checkout PATH"):
         bench.run(bench.request(checkout=None))
 
 
-def test_shares_are_even_and_keep_files_together() -> None:
+def test_shards_are_even_and_keep_files_together() -> None:
     tests = ["a::1", "a::2", "b::1", "c::1", "c::2"]
     weights = {"a::1": 3.0, "a::2": 3.0, "b::1": 5.0, "c::1": 0.5, "c::2": 0.5}
     assert divide(tests, 2, weights) == [["a::1", "a::2"], ["b::1", "c::1", "c::2"]]
@@ -242,7 +242,7 @@ def test_reruns_of_a_test_share_its_time_limit(monkeypatch: pytest.MonkeyPatch) 
     assert told == [HUNG]
 
 
-def test_what_is_known_to_fail_is_tried_once(bench: Bench) -> None:
+def test_a_known_failure_is_not_rerun(bench: Bench) -> None:
     told = bench.sources / "told"
     bench.seed(
         "import pytest\n"
@@ -261,7 +261,7 @@ def test_what_is_known_to_fail_is_tried_once(bench: Bench) -> None:
     assert told.read_text().splitlines() == ["{'reruns': 0}", "{'reruns': 5}"]
 
 
-def test_what_hung_before_gets_no_more_patience() -> None:
+def test_a_test_that_hung_before_gets_no_longer_timeout() -> None:
     results = {
         "hangs": Result(HUNG, 50.0),
         "is slow": Result(PASSED, 20.0),
@@ -278,7 +278,7 @@ def test_what_hung_before_gets_no_more_patience() -> None:
     ]
 
 
-def test_a_set_up_that_never_works_is_not_tried_for_ever() -> None:
+def test_a_setup_that_always_fails_is_not_retried_forever() -> None:
     told: dict[str, str] = {}
     follower = Follower(lambda test: 1.0, lambda test, result: told.update({test: result.message}))
     tests = [f"t.py::test_{number}" for number in range(HOPELESS + 5)]

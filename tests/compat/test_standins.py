@@ -64,7 +64,7 @@ def wait_for_log(container: Container, text: str, times: int = 1) -> None:
     wait_until(lambda: container.logs().decode().count(text) >= times, f"log {text}")
 
 
-def test_runs_a_command_and_keeps_what_it_writes(docker: client.Client) -> None:
+def test_a_container_runs_a_command_and_keeps_its_output(docker: client.Client) -> None:
     container = run(docker, f"echo $WHO; echo $HOSTNAME >&2; {SLEEP}", environment={"WHO": 7})
     wait_for_log(container, container.short_id)
     assert container.logs().decode() == f"7\n{container.short_id}\n"
@@ -80,7 +80,7 @@ def test_every_container_has_an_address_of_its_own(docker: client.Client) -> Non
         assert socket.gethostbyname(container.short_id) == container.short_id
 
 
-def test_what_is_seen_is_as_old_as_the_last_reload(docker: client.Client) -> None:
+def test_container_attributes_change_only_on_reload(docker: client.Client) -> None:
     container = run(docker, "exit 7")
     assert container.wait() == {"StatusCode": 7, "Error": None}
     container.reload()
@@ -108,7 +108,7 @@ def test_the_same_signal_twice_arrives_twice(docker: client.Client) -> None:
     wait_for_log(container, "asked", times=2)
 
 
-def test_sigkill_is_over_when_it_returns(docker: client.Client) -> None:
+def test_sigkill_returns_after_the_container_has_ended(docker: client.Client) -> None:
     container = run(docker, SLEEP)
     container.kill()
     container.reload()
@@ -128,7 +128,7 @@ def test_a_container_ends_with_its_first_process(docker: client.Client) -> None:
     assert family.members(container.short_id) == []
 
 
-def test_stop_kills_what_does_not_listen(docker: client.Client) -> None:
+def test_stop_kills_a_process_that_ignores_the_signal(docker: client.Client) -> None:
     container = run(docker, "trap '' TERM; echo ready; while :; do sleep 0.1; done")
     wait_for_log(container, "ready")
     container.stop(timeout=0.2)
@@ -136,7 +136,7 @@ def test_stop_kills_what_does_not_listen(docker: client.Client) -> None:
     assert container.attrs["State"]["ExitCode"] == 137
 
 
-def test_restarts_at_the_same_place_and_goes_on_with_the_log(docker: client.Client) -> None:
+def test_a_restart_keeps_the_address_and_appends_to_the_log(docker: client.Client) -> None:
     container = run(docker, f"echo at $HOSTNAME, told $WORD; {SLEEP}", environment={"WORD": "x"})
     line = f"at {container.short_id}, told x"
     wait_for_log(container, line)
@@ -176,7 +176,7 @@ def test_a_paused_container_can_be_removed(docker: client.Client) -> None:
     assert not container.machine.folder.exists()
 
 
-def test_commands_run_inside(docker: client.Client) -> None:
+def test_exec_runs_a_command_inside_the_container(docker: client.Client) -> None:
     container = run(docker, SLEEP, environment={"WORD": "x"})
     assert container.exec_run("sh -c 'echo $HOSTNAME $WORD; echo y >&2; exit 4'") == (
         4,
@@ -220,14 +220,14 @@ def packed(name: str, content: bytes) -> bytes:
     return stream.getvalue()
 
 
-def test_processors_are_those_that_were_asked_for(docker: client.Client) -> None:
+def test_a_container_gets_the_requested_cpus(docker: client.Client) -> None:
     first = min(os.sched_getaffinity(0))
     container = run(docker, SLEEP, cpuset_cpus=str(first))
     pid = container.attrs["State"]["Pid"]
     wait_until(lambda: os.sched_getaffinity(pid) == {first}, "it is bound")
 
 
-def test_processor_time_is_limited_where_the_kernel_lets_us(docker: client.Client) -> None:
+def test_cpu_time_is_limited_where_the_kernel_allows_it(docker: client.Client) -> None:
     container = run(docker, SLEEP, cpu_quota=50_000, cpu_period=100_000)
     groups = list(limits.GROUPS.glob(f"**/taskmq-{container.short_id}"))
     if not groups:
@@ -239,7 +239,7 @@ def test_processor_time_is_limited_where_the_kernel_lets_us(docker: client.Clien
     assert not groups[0].exists()
 
 
-def test_a_published_port_is_there_while_the_container_runs(
+def test_a_published_port_is_open_while_the_container_runs(
     docker: client.Client, require_server: Require
 ) -> None:
     require_server("redis-server")
@@ -273,7 +273,7 @@ def test_two_servers_keep_their_usual_port(docker: client.Client, require_server
 
 
 @pytest.mark.slow
-def test_rabbitmq_is_like_new_for_the_next_container(
+def test_rabbitmq_is_reset_for_the_next_container(
     docker: client.Client, require_server: Require
 ) -> None:
     # It takes seconds to start: one that nobody troubled serves several tests.
@@ -297,7 +297,7 @@ def test_rabbitmq_is_like_new_for_the_next_container(
     assert b"granted access" not in second.logs()
 
 
-def test_a_worker_takes_the_container_for_its_host(docker: client.Client) -> None:
+def test_a_worker_uses_the_container_as_its_hostname(docker: client.Client) -> None:
     worker, _ = docker.images.build(
         dockerfile="workers/docker/dev", buildargs={"CELERY_VERSION": "5.7.0"}
     )
@@ -306,12 +306,12 @@ def test_a_worker_takes_the_container_for_its_host(docker: client.Client) -> Non
     assert container.exec_run(program).output.decode().strip() == container.short_id
 
 
-def test_an_image_that_nothing_stands_for_is_named(docker: client.Client) -> None:
+def test_an_image_without_a_stand_in_is_named_in_the_error(docker: client.Client) -> None:
     with pytest.raises(NoSuchImageError, match="localstack/localstack"):
         docker.containers.run("localstack/localstack")
 
 
-def test_everything_ends_with_the_session_however_it_ends() -> None:
+def test_all_containers_end_with_the_session() -> None:
     session = subprocess.Popen(
         [sys.executable, "-c", SESSION],
         stdout=subprocess.PIPE,

@@ -19,7 +19,7 @@ for key in ("deleted", "moved", "parked", "healthy"):
 """
 
 
-def test_deleted_moved_and_unconsumed_messages(tmp_path, redis_url):
+def test_deleted_moved_and_unconsumed_messages_are_detected(tmp_path, redis_url):
     venv = tmp_path / "venv"
     operator = Host("operator", venv)
     operator.create()

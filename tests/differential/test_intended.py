@@ -386,19 +386,19 @@ CASES: dict[str, tuple[Canvas, Outcome, Outcome, Outcome]] = {
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_it_explains_what_it_is_for(name: str) -> None:
+def test_a_difference_explains_its_own_example(name: str) -> None:
     canvas, theirs, ours, _ = CASES[name]
     assert explained(canvas, theirs, ours) == [name]
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_it_explains_no_fault_beside_that(name: str) -> None:
+def test_a_difference_does_not_explain_an_unrelated_fault(name: str) -> None:
     canvas, theirs, _, wrong = CASES[name]
     assert explained(canvas, theirs, wrong) is None
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_it_explains_nothing_of_another_canvas(name: str) -> None:
+def test_a_difference_does_not_explain_another_canvas(name: str) -> None:
     _, theirs, ours, _ = CASES[name]
     assert explained(several("group", task(), task(tag=2)), theirs, ours) is None
 
@@ -446,7 +446,7 @@ TOGETHER: dict[str, tuple[Canvas, set[str], Outcome, Outcome, Outcome]] = {
 
 
 @pytest.mark.parametrize("name", TOGETHER)
-def test_differences_may_meet(name: str) -> None:
+def test_several_differences_can_apply_to_one_canvas(name: str) -> None:
     canvas, names, theirs, ours, wrong = TOGETHER[name]
     assert set(explained(canvas, theirs, ours) or ()) == names
     assert explained(canvas, theirs, wrong) is None
@@ -460,7 +460,7 @@ def test_differences_may_meet(name: str) -> None:
         (GROUP_WITH_LINKS, ["keep", [3]]),
     ],
 )
-def test_what_celery_loses_is_not_lost_here(canvas: Canvas, run: list[Any]) -> None:
+def test_calls_that_celery_loses_must_not_be_lost_here(canvas: Canvas, run: list[Any]) -> None:
     with_it, without = (
         outcome({"value": 2}, ["keep", [1]], run),
         outcome({"value": 2}, ["keep", [1]]),
@@ -472,7 +472,7 @@ def test_what_celery_loses_is_not_lost_here(canvas: Canvas, run: list[Any]) -> N
 BODY_FAILED = ["note", ["<keep:[3]>", "old"]]
 
 
-def test_error_callbacks_of_the_tasks_it_became_are_called_for_the_task_that_was_replaced() -> None:
+def test_errbacks_of_the_replacement_are_called_for_the_replaced_task() -> None:
     body = several("group", task("fail"), task(tag=3))
     canvas = several("chain", task("become", several("chord", task(), body=body)), task(tag=4))
     theirs = outcome({**ERROR, "parent": PENDING}, FAILED, BODY_FAILED, BODY_FAILED)
@@ -486,7 +486,7 @@ def test_error_callbacks_of_the_tasks_it_became_are_called_for_the_task_that_was
     )
 
 
-def test_links_of_the_task_that_was_replaced_are_run_here() -> None:
+def test_links_of_a_replaced_task_must_run_here() -> None:
     canvas = {**BECOME, "links": [task(tag=4)]}
     ran_there, ran_here = ["become", ["…"]], ["keep", [4]]
     theirs = outcome(NO_CLONE, ran_there)
@@ -498,7 +498,7 @@ def test_links_of_the_task_that_was_replaced_are_run_here() -> None:
     assert explained(BECOME, theirs, ours) is None
 
 
-def test_error_callbacks_of_others_are_not_among_what_celery_loses() -> None:
+def test_errbacks_of_other_tasks_do_not_count_as_lost_by_celery() -> None:
     lone = several("chain", several("chain", task(), task(tag=2), errbacks=["old"]))
     canvas = several("group", lone, task(tag=3, errbacks=["old", "fixed"]))
 
@@ -511,7 +511,7 @@ def test_error_callbacks_of_others_are_not_among_what_celery_loses() -> None:
 
 
 @pytest.mark.parametrize("of", [[task()], [task(), task(tag=2)]])
-def test_a_header_waits_for_ever_for_a_task_that_became_a_chord_with_a_group(
+def test_a_header_waits_forever_for_a_task_replaced_by_a_chord_with_a_group(
     of: list[Canvas],
 ) -> None:
     become = task("become", several("chord", task(), body=several("group", *of)))
@@ -555,7 +555,7 @@ ELSEWHERE = {
 
 
 @pytest.mark.parametrize("name", ELSEWHERE)
-def test_what_is_behind_may_differ_and_nothing_else(name: str) -> None:
+def test_only_downstream_tasks_may_differ(name: str) -> None:
     assert explained(*ELSEWHERE[name]) is None
 
 

@@ -40,7 +40,7 @@ def side(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Side]:
 
 
 @pytest.mark.parametrize("part", range(SLICES))
-def test_the_same_as_celery(side: Side, part: int) -> None:
+def test_outcomes_match_the_celery_recording(side: Side, part: int) -> None:
     found = recorded.load()[part::SLICES]
     ours = side.run([canvas for canvas, _ in found])
     wrong = [
@@ -51,7 +51,7 @@ def test_the_same_as_celery(side: Side, part: int) -> None:
     assert not wrong, f"{len(wrong)} canvases differ, such as {wrong[0]}"
 
 
-def test_every_difference_shows_and_is_told_by_its_example(tmp_path: Path) -> None:
+def test_every_difference_occurs_and_is_explained_by_its_example(tmp_path: Path) -> None:
     celery = {json.dumps(canvas): outcome for canvas, outcome in recorded.load()}
     with shim(f"sqlite:///{tmp_path}/jobs.db", "rpc://", tmp_path) as side:
         ours = side.run([each.example for each in DIFFERENCES])

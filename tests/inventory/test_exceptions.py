@@ -58,7 +58,7 @@ def site(deploy_for_module):
 @pytest.mark.parametrize(
     "name", [pytest.param(name, marks=pytest.mark.shows(f"exception:{name}")) for name in RAISED]
 )
-def test_the_caller_gets(site, name):
+def test_the_caller_gets_the_expected_exception(site, name):
     assert site.client(RAISED[name]) == name
 
 
@@ -78,7 +78,7 @@ def test_the_caller_gets(site, name):
         ]
     ],
 )
-def test_a_task_that_raises(site, code, runs, state):
+def test_a_raised_exception_sets_the_state_and_the_run_count(site, code, runs, state):
     task_id = site.client(f"end.delay({code!r}).id")
     site.notes(task_id, runs)
     site.client("[echo.delay().get() for _ in range(2)]")  # its only child has moved on

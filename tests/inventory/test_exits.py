@@ -77,7 +77,7 @@ def waiting(site):
         ("gevent", "postrun", SHUTDOWN, "SUCCESS", 3),
     ],
 )
-def test_a_worker_for_one_task(deploy, pool, where, what, ending, exit_code):
+def test_a_worker_can_exit_after_one_task(deploy, pool, where, what, ending, exit_code):
     site = deploy(CODE, worker_prefetch_multiplier=1)
     send_three(site, ending)
     assert site.worker("-P", pool, WHERE=where, WHAT=what).exit_code() == exit_code
@@ -103,7 +103,7 @@ def test_a_late_acknowledged_task_that_stops_its_worker_runs_on_another(deploy):
 
 
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
-def test_in_other_pools_the_result_stands_and_the_worker_goes_on(deploy, pool):
+def test_in_other_pools_the_result_is_kept_and_the_worker_continues(deploy, pool):
     site = deploy(CODE)
     site.worker("-P", pool, WHERE="postrun", WHAT=SHUTDOWN)
     assert site.client("(job.si(0, 'SUCCESS') | job.si(1, 'SUCCESS')).delay().get()") == 1
@@ -146,7 +146,9 @@ def test_a_task_can_poll_for_a_warm_shutdown(deploy):
 
 
 @pytest.mark.parametrize(("where", "runs"), [("postrun", 1), ("received", 0)])
-def test_rabbitmq_keeps_what_an_exiting_worker_has_not_run(deploy, rabbitmq_url, where, runs):
+def test_rabbitmq_keeps_the_tasks_that_an_exiting_worker_has_not_run(
+    deploy, rabbitmq_url, where, runs
+):
     site = deploy(CODE, broker_url=rabbitmq_url, worker_prefetch_multiplier=1)
     send_three(site)
     assert site.worker("-P", "solo", WHERE=where, WHAT=SHUTDOWN).exit_code() == 3

@@ -51,7 +51,7 @@ def test_each_child_has_its_log_file_and_a_replacement_reuses_it(deploy, method)
     "setting:worker_task_log_datefmt",
     "setting:worker_redirect_stdouts_level",
 )
-def test_formats(deploy):
+def test_log_formats_are_applied(deploy):
     site = deploy(
         TALK,
         worker_log_format="main %(asctime)s %(levelname)s %(message)s",
@@ -68,7 +68,7 @@ def test_formats(deploy):
 
 @shows("setting:worker_redirect_stdouts", "setting:worker_hijack_root_logger")
 @pytest.mark.parametrize("enabled", [True, False])
-def test_taking_over_stdout_and_the_root_logger(deploy, enabled):
+def test_the_worker_redirects_stdout_and_takes_over_the_root_logger(deploy, enabled):
     code = TALK + "logging.basicConfig(format='own %(message)s')"
     site = deploy(code, worker_redirect_stdouts=enabled, worker_hijack_root_logger=enabled)
     worker = site.worker()
@@ -157,7 +157,7 @@ def test_a_failing_setup_logging_receiver_stops_the_start(deploy):
 
 @shows("setting:worker_log_color")
 @pytest.mark.parametrize("setting", [None, False])
-def test_colour_on_a_terminal(deploy, setting):
+def test_the_log_is_coloured_on_a_terminal_unless_disabled(deploy, setting):
     site = deploy(TALK + "app.log.setup(), logging.error('red')", worker_log_color=setting)
     near, far = pty.openpty()
     command = [sys.executable, "-c", "import proj"]

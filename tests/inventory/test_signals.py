@@ -92,7 +92,7 @@ def running(deploy_for_module):
 
 
 @pytest.mark.parametrize("name", [pytest.param(n, marks=shows(f"signal:{n}")) for n in SIGNALS])
-def test_signal(running, name):
+def test_signal_is_sent_with_the_expected_arguments(running, name):
     (site, worker), (action, process, arguments) = running, SIGNALS[name]
     site.client(action)
     pids = {
@@ -111,7 +111,7 @@ def test_receivers_change_settings_queues_and_headers(running):
 
 @shows("signal:worker_shutting_down")
 @shows(*(f"signal:eventlet_pool_{n}" for n in ("started", "apply", "preshutdown", "postshutdown")))
-def test_signals_of_an_eventlet_worker(deploy):
+def test_an_eventlet_worker_sends_its_signals(deploy):
     site = deploy(CODE)
     worker = site.worker("-P", "eventlet")
     site.client(ECHO)

@@ -118,7 +118,7 @@ def test_it(celery_app, celery_worker):
         ),
     ],
 )
-def test_pytest_plugin_starts_its_worker_as_told(deploy, variables, outcome):
+def test_pytest_plugin_starts_its_worker_as_configured(deploy, variables, outcome):
     site = deploy()
     (site.folder / "test_it.py").write_text(USES_WORKER)
     variables = {"URL": site.redis_url, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", **variables}

@@ -146,7 +146,7 @@ def customized(deploy_for_module):
 
 
 @shows("setting:worker_consumer")
-def test_own_consumer_is_used(customized):
+def test_custom_consumer_is_used(customized):
     assert customized.notes("consumer") == ["w@test"]
 
 
@@ -161,7 +161,7 @@ def test_worker_without_remote_control_does_not_reply(customized):
 
 
 @shows("setting:worker_timer", "setting:worker_timer_precision")
-def test_own_timer_runs_the_calls_of_the_worker(deploy):
+def test_custom_timer_runs_the_calls_of_the_worker(deploy):
     code = """
         from celery.utils.timer2 import Timer
 

@@ -72,7 +72,7 @@ def test_slots_follow_the_load_within_the_bounds(pool: Pool, now: Any) -> None:
 
 
 @pytest.mark.unit
-def test_what_the_worker_holds_counts_too(
+def test_tasks_held_by_the_worker_count_as_load(
     pool: Pool, now: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     scaler = autoscale.Autoscaler(pool, 10, 2)
@@ -82,7 +82,7 @@ def test_what_the_worker_holds_counts_too(
 
 
 @pytest.mark.unit
-def test_a_task_that_finds_every_slot_wanted_keeps_them(pool: Pool, now: Any) -> None:
+def test_a_task_that_finds_all_slots_busy_delays_scaling_down(pool: Pool, now: Any) -> None:
     scaler = autoscale.Autoscaler(pool, 4, 2, keepalive=30)
     now(100)
     scaler.scale_up(2)
@@ -99,7 +99,7 @@ def test_a_task_that_finds_every_slot_wanted_keeps_them(pool: Pool, now: Any) ->
 
 
 @pytest.mark.unit
-def test_other_bounds_hold_at_once(pool: Pool, now: Any) -> None:
+def test_new_bounds_apply_immediately(pool: Pool, now: Any) -> None:
     scaler = autoscale.Autoscaler(pool, 10, 2)
     scaler.scale_up(6)
     assert scaler.update(max=5) == (5, 2)
@@ -114,7 +114,7 @@ def test_other_bounds_hold_at_once(pool: Pool, now: Any) -> None:
 
 
 @pytest.mark.unit
-def test_a_store_that_is_away_ends_no_worker(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_store_outage_does_not_stop_the_worker(monkeypatch: pytest.MonkeyPatch) -> None:
     app = Celery("t", broker="memory://", set_as_current=False)
     worker = WorkController(app=app, pool="prefork", autoscale=(4, 1))
     asked: list[int] = []
@@ -131,7 +131,7 @@ def test_a_store_that_is_away_ends_no_worker(monkeypatch: pytest.MonkeyPatch) ->
 
 
 @pytest.mark.unit
-def test_the_store_is_not_asked_for_every_task(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_store_is_not_queried_for_every_task(monkeypatch: pytest.MonkeyPatch) -> None:
     app = Celery("t", broker="memory://", set_as_current=False)
     worker = WorkController(app=app, pool="prefork", autoscale=(4, 1))
     asked: list[int] = []
@@ -174,7 +174,7 @@ def wait():
 """
 
 
-def test_a_worker_runs_the_autoscaler_of_the_program(program: Any) -> None:
+def test_a_worker_runs_a_custom_autoscaler(program: Any) -> None:
     program.add_to_tasks(SLOW)
     worker = program.ready_worker("--autoscale=3,1")
     program.ask("from proj import wait; [wait.delay() for _ in range(3)]; print(1)")
@@ -188,7 +188,7 @@ def test_a_worker_runs_the_autoscaler_of_the_program(program: Any) -> None:
 
 
 @pytest.mark.unit
-def test_the_order_to_autoscale(pool: Pool, now: Any) -> None:
+def test_the_autoscale_command_changes_the_bounds(pool: Pool, now: Any) -> None:
     from celery.worker.control import autoscale as order
     from celery.worker.control import pool_grow
 

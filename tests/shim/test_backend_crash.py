@@ -51,7 +51,7 @@ print(json.dumps([value, result.state, record["status"], (proj.HERE / "runs").re
 
 @pytest.mark.slow  # three processes are started, one after the other
 @pytest.mark.parametrize(("pool", "when"), [("threads", "behind"), ("prefork", "before")])
-def test_a_result_is_written_and_the_task_is_over_whenever_its_process_dies(
+def test_a_result_is_written_and_the_job_settled_wherever_its_process_dies(
     program: Any, when: str, pool: str
 ) -> None:
     program.write(BACKEND)

@@ -60,7 +60,7 @@ def blueprint(*steps: Any, **options: Any) -> tuple[bootsteps.Blueprint, Parent]
     return made.apply(parent, **options), parent
 
 
-def test_steps_start_behind_what_they_require_and_stop_the_other_way_round() -> None:
+def test_steps_start_after_their_requirements_and_stop_in_reverse() -> None:
     made, parent = blueprint(Behind, Third, Disabled)
     made.start(parent)
     assert parent.seen == [f"start {name}" for name in ("First", "Second", "Third", "Behind")]
@@ -74,14 +74,14 @@ def test_steps_start_behind_what_they_require_and_stop_the_other_way_round() -> 
     assert isinstance(made[First.name], First)
 
 
-def test_there_may_be_no_time_to_stop() -> None:
+def test_stop_with_terminate_calls_terminate_on_steps() -> None:
     made, parent = blueprint(First)
     made.start(parent)
     made.stop(parent, terminate=True)
     assert parent.seen == ["start First", "terminate First"]
 
 
-def test_what_has_not_started_is_not_stopped() -> None:
+def test_a_step_that_has_not_started_is_not_stopped() -> None:
     class Broken(Noting):
         requires = (First,)
 
@@ -133,7 +133,7 @@ def test_a_service_that_is_created_is_started_and_stopped() -> None:
     assert seen == [(7, {"other": 1}), "start", "stop"]
 
 
-def test_steps_of_the_program_live_with_its_worker(app: Celery) -> None:
+def test_custom_steps_start_and_stop_with_the_worker(app: Celery) -> None:
     seen: list[Any] = []
     ticks: queue.SimpleQueue[str] = queue.SimpleQueue()
 
@@ -192,14 +192,14 @@ def test_a_step_that_cannot_start_ends_the_worker(program: Any) -> None:
     assert worker.process.wait(timeout=20) == 1
 
 
-def test_two_blueprints_in_one_graph() -> None:
+def test_two_blueprints_can_be_connected_in_one_graph() -> None:
     (outer, _), (inner, _) = blueprint(First, Behind), blueprint(Second)
     outer.connect_with(inner)
     assert {First, Second, Behind} <= set(outer.graph)
     assert Second in outer.graph[Behind]
 
 
-def test_a_drawing_marks_the_last_step_and_those_on_condition() -> None:
+def test_the_dot_graph_marks_last_and_conditional_steps() -> None:
     draw = bootsteps.StepFormatter()
     labels = [draw.label(step) for step in (First, Behind)]
     assert labels == ["First", f"{draw.blueprint_prefix}Behind"]
@@ -207,7 +207,7 @@ def test_a_drawing_marks_the_last_step_and_those_on_condition() -> None:
     assert 'arrowhead="none"' not in draw.edge(First, Second)
 
 
-def test_a_restart_can_be_told_to_raise() -> None:
+def test_a_restart_can_propagate_errors() -> None:
     class Failing(Noting):
         def stop(self, parent: Any) -> None:
             raise OSError("stuck")

@@ -21,7 +21,7 @@ def told(monkeypatch: pytest.MonkeyPatch) -> list[Any]:
     return seen
 
 
-def test_what_libraries_do_after_billiards_loop_and_before_its_exit_is_done(
+def test_library_hooks_run_between_billiards_loop_and_its_exit(
     told: list[Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     from billiard.pool import Worker
@@ -59,7 +59,7 @@ def test_a_child_whose_process_never_saw_billiards_pool_does_not_import_it(
     assert "billiard.pool" not in sys.modules
 
 
-def test_a_real_child_goes_through_them(program: Any) -> None:
+def test_a_real_child_runs_the_exit_hooks(program: Any) -> None:
     program.add_to_tasks("""
         import os
         from billiard.pool import Worker
@@ -89,7 +89,7 @@ def test_a_real_child_goes_through_them(program: Any) -> None:
         assert (program.folder / f"{name}-{child}").exists()
 
 
-def test_a_child_that_dies_is_told_of_as_in_celery(program: Any) -> None:
+def test_a_dead_child_is_reported_as_in_celery(program: Any) -> None:
     program.add_to_tasks("""
         import os
 

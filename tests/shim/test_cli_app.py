@@ -63,7 +63,7 @@ def modules(program: Any, monkeypatch: pytest.MonkeyPatch) -> Any:
         ("usual", "usual"),
     ],
 )
-def test_apps_are_found(modules: Any, path: str, main: str) -> None:
+def test_find_app_resolves_module_names(modules: Any, path: str, main: str) -> None:
     """In a process of its own: modules stay imported otherwise."""
     code = f"""
         import json; from celery._bridge.app.lookup import find_app
@@ -72,7 +72,7 @@ def test_apps_are_found(modules: Any, path: str, main: str) -> None:
     assert modules.ask(code) == main
 
 
-def test_an_app_stands_for_itself() -> None:
+def test_find_app_returns_an_app_instance_unchanged() -> None:
     app = Celery("given", set_as_current=False)
     assert find_app(app) is app  # type: ignore[arg-type]  # as app.start() gives it
 
@@ -98,7 +98,9 @@ WHILE = "While trying to load the module {} the following error occurred: "
         ("attribute", f"{WHILE.format('attribute')}AttributeError: module 'os' has no attribute"),
     ],
 )
-def test_what_is_no_app_is_one_line_and_exit_code_2(modules: Any, path: str, reason: str) -> None:
+def test_an_invalid_app_gives_one_line_and_exit_code_2(
+    modules: Any, path: str, reason: str
+) -> None:
     done = modules.celery("-A", path, "worker")
     assert done.returncode == 2
     (line,) = [line for line in done.stderr.splitlines() if line.startswith("Error: ")]
@@ -107,7 +109,7 @@ def test_what_is_no_app_is_one_line_and_exit_code_2(modules: Any, path: str, rea
 
 
 @pytest.mark.parametrize(("path", "place"), [("broken", 2), ("zero", 3), ("syntax", 1)])
-def test_an_error_in_the_program_comes_with_its_place(modules: Any, path: str, place: int) -> None:
+def test_an_error_in_the_app_module_shows_its_location(modules: Any, path: str, place: int) -> None:
     told = modules.celery("-A", path, "worker").stderr
     assert told.rstrip().endswith(f"({modules.folder}/{path}.py, line {place})")
 
@@ -118,7 +120,7 @@ def test_the_app_may_come_from_the_environment(modules: Any) -> None:
         assert done.returncode == 0, done.stderr
 
 
-def test_start_runs_the_command_line_of_a_program(modules: Any) -> None:
+def test_app_start_runs_a_command_line(modules: Any) -> None:
     modules.write("from flat import app\nimport sys\napp.start(sys.argv[1:])\n", "main.py")
     code = """
         import json, runpy, sys
@@ -161,7 +163,7 @@ def test_a_plugin_command_can_be_added() -> None:
     assert (done.output, done.exit_code) == ("hi\n", 0)
 
 
-def test_a_program_in_the_background_takes_this_ones_place(tmp_path: Path) -> None:
+def test_detach_replaces_the_process_with_the_program(tmp_path: Path) -> None:
     code = (
         "import sys\n"
         "from celery.bin.worker import detach\n"
@@ -174,7 +176,7 @@ def test_a_program_in_the_background_takes_this_ones_place(tmp_path: Path) -> No
     assert done.stdout == "there\n"
 
 
-def test_a_program_that_is_not_there_is_named_in_the_log(tmp_path: Path) -> None:
+def test_a_missing_executable_is_named_in_the_log(tmp_path: Path) -> None:
     code = (
         "from celery.bin.worker import detach\n"
         f"raise SystemExit(detach('/no/program', ['-x'], {str(tmp_path / '%n@%d.log')!r},"

@@ -37,7 +37,7 @@ def ticking(program: Any) -> Any:
     return program
 
 
-def test_beat_sends_what_workers_run(ticking: Any) -> None:
+def test_beat_sends_tasks_that_workers_run(ticking: Any) -> None:
     beat = ticking.beat("-s", "kept")
     beat.wait_for(r"Scheduler: Sending due task tick \(proj\.tick\)")
     worker = ticking.ready_worker("-P", "threads")
@@ -50,7 +50,7 @@ def test_beat_sends_what_workers_run(ticking: Any) -> None:
     assert list(ticking.folder.glob("kept*"))
 
 
-def test_a_scheduler_of_ones_own(ticking: Any) -> None:
+def test_beat_uses_a_custom_scheduler(ticking: Any) -> None:
     beat = ticking.beat("-S", "proj:Own", "--pidfile", "beat.pid")
     beat.wait_for(r"Sending due task mine \(proj\.tick\)")
     assert (ticking.folder / "beat.pid").read_text().strip() == str(beat.process.pid)
@@ -60,14 +60,14 @@ def test_a_scheduler_of_ones_own(ticking: Any) -> None:
     assert not (ticking.folder / "beat.pid").exists()
 
 
-def test_a_scheduler_that_is_not_there(ticking: Any) -> None:
+def test_an_unknown_scheduler_is_an_error(ticking: Any) -> None:
     done = ticking.celery("-A", "proj", "beat", "-S", "proj:Nosuch")
     assert done.returncode == 1
     assert done.stderr.startswith("Error: cannot load the scheduler 'proj:Nosuch': ")
     assert len(done.stderr.splitlines()) == 1
 
 
-def test_a_worker_with_a_beat_in_it(ticking: Any) -> None:
+def test_a_worker_runs_an_embedded_beat(ticking: Any) -> None:
     worker = ticking.ready_worker("-P", "threads", "-B", "-s", "kept")
     worker.wait_for("ticked")
     assert worker.stop() == os.EX_OK
@@ -75,7 +75,7 @@ def test_a_worker_with_a_beat_in_it(ticking: Any) -> None:
     assert list(ticking.folder.glob("kept*"))
 
 
-def test_beat_answers_that_it_lives(ticking: Any, redis_url: str) -> None:
+def test_beat_answers_ping(ticking: Any, redis_url: str) -> None:
     ticking.environment["CELERY_BROKER_URL"] = redis_url
     beat = ticking.beat("--enable-remote-control", "-n", "b@box")
     beat.wait_for("Sending due task")

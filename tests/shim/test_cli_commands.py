@@ -38,7 +38,7 @@ def run(app: Celery) -> Run:
     return running
 
 
-def test_purge_asks_first(app: Celery, run: Run) -> None:
+def test_purge_asks_for_confirmation(app: Celery, run: Run) -> None:
     app.send_task("some.task")
     asked = run("purge", input="n\n")
     assert asked.exit_code == 1
@@ -49,7 +49,7 @@ def test_purge_asks_first(app: Celery, run: Run) -> None:
     assert run("purge", "-f").output == "No messages purged from 1 queue.\n"
 
 
-def test_purge_takes_the_queues_that_are_named(app: Celery, run: Run) -> None:
+def test_purge_empties_the_named_queues(app: Celery, run: Run) -> None:
     app.send_task("some.task", queue="one")
     app.send_task("some.task", queue="two")
     assert run("purge", "-f", "-X", "celery,one,two").output == ""
@@ -58,7 +58,7 @@ def test_purge_takes_the_queues_that_are_named(app: Celery, run: Run) -> None:
     assert run("purge", "-f", "-Q", "two").output == "Purged 1 message from 1 known task queue.\n"
 
 
-def test_report(run: Run) -> None:
+def test_report_prints_versions_and_settings(run: Run) -> None:
     told = run("report")
     assert told.exit_code == 0
     assert "kombu:" in told.output
@@ -86,11 +86,11 @@ KeyError
         ("debug", [LOG.splitlines()[0]]),
     ],
 )
-def test_logtool(run: Run, what: str, told: list[str]) -> None:
+def test_logtool_filters_a_log(run: Run, what: str, told: list[str]) -> None:
     assert run("logtool", what, "-", input=LOG).output.splitlines() == told
 
 
-def test_logtool_counts(run: Run, tmp_path: Path) -> None:
+def test_logtool_stats_counts_tasks(run: Run, tmp_path: Path) -> None:
     (tmp_path / "w.log").write_text(LOG)
     told = run("logtool", "stats", str(tmp_path / "w.log")).output
     for line in ("Task total: 3", "Task errors: 1", "Task success: 1", "Task completed: 2"):
@@ -126,7 +126,7 @@ def test_upgrade_renames_settings(
     assert path.with_name("celeryconfig.py.orig").read_bytes() == SETTINGS
 
 
-def test_upgrade_leaves_what_is_new(run: Run, tmp_path: Path) -> None:
+def test_upgrade_leaves_new_setting_names_unchanged(run: Run, tmp_path: Path) -> None:
     path = tmp_path / "new.py"
     path.write_text('broker_url = "x"\n')
     assert "Does not seem to require any changes" in run("upgrade", "settings", str(path)).output
@@ -160,14 +160,14 @@ def test_shell_has_the_app_and_its_tasks(
     assert "Error: ipython is not installed" in refused.output
 
 
-def test_graph_of_steps(run: Run) -> None:
+def test_graph_bootsteps_prints_dot(run: Run) -> None:
     told = run("graph", "bootsteps").output
     assert told.lstrip().startswith("digraph dependencies {")
     assert '"Pool"' in told
     assert told.rstrip().endswith("}")
 
 
-def test_amqp(run: Run) -> None:
+def test_amqp_runs_broker_commands(run: Run) -> None:
     told = run("amqp", "queue.declare", "q1").output.splitlines()
     assert told[1:] == ["-> connected.", "queue:q1 messages:0 consumers:0", "OK"]
     assert run("amqp", "basic.publish", "hi", "", "q1").output.endswith("OK\n")
@@ -179,7 +179,7 @@ def test_amqp(run: Run) -> None:
     assert "Error: queue.declare: " in refused.output
 
 
-def test_options_of_the_app_are_taken_by_every_command(app: Celery, run: Run) -> None:
+def test_every_command_accepts_the_apps_preload_options(app: Celery, run: Run) -> None:
     app.user_options["preload"].add(click.Option(["--own"]))
     try:
         assert run("report", "--own", "x").exit_code == 0

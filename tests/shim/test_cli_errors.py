@@ -54,7 +54,9 @@ def app(monkeypatch: pytest.MonkeyPatch) -> Iterator[Celery]:
         (["call", "x", "--eta", "soon"], "'--eta'"),
     ],
 )
-def test_wrong_arguments(arguments: list[str], message: str, app: Celery) -> None:
+def test_invalid_arguments_are_a_usage_error(
+    arguments: list[str], message: str, app: Celery
+) -> None:
     done = CliRunner().invoke(celery, arguments)
     assert done.exit_code == 2
     assert re.search(f"^Error: .*{message}", done.output, re.MULTILINE)
@@ -68,12 +70,14 @@ def test_wrong_arguments(arguments: list[str], message: str, app: Celery) -> Non
         (["--loader", "nope.Loader"], "The loader nope.Loader was not found"),
     ],
 )
-def test_wrong_global_options(program: Any, options: list[str], message: str) -> None:
+def test_invalid_global_options_are_a_usage_error(
+    program: Any, options: list[str], message: str
+) -> None:
     refused(program.celery(*options, "-A", "proj", "call", "x"), 2, message)
 
 
 @pytest.mark.parametrize("option", ["-A", "--app"])
-def test_the_app_given_too_late(program: Any, option: str) -> None:
+def test_the_app_option_after_the_subcommand_is_explained(program: Any, option: str) -> None:
     done = program.celery("worker", option, "proj")
     refused(done, 2, f"No such option:? '?{option}")
     assert f"You are using `{option}` as an option of the worker sub-command" in done.stderr
@@ -89,7 +93,9 @@ def test_the_app_given_too_late(program: Any, option: str) -> None:
         (["-P", "custom"], "cannot load the pool 'no.such:Pool'"),
     ],
 )
-def test_wrong_settings(program: Any, arguments: list[str], message: str) -> None:
+def test_invalid_settings_are_a_configuration_error(
+    program: Any, arguments: list[str], message: str
+) -> None:
     done = program.celery(
         "-A", "proj", "worker", *arguments, CELERY_CUSTOM_WORKER_POOL="no.such:Pool"
     )
@@ -97,7 +103,7 @@ def test_wrong_settings(program: Any, arguments: list[str], message: str) -> Non
 
 
 @pytest.mark.parametrize("command", [["worker"], ["call", "proj.add"]])
-def test_brokers_and_backends_that_are_not_there(program: Any, command: list[str]) -> None:
+def test_unsupported_brokers_and_backends_are_reported(program: Any, command: list[str]) -> None:
     done = program.celery("-A", "proj", "-b", "pigeon://", *command)
     refused(done, os.EX_CONFIG, "broker pigeon:// is not supported")
     done = program.celery("-A", "proj", "--result-backend", "no-such://localhost", *command)
@@ -105,7 +111,9 @@ def test_brokers_and_backends_that_are_not_there(program: Any, command: list[str
 
 
 @pytest.mark.parametrize("command", [["worker"], ["call", "proj.add"]])
-def test_a_database_that_cannot_be_opened(program: Any, command: list[str], tmp_path: Path) -> None:
+def test_a_database_that_cannot_be_opened_is_reported(
+    program: Any, command: list[str], tmp_path: Path
+) -> None:
     (tmp_path / "folder.db").mkdir()
     url = f"sqlite:///{tmp_path}/folder.db"
     refused(program.celery("-A", "proj", "-b", url, *command), os.EX_CONFIG, "is a directory")
@@ -116,13 +124,13 @@ def test_a_database_that_cannot_be_opened(program: Any, command: list[str], tmp_
 
 
 @pytest.mark.parametrize("command", [["worker"], ["call", "proj.add"]])
-def test_a_corrupt_database(program: Any, command: list[str], tmp_path: Path) -> None:
+def test_a_corrupt_database_is_reported(program: Any, command: list[str], tmp_path: Path) -> None:
     (tmp_path / "jobs.db").write_bytes(b"no database at all" * 300)
     refused(program.celery("-A", "proj", *command), os.EX_DATAERR, "not an SQLite file.*recover")
 
 
 @pytest.mark.parametrize("command", [["worker"], ["call", "proj.add", "-a", "[1,1]"]])
-def test_a_locked_database(program: Any, command: list[str], tmp_path: Path) -> None:
+def test_a_locked_database_is_reported(program: Any, command: list[str], tmp_path: Path) -> None:
     assert program.celery("-A", "proj", "call", "proj.add").returncode == 0
     other = sqlite3.connect(tmp_path / "jobs.db", isolation_level=None)
     try:
@@ -137,7 +145,7 @@ def test_a_locked_database(program: Any, command: list[str], tmp_path: Path) -> 
         other.close()
 
 
-def test_a_full_disk(program: Any) -> None:
+def test_a_full_disk_is_reported(program: Any) -> None:
     program.add_to_tasks("""
         import sqlite3
         real = sqlite3.connect
@@ -155,7 +163,7 @@ def test_a_full_disk(program: Any) -> None:
     refused(outcomes[-1], os.EX_IOERR, "jobs.db is full: no space left for it; nothing was written")
 
 
-def test_a_message_over_the_size_limit(program: Any) -> None:
+def test_a_message_over_the_size_limit_is_refused(program: Any) -> None:
     program.add_to_tasks(
         "from taskmq_celery.configuration import engine_config as c\nc.MAX_MESSAGE_BYTES = 2000\n"
     )
@@ -174,19 +182,19 @@ def test_a_message_over_the_size_limit(program: Any) -> None:
     ],
 )
 @pytest.mark.parametrize("more", [[], ["--detach"]])
-def test_files_that_cannot_be_written(
+def test_unwritable_files_are_reported(
     program: Any, option: str, message: str, more: list[str]
 ) -> None:
     done = program.celery("-A", "proj", "worker", option, *more)
     refused(done, os.EX_CANTCREAT, message)
 
 
-def test_umask_that_is_not_a_number(program: Any) -> None:
+def test_a_non_numeric_umask_is_refused(program: Any) -> None:
     done = program.celery("-A", "proj", "worker", "--umask", "rwx")
     assert done.returncode == 2
     assert "The umask must be a number such as 022, got 'rwx'." in done.stderr
 
 
-def test_a_user_that_does_not_exist(program: Any) -> None:
+def test_an_unknown_user_is_refused(program: Any) -> None:
     done = program.celery("-A", "proj", "worker", "--uid", "nosuchuser")
     refused(done, 1, "cannot change the user: User does not exist: nosuchuser")

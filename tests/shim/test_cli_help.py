@@ -32,7 +32,7 @@ def run(*arguments: str) -> Any:
     return CliRunner().invoke(celery, arguments)
 
 
-def test_version() -> None:
+def test_version_prints_the_banner() -> None:
     done = run("--version")
     assert (done.output, done.exit_code) == (f"{VERSION_BANNER}\n", 0)
     assert done.output.startswith(f"{__version__} (")
@@ -57,7 +57,7 @@ def test_worker_has_every_option_of_celerys() -> None:
     assert "\nFeatures:\n" in done.output
 
 
-def test_the_context_colours_unless_told_not_to() -> None:
+def test_the_context_uses_colour_unless_disabled() -> None:
     app = object()
     plain, coloured = CLIContext(app, True, None), CLIContext(app, False, None)
     assert (plain.OK, plain.ERROR) == ("OK", "ERROR")

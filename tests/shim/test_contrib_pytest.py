@@ -84,14 +84,14 @@ def without_other_plugins(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
 
 
-def test_the_fixtures(pytester: pytest.Pytester) -> None:
+def test_the_fixtures_work_in_a_user_test_suite(pytester: pytest.Pytester) -> None:
     pytester.makeconftest(CONFTEST)
     pytester.makepyfile(shared=SHARED, test_program=TESTS)
     outcome = pytester.runpytest_subprocess("-q", "--strict-markers", "-p", "no:cacheprovider")
     outcome.assert_outcomes(passed=6)
 
 
-def test_a_trap_for_tests_that_use_another_app(pytester: pytest.Pytester) -> None:
+def test_the_app_trap_catches_tests_that_use_another_app(pytester: pytest.Pytester) -> None:
     pytester.makeconftest("""
 import pytest
 

@@ -30,7 +30,7 @@ def app(tmp_path: Path) -> Iterator[Celery]:
 
 
 @pytest.mark.parametrize("pool", ["solo", "threads", "prefork"])
-def test_a_worker_runs_tasks_while_the_test_goes_on(app: Celery, pool: str) -> None:
+def test_a_worker_runs_tasks_in_the_background_of_a_test(app: Celery, pool: str) -> None:
     @app.task
     def add(x: int, y: int) -> int:
         return x + y
@@ -54,7 +54,7 @@ def test_a_worker_runs_tasks_while_the_test_goes_on(app: Celery, pool: str) -> N
         getattr(testing_worker, f"test_worker_{name}").disconnect(receiver)
 
 
-def test_what_a_child_logs_is_heard_in_the_test(
+def test_log_records_of_a_child_reach_the_test(
     app: Celery, caplog: pytest.LogCaptureFixture
 ) -> None:
     @app.task
@@ -66,7 +66,7 @@ def test_what_a_child_logs_is_heard_in_the_test(
     assert [r.getMessage() for r in caplog.records if r.name == "shop"] == ["seen"]
 
 
-def test_a_task_that_goes_on_for_too_long_is_told_of(app: Celery) -> None:
+def test_a_task_that_blocks_shutdown_is_reported(app: Celery) -> None:
     begun, may_end = threading.Event(), threading.Event()
 
     @app.task
@@ -93,19 +93,19 @@ def enter_and_leave(app: Celery) -> None:
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
-def test_a_worker_that_cannot_start_is_told_of(app: Celery) -> None:
+def test_a_worker_that_cannot_start_is_reported(app: Celery) -> None:
     app.conf["broker_url"] = "sqlite:////nowhere/at/all/jobs.db"
     with pytest.raises(RuntimeError, match="did not start"):
         enter_and_leave(app)
 
 
-def test_without_the_ping_task_the_check_says_so(app: Celery) -> None:
+def test_the_ping_check_reports_a_missing_ping_task(app: Celery) -> None:
     del app.tasks["celery.ping"]
     with pytest.raises(RuntimeError, match=r"celery\.ping is not registered in"):
         enter_and_leave(app)
 
 
-def test_an_app_for_tests() -> None:
+def test_the_test_app_has_test_defaults() -> None:
     app = TestApp("mine", config={"task_always_eager": True}, backend="rpc://")
     assert app.main == "mine"
     assert app.conf.task_always_eager
@@ -114,7 +114,7 @@ def test_an_app_for_tests() -> None:
     assert not isinstance(TestApp(enable_logging=True).log, type(app.log))
 
 
-def test_a_trap_instead_of_the_current_app(app: Celery) -> None:
+def test_a_trap_replaces_the_current_app(app: Celery) -> None:
     with setup_default_app(app, use_trap=True):
         assert isinstance(_state.default_app, Trap)
         with pytest.raises(RuntimeError, match="depends on current_app"):
@@ -135,7 +135,7 @@ def test_a_trap_instead_of_the_current_app(app: Celery) -> None:
         assert celery.current_app.main == "celery.tests"
 
 
-def test_what_a_test_makes_current_is_undone() -> None:
+def test_the_current_app_is_restored_after_a_test() -> None:
     before = _state.default_app, _state._tls.current_app, _state._last_current
     finalizers = len(_state._on_app_finalizers)
     with setup_default_app(TestApp()):
@@ -149,7 +149,7 @@ def test_what_a_test_makes_current_is_undone() -> None:
     assert len(_state._on_app_finalizers) == finalizers
 
 
-def test_messages() -> None:
+def test_mock_messages_have_protocol_1_and_2_fields() -> None:
     message = mocks.TaskMessage("proj.add", id="1", args=(2, 2), kwargs={"z": 1}, shadow="plus")
     assert message.headers == {"id": "1", "task": "proj.add", "shadow": "plus"}
     empty = {"callbacks": None, "errbacks": None, "chain": None}
@@ -160,7 +160,7 @@ def test_messages() -> None:
     assert old.payload["task"] == "proj.add"
 
 
-def test_the_message_of_a_signature() -> None:
+def test_a_mock_message_is_built_from_a_signature() -> None:
     app = TestApp()
 
     @app.task
@@ -173,14 +173,14 @@ def test_the_message_of_a_signature() -> None:
     assert message.headers["eta"] < message.headers["expires"]
 
 
-def test_a_mock_for_with() -> None:
+def test_context_mock_supports_with() -> None:
     mock = mocks.ContextMock(name="lock")
     with mock as opened:
         assert opened is mock
     mock.__exit__.assert_called_once_with(None, None, None)
 
 
-def test_a_manager_waits(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_manager_retries_until_a_call_succeeds(capsys: pytest.CaptureFixture[str]) -> None:
     manager = Manager(TestApp())
     answers = iter(["no", "yes"])
 

@@ -81,7 +81,7 @@ CELERY_RESULT_BACKEND = "rpc://"
 """
 
 
-def test_a_django_program(tmp_path: Path) -> None:
+def test_a_django_project_runs_its_tasks(tmp_path: Path) -> None:
     for name, source in {
         "proj/__init__.py": "",
         "proj/settings.py": SETTINGS.replace("FOLDER", str(tmp_path)),

@@ -27,14 +27,14 @@ def nodes(folder: Path, *words: str, **given: str) -> list[Node]:
     return list(MultiParser(cmd="-m celery worker --detach", **given).parse(parsed))
 
 
-def test_a_number_is_so_many_workers(tmp_path: Path) -> None:
+def test_a_number_expands_to_that_many_workers(tmp_path: Path) -> None:
     found = nodes(tmp_path, "3", "-c", "2", "-c:2-3", "5", "-Q:celery1", "own", "--hostname=box")
     assert [node.name for node in found] == ["celery1@box", "celery2@box", "celery3@box"]
     assert [node.options["-c"] for node in found] == ["2", "5", "5"]
     assert [node.options.get("-Q") for node in found] == ["own", None, None]
 
 
-def test_names_prefixes_and_suffixes(tmp_path: Path) -> None:
+def test_node_names_take_prefixes_and_suffixes(tmp_path: Path) -> None:
     named = nodes(tmp_path, "a", "b@c", suffix="box", prefix="p")
     assert [node.name for node in named] == ["pa@box", "pb@c"]
     assert [node.name for node in nodes(tmp_path, "a", suffix='""')] == ["a@"]
@@ -42,17 +42,17 @@ def test_names_prefixes_and_suffixes(tmp_path: Path) -> None:
     assert [node.name for node in counted] == ["w1@box", "w2@box"]
 
 
-def test_options_of_a_worker_whose_name_has_its_host(tmp_path: Path) -> None:
+def test_options_apply_to_a_node_named_with_its_host(tmp_path: Path) -> None:
     first, second = nodes(tmp_path, "a@box", "b@box", "-c", "1", "-c:a", "5", "-c:b@box", "7")
     assert (first.options["-c"], second.options["-c"]) == ("5", "7")
 
 
-def test_options_of_a_worker_that_is_not_there(tmp_path: Path) -> None:
+def test_options_for_an_unknown_node_are_refused(tmp_path: Path) -> None:
     with pytest.raises(KeyError, match="5"):
         nodes(tmp_path, "a", "b", "-c:5", "1")
 
 
-def test_a_command_line(tmp_path: Path) -> None:
+def test_a_node_builds_its_command_line(tmp_path: Path) -> None:
     (node,) = nodes(*(tmp_path, "a", "-A", "proj", "-E", "-l", "INFO", "--", "x=1"), suffix="box")
     assert node.argv == (
         "-m celery -A proj worker --detach",
@@ -87,7 +87,7 @@ def test_workers_are_found_by_their_pid_files_and_stopped(tmp_path: Path) -> Non
     assert told == [("down", "gone"), ("down", "here")]
 
 
-def test_the_exit_code_of_a_start(tmp_path: Path) -> None:
+def test_start_reports_the_exit_code_of_a_node(tmp_path: Path) -> None:
     heard: list[Any] = []
     node = Node(
         "a@b",
@@ -106,7 +106,7 @@ def tool(*words: str) -> tuple[int, str]:
     return code, said.getvalue()
 
 
-def test_what_the_command_says(tmp_path: Path) -> None:
+def test_the_commands_print_names_and_arguments(tmp_path: Path) -> None:
     files = (f"--pidfile={tmp_path}/%n.pid", f"--logfile={tmp_path}/%n.log", "--suffix=box")
     assert tool("names", "2", *files) == (0, "celery1@box\ncelery2@box\n")
     assert tool("expand", "%n of %h", "a", *files) == (0, "a of a@box\n")

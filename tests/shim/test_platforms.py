@@ -25,14 +25,14 @@ with detached(pidfile=sys.argv[1] + ".pid", workdir=os.path.dirname(sys.argv[1])
 """
 
 
-def test_descriptors_of_files(tmp_path: Path) -> None:
+def test_fd_by_path_finds_open_descriptors(tmp_path: Path) -> None:
     path = tmp_path / "held"
     with path.open("w") as held:
         assert fd_by_path([str(path), str(tmp_path / "missing")]) == [held.fileno()]
     assert fd_by_path([str(path)]) == []
 
 
-def test_the_background(tmp_path: Path) -> None:
+def test_a_daemon_runs_in_its_own_session(tmp_path: Path) -> None:
     """What is inside runs in a session of its own; who started it goes on at once."""
     out = tmp_path / "out"
     os.mkfifo(out)
@@ -41,7 +41,7 @@ def test_the_background(tmp_path: Path) -> None:
     assert out.read_text() == f"{tmp_path} True"  # waits for the writer
 
 
-def test_trying_out_the_background_stays_here(tmp_path: Path) -> None:
+def test_a_fake_daemon_stays_in_the_foreground(tmp_path: Path) -> None:
     here = Path.cwd()
     called = []
     try:
@@ -54,7 +54,7 @@ def test_trying_out_the_background_stays_here(tmp_path: Path) -> None:
     assert DaemonContext(umask="18").umask == 18
 
 
-def test_a_log_file_that_cannot_be_written_is_seen_at_once(tmp_path: Path) -> None:
+def test_an_unwritable_log_file_fails_before_detaching(tmp_path: Path) -> None:
     context = detached(logfile=str(tmp_path / "no" / "such.log"), fake=True)
     assert context.after_chdir is not None
     with pytest.raises(FileNotFoundError):
@@ -62,7 +62,7 @@ def test_a_log_file_that_cannot_be_written_is_seen_at_once(tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("accepted", [["pickle"], ["json", "application/x-python-serialize"]])
-def test_root_may_not_unpickle(monkeypatch: pytest.MonkeyPatch, accepted: list[str]) -> None:
+def test_root_may_not_accept_pickle(monkeypatch: pytest.MonkeyPatch, accepted: list[str]) -> None:
     for name in ("getuid", "geteuid", "getgid", "getegid"):
         monkeypatch.setattr(os, name, lambda: 0)
     monkeypatch.delenv("C_FORCE_ROOT", raising=False)
@@ -75,13 +75,13 @@ def test_root_may_not_unpickle(monkeypatch: pytest.MonkeyPatch, accepted: list[s
         check_privileges(accepted)
 
 
-def test_others_may(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_other_users_may_accept_pickle(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("getuid", "geteuid", "getgid", "getegid"):
         monkeypatch.setattr(os, name, lambda: 65534)
     check_privileges(["pickle"])
 
 
-def test_titles_name_the_process() -> None:
+def test_the_process_title_names_the_worker() -> None:
     assert platforms.set_mp_process_title("celeryd", "-A proj", "a@b") == (
         "[celeryd: a@b:MainProcess] -A proj"
     )
@@ -98,7 +98,7 @@ def test_a_child_may_end_with_its_parent() -> None:
     assert int(done.stdout) == signal.SIGTERM
 
 
-def test_options_of_a_command_line() -> None:
+def test_find_option_reads_a_command_line_value() -> None:
     arguments = ["worker", "-P", "solo", "--app=proj"]
     assert _find_option_with_arg(arguments, ["-P"], ["--pool"]) == "solo"
     assert _find_option_with_arg(arguments, ["-A"], ["--app"]) == "proj"

@@ -29,7 +29,7 @@ from celery.worker.request import Request
 pytestmark = pytest.mark.unit
 
 
-def test_a_call_here_and_now() -> None:
+def test_apply_target_calls_the_function_inline() -> None:
     seen: list[Any] = []
     apply_target(
         operator.add,
@@ -52,12 +52,12 @@ def raising(error: BaseException) -> Any:
 
 
 @pytest.mark.parametrize("error", [KeyError("x"), WorkerShutdown(0)])
-def test_exceptions_and_the_end_of_the_worker_are_raised(error: BaseException) -> None:
+def test_exceptions_and_worker_shutdown_propagate(error: BaseException) -> None:
     with pytest.raises(type(error)):
         apply_target(raising(error))
 
 
-def test_what_else_ends_a_call_is_a_lost_worker() -> None:
+def test_other_base_exceptions_become_worker_lost() -> None:
     seen: list[Any] = []
     apply_target(raising(Killed()), callback=seen.append)
     assert seen[0].type.__name__ == "WorkerLostError"
@@ -65,7 +65,7 @@ def test_what_else_ends_a_call_is_a_lost_worker() -> None:
         apply_target(raising(Killed()), propagate=(Killed,))
 
 
-def test_the_solo_pool_calls_at_once_and_tells_that_it_is_a_process() -> None:
+def test_the_solo_pool_calls_inline_and_sends_process_init() -> None:
     told: list[Any] = []
 
     @worker_process_init.connect(weak=False)
@@ -156,7 +156,7 @@ def test_a_pool_without_a_worker_has_a_fixed_size() -> None:
         BasePool(3).grow()
 
 
-def test_the_pool_of_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_custom_pool_is_loaded_from_the_environment(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("CELERY_CUSTOM_WORKER_POOL", "celery.concurrency.solo:TaskPool")
     assert concurrency.get_implementation("custom") is solo.TaskPool
     assert "custom" in concurrency.get_available_pool_names()
@@ -223,7 +223,7 @@ def test_a_pool_runs_the_task_of_a_request() -> None:
     assert request.worker_pid == os.getpid()
 
 
-def test_what_is_revoked_is_not_given_to_the_pool() -> None:
+def test_a_revoked_request_is_not_given_to_the_pool() -> None:
     request = a_request()
     state.revoked.add(request.id)
     with pytest.raises(TaskRevokedError):
@@ -231,7 +231,7 @@ def test_what_is_revoked_is_not_given_to_the_pool() -> None:
     state.revoked.discard(request.id)
 
 
-def test_the_end_of_a_request_waits_for_its_begin() -> None:
+def test_terminate_waits_until_the_request_is_accepted() -> None:
     request, pool = a_request(), Recording()
     request.terminate(pool, "TERM")
     assert pool.ended == []

@@ -57,7 +57,7 @@ def work(app: Celery) -> None:
     Worker(engine_for(app, pool="solo"), queues=["celery"], name="w1@box").run_until_idle(10)
 
 
-def test_it_sees_headers_body_and_place_of_a_task(app: Celery, sent: Sent) -> None:
+def test_a_patched_producer_sees_headers_body_and_routing(app: Celery, sent: Sent) -> None:
     result = app.tasks["t.add"].apply_async((1,), {"y": 2}, task_id="id-1", headers={"own": "x"})
     (one,) = sent
     shown = {name: one["headers"][name] for name in ("task", "id", "retries", "own")}
@@ -81,7 +81,7 @@ def test_each_task_of_a_group_and_the_first_of_a_chain_is_seen_and_all_run(
     assert result.parent.get(timeout=1) == [2, 3]
 
 
-def test_headers_that_it_adds_arrive_with_the_task(
+def test_headers_added_by_a_patched_producer_reach_the_task(
     app: Celery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     original: Any = Producer._publish
@@ -105,7 +105,7 @@ def test_a_producer_that_does_not_publish_stores_nothing(
     assert engine_for(app).transport.get(["id-1"]) == [None]
 
 
-def test_nothing_of_kombus_is_used_as_long_as_nothing_is_replaced(
+def test_kombu_is_not_used_unless_it_is_patched(
     app: Celery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(*args: Any, **kwargs: Any) -> None:
@@ -116,7 +116,7 @@ def test_nothing_of_kombus_is_used_as_long_as_nothing_is_replaced(
     app.tasks["t.add"].delay(1)
 
 
-def test_apps_of_a_process_share_the_broker_in_memory(app: Celery) -> None:
+def test_apps_in_one_process_share_the_memory_broker(app: Celery) -> None:
     other = Celery("o", broker="memory://", backend="rpc://", set_as_current=False)
     try:
         sent = other.send_task("t.add", (1,))

@@ -43,7 +43,7 @@ class Worker(threading.Thread):
         self.value = number
 
 
-def test_a_session() -> None:
+def test_a_debugger_session_works_over_a_socket() -> None:
     printed = sys.stdout
     worker = Worker()
     assert worker.listens.wait(20)
@@ -61,7 +61,7 @@ def test_a_session() -> None:
     assert sys.stdout is printed
 
 
-def test_a_port_that_is_taken_is_passed_over() -> None:
+def test_a_busy_port_is_skipped() -> None:
     with socket.socket() as taken:
         taken.bind((rdb.CELERY_RDB_HOST, 0))
         taken.listen(1)

@@ -98,7 +98,7 @@ def failure(error: BaseException) -> ExceptionInfo:
         return ExceptionInfo()
 
 
-def test_a_class_of_the_programs_own_hears_of_every_end(app: Celery) -> None:
+def test_a_custom_request_class_is_notified_of_every_outcome(app: Celery) -> None:
     HEARD.clear()
     task = app.task(name="t.divide", base=Heard)(divide)
     with start_worker(app, pool="solo", perform_ping_check=False):
@@ -111,7 +111,7 @@ def test_a_class_of_the_programs_own_hears_of_every_end(app: Celery) -> None:
     ]
 
 
-def test_executing_runs_stores_and_acknowledges(app: Celery, task: Any) -> None:
+def test_execute_runs_stores_and_acknowledges(app: Celery, task: Any) -> None:
     fate = Fate()
     request = request_of(app, fate, 4, 2)
     assert request.execute() == 2
@@ -146,12 +146,12 @@ def test_a_message_that_has_expired_is_revoked(app: Celery, task: Any) -> None:
 
 
 @pytest.mark.parametrize("name", ["eta", "expires"])
-def test_an_instant_must_be_one(app: Celery, task: Any, name: str) -> None:
+def test_an_invalid_eta_or_expiry_is_refused(app: Celery, task: Any, name: str) -> None:
     with pytest.raises(InvalidTaskError, match=name):
         request_of(app, Fate(), 4, 2, **{name: "soon"})
 
 
-def test_a_stamp_revokes(app: Celery, task: Any) -> None:
+def test_a_revoked_stamp_revokes_the_request(app: Celery, task: Any) -> None:
     state.revoked_stamps["customer"] = ["7"]
     stamped = {"stamped_headers": ["customer"], "stamps": {"customer": ["7", "8"]}}
     assert request_of(app, Fate(), 4, 2, **stamped).revoked()
@@ -168,7 +168,7 @@ def test_a_stamp_revokes(app: Celery, task: Any) -> None:
         (Terminated("9"), ["ack"]),
     ],
 )
-def test_what_the_broker_is_told_of_a_failure(
+def test_a_failure_is_acknowledged_or_rejected_as_configured(
     app: Celery, task: Any, error: Exception, told: list[str]
 ) -> None:
     task.acks_late = True
@@ -177,7 +177,7 @@ def test_what_the_broker_is_told_of_a_failure(
     assert fate.told == told
 
 
-def test_a_lost_worker_s_message_goes_back_where_the_task_says_so(app: Celery) -> None:
+def test_a_lost_workers_message_is_requeued_if_the_task_asks_for_it(app: Celery) -> None:
     options = {"acks_late": True, "reject_on_worker_lost": True}
     app.task(name="t.divide", **options)(divide)
     fate, told = Fate(), Told()
@@ -202,7 +202,7 @@ def test_a_lost_worker_s_message_goes_back_where_the_task_says_so(app: Celery) -
         (KeyboardInterrupt(), "KeyboardInterrupt"),
     ],
 )
-def test_a_task_that_leaves_its_process_is_lost_with_it(
+def test_a_task_that_exits_its_process_is_a_lost_worker(
     app: Celery, task: Any, error: BaseException, manner: str
 ) -> None:
     request = request_of(app, Fate(), 4, 2)
@@ -211,7 +211,7 @@ def test_a_task_that_leaves_its_process_is_lost_with_it(
     assert repr(stored.result) == f"WorkerLostError('Worker exited prematurely: {manner}.')"
 
 
-def test_arguments_that_are_none_are_given_back_as_a_failure(app: Celery, task: Any) -> None:
+def test_invalid_arguments_are_returned_as_a_failure(app: Celery, task: Any) -> None:
     kwargs: Any = "foo"
     request = Request(TaskMessage("t.divide", args=(), kwargs=kwargs), app=app)
     with pytest.warns(RuntimeWarning, match="Exception raised outside body: InvalidTaskError"):
@@ -219,12 +219,12 @@ def test_arguments_that_are_none_are_given_back_as_a_failure(app: Celery, task: 
     assert isinstance(failed.exception.exc, InvalidTaskError)
 
 
-def test_memory_that_is_over_is_everybodys_concern(app: Celery, task: Any) -> None:
+def test_a_memory_error_propagates_to_the_worker(app: Celery, task: Any) -> None:
     with pytest.raises(MemoryError):
         request_of(app, Fate(), 4, 2).on_failure(failure(MemoryError()))
 
 
-def test_a_hard_limit_is_told_of_to_hooks_signals_and_the_backend(app: Celery) -> None:
+def test_a_hard_limit_reaches_hooks_signals_and_the_backend(app: Celery) -> None:
     told: list[Any] = []
 
     class Hooked(Task):
@@ -250,9 +250,7 @@ def test_a_hard_limit_is_told_of_to_hooks_signals_and_the_backend(app: Celery) -
     assert app.AsyncResult(request.id).state == states.FAILURE
 
 
-def test_the_message_decides_whether_a_result_is_stored_or_else_the_task(
-    app: Celery, task: Any
-) -> None:
+def test_the_messages_ignore_result_overrides_the_tasks(app: Celery, task: Any) -> None:
     task.ignore_result = True
     assert request_of(app, Fate(), 4, 2).ignore_result
     assert not request_of(app, Fate(), 4, 2, ignore_result=False).ignore_result
@@ -261,7 +259,7 @@ def test_the_message_decides_whether_a_result_is_stored_or_else_the_task(
     assert request_of(app, Fate(), 4, 2).store_errors
 
 
-def test_a_class_for_one_task_of_one_worker(app: Celery, task: Any) -> None:
+def test_create_request_cls_binds_a_task_and_a_worker(app: Celery, task: Any) -> None:
     made = create_request_cls(Telling, task, None, "w@host", None, app=app)
     request = made(TaskMessage("t.divide", args=(4, 2)))
     assert (request.task, request.hostname, request.app) == (task, "w@host", app)

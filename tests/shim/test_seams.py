@@ -67,7 +67,7 @@ def test_send_task_of_the_class_may_be_replaced(
     assert app.send_task("some.task") == (app, "some.task")
 
 
-def test_tasks_are_found_in_the_registry_of_old(app: Celery) -> None:
+def test_tasks_are_found_in_the_legacy_registry(app: Celery) -> None:
     registry = importlib.import_module("celery.registry")
     task = app.task(lambda: None, name="known")
     before = _state.get_current_app()
@@ -87,7 +87,7 @@ def test_tasks_are_found_in_the_registry_of_old(app: Celery) -> None:
         before.set_current()
 
 
-def test_a_serializer_of_the_programs_own(app: Celery) -> None:
+def test_a_custom_serializer_is_used(app: Celery) -> None:
     kombu.serialization.register("own", repr, eval, content_type="application/x-own")
     try:
         app.conf.update(accept_content=["own", "json"], task_serializer="own")
@@ -121,7 +121,7 @@ class OwnApp(Celery):
     log_cls = f"{__name__}:OwnLogging"
 
 
-def test_classes_named_by_an_app_class() -> None:
+def test_an_app_subclass_can_name_its_component_classes() -> None:
     with OwnApp("own", broker="memory://", set_as_current=False) as app:
         assert isinstance(app.tasks, OwnRegistry)
         assert isinstance(app.log, OwnLogging)
@@ -138,7 +138,7 @@ def test_the_task_class_may_be_assigned(app: Celery) -> None:
     assert bound._app is app
 
 
-def test_on_bound_hears_of_the_app(app: Celery) -> None:
+def test_on_bound_receives_the_app(app: Celery) -> None:
     heard = []
 
     class Hearing(Task):
@@ -159,7 +159,7 @@ def test_unknown_options_of_a_task_are_attributes(app: Celery) -> None:
 # -- the request ---------------------------------------------------------------------------------
 
 
-def test_a_request_takes_what_programs_put_on_it(app: Celery) -> None:
+def test_a_request_accepts_custom_attributes(app: Celery) -> None:
     seen: dict[str, Any] = {}
 
     @app.task(bind=True)  # type: ignore[untyped-decorator]  # as in Celery
@@ -215,7 +215,7 @@ class OwnBackend(BaseDictBackend):
         del self.rows[task_id]
 
 
-def test_a_backend_that_keeps_rows(app: Celery) -> None:
+def test_a_custom_row_based_backend_works(app: Celery) -> None:
     backend = OwnBackend(app)
     backend.store_result("ok", {"x": 1}, states.SUCCESS)
     backend.store_result("bad", KeyError("k"), states.FAILURE, traceback="tb")
@@ -241,7 +241,7 @@ def test_the_parameters_of_a_redis_url_may_be_changed(app: Celery) -> None:
     assert made.redis.__name__ == "redis"
 
 
-def test_results_that_are_made_by_hand() -> None:
+def test_results_can_be_constructed_by_hand() -> None:
     rejected: Any = EagerResult(None, None, states.REJECTED)
     assert (rejected.state, rejected.ready()) == (states.REJECTED, True)
 
@@ -256,7 +256,7 @@ def test_results_that_are_made_by_hand() -> None:
     assert known.result == 3
 
 
-def test_results_go_through_pickle(app: Celery) -> None:
+def test_results_can_be_pickled(app: Celery) -> None:
     before = _state.get_current_app()
     app.set_current()
     try:
@@ -268,7 +268,7 @@ def test_results_go_through_pickle(app: Celery) -> None:
     assert AsyncResult("some-id", app=app).__reduce_args__()[0] == "some-id"
 
 
-def test_tasks_that_ask_whether_to_go_on(app: Celery) -> None:
+def test_abortable_tasks_can_be_aborted(app: Celery) -> None:
     task = app.task(lambda self: self.is_aborted(), name="long", base=AbortableTask, bind=True)
     result = task.AsyncResult("x")
     assert isinstance(result, AbortableAsyncResult)
@@ -299,7 +299,7 @@ def task_events(state: State, count: int) -> None:
         state.event({**event, "local_received": 1.0, "timestamp": 1.0 + number})
 
 
-def test_a_state_is_subclassed_limited_and_kept(tmp_path: Path) -> None:
+def test_event_state_can_be_subclassed_limited_and_saved(tmp_path: Path) -> None:
     state = Counting(max_tasks_in_memory=2)
     task_events(state, 3)
     assert state.counted == ["task-received"] * 3
@@ -318,7 +318,7 @@ def test_a_state_is_subclassed_limited_and_kept(tmp_path: Path) -> None:
 # -- logs ----------------------------------------------------------------------------------------
 
 
-def test_formats_and_proxies_that_programs_use(app: Celery) -> None:
+def test_the_task_formatter_and_logging_proxy_work_standalone(app: Celery) -> None:
     from celery.app.defaults import DEFAULT_TASK_LOG_FMT
 
     record = logging.LogRecord("x", logging.INFO, "f", 1, "hello", (), None)
@@ -359,11 +359,11 @@ def test_loggers_have_the_names_of_their_modules(module: str, name: str | None) 
         *("celery.worker.control", "celery.worker.state", "celery.worker.strategy"),
     ],
 )
-def test_modules_are_where_they_were(module: str) -> None:
+def test_modules_keep_their_import_paths(module: str) -> None:
     assert importlib.import_module(module).__name__ == module
 
 
-def test_what_is_patched_is_there() -> None:
+def test_commonly_patched_attributes_exist() -> None:
     """Names that libraries replace by assignment."""
     for path in (
         *("celery.platforms:close_open_fds", "celery.utils.term:imgcat"),

@@ -88,7 +88,7 @@ def notes_of(program: Any) -> list[list[str]]:
 
 
 @pytest.mark.parametrize("pool", ["prefork", "threads", "solo"])
-def test_messages_are_collected_by_number_and_by_time(program: Any, pool: str) -> None:
+def test_messages_are_batched_by_count_and_by_time(program: Any, pool: str) -> None:
     program.add_to_tasks(
         BATCHED
         + """
@@ -128,7 +128,7 @@ def collect(requests):
 
 @pytest.mark.parametrize("late", [None, True])
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
-def test_a_batch_whose_worker_dies_is_done_again(program: Any, pool: str, late: Any) -> None:
+def test_a_batch_whose_worker_dies_runs_again(program: Any, pool: str, late: Any) -> None:
     victim = "os.getpid()" if pool == "threads" else 'int(open("worker").read())'
     program.add_to_tasks(BATCHED + DYING.format(late=late, every=3, victim=victim))
     short = {"TASKMQ_LEASE": "1"}
@@ -143,9 +143,7 @@ def test_a_batch_whose_worker_dies_is_done_again(program: Any, pool: str, late: 
 
 
 @pytest.mark.parametrize("how", ["stop", "kill"])
-def test_what_was_collected_and_not_done_is_there_for_the_next_worker(
-    program: Any, how: str
-) -> None:
+def test_an_unfinished_batch_is_left_for_the_next_worker(program: Any, how: str) -> None:
     program.add_to_tasks(
         BATCHED
         + """
@@ -178,7 +176,7 @@ def app() -> Iterator[Celery]:
     made.close()
 
 
-def test_it_is_acknowledged_rejected_or_comes_again(app: Celery) -> None:
+def test_a_message_is_acknowledged_rejected_or_requeued(app: Celery) -> None:
     seen: list[str] = []
 
     class Sorting(Task):
@@ -216,7 +214,7 @@ def test_it_is_acknowledged_rejected_or_comes_again(app: Celery) -> None:
     assert (seen.count("again"), seen.count("raising")) == (3, 2)
 
 
-def test_the_usual_strategy_runs_the_task(app: Celery) -> None:
+def test_the_default_strategy_runs_the_task(app: Celery) -> None:
     seen: list[str] = []
 
     class Watched(Task):
@@ -241,7 +239,7 @@ def test_the_usual_strategy_runs_the_task(app: Celery) -> None:
     assert sorted(seen) == sorted(each.id for each in results)
 
 
-def test_messages_of_protocol_1_become_those_of_protocol_2() -> None:
+def test_protocol_1_messages_are_converted_to_protocol_2() -> None:
     message = SimpleNamespace(headers={"sentry": 1})
     body = {
         "task": "t",

@@ -85,7 +85,7 @@ def terminate(client, worker, **options):
 
 
 @pytest.mark.parametrize("method", ["fork", "spawn"])
-def test_a_prefork_child(program, client, method):
+def test_a_prefork_child_handles_forks_coroutines_limits_and_terminate(program, client, method):
     worker = program.ready_worker("-c1", f"--pool-start-method={method}")
     assert client.call("fork") == -15
     assert client.call("coroutine") == "second try"
@@ -97,7 +97,7 @@ def test_a_prefork_child(program, client, method):
     assert client.call("new") == 5
 
 
-def test_other_signals_and_a_requeued_timeout(program, client):
+def test_terminate_accepts_other_signals_and_a_timeout_can_requeue(program, client):
     worker = program.ready_worker("-c1")
     assert terminate(client, worker, signal="SIGUSR1") == "SoftTimeLimitExceeded"
     assert client.call("slow_once") is True
@@ -119,7 +119,7 @@ def test_a_fork_from_a_thread_can_be_terminated(program, client):
 
 @pytest.mark.parametrize("client", [None, "redis", "postgres", "rabbitmq"], indirect=True)
 @pytest.mark.parametrize("pool", ["gevent", "eventlet"])
-def test_a_green_pool(program, client, pool):
+def test_a_green_pool_handles_limits_and_terminate(program, client, pool):
     worker = program.ready_worker("-P", pool, "-c1")
     assert isinstance(client.call("hang", soft_time_limit=0.1), SoftTimeLimitExceeded)
     assert isinstance(client.call("hang", time_limit=0.1), TimeLimitExceeded)

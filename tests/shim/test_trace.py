@@ -85,7 +85,7 @@ def told() -> Iterator[list[str]]:
 # -- what it gives -------------------------------------------------------------------------------
 
 
-def test_a_success(app: Celery) -> None:
+def test_a_success_returns_the_value_and_runtime(app: Celery) -> None:
     ended = run(app.task(lambda x, y: x + y, name="t.add"), 1, 2)
     assert (ended.retval, ended.info, ended.retstr) == (3, None, "3")
     assert ended.runtime >= 0
@@ -102,14 +102,16 @@ def test_a_success(app: Celery) -> None:
     ],
 )
 @pytest.mark.parametrize("eager", [False, True])
-def test_any_other_end(app: Celery, error: Exception, state: str, eager: bool) -> None:
+def test_other_outcomes_return_their_state_and_exception(
+    app: Celery, error: Exception, state: str, eager: bool
+) -> None:
     ended = run(failing(app, error), eager=eager)
     assert (ended.info.state, ended.info.retval) == (state, error)
     assert isinstance(ended.retval, ExceptionInfo)
     assert (ended.runtime, ended.retstr) == (None, None)
 
 
-def test_the_exception_of_a_failure_is_itself(app: Celery) -> None:
+def test_a_failure_keeps_the_original_exception(app: Celery) -> None:
     error = ValueError("x")
     ended = run(failing(app, error))
     assert ended.retval.exception is error
@@ -129,7 +131,7 @@ def test_ignore_and_reject_never_propagate(app: Celery, error: Exception) -> Non
 
 
 @pytest.mark.parametrize("error", [KeyboardInterrupt(), SystemExit(3)])
-def test_what_is_no_exception_passes_through(
+def test_a_base_exception_passes_through(
     app: Celery, error: BaseException, told: list[str]
 ) -> None:
     with pytest.raises(type(error)):
@@ -159,7 +161,7 @@ def test_what_is_no_exception_passes_through(
         (Reject("why"), ["task_failure", "task_postrun REJECTED"]),
     ],
 )
-def test_hooks_and_signals_in_order(
+def test_hooks_and_signals_run_in_order(
     app: Celery, told: list[str], error: Exception | None, expected: list[str]
 ) -> None:
     if error is None:
@@ -169,7 +171,7 @@ def test_hooks_and_signals_in_order(
     assert told == ["task_prerun", "before_start", *expected]
 
 
-def test_the_request_is_current_meanwhile_and_gone_afterwards(app: Celery) -> None:
+def test_the_request_is_current_only_during_the_run(app: Celery) -> None:
     seen: list[Any] = []
     task = app.task(
         lambda self: seen.append((self.request.id, self.request.called_directly)),
@@ -182,7 +184,7 @@ def test_the_request_is_current_meanwhile_and_gone_afterwards(app: Celery) -> No
     assert task.request_stack.top is None
 
 
-def test_a_failure_is_signalled_with_all_that_is_known(app: Celery) -> None:
+def test_the_failure_signal_has_all_its_arguments(app: Celery) -> None:
     seen: dict[str, Any] = {}
 
     def keep(**fields: Any) -> None:
@@ -249,7 +251,7 @@ def test_keyword_arguments_must_be_a_mapping(app: Celery) -> None:
         assert tracer("id-1", [], None, {}).info is None
 
 
-def test_a_failing_cleanup_changes_nothing(
+def test_a_failing_cleanup_does_not_affect_the_result(
     app: Celery, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     def fail() -> None:
@@ -273,7 +275,7 @@ def test_a_failing_cleanup_changes_nothing(
         (Retry(exc=OSError("o"), when=3), "INFO", "retry: Retry in 3s: OSError('o')", False),
     ],
 )
-def test_the_log_line(
+def test_each_outcome_is_logged_at_its_level(
     app: Celery,
     caplog: pytest.LogCaptureFixture,
     error: Exception,
@@ -299,7 +301,7 @@ def test_the_success_line_can_be_replaced_and_carries_its_fields(
     assert record.data["return_value"] == "7"  # type: ignore[attr-defined]  # put there by extra=
 
 
-def test_a_shadow_name_is_what_the_log_has(app: Celery, caplog: pytest.LogCaptureFixture) -> None:
+def test_the_log_uses_the_shadow_name(app: Celery, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     task = app.task(lambda: 1, name="t.one")
     trace.build_tracer(task.name, task, app=app)("id-1", [], {}, {"id": "id-1", "shadow": "S"})
@@ -333,7 +335,7 @@ def again(app: Celery) -> Iterator[Any]:
     trace.successful_requests.discard(task_id)
 
 
-def test_what_has_succeeded_is_not_run_again(again: Any) -> None:
+def test_a_redelivered_task_that_succeeded_is_not_run_again(again: Any) -> None:
     answer, runs = again()
     assert (answer.retval, runs) == (1, 1)
     answer, runs = again()
@@ -341,7 +343,7 @@ def test_what_has_succeeded_is_not_run_again(again: Any) -> None:
     assert again.task_id in trace.successful_requests
 
 
-def test_whoever_settles_it_is_told_of_the_earlier_result(again: Any) -> None:
+def test_a_skipped_redelivery_reports_the_earlier_result(again: Any) -> None:
     again()
     for _ in range(2):  # in another process, and in one that knows of it
         told: list[Any] = []
@@ -349,15 +351,13 @@ def test_whoever_settles_it_is_told_of_the_earlier_result(again: Any) -> None:
         assert told == [1]
 
 
-def test_what_comes_for_the_first_time_is_run(again: Any) -> None:
+def test_a_first_delivery_is_run(again: Any) -> None:
     again()
     answer, runs = again(delivery_info={"redelivered": False})
     assert (answer.retval, runs) == (2, 2)
 
 
-def test_what_follows_is_sent_by_whoever_finds_it_missing(
-    again: Any, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_redelivery_sends_missing_successors(again: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     sent: list[Any] = []
     monkeypatch.setattr(
         "celery.app.trace.follow_up",
@@ -369,7 +369,7 @@ def test_what_follows_is_sent_by_whoever_finds_it_missing(
     assert sent == [(1, again.task_id)]
 
 
-def test_what_follows_cannot_be_sent_keeps_the_message(
+def test_a_failure_to_send_successors_keeps_the_message(
     again: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(*args: Any) -> None:
@@ -409,13 +409,15 @@ def test_a_failure_of_a_message_comes_with_its_traceback(app: Celery) -> None:
     assert (code, type(einfo)) == (1, ExceptionInfo)
 
 
-def test_the_fast_way_needs_a_worker(app: Celery, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_fast_trace_needs_worker_optimizations(
+    app: Celery, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(trace, "_localized", [])
     with pytest.raises(RuntimeError, match="setup_worker_optimizations"):
         trace.fast_trace_task("t.any", "id-1", {}, ([], {}, {}), None, None)
 
 
-def test_rejected_by_a_hook(app: Celery) -> None:
+def test_a_hook_can_reject_the_task(app: Celery) -> None:
     class Picky(Task):
         def on_success(self, *args: Any) -> None:
             raise Reject("not this", requeue=True)
@@ -425,7 +427,7 @@ def test_rejected_by_a_hook(app: Celery) -> None:
         run(task)
 
 
-def test_the_frames_of_a_body_that_failed_are_let_go(app: Celery) -> None:
+def test_the_frames_of_a_failed_task_are_released(app: Celery) -> None:
     def holding() -> None:
         held = object()
         raise KeyError(str(held))

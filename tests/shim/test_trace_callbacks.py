@@ -53,13 +53,13 @@ def run(app: Any, name: str, *args: Any, **request: Any) -> Any:
     return tracer("id-1", list(args), {}, {"id": "id-1", "root_id": "root", **request})
 
 
-def test_callbacks_get_the_value_and_know_where_they_come_from(app: Any, seen: list[Any]) -> None:
+def test_callbacks_get_the_value_and_their_parent_id(app: Any, seen: list[Any]) -> None:
     links = [app.tasks["t.add"].s(10), app.tasks["t.add"].s(20)]
     assert run(app, "t.add", 1, 2, callbacks=links).retval == 3
     assert seen[1:] == [(3, 10, "id-1", "root"), (3, 20, "id-1", "root")]
 
 
-def test_the_rest_of_a_chain_goes_along_with_its_last_entry(
+def test_the_rest_of_a_chain_is_sent_with_its_next_step(
     app: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     sent: list[Any] = []

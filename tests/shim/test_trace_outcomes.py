@@ -78,7 +78,7 @@ def test_error_callbacks_are_called_for_a_task_that_is_rejected(app: Any) -> Non
     assert told == [(sent.id, "reject requeue=False: no such customer")]
 
 
-def test_reject_with_requeue_gives_the_job_back(app: Any) -> None:
+def test_reject_with_requeue_releases_the_job(app: Any) -> None:
     runs: list[int] = []
 
     @app.task
@@ -105,7 +105,7 @@ def test_ignore_ends_the_job_without_a_result(app: Any) -> None:
     assert (sent.state, sent.result) == ("PENDING", None)
 
 
-def test_retries_wait_as_asked(app: Any) -> None:
+def test_retries_wait_for_their_eta_or_countdown(app: Any) -> None:
     @app.task(bind=True)
     def later(self: Any, when: str) -> None:
         now = datetime.datetime.now(datetime.timezone.utc)
@@ -184,7 +184,7 @@ def test_a_value_that_cannot_be_stored_fails_the_task(app: Any) -> None:
     assert told == ["EncodeError"]
 
 
-def test_nothing_is_encoded_where_nobody_wants_the_value(app: Any) -> None:
+def test_an_ignored_result_is_not_encoded(app: Any) -> None:
     @app.task(ignore_result=True)
     def odd() -> object:
         return object()
@@ -217,7 +217,7 @@ def test_a_task_that_exits_fails_and_does_not_end_the_worker(app: Any) -> None:
     assert (first.state, second.get(timeout=1)) == ("FAILURE", "here")
 
 
-def test_what_a_task_knows_of_its_run(app: Any) -> None:
+def test_the_request_has_the_details_of_the_run(app: Any) -> None:
     seen: dict[str, Any] = {}
 
     @app.task(bind=True)

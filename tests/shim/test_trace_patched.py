@@ -66,7 +66,7 @@ def test_build_tracer_is_looked_up_when_a_task_first_runs(
     assert (positional[0], list(positional[1]), positional[2]) == ("id-1", [1], {})
 
 
-def test_a_run_that_is_replaced_on_the_instance_is_the_one_that_runs(app: Celery) -> None:
+def test_a_run_method_replaced_on_the_instance_is_used(app: Celery) -> None:
     task = app.task(lambda x: x, name="t.same")
     assert call(app, task, 1) == 1
     original = task.run
@@ -74,7 +74,7 @@ def test_a_run_that_is_replaced_on_the_instance_is_the_one_that_runs(app: Celery
     assert call(app, task, 2) == 20
 
 
-def test_a_call_that_is_overridden_goes_through_it_and_stays_one_run(app: Celery) -> None:
+def test_an_overridden_call_method_is_used_within_one_run(app: Celery) -> None:
     seen: list[Any] = []
 
     class Outer(Task):
@@ -98,7 +98,7 @@ def test_a_call_that_is_overridden_goes_through_it_and_stays_one_run(app: Celery
     ]
 
 
-def test_what_counts_as_overridden(app: Celery, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_task_has_custom_detects_overrides(app: Celery, monkeypatch: pytest.MonkeyPatch) -> None:
     class Own(Task):
         def on_success(self, *args: Any) -> None: ...
 
@@ -111,7 +111,7 @@ def test_what_counts_as_overridden(app: Celery, monkeypatch: pytest.MonkeyPatch)
     assert trace.task_has_custom(plain, "__call__")
 
 
-def test_a_patched_call_of_the_base_class_is_what_runs(
+def test_a_patched_call_method_of_the_base_class_is_used(
     app: Celery, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     original = BaseTask.__call__
@@ -132,7 +132,7 @@ def test_trace_task_builds_the_tracer_once(app: Celery) -> None:
     assert task.__trace__ is built
 
 
-def test_worker_optimizations_make_the_app_the_processs(app: Celery) -> None:
+def test_worker_optimizations_set_the_process_wide_app(app: Celery) -> None:
     from celery import _state
 
     before = _state._tls.current_app, _state.default_app

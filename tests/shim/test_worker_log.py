@@ -59,7 +59,7 @@ def test_a_logger_without_configuration_is_silent() -> None:
     assert get_logger(logging.getLogger("proj.given")) is logging.getLogger("proj.given")
 
 
-def test_levels_are_known_by_name_in_any_case() -> None:
+def test_level_names_are_case_insensitive() -> None:
     assert [mlevel(level) for level in ("info", "INFO", 10, None, 0)] == [20, 20, 10, None, 0]
     with pytest.raises(KeyError):
         mlevel("nope")
@@ -93,7 +93,7 @@ def test_printed_lines_become_records(stream: io.StringIO) -> None:
     assert proxy.write("more") == 0
 
 
-def test_what_a_signal_handler_prints_is_not_logged(
+def test_output_from_a_signal_handler_is_not_logged(
     stream: io.StringIO, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     real = io.StringIO()
@@ -104,7 +104,7 @@ def test_what_a_signal_handler_prints_is_not_logged(
     assert (real.getvalue(), stream.getvalue()) == ("bye\n", "")
 
 
-def test_a_circle_of_loggers_is_an_error() -> None:
+def test_a_logger_cycle_is_an_error() -> None:
     one, two = logging.getLogger("taskmq.test.one"), logging.getLogger("taskmq.test.two")
     before = one.parent, two.parent
     one.parent, two.parent = two, one
@@ -115,7 +115,7 @@ def test_a_circle_of_loggers_is_an_error() -> None:
         one.parent, two.parent = before
 
 
-def test_logging_setup_takes_what_it_does_not_know() -> None:
+def test_logging_setup_accepts_unknown_keywords() -> None:
     """Programs that override parts of it pass arguments of their own."""
     app = Celery("own", set_as_current=False)
     found = app.log.setup_handlers(
@@ -127,7 +127,7 @@ def test_logging_setup_takes_what_it_does_not_know() -> None:
         found.handlers.clear()
 
 
-def test_what_a_handler_prints_is_not_logged_again(stream: io.StringIO) -> None:
+def test_output_from_a_log_handler_is_not_logged_again(stream: io.StringIO) -> None:
     logger = logging.getLogger("taskmq.test.proxy")
     proxy = LoggingProxy(logger, "INFO")
 
@@ -175,7 +175,7 @@ def logging_as_before() -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("logging_as_before")
-def test_the_date_format_of_the_settings() -> None:
+def test_the_date_format_comes_from_the_settings() -> None:
     app = Celery("proj", set_as_current=False, broker="memory://")
     app.conf.update(worker_log_datefmt="%H", worker_task_log_datefmt="%M")
     log = Seen(app)

@@ -61,7 +61,7 @@ def test_placeholders_are_expanded(text: str, expected: str) -> None:
     assert host_format(text, "box.example.com") == expected
 
 
-def test_placeholders_for_a_worker_know_its_name() -> None:
+def test_node_format_expands_the_worker_name() -> None:
     assert node_format("/var/run/%n-%h.pid", "w1@box") == "/var/run/w1-box.pid"
 
 
@@ -70,7 +70,7 @@ def test_an_unknown_placeholder_is_named() -> None:
         host_format("w%z")
 
 
-def test_a_pid_file_holds_the_process_id_meanwhile(tmp_path: Path) -> None:
+def test_a_pid_file_holds_the_process_id_until_it_is_released(tmp_path: Path) -> None:
     path = tmp_path / "worker.pid"
     with create_pidlock(path):
         assert path.read_text() == f"{os.getpid()}\n"
@@ -111,14 +111,14 @@ def test_a_pid_file_that_cannot_be_written_is_an_error(tmp_path: Path) -> None:
         Pidfile(tmp_path / "missing" / "worker.pid").acquire()
 
 
-def test_signals_go_by_name() -> None:
+def test_signals_are_looked_up_by_name() -> None:
     assert platforms.signals.signum("TERM") == platforms.signals.signum("SIGTERM") == signal.SIGTERM
     assert platforms.signal_name(signal.SIGTERM) == "TERM"
     assert not platforms.signals.supported("NOSUCH")
     platforms.signals["NOSUCH"] = lambda *_: None  # a system without it: nothing happens
 
 
-def test_users_and_groups_go_by_name_or_number() -> None:
+def test_users_and_groups_are_looked_up_by_name_or_id() -> None:
     assert platforms.parse_uid("0") == platforms.parse_uid("root") == 0
     assert platforms.parse_gid("0") == 0
     with pytest.raises(KeyError, match="User does not exist: nosuchuser"):

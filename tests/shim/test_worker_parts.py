@@ -32,7 +32,7 @@ Got = queue.SimpleQueue[Any]
 # -- the worker --------------------------------------------------------------------------------
 
 
-def test_there_is_a_hub_if_it_is_asked_for(app: Celery) -> None:
+def test_a_hub_is_created_on_request(app: Celery) -> None:
     got: Got = queue.SimpleQueue()
 
     class Watching(bootsteps.StartStopStep):
@@ -59,13 +59,13 @@ def test_there_is_a_hub_if_it_is_asked_for(app: Celery) -> None:
     assert not thread.is_alive()
 
 
-def test_there_is_no_hub_that_nobody_wants(app: Celery) -> None:
+def test_no_hub_is_created_by_default(app: Celery) -> None:
     with start_worker(app, perform_ping_check=False) as worker:
         assert worker.hub is None
         assert not worker.should_use_eventloop()
 
 
-def test_a_step_that_requires_the_hub_has_one_where_tasks_run_in_children(app: Celery) -> None:
+def test_a_step_that_requires_the_hub_gets_one_with_a_process_pool(app: Celery) -> None:
     assert not WorkController(app=app, pool="prefork").should_use_eventloop()
 
     class Behind(bootsteps.StartStopStep):
@@ -77,7 +77,7 @@ def test_a_step_that_requires_the_hub_has_one_where_tasks_run_in_children(app: C
     assert not WorkController(app=app, pool="prefork", use_eventloop=False).should_use_eventloop()
 
 
-def test_the_timer_goes_on_when_a_function_raises(
+def test_the_timer_continues_when_a_function_raises(
     app: Celery, caplog: pytest.LogCaptureFixture
 ) -> None:
     got: Got = queue.SimpleQueue()
@@ -89,7 +89,7 @@ def test_the_timer_goes_on_when_a_function_raises(
     assert "Timer error: ZeroDivisionError" in caplog.text
 
 
-def test_a_worker_has_what_the_settings_name(app: Celery) -> None:
+def test_a_worker_is_built_from_the_settings(app: Celery) -> None:
     class Own(Consumer):
         pass
 
@@ -105,7 +105,7 @@ def test_a_worker_has_what_the_settings_name(app: Celery) -> None:
     assert list(app.amqp.queues.consume_from) == ["other"]
 
 
-def test_a_callback_instead_of_the_hook(app: Celery) -> None:
+def test_a_ready_callback_and_the_ready_signal_fire_once(app: Celery) -> None:
     got: Got = queue.SimpleQueue()
     worker = WorkController(app=app, pool="solo", ready_callback=got.put)
     heard: list[Any] = []
@@ -121,7 +121,7 @@ def test_a_callback_instead_of_the_hook(app: Celery) -> None:
     assert heard == [worker.consumer]
 
 
-def test_figures_come_from_the_steps(app: Celery) -> None:
+def test_stats_include_the_info_of_the_steps(app: Celery) -> None:
     class Telling(bootsteps.StartStopStep):
         def info(self, obj: Any) -> dict[str, Any]:
             return {"weather": "fine"}
@@ -137,7 +137,7 @@ def test_figures_come_from_the_steps(app: Celery) -> None:
     assert "password" not in told["broker"]
 
 
-def test_an_agent_lives_with_the_consumer(app: Celery) -> None:
+def test_an_agent_starts_and_stops_with_the_consumer(app: Celery) -> None:
     seen: list[str] = []
 
     class Agent:
@@ -158,7 +158,7 @@ def test_an_agent_lives_with_the_consumer(app: Celery) -> None:
     assert worker.consumer.opened is None
 
 
-def test_the_receiving_side_begins_nothing_new_once_it_is_told(app: Celery) -> None:
+def test_stop_marks_the_consumer_as_closing(app: Celery) -> None:
     worker = WorkController(app=app, pool="solo")
     assert worker.consumer is not None
     assert not worker.consumer.closing
@@ -166,7 +166,7 @@ def test_the_receiving_side_begins_nothing_new_once_it_is_told(app: Celery) -> N
     assert worker.consumer.closing
 
 
-def test_nothing_is_waited_for_where_nothing_runs(app: Celery) -> None:
+def test_soft_shutdown_does_not_wait_on_an_idle_worker(app: Celery) -> None:
     app.conf.worker_soft_shutdown_timeout = 60
     with start_worker(app, perform_ping_check=False) as worker:
         worker.wait_for_soft_shutdown()
@@ -221,7 +221,7 @@ def send(app: Celery, name: str, *args: Any, protocol: int = 2, **options: Any) 
 
 
 @pytest.mark.parametrize("protocol", [1, 2])
-def test_a_task_is_told_of_and_is_to_run(app: Celery, taken: Got, protocol: int) -> None:
+def test_a_received_task_is_announced_and_queued(app: Celery, taken: Got, protocol: int) -> None:
     heard: list[Any] = []
     signals.task_received.connect(lambda request, **_: heard.append(request), weak=False)
     try:
@@ -244,7 +244,7 @@ def test_a_task_waits_until_it_is_due(app: Celery, taken: Got) -> None:
     state.task_ready(request)
 
 
-def test_a_task_waits_for_its_rate(app: Celery, taken: Got) -> None:
+def test_a_task_waits_for_its_rate_limit(app: Celery, taken: Got) -> None:
     app.tasks["t.add"].rate_limit = "5/s"
     first, second = (send(app, "t.add", 1, 2, task_id=f"rate-{n}") for n in (1, 2))
     begun = taken.get(timeout=10)
@@ -267,7 +267,7 @@ def test_a_revoked_task_does_not_run(app: Celery, taken: Got) -> None:
     state.task_ready(request)
 
 
-def test_a_task_that_nobody_knows_fails(app: Celery, taken: Got) -> None:
+def test_an_unknown_task_fails(app: Celery, taken: Got) -> None:
     heard: list[Any] = []
     signals.task_unknown.connect(lambda name, **_: heard.append(name), weak=False)
     try:
@@ -278,7 +278,7 @@ def test_a_task_that_nobody_knows_fails(app: Celery, taken: Got) -> None:
     assert heard == ["t.nowhere"]
 
 
-def test_what_is_no_task_is_rejected(app: Celery, taken: Got) -> None:
+def test_a_message_that_is_not_a_task_is_rejected(app: Celery, taken: Got) -> None:
     heard: list[Any] = []
     signals.task_rejected.connect(lambda exc, **_: heard.append(exc), weak=False)
     try:
@@ -291,7 +291,7 @@ def test_what_is_no_task_is_rejected(app: Celery, taken: Got) -> None:
     assert taken.empty()
 
 
-def test_a_message_for_the_log_is_short() -> None:
+def test_a_logged_message_is_truncated() -> None:
     class Message:
         body = "x" * 3000
 
@@ -303,7 +303,7 @@ def test_a_message_for_the_log_is_short() -> None:
 # -- what it was made with ---------------------------------------------------------------------
 
 
-def test_a_worker_has_a_queue_of_its_own(app: Celery) -> None:
+def test_a_worker_has_a_direct_queue(app: Celery) -> None:
     app.conf.worker_direct = True
     add, place = app.tasks["t.add"], {"exchange": "C.dq2", "routing_key": "w1@box"}
     with start_worker(app, hostname="w1@box", perform_ping_check=False) as worker:
@@ -322,7 +322,7 @@ def test_a_worker_has_a_queue_of_its_own(app: Celery) -> None:
         assert sent == ["w1@box"]
 
 
-def test_another_worker_does_not_take_what_is_for_one(app: Celery) -> None:
+def test_a_direct_task_is_not_taken_by_another_worker(app: Celery) -> None:
     app.conf.worker_direct = True
     with start_worker(app, hostname="w2@box", perform_ping_check=False) as worker:
         theirs = app.tasks["t.add"].apply_async((1, 2), exchange="C.dq2", routing_key="w1@box")
@@ -331,7 +331,7 @@ def test_another_worker_does_not_take_what_is_for_one(app: Celery) -> None:
         assert "w1@box.dq2" not in worker.consumed
 
 
-def test_a_pool_is_made_with_what_the_worker_was_told(app: Celery) -> None:
+def test_a_pool_is_created_with_the_workers_options(app: Celery) -> None:
     class Own(solo.TaskPool):
         pass
 
@@ -346,7 +346,7 @@ def test_a_pool_is_made_with_what_the_worker_was_told(app: Celery) -> None:
     assert str(worker) == worker.hostname
 
 
-def test_children_begin_in_one_of_two_ways(app: Celery) -> None:
+def test_the_start_method_is_fork_or_spawn(app: Celery) -> None:
     assert WorkController(app=app, pool="solo").pool_start_method == "fork"
     assert WorkController(app=app, pool="solo", pool_start_method="spawn").pool_start_method == (
         "spawn"
@@ -355,7 +355,7 @@ def test_children_begin_in_one_of_two_ways(app: Celery) -> None:
         WorkController(app=app, pool="solo", pool_start_method="forkserver")
 
 
-def test_nobody_is_told_the_passwords_of_other_brokers(app: Celery) -> None:
+def test_passwords_of_alternate_brokers_are_hidden(app: Celery) -> None:
     app.conf.update(broker_url="amqp://u:one@h1//;amqp://u:two@h2//")
     consumer = WorkController(app=app, pool="solo").consumer
     assert consumer is not None
@@ -386,7 +386,7 @@ def test_a_consumer_that_is_closed_does_not_start(app: Celery) -> None:
     assert worker.consumer.init_callback is not None  # it is not ready
 
 
-def test_what_waits_for_its_time_is_let_go_when_the_worker_closes(
+def test_scheduled_tasks_are_released_when_the_worker_closes(
     app: Celery, caplog: pytest.LogCaptureFixture
 ) -> None:
     consumer = WorkController(app=app, pool="solo").consumer

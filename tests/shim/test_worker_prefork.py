@@ -92,7 +92,7 @@ def test_a_call_by_name_has_the_limits_of_the_worker(program: Any) -> None:
     assert answers == ["TimeLimitExceeded(0.2)", "SoftTimeLimitExceeded()"]
 
 
-def test_every_child_is_told_when_it_begins_and_ends(program: Any) -> None:
+def test_every_child_gets_the_init_and_shutdown_signals(program: Any) -> None:
     program.add_to_tasks("""
         import os
         from celery.signals import worker_process_init, worker_process_shutdown
@@ -126,7 +126,7 @@ def test_every_child_is_told_when_it_begins_and_ends(program: Any) -> None:
         assert (program.folder / f"ended-{one}-0").exists()
 
 
-def test_terminate_kills_what_runs(program: Any) -> None:
+def test_terminate_kills_a_running_task(program: Any) -> None:
     program.add_to_tasks("""
         import time
 
@@ -150,7 +150,7 @@ def test_terminate_kills_what_runs(program: Any) -> None:
     assert state == ["REVOKED", 3]
 
 
-def test_a_broker_in_memory_keeps_tasks_in_the_workers_process(program: Any) -> None:
+def test_a_memory_broker_keeps_tasks_in_the_workers_process(program: Any) -> None:
     worker = program.ready_worker("-c", "2", CELERY_BROKER_URL="memory://")
     assert worker.stop() == 0
     assert "the broker is local to this process, so tasks run in threads" in worker.output

@@ -15,7 +15,7 @@ ID = r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}"
 STAMP = r"^\[\d{4}-\d\d-\d\d \d\d:\d\d:\d\d,\d{3}: "
 
 
-def test_the_banner_tells_who_it_is_and_what_it_does(program: Any) -> None:
+def test_the_banner_describes_the_worker(program: Any) -> None:
     worker = program.ready_worker("-c", "3", "-P", "threads", "-n", "w1@%h", "-Q", "a,b")
     worker.stop()
     text = worker.output
@@ -92,7 +92,7 @@ def test_retries_are_logged_and_happen(program: Any) -> None:
     assert len(re.findall(r"flaky\[\S+\] received", worker.output)) == 3
 
 
-def test_what_tasks_print_and_log_is_logged(program: Any) -> None:
+def test_task_output_and_log_records_are_logged(program: Any) -> None:
     program.add_to_tasks("""
         @app.task
         def talk():
@@ -105,7 +105,7 @@ def test_what_tasks_print_and_log_is_logged(program: Any) -> None:
     assert worker.wait_for("logged").endswith(f": INFO/MainProcess] proj.talk[{sent}]: logged")
 
 
-def test_only_the_chosen_queues_are_worked_on(program: Any) -> None:
+def test_only_the_selected_queues_are_consumed(program: Any) -> None:
     worker = program.ready_worker("-Q", "a,b", "-X", "b")
     ids = program.ask("""
         import json; from proj import add
@@ -117,7 +117,7 @@ def test_only_the_chosen_queues_are_worked_on(program: Any) -> None:
     assert worker.stop() == 0
 
 
-def test_a_task_that_nobody_knows_waits_for_a_worker_that_does(program: Any) -> None:
+def test_an_unknown_task_waits_for_a_worker_that_has_it(program: Any) -> None:
     program.write("from celery import Celery\napp = Celery('other')\n", "other.py")
     ignorant = program.ready_worker(app="other")
     sent = program.celery("-A", "proj", "call", "proj.add", "-a", "[1, 2]").stdout.strip()
@@ -126,7 +126,7 @@ def test_a_task_that_nobody_knows_waits_for_a_worker_that_does(program: Any) -> 
     program.ready_worker().wait_for(rf"proj\.add\[{sent}\] succeeded")
 
 
-def test_quiet_and_little_logging(program: Any) -> None:
+def test_quiet_mode_prints_only_the_shutdown_line(program: Any) -> None:
     worker = program.worker("-q", "-l", "WARNING", "--pidfile", "w.pid")
     program.ask("""
         import json; from proj import add
@@ -139,7 +139,7 @@ def test_quiet_and_little_logging(program: Any) -> None:
     assert said == ["worker: Warm shutdown (MainProcess)"]
 
 
-def test_a_log_file_takes_the_log(program: Any, tmp_path: Path) -> None:
+def test_the_log_goes_to_the_log_file(program: Any, tmp_path: Path) -> None:
     worker = program.worker("-l", "INFO", "-n", "w1@box", "-f", "%n.log")
     program.ask("""
         import json; from proj import add
@@ -150,7 +150,7 @@ def test_a_log_file_takes_the_log(program: Any, tmp_path: Path) -> None:
     assert "succeeded" not in worker.output
 
 
-def test_purge_deletes_what_waits(program: Any) -> None:
+def test_purge_deletes_waiting_messages(program: Any) -> None:
     for _ in range(2):
         program.celery("-A", "proj", "call", "proj.add", "-a", "[1, 2]")
     worker = program.ready_worker("--purge")
@@ -165,7 +165,7 @@ def test_a_green_pool_without_patches_warns_and_uses_threads(program):
     assert "not monkey-patched, so tasks run in 2 threads" in worker.output
 
 
-def test_options_without_meaning_are_named(program: Any) -> None:
+def test_options_without_effect_are_named(program: Any) -> None:
     ignored = ["--max-tasks-per-child=5", "--time-limit=5", "--autoscale=4,1"]
     quiet = ["--without-gossip", "--without-mingle", "--without-heartbeat", "-O", "fair"]
     worker = program.ready_worker("-P", "threads", "-E", *ignored, *quiet)

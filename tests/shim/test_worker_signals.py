@@ -39,7 +39,7 @@ def told(program: Any) -> list[tuple[str, str, dict[str, str]]]:
     return [json.loads(line) for line in (program.folder / "told").read_text().splitlines()]
 
 
-def test_signals_of_a_workers_life_in_order(program: Any) -> None:
+def test_worker_signals_are_sent_in_order(program: Any) -> None:
     program.add_to_tasks(TELLING)
     worker = program.ready_worker("-P", "solo", "-n", "w1@box")
     program.celery("-A", "proj", "call", "proj.add", "-a", "[1, 2]")
@@ -58,7 +58,7 @@ def test_signals_of_a_workers_life_in_order(program: Any) -> None:
     assert senders["worker_shutdown"] == "<Worker: w1@box (terminating)>"
 
 
-def test_a_received_request_tells_what_came(program: Any) -> None:
+def test_signals_carry_the_request_and_shutdown_details(program: Any) -> None:
     program.add_to_tasks(TELLING)
     worker = program.ready_worker("-n", "w1@box")
     sent = program.celery("-A", "proj", "call", "proj.add", "-a", "[1, 2]").stdout.strip()
@@ -72,7 +72,7 @@ def test_a_received_request_tells_what_came(program: Any) -> None:
     assert fields["worker_shutting_down"] == {"sig": "'SIGTERM'", "how": "'Warm'", "exitcode": "0"}
 
 
-def test_what_holds_a_canvas_together_is_no_task_of_the_programs(program: Any) -> None:
+def test_internal_canvas_jobs_send_no_task_signals(program: Any) -> None:
     program.add_to_tasks(
         TELLING
         + """
@@ -109,7 +109,7 @@ def note(task_id):
     assert all(each.startswith("<Request: proj.") for each in requests)
 
 
-def test_there_is_no_process_of_a_pool_with_threads(program: Any) -> None:
+def test_the_threads_pool_sends_no_process_signals(program: Any) -> None:
     program.add_to_tasks(TELLING)
     assert program.ready_worker("-P", "threads").stop() == 0
     names = {name for name, _, _ in told(program)}
@@ -201,7 +201,7 @@ def test_prints_are_left_alone_on_request(program: Any) -> None:
     assert worker.wait_for("printed") == "printed"
 
 
-def test_what_a_handler_says_gets_out(capfd: pytest.CaptureFixture[str]) -> None:
+def test_safe_say_writes_to_the_real_streams(capfd: pytest.CaptureFixture[str]) -> None:
     safe_say("to the errors")
     safe_say("to the rest", sys.__stdout__)
     safe_say("to nobody", None)

@@ -23,7 +23,7 @@ def test_by_default_there_is_one_slot_for_each_cpu(wanted: Any) -> None:
     assert resolve_concurrency(wanted, Prefork) == (os.cpu_count(), "")
 
 
-def test_a_number_is_that_number() -> None:
+def test_an_explicit_concurrency_is_used_as_given() -> None:
     assert resolve_concurrency(3, Prefork) == (3, "")
     assert resolve_concurrency("3", Threads) == (3, "")
     with pytest.raises(ConfigError, match="a whole number or 'auto', got 'many'"):
@@ -39,7 +39,7 @@ def test_a_number_is_that_number() -> None:
         (9.0, 4, "cgroup cpu quota=9.00, available cpus=4"),
     ],
 )
-def test_auto_heeds_affinity_and_quota(
+def test_auto_respects_affinity_and_quota(
     monkeypatch: pytest.MonkeyPatch, quota: float | None, count: int, told: str
 ) -> None:
     monkeypatch.setattr(sysinfo, "available_cpu_count", lambda: 4)
@@ -50,7 +50,7 @@ def test_auto_heeds_affinity_and_quota(
 
 
 @pytest.mark.parametrize("pool", [Threads, Solo])
-def test_auto_is_for_child_processes(pool: Any) -> None:
+def test_auto_applies_quotas_only_to_the_prefork_pool(pool: Any) -> None:
     count, told = resolve_concurrency("auto", pool)
     assert count == available_cpu_count()
     assert told.startswith("worker_concurrency='auto' only sizes the prefork pool")

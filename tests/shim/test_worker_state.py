@@ -35,7 +35,7 @@ class Named:
         self.id, self.name = id, name
 
 
-def test_a_request_on_its_way_through_a_worker() -> None:
+def test_worker_state_tracks_a_request_from_receipt_to_completion() -> None:
     one = request()
     state.task_scheduled(one)
     assert one in state.scheduled_requests
@@ -50,14 +50,14 @@ def test_a_request_on_its_way_through_a_worker() -> None:
     assert not any(left)
 
 
-def test_what_runs_by_now_is_not_waiting_for_its_time() -> None:
+def test_a_running_task_is_not_listed_as_scheduled() -> None:
     one = request()
     state.task_accepted(one)
     state.task_scheduled(one)
     assert not state.scheduled_requests
 
 
-def test_what_is_revoked_outlives_the_worker(tmp_path: Path) -> None:
+def test_revoked_ids_outlive_the_worker(tmp_path: Path) -> None:
     file = str(tmp_path / "revoked.db")
     state.revoked.add("gone")
     state.Persistent(state, file).save()
@@ -73,7 +73,7 @@ def test_what_is_revoked_outlives_the_worker(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("text", "kind"), [("often", "int"), ("1.5", "int")])
-def test_a_number_in_the_environment_that_is_none(
+def test_an_invalid_number_in_the_environment_is_reported(
     monkeypatch: pytest.MonkeyPatch, text: str, kind: str
 ) -> None:
     monkeypatch.setenv("A_NUMBER", text)

@@ -50,7 +50,7 @@ def starts(folder: Path) -> list[int]:
 
 
 @pytest.mark.parametrize("pool", ["solo", "threads"])
-def test_term_finishes_what_runs_and_exits_with_0(
+def test_term_finishes_running_tasks_and_exits_with_0(
     pool: str, slow: Callable[..., Any], program: Any, tmp_path: Path
 ) -> None:
     worker, sent = slow("-P", pool)
@@ -88,7 +88,7 @@ def test_term_can_be_made_cold(slow: Callable[..., Any]) -> None:
     assert worker.stop(signal.SIGTERM) == 1
 
 
-def test_what_runs_has_some_time_before_a_cold_shutdown(
+def test_running_tasks_get_a_grace_period_before_a_cold_shutdown(
     slow: Callable[..., Any], program: Any, tmp_path: Path
 ) -> None:
     worker, sent = slow("-P", "prefork", "-c", "1", more=GRACE.format(60.0))
@@ -101,7 +101,7 @@ def test_what_runs_has_some_time_before_a_cold_shutdown(
     assert "Restoring" not in worker.output
 
 
-def test_what_has_not_ended_in_that_time_goes_back_to_its_queue(
+def test_tasks_that_outlast_the_grace_period_are_requeued(
     slow: Callable[..., Any], program: Any, tmp_path: Path
 ) -> None:
     worker, sent = slow("-P", "prefork", "-c", "1", more=GRACE.format(0.2))
@@ -111,9 +111,7 @@ def test_what_has_not_ended_in_that_time_goes_back_to_its_queue(
     program.ready_worker().wait_for(rf"slow\[{sent}\] succeeded")
 
 
-def test_a_second_signal_does_not_wait_for_that_time(
-    slow: Callable[..., Any], program: Any
-) -> None:
+def test_a_second_signal_skips_the_grace_period(slow: Callable[..., Any], program: Any) -> None:
     worker, _ = slow("-P", "prefork", "-c", "1", more=GRACE.format(60.0))
     worker.send(signal.SIGQUIT)
     worker.wait_for("Initiating Soft Shutdown")
@@ -121,7 +119,7 @@ def test_a_second_signal_does_not_wait_for_that_time(
     assert "Waiting gracefully for cold shutdown to complete..." in worker.output
 
 
-def test_an_idle_worker_has_nothing_to_wait_for_unless_told(program: Any) -> None:
+def test_an_idle_worker_skips_the_grace_period_unless_configured(program: Any) -> None:
     program.add_to_tasks(GRACE.format(60.0))
     worker = program.ready_worker("-P", "solo")
     assert worker.stop(signal.SIGQUIT) == 1
@@ -134,7 +132,9 @@ def test_an_idle_worker_has_nothing_to_wait_for_unless_told(program: Any) -> Non
     assert "Initiating Soft Shutdown" in worker.output
 
 
-def test_three_interrupts_leave_even_a_task_in_the_main_thread(slow: Callable[..., Any]) -> None:
+def test_three_interrupts_exit_even_with_a_task_in_the_main_thread(
+    slow: Callable[..., Any],
+) -> None:
     worker, _ = slow("-P", "solo")
     for expected in ("Warm shutdown", "Cold shutdown"):
         worker.send(signal.SIGINT)
@@ -161,7 +161,7 @@ def test_a_killed_workers_task_runs_again_in_the_next_and_none_is_lost(
     assert starts(tmp_path) == [first.process.pid, second.process.pid]
 
 
-def test_hup_starts_anew_in_the_same_process(program: Any) -> None:
+def test_hup_restarts_the_worker_in_the_same_process(program: Any) -> None:
     worker = program.ready_worker("-P", "solo")
     worker.send(signal.SIGHUP)
     worker.wait_for("^Restarting celery worker ")
@@ -171,14 +171,14 @@ def test_hup_starts_anew_in_the_same_process(program: Any) -> None:
     assert worker.stop() == 0
 
 
-def test_usr1_shows_where_every_thread_is(program: Any) -> None:
+def test_usr1_dumps_the_stack_of_every_thread(program: Any) -> None:
     worker = program.ready_worker()
     worker.send(signal.SIGUSR1)
     worker.wait_for("most recent call first")
     assert worker.stop() == 0
 
 
-def test_a_pid_file_lets_only_one_worker_in(program: Any, tmp_path: Path) -> None:
+def test_a_pid_file_admits_only_one_worker(program: Any, tmp_path: Path) -> None:
     first = program.ready_worker("--pidfile", "%n.pid", "-n", "w1@box")
     path = tmp_path / "w1.pid"
     assert path.read_text() == f"{first.process.pid}\n"
@@ -189,7 +189,7 @@ def test_a_pid_file_lets_only_one_worker_in(program: Any, tmp_path: Path) -> Non
     assert not path.exists()
 
 
-def test_detached_it_goes_on_in_the_background(program: Any, tmp_path: Path) -> None:
+def test_a_detached_worker_runs_in_the_background(program: Any, tmp_path: Path) -> None:
     pidfile, log = tmp_path / "w.pid", tmp_path / "w.log"
     options = ["-D", "-l", "INFO", "--pidfile", str(pidfile), "-f", str(log)]
     assert program.celery("-A", "proj", "worker", *options).returncode == 0

@@ -118,11 +118,13 @@ def app(make_app: MakeApp) -> Any:
         (None, DisabledBackend, None),
     ],
 )
-def test_a_name_or_url_leads_to_a_class(app: Any, spec: Any, kind: Any, url: Any) -> None:
+def test_a_name_or_url_resolves_to_a_backend_class(
+    app: Any, spec: Any, kind: Any, url: Any
+) -> None:
     assert backends.by_url(spec, app.loader) == (kind, url)
 
 
-def test_an_own_class_is_named_by_its_path_alone_or_before_a_url(app: Any) -> None:
+def test_a_custom_backend_is_named_by_its_path_with_or_without_a_url(app: Any) -> None:
     path = "celery.backends.cache:CacheBackend"
     assert backends.by_name(path, app.loader) is CacheBackend
     assert backends.by_url(f"{path.replace(':', '.')}+memory://", app.loader) == (
@@ -132,7 +134,7 @@ def test_an_own_class_is_named_by_its_path_alone_or_before_a_url(app: Any) -> No
     assert backends.by_name(KeptInMemory, app.loader) is KeptInMemory
 
 
-def test_what_is_no_backend_is_said_so(make_app: MakeApp) -> None:
+def test_an_invalid_backend_name_is_an_error(make_app: MakeApp) -> None:
     app = make_app()
     with pytest.raises(ImportError):
         backends.by_name("no_such_module", app.loader)
@@ -143,17 +145,17 @@ def test_what_is_no_backend_is_said_so(make_app: MakeApp) -> None:
 
 
 @pytest.mark.skipif(find_spec("pymongo") is not None, reason="pymongo is installed")
-def test_a_driver_that_is_missing_is_said_so(make_app: MakeApp) -> None:
+def test_a_missing_driver_is_reported(make_app: MakeApp) -> None:
     with pytest.raises(ImproperlyConfigured, match="install the pymongo library"):
         _ = make_app(backend="mongodb://localhost/results").backend
 
 
-def test_the_engines_own_urls_mean_its_records(make_app: MakeApp) -> None:
+def test_engine_urls_select_the_native_backend(make_app: MakeApp) -> None:
     for url in ("memory://", "sqlite:///jobs.db", "postgresql://host/db"):
         assert type(make_app(backend=url).backend) is NativeBackend
 
 
-def test_a_backend_is_of_its_thread_and_one_that_is_assigned_of_all(app: Any) -> None:
+def test_a_backend_is_per_thread_unless_it_is_assigned(app: Any) -> None:
     first = app.backend
     assert app.backend is first
     seen: list[Any] = []
@@ -177,7 +179,7 @@ def test_passwords_are_not_shown(app: Any) -> None:
 # -- what is stored --------------------------------------------------------------------------
 
 
-def test_records_are_celerys(make_app: MakeApp) -> None:
+def test_records_have_celerys_format(make_app: MakeApp) -> None:
     app = make_app(backend=KeptInMemory, result_extended=True)
     backend = app.backend
     request = Context(
@@ -262,7 +264,7 @@ def test_a_success_is_final(app: Any) -> None:
     assert app.backend.get_task_meta("t", cache=False)["result"] == 1
 
 
-def test_the_first_run_of_a_task_is_written_without_a_look(app: Any) -> None:
+def test_the_first_run_of_a_task_is_written_without_a_read(app: Any) -> None:
     request = Context(id="t", delivery_info={"redelivered": False})
     app.backend.mark_as_done("t", 1, request)
     assert app.backend.calls == ["set"]
@@ -281,7 +283,7 @@ def test_keys_have_the_configured_prefix(make_app: MakeApp) -> None:
 
 
 @pytest.mark.parametrize("serializer", ["json", "pickle"])
-def test_what_is_compressed_and_what_is_not_are_both_read(
+def test_compressed_and_uncompressed_results_are_both_read(
     make_app: MakeApp, serializer: str
 ) -> None:
     settings = {"result_serializer": serializer, "accept_content": [serializer]}
@@ -309,7 +311,7 @@ def test_a_pickle_is_not_read_unless_it_is_accepted(make_app: MakeApp) -> None:
 # -- exceptions ------------------------------------------------------------------------------
 
 
-def test_an_exception_comes_back_as_its_own_class(app: Any) -> None:
+def test_an_exception_is_restored_with_its_class(app: Any) -> None:
     app.backend.mark_as_failure("t", KeyError("k"))
     assert repr(app.backend.get_result("t")) == "KeyError('k')"
     result = app.AsyncResult("t")
@@ -326,7 +328,7 @@ def test_an_exception_comes_back_as_its_own_class(app: Any) -> None:
         {"exc_module": "builtins", "exc_type": "eval", "exc_message": ["open('{path}', 'w')"]},
     ],
 )
-def test_a_poisoned_exception_is_never_called(
+def test_a_stored_callable_that_is_not_an_exception_is_never_called(
     app: Any, stored: dict[str, Any], tmp_path: Path
 ) -> None:
     path = tmp_path / "touched"
@@ -346,7 +348,7 @@ def test_a_stored_exception_imports_nothing(app: Any) -> None:
     assert "antigravity" not in sys.modules
 
 
-def test_what_no_constructor_takes_is_still_an_exception(app: Any) -> None:
+def test_an_exception_is_restored_even_if_its_constructor_rejects_the_arguments(app: Any) -> None:
     made = app.backend.exception_to_python(
         {"exc_module": "json", "exc_type": "JSONDecodeError", "exc_message": ["one argument"]}
     )
@@ -354,7 +356,9 @@ def test_what_no_constructor_takes_is_still_an_exception(app: Any) -> None:
     assert "one argument" in str(made)
 
 
-def test_an_exception_that_cannot_be_pickled_is_stored_as_its_nearest(make_app: MakeApp) -> None:
+def test_an_unpicklable_exception_is_stored_as_its_nearest_picklable_base(
+    make_app: MakeApp,
+) -> None:
     backend = make_app(
         backend=KeptInMemory, result_serializer="pickle", accept_content=["pickle"]
     ).backend
@@ -376,7 +380,7 @@ def test_an_exception_that_cannot_be_pickled_is_stored_as_its_nearest(make_app: 
 # -- written by workers ----------------------------------------------------------------------
 
 
-def test_a_worker_writes_before_the_engine_says_that_it_is_over(app: Any, work: Any) -> None:
+def test_a_worker_writes_the_result_before_the_job_is_settled(app: Any, work: Any) -> None:
     backend = app.backend  # the worker of `work` runs in this thread
     seen: list[Any] = []
 
@@ -443,7 +447,7 @@ def test_ignored_results_are_not_written(app: Any, work: Any) -> None:
     assert list(app.backend.kept) == [app.backend.get_key_for_task(failed.id)]
 
 
-def test_a_backend_that_is_away_costs_no_result(
+def test_a_backend_outage_loses_no_result(
     make_app: MakeApp, work: Any, caplog: pytest.LogCaptureFixture
 ) -> None:
     app = make_app(backend=Broken)
@@ -461,7 +465,7 @@ def test_a_backend_that_is_away_costs_no_result(
     assert (result.get(timeout=1), result.state, len(runs)) == (3, "SUCCESS", 1)
 
 
-def test_ends_that_no_run_tells_of_are_written_too(app: Any) -> None:
+def test_outcomes_of_tasks_that_did_not_finish_a_run_are_written_too(app: Any) -> None:
     app.backend = app.backend
 
     @app.task
@@ -494,7 +498,7 @@ def test_eager_results_are_stored_if_asked_for(make_app: MakeApp) -> None:
 # -- read ------------------------------------------------------------------------------------
 
 
-def test_a_record_of_another_program_is_waited_for(app: Any) -> None:
+def test_get_waits_for_a_record_written_by_another_program(app: Any) -> None:
     result = app.AsyncResult("elsewhere")
     with pytest.raises(TimeoutError):
         result.get(timeout=0.01, interval=0.001)
@@ -508,7 +512,7 @@ def test_a_record_of_another_program_is_waited_for(app: Any) -> None:
     assert result.get(timeout=5, interval=0.001, on_interval=arrives) == "there"
 
 
-def test_forgetting_takes_both_records(app: Any, work: Any) -> None:
+def test_forget_deletes_the_backend_and_engine_records(app: Any, work: Any) -> None:
     app.backend = app.backend
 
     @app.task
@@ -522,7 +526,7 @@ def test_forgetting_takes_both_records(app: Any, work: Any) -> None:
     assert (result.state, result.exists(), app.backend.kept) == ("PENDING", False, {})
 
 
-def test_callbacks_are_called_while_somebody_waits(make_app: MakeApp, work: Any) -> None:
+def test_callbacks_run_while_a_caller_waits(make_app: MakeApp, work: Any) -> None:
     app = make_app()
 
     @app.task
@@ -537,7 +541,7 @@ def test_callbacks_are_called_while_somebody_waits(make_app: MakeApp, work: Any)
     assert called == [1]
 
 
-def test_children_are_known_in_the_engines_own_store(make_app: MakeApp, work: Any) -> None:
+def test_children_are_recorded_in_the_native_backend(make_app: MakeApp, work: Any) -> None:
     app = make_app()
 
     @app.task
@@ -578,7 +582,7 @@ def test_a_group_is_stored_as_ids_with_pickle_too(make_app: MakeApp) -> None:
     assert backend.restore_group("g", cache=False) == saved
 
 
-def test_groups_of_an_engines_own_store_are_saved(make_app: MakeApp) -> None:
+def test_the_native_backend_saves_groups(make_app: MakeApp) -> None:
     app = make_app()
     app.backend.save_group("g", app.AsyncResult("a"))
     restored = app.backend.restore_group("g", cache=False)
@@ -590,7 +594,7 @@ def test_groups_of_an_engines_own_store_are_saved(make_app: MakeApp) -> None:
 # -- trying again ----------------------------------------------------------------------------
 
 
-def test_a_backend_is_asked_again_only_if_that_is_configured(make_app: MakeApp) -> None:
+def test_a_backend_call_is_retried_only_if_configured(make_app: MakeApp) -> None:
     class Flaky(KeptInMemory):
         left = 2
 
@@ -618,7 +622,7 @@ def test_a_backend_is_asked_again_only_if_that_is_configured(make_app: MakeApp) 
     assert (raised.value.task_id, raised.value.state) == ("t", "SUCCESS")
 
 
-def test_a_setting_that_a_backend_cannot_honour_is_warned_of(make_app: MakeApp) -> None:
+def test_a_setting_that_a_backend_cannot_honour_gives_a_warning(make_app: MakeApp) -> None:
     with pytest.warns(UserWarning, match="does not support result_failure_expires"):
         _ = make_app(backend=KeptInMemory, result_failure_expires=5).backend
     with warnings.catch_warnings():
@@ -629,7 +633,9 @@ def test_a_setting_that_a_backend_cannot_honour_is_warned_of(make_app: MakeApp) 
 # -- files -----------------------------------------------------------------------------------
 
 
-def test_results_in_files(make_app: MakeApp, work: Any, tmp_path: Path) -> None:
+def test_the_filesystem_backend_stores_a_file_per_result(
+    make_app: MakeApp, work: Any, tmp_path: Path
+) -> None:
     app = make_app(backend=tmp_path.as_uri())
 
     @app.task
@@ -662,6 +668,6 @@ def test_old_files_are_deleted_and_others_are_left_alone(make_app: MakeApp, tmp_
         (None, "You need to configure a path"),
     ],
 )
-def test_a_folder_that_cannot_be_used_is_said_so(app: Any, url: Any, text: str) -> None:
+def test_an_unusable_directory_is_reported(app: Any, url: Any, text: str) -> None:
     with pytest.raises(ImproperlyConfigured, match=text):
         FilesystemBackend(url, app=app)

@@ -119,7 +119,7 @@ def test_a_record_costs_one_round_trip(redis_app: Any, client: Any) -> None:
     assert list(calls.values()) == [1, 0, 1, 1]
 
 
-def test_a_record_of_another_program_wakes_who_waits(redis_app: Any, client: Any) -> None:
+def test_a_record_from_another_program_wakes_the_waiter(redis_app: Any, client: Any) -> None:
     result = redis_app.AsyncResult("elsewhere")
     record: dict[str, Any] = {"status": "SUCCESS", "result": "there", "traceback": None}
     payload = json.dumps({**record, "task_id": "elsewhere"})
@@ -144,12 +144,12 @@ def test_a_record_of_another_program_wakes_who_waits(redis_app: Any, client: Any
     assert not redis_app.backend.result_consumer.subscribed_to
 
 
-def test_waiting_for_a_record_ends_in_time(redis_app: Any) -> None:
+def test_waiting_for_a_record_times_out(redis_app: Any) -> None:
     with pytest.raises(TimeoutError):
         redis_app.AsyncResult("never").get(timeout=0.05)
 
 
-def test_callbacks_come_while_anybody_waits(redis_app: Any, work: Any) -> None:
+def test_callbacks_run_while_waiting_for_another_result(redis_app: Any, work: Any) -> None:
     @redis_app.task
     def one(n: int) -> int:
         return n
@@ -163,7 +163,7 @@ def test_callbacks_come_while_anybody_waits(redis_app: Any, work: Any) -> None:
     assert called == [1]
 
 
-def test_a_revoked_task_is_not_waited_for_in_vain(redis_app: Any, client: Any) -> None:
+def test_waiting_for_a_revoked_task_ends(redis_app: Any, client: Any) -> None:
     """Also where a record is to come by subscription: nobody publishes one here."""
     result = redis_app.send_task("any", countdown=60)
     redis_app.AsyncResult("other").then(lambda _: None)
@@ -173,7 +173,7 @@ def test_a_revoked_task_is_not_waited_for_in_vain(redis_app: Any, client: Any) -
         redis_app.AsyncResult(result.id).get(timeout=PATIENCE)
 
 
-def test_failures_are_kept_as_long_as_is_said(
+def test_failures_are_kept_for_the_configured_time(
     make_app: MakeApp, redis_url: str, client: Any
 ) -> None:
     app = make_app(backend=redis_url, result_expires=1000, result_failure_expires=10)
@@ -185,7 +185,7 @@ def test_failures_are_kept_as_long_as_is_said(
     assert client.ttl("celery-task-meta-kept") == -1
 
 
-def test_a_value_that_redis_does_not_take_is_refused_here(redis_app: Any) -> None:
+def test_a_value_too_large_for_redis_is_refused(redis_app: Any) -> None:
     redis_app.backend._MAX_STR_VALUE_SIZE = 10
     with pytest.raises(BackendStoreError, match="too large"):
         redis_app.backend.set("k", "x" * 11)
@@ -215,9 +215,7 @@ def test_parts_of_a_chord_are_counted_once_and_the_body_is_sent_once(
     assert sorted(client.keys("celery-taskset-meta-g*")) == [b"celery-taskset-meta-g.c"]
 
 
-def test_a_chord_of_the_engine_is_not_counted_in_redis(
-    redis_app: Any, work: Any, client: Any
-) -> None:
+def test_a_native_chord_is_not_counted_in_redis(redis_app: Any, work: Any, client: Any) -> None:
     @redis_app.task
     def one(n: int) -> int:
         return n
@@ -234,7 +232,7 @@ def test_a_chord_of_the_engine_is_not_counted_in_redis(
     assert len(client.keys("celery-task-meta-*")) == 3
 
 
-def test_a_group_is_joined_as_it_ends(redis_app: Any, work: Any) -> None:
+def test_a_group_is_joined_as_its_tasks_finish(redis_app: Any, work: Any) -> None:
     @redis_app.task
     def one(n: int) -> int:
         if n == 3:
@@ -251,9 +249,7 @@ def test_a_group_is_joined_as_it_ends(redis_app: Any, work: Any) -> None:
         mixed.get(timeout=PATIENCE)
 
 
-def test_nobody_is_subscribed_to_a_result_that_is_known(
-    redis_app: Any, work: Any, client: Any
-) -> None:
+def test_a_known_result_is_not_subscribed_to(redis_app: Any, work: Any, client: Any) -> None:
     @redis_app.task
     def one(n: int) -> int:
         return n
@@ -305,7 +301,9 @@ def test_a_worker_writes_celerys_table(database_app: Any, database: str, work: A
     assert rows(database, "SELECT * FROM celery_taskmeta") == []
 
 
-def test_what_is_known_of_the_call_is_kept(make_app: MakeApp, database: str, work: Any) -> None:
+def test_an_extended_result_stores_the_call_details(
+    make_app: MakeApp, database: str, work: Any
+) -> None:
     app = make_app(backend=f"db+{database}", result_extended=True)
 
     @app.task
@@ -323,7 +321,7 @@ def test_what_is_known_of_the_call_is_kept(make_app: MakeApp, database: str, wor
     )
 
 
-def test_pickles_of_old_celerys_are_read_as_far_as_they_are_data(
+def test_old_celery_pickles_are_read_if_they_hold_only_data(
     database_app: Any, database: str
 ) -> None:
     backend = database_app.backend
@@ -364,7 +362,7 @@ def test_old_rows_are_deleted(make_app: MakeApp, database: str) -> None:
     assert [row[0] for row in rows(database, "SELECT task_id FROM celery_taskmeta")] == ["new"]
 
 
-def test_columns_that_old_tables_lack_are_added(make_app: MakeApp, database: str) -> None:
+def test_missing_columns_are_added_to_old_tables(make_app: MakeApp, database: str) -> None:
     engine = sa.create_engine(database)
     with engine.begin() as connection:
         connection.execute(
@@ -379,7 +377,7 @@ def test_columns_that_old_tables_lack_are_added(make_app: MakeApp, database: str
     assert backend.get_result("t") == 1
 
 
-def test_a_database_is_asked_again(database_app: Any) -> None:
+def test_a_database_call_is_retried(database_app: Any) -> None:
     assert isinstance(database_app.backend, DatabaseBackend)
     assert database_app.backend.always_retry is True
     calls: list[int] = []
@@ -394,7 +392,7 @@ def test_a_database_is_asked_again(database_app: Any) -> None:
     assert (query(), len(calls)) == ("rows", 3)
 
 
-def test_results_in_postgresql(make_app: MakeApp, postgres_url: str, work: Any) -> None:
+def test_results_are_stored_in_postgresql(make_app: MakeApp, postgres_url: str, work: Any) -> None:
     pytest.importorskip("psycopg")
     url = postgres_url.replace("postgresql://", "postgresql+psycopg://")
     app = make_app(backend=f"db+{url}", result_extended=True)

@@ -25,7 +25,7 @@ pytestmark = pytest.mark.unit
         ({"args": (1, 2)}, {}, (1, 2, ())),
     ],
 )
-def test_a_retry_gives_no_parameter_two_values(
+def test_a_retry_does_not_pass_a_parameter_twice(
     app: Celery, first: dict[str, Any], again: dict[str, Any], then: Any
 ) -> None:
     @app.task(bind=True)  # type: ignore[untyped-decorator]  # as in Celery
@@ -58,7 +58,9 @@ def test_headers_of_a_dead_lettered_message_are_not_sent_again(app: Celery) -> N
 
 
 @pytest.mark.parametrize(("backoff", "delays"), [(True, [1, 2]), (0.1, [1, 2]), (2.9, [2, 4])])
-def test_a_task_class_that_retries_by_itself(app: Celery, backoff: Any, delays: Any) -> None:
+def test_a_task_class_with_autoretry_uses_its_backoff(
+    app: Celery, backoff: Any, delays: Any
+) -> None:
     class Flaky(Task):
         name = "flaky"
         autoretry_for = (ZeroDivisionError,)
@@ -77,7 +79,7 @@ def test_a_task_class_that_retries_by_itself(app: Celery, backoff: Any, delays: 
     assert [call.kwargs["countdown"] for call in retried.call_args_list] == delays
 
 
-def test_an_eager_task_knows_who_called_it(app: Celery) -> None:
+def test_an_eager_task_knows_its_parent(app: Celery) -> None:
     @app.task(bind=True, time_limit=30)  # type: ignore[untyped-decorator]
     def inner(self: Any) -> Any:
         return self.request.parent_id, self.request.root_id, self.request.time_limit
@@ -90,7 +92,7 @@ def test_an_eager_task_knows_who_called_it(app: Celery) -> None:
     assert told == (me, me, 30)
 
 
-def test_what_cannot_be_sent_fails_in_eager_mode_too(app: Celery) -> None:
+def test_an_unserializable_call_fails_in_eager_mode_too(app: Celery) -> None:
     app.conf.task_always_eager = True
     app.conf.accept_content = ["json", "pickle"]
 
@@ -108,7 +110,7 @@ def test_what_cannot_be_sent_fails_in_eager_mode_too(app: Celery) -> None:
         kind.delay(object())
 
 
-def test_a_soft_limit_must_come_first(app: Celery) -> None:
+def test_a_soft_limit_above_the_hard_limit_is_refused(app: Celery) -> None:
     @app.task(soft_time_limit=5, time_limit=3)  # type: ignore[untyped-decorator]
     def task() -> None: ...
 
@@ -116,7 +118,7 @@ def test_a_soft_limit_must_come_first(app: Celery) -> None:
         task.delay()
 
 
-def test_tasks_may_be_filtered_as_they_are_made(app: Celery) -> None:
+def test_tasks_can_be_filtered_at_creation(app: Celery) -> None:
     seen: list[Any] = []
 
     def keep(task: Any) -> Any:
@@ -129,7 +131,7 @@ def test_tasks_may_be_filtered_as_they_are_made(app: Celery) -> None:
     assert seen == [task]
 
 
-def test_a_report_tells_versions_and_no_passwords(app: Celery) -> None:
+def test_a_bug_report_has_versions_and_no_passwords(app: Celery) -> None:
     app.conf.redis_password = "sesame"  # noqa: S105  # that is the point
     report = app.bugreport()
     assert "kombu:" in report
@@ -137,7 +139,9 @@ def test_a_report_tells_versions_and_no_passwords(app: Celery) -> None:
     assert "sesame" not in report
 
 
-def test_what_is_shown_instead_of_the_arguments(app: Celery, work: Callable[..., None]) -> None:
+def test_argsrepr_and_kwargsrepr_replace_the_displayed_arguments(
+    app: Celery, work: Callable[..., None]
+) -> None:
     @app.task(bind=True)  # type: ignore[untyped-decorator]
     def task(self: Any, secret: str) -> Any:
         return self.request.argsrepr, self.request.kwargsrepr, self.request.headers

@@ -55,7 +55,7 @@ def test_cloning_puts_new_arguments_first() -> None:
     assert fixed.clone((9,), {"y": 2}).args == (1,)
 
 
-def test_options_links_and_ids(app: Any) -> None:
+def test_a_signature_sets_options_links_and_ids(app: Any) -> None:
     app.set_current()
     made = signature("a.b")
     assert made.set(queue="q", immutable=True) is made
@@ -72,7 +72,7 @@ def test_options_links_and_ids(app: Any) -> None:
     assert made.freeze("mine") == made.id == made.freeze("other") == "mine"
 
 
-def test_a_task_makes_signatures_that_can_be_called(add: Any) -> None:
+def test_a_task_creates_callable_signatures(add: Any) -> None:
     assert add.s(2)(3) == 5
     assert add.s(2)(y=5) == 7
     assert add.s(2).apply((1,)).get() == 3
@@ -96,11 +96,11 @@ def test_a_task_makes_signatures_that_can_be_called(add: Any) -> None:
         (lambda s: chain(s(i) for i in range(3)), "a.add(0) | add(1) | add(2)"),
     ],
 )
-def test_how_signatures_look(add: Any, make: Any, text: str) -> None:
+def test_signature_repr_has_celerys_format(add: Any, make: Any, text: str) -> None:
     assert repr(make(add.s)) == text
 
 
-def test_a_copy_has_links_of_its_own_and_the_same_arguments(add: Any) -> None:
+def test_a_clone_copies_links_and_shares_arguments(add: Any) -> None:
     numbers = (number for number in range(3))  # cannot be copied
     made = add.s(1, 2)
     made.link(add.s(numbers, y=numbers))
@@ -134,7 +134,7 @@ def test_a_chain_is_a_signature_of_signatures(add: Any) -> None:
     assert repr(chain()).startswith("<chain@0x")
 
 
-def test_joining_leaves_the_parts_alone(add: Any) -> None:
+def test_chaining_does_not_mutate_its_operands(add: Any) -> None:
     made = chain(add.s(1, 1), add.s(2))
     longer = made | add.s(9)
     assert (len(longer.tasks), len(made.tasks)) == (3, 2)
@@ -160,7 +160,7 @@ def test_signatures_survive_serialization(add: Any, survive: Any) -> None:
     assert again.options["link"][0]["args"] in ([3], (3,))
 
 
-def test_maybe_signature(app: Any, add: Any) -> None:
+def test_maybe_signature_converts_dicts_and_passes_signatures_through(app: Any, add: Any) -> None:
     made = add.s(1)
     assert maybe_signature(None) is None
     assert maybe_signature(made) is made
@@ -176,14 +176,14 @@ def test_freezing_a_chain_gives_every_task_its_id(app: Any, add: Any) -> None:
     assert made.apply_async().id == "mine"
 
 
-def test_a_partial_call_of_a_signature(app: Any, add: Any, stored: Any) -> None:
+def test_a_partial_signature_prepends_call_arguments(app: Any, add: Any, stored: Any) -> None:
     assert b'"args":[5,1]' in stored(app, add.s(1).delay(5)).envelope
     assert b'"args":[1,2]' in stored(app, add.si(1, 2).delay(5)).envelope
     assert b'"kwargs":{"y":1}' in stored(app, add.s(y=1).apply_async((2,))).envelope
     assert add.s(1, 2).set(task_id="set").delay().id == "set"
 
 
-def test_stamps_that_nobody_names_are_all_stamps(add: Any) -> None:
+def test_stamped_headers_default_to_all_stamps(add: Any) -> None:
     one = add.s(1, 1)
     one.stamp(tenant="a")
     one.stamp(colour="red")
@@ -202,14 +202,14 @@ def test_stamping_a_group_from_a_generator_keeps_its_place_in_a_chain(add: Any) 
 
 
 @pytest.mark.parametrize(("count", "shown"), [(0, "add(9)"), (1, "add(0) | add(9)")])
-def test_a_group_from_a_generator_in_a_chain_counts_as_what_it_is(
+def test_a_generator_group_in_a_chain_is_simplified_by_its_size(
     add: Any, count: int, shown: str
 ) -> None:
     made = chain(group(add.s(number) for number in range(count)), add.s(9))
     assert repr(made) == f"a.{shown}"
 
 
-def test_of_a_group_from_a_generator_in_a_chain_two_tasks_are_taken(add: Any) -> None:
+def test_chaining_a_generator_group_consumes_only_two_tasks(add: Any) -> None:
     taken: list[int] = []
 
     def tasks() -> Iterator[Any]:
@@ -221,7 +221,7 @@ def test_of_a_group_from_a_generator_in_a_chain_two_tasks_are_taken(add: Any) ->
     assert taken == [0, 1]
 
 
-def test_nothing_in_chains_is_an_empty_group_or_none(add: Any) -> None:
+def test_an_empty_chain_step_is_an_empty_group_or_none(add: Any) -> None:
     nothing = chain(_chain(group([])))
     assert nothing.apply_async().results == []
     assert chain(_chain([_chain([])])).apply_async() is None

@@ -48,7 +48,7 @@ def fail(app: Any) -> Any:
     return fail
 
 
-def test_each_task_gets_the_result_of_the_one_before(app: Any, add: Any, work: Any) -> None:
+def test_each_task_gets_the_result_of_the_previous_task(app: Any, add: Any, work: Any) -> None:
     result = chain(add.s(1, 1), add.s(10), add.s(100)).apply_async()
     work(app)
     assert result.get(timeout=1) == 112
@@ -57,7 +57,7 @@ def test_each_task_gets_the_result_of_the_one_before(app: Any, add: Any, work: A
     assert result.parent.parent.parent is None
 
 
-def test_an_immutable_task_gets_none(app: Any, add: Any, runs: list[Any], work: Any) -> None:
+def test_an_immutable_task_gets_no_result(app: Any, add: Any, runs: list[Any], work: Any) -> None:
     result = (add.s(1, 1) | add.si(5, 5) | add.s(1)).apply_async()
     work(app)
     assert runs == [(1, 1), (5, 5), (10, 1)]
@@ -87,7 +87,7 @@ def test_a_chain_is_stored_in_one_step(app: Any, add: Any, stored: Any) -> None:
     assert (root, parent) == (first.id, second.id)
 
 
-def test_after_a_failure_nothing_behind_runs_and_all_have_its_error(
+def test_a_failure_skips_later_tasks_and_gives_them_its_error(
     app: Any, add: Any, fail: Any, runs: list[Any], work: Any, stored: Any
 ) -> None:
     result = chain(add.s(1, 1), fail.s(), add.s(1), add.s(2)).apply_async()
@@ -114,7 +114,7 @@ def test_revoking_a_task_ends_the_chain(app: Any, add: Any, runs: list[Any], wor
         result.get(timeout=1)
 
 
-def test_options_of_a_chain_go_where_celery_has_them(
+def test_chain_options_reach_the_same_tasks_as_in_celery(
     app: Any, add: Any, fail: Any, stored: Any
 ) -> None:
     sent = chain(add.s(1), add.s(2).set(queue="own"), add.s(3))
@@ -145,7 +145,7 @@ def test_links_run_after_success_with_the_result(
     assert sorted(runs[1:]) == [(2, 1), (2, 10), (3, 2), (5, 5)]
 
 
-def test_links_of_links(app: Any, add: Any, runs: list[Any], work: Any) -> None:
+def test_links_of_links_run_in_order(app: Any, add: Any, runs: list[Any], work: Any) -> None:
     inner = add.s(10)
     inner.link(add.s(100))
     signature = add.s(1, 1)
@@ -191,7 +191,7 @@ def test_error_links_of_a_chain_belong_to_every_task(
         ({"expires": 0}, "REVOKED"),
     ],
 )
-def test_delays_of_a_later_task_count_from_the_end_of_the_one_before(
+def test_the_delay_of_a_later_task_starts_when_its_predecessor_ends(
     app: Any, options: dict[str, Any], state: str
 ) -> None:
     ended: list[float] = []
@@ -228,7 +228,7 @@ def test_only_the_first_task_of_a_chain_is_announced_when_it_is_sent(app: Any, a
     assert told == [result.parent.id]
 
 
-def test_tasks_that_are_only_known_by_name_can_be_chained(app: Any, stored: Any) -> None:
+def test_tasks_known_only_by_name_can_be_chained(app: Any, stored: Any) -> None:
     result = chain(
         app.signature("elsewhere.a", (1,)), app.signature("elsewhere.b", immutable=True)
     ).apply_async()
@@ -236,7 +236,9 @@ def test_tasks_that_are_only_known_by_name_can_be_chained(app: Any, stored: Any)
     assert stored(app, result.parent).task == "elsewhere.a"
 
 
-def test_ignored_results_are_still_handed_on(app: Any, work: Callable[..., None]) -> None:
+def test_ignored_results_are_still_passed_to_the_next_task(
+    app: Any, work: Callable[..., None]
+) -> None:
     @app.task(ignore_result=True)
     def one() -> int:
         return 1

@@ -73,7 +73,7 @@ def test_every_common_source_is_read(
     assert app.conf.broker_url == url
 
 
-def test_a_module_by_name(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_configuration_is_loaded_from_a_module_name(monkeypatch: pytest.MonkeyPatch) -> None:
     module = types.ModuleType("a_celeryconfig")
     module.timezone = "Europe/Berlin"  # type: ignore[attr-defined]  # that is what config modules are
     monkeypatch.setitem(sys.modules, "a_celeryconfig", module)
@@ -100,7 +100,7 @@ def test_a_missing_environment_variable_is_named() -> None:
     assert bare().config_from_envvar("NO_SUCH_VARIABLE", silent=True) is False
 
 
-def test_what_was_set_goes_before_the_source_and_the_source_before_defaults() -> None:
+def test_changes_override_the_source_and_the_source_overrides_defaults() -> None:
     app = bare(broker="memory://given")
     app.config_from_object(New)
     assert app.conf.broker_url == "memory://given"
@@ -126,14 +126,14 @@ def test_old_and_new_names_are_one_setting(name: str) -> None:
     assert not app.conf.value_set_for("task_track_started")
 
 
-def test_settings_are_keywords_of_the_app() -> None:
+def test_settings_can_be_passed_as_app_keywords() -> None:
     app = bare(task_acks_late=True, include=["m"], my_extension=3, CELERY_TIMEZONE="UTC")
     assert (app.conf.task_acks_late, app.conf.include) == (True, ["m"])
     assert (app.conf.my_extension, app.conf.timezone) == (3, "UTC")
     assert app.conf.changes["task_acks_late"] is True
 
 
-def test_what_was_changed_can_be_read_as_pytest_celery_does() -> None:
+def test_changed_settings_can_be_read_as_pytest_celery_does() -> None:
     app = bare(task_acks_late=True)
     app.conf.worker_concurrency = 2
     changes = app.conf.changes.copy()
@@ -151,7 +151,7 @@ def test_a_namespace_may_be_set_later() -> None:
     assert app.conf.own == "x"
 
 
-def test_the_environment_goes_before_everything(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_environment_variables_override_all_settings(monkeypatch: pytest.MonkeyPatch) -> None:
     app = bare(broker="amqp://", backend="redis://")
     monkeypatch.setenv("CELERY_BROKER_URL", "memory://env")
     monkeypatch.setenv("CELERY_RESULT_BACKEND", "rpc://")
@@ -163,14 +163,14 @@ def test_the_environment_goes_before_everything(monkeypatch: pytest.MonkeyPatch)
     assert app.conf.broker_url == "amqp://"
 
 
-def test_defaults_that_are_containers_belong_to_one_app() -> None:
+def test_mutable_defaults_are_not_shared_between_apps() -> None:
     app = bare()
     app.conf.beat_schedule["x"] = 1
     assert bare().conf.beat_schedule == {}
     assert DEFAULTS["beat_schedule"] == {}
 
 
-def test_it_is_a_mapping() -> None:
+def test_settings_are_a_mapping() -> None:
     app = bare(task_acks_late=True)
     as_dict = dict(app.conf)
     assert as_dict["task_acks_late"] is True
@@ -186,7 +186,7 @@ def test_it_is_a_mapping() -> None:
     assert other.conf.task_acks_late is True
 
 
-def test_looking_up_by_parts() -> None:
+def test_settings_can_be_looked_up_by_name_parts() -> None:
     conf = bare().conf
     assert conf.find_value_for_key("extended", "result") is False
     assert conf.get_by_parts("task", "default", "queue") == "celery"
@@ -196,7 +196,7 @@ def test_looking_up_by_parts() -> None:
         find("no_such_thing")
 
 
-def test_a_misspelled_setting_is_named_once_with_the_nearest(
+def test_a_misspelled_setting_warns_once_with_the_closest_name(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     app = bare(task_alwys_eager=True, singleton_lock=1, cassandra_secure_bundle_path="/bundle.zip")
@@ -209,20 +209,20 @@ def test_a_misspelled_setting_is_named_once_with_the_nearest(
     ]
 
 
-def test_secrets_are_hidden_from_people() -> None:
+def test_secrets_are_hidden_in_humanized_settings() -> None:
     conf = bare(broker="redis://me:secret@host/0", redis_password=MASKED, timezone="UTC").conf
     assert conf.humanize() == (
         "broker_url: redis://me:********@host/0\nredis_password: ********\ntimezone: UTC"
     )
 
 
-def test_defaults_of_an_extension_go_before_celerys() -> None:
+def test_extension_defaults_override_celerys() -> None:
     app = bare()
     app.add_defaults({"my_extension": 9, "task_default_queue": "x"})
     assert (app.conf.my_extension, app.conf.task_default_queue) == (9, "x")
 
 
-def test_settings_on_a_command_line() -> None:
+def test_settings_are_parsed_from_the_command_line() -> None:
     app = bare()
     app.config_from_cmdline(["worker.concurrency=4", 'imports=["a"]', "task.acks_late=yes"])
     conf = app.conf
@@ -233,7 +233,7 @@ def test_settings_on_a_command_line() -> None:
         app.config_from_cmdline(["worker.prefetch_multiplier=many"])
 
 
-def test_settings_of_the_programs_own_on_a_command_line() -> None:
+def test_custom_settings_are_parsed_from_the_command_line() -> None:
     app = bare()
     app.config_from_cmdline(
         [".level=(int)3", "shop.name=(string)300", 'shop.open=(list)["mo"]'], namespace="worker"
@@ -244,7 +244,7 @@ def test_settings_of_the_programs_own_on_a_command_line() -> None:
         app.config_from_cmdline(["shop.level=(int)high"])
 
 
-def test_another_configuration_is_read_at_once() -> None:
+def test_a_new_configuration_source_is_read_immediately() -> None:
     app = bare()
     app.config_from_object({"worker_concurrency": 10})
     assert app.conf.worker_concurrency == 10
@@ -257,7 +257,7 @@ def test_another_configuration_is_read_at_once() -> None:
     assert app.conf.worker_concurrency == 30
 
 
-def test_one_backend_for_all_threads_or_one_for_each() -> None:
+def test_the_backend_is_shared_or_per_thread_as_configured() -> None:
     for shared in (False, True):
         app = bare()
         app.conf.update(result_backend="cache+memory://", result_backend_thread_safe=shared)
@@ -265,7 +265,7 @@ def test_one_backend_for_all_threads_or_one_for_each() -> None:
             assert (other.submit(getattr, app, "backend").result() is app.backend) is shared
 
 
-def test_signals_tell_of_the_configuration() -> None:
+def test_configuration_signals_are_sent() -> None:
     app, told = bare(), []
     app.config_from_object({"task_default_queue": "mine", "beat_schedule": {"a": 1}})
 
@@ -307,7 +307,7 @@ def test_a_misspelled_setting_is_named_when_it_is_set_later_too(
     assert caplog.text.count("did you mean 'task_always_eager'?") == 1
 
 
-def test_with_a_namespace_the_other_attributes_are_not_even_looked_at() -> None:
+def test_a_namespace_prevents_access_to_other_attributes() -> None:
     """Django's settings raise for those that must not be empty."""
 
     class Source:

@@ -23,7 +23,7 @@ from celery.utils.objects import Bunch
 pytestmark = pytest.mark.unit
 
 
-def test_the_first_mapping_that_has_a_key_answers() -> None:
+def test_the_first_mapping_with_the_key_wins() -> None:
     view = ChainMap({"a": 1}, {"a": 2, "b": 2})
     assert (view["a"], view["b"], len(view), dict(view)) == (1, 2, 2, {"a": 1, "b": 2})
     view["b"] = 3
@@ -35,7 +35,7 @@ def test_the_first_mapping_that_has_a_key_answers() -> None:
     assert view["b"] == 9
 
 
-def test_who_is_bound_hears_of_changes() -> None:
+def test_bound_observers_are_notified_of_changes() -> None:
     told: list[dict[str, Any]] = []
     view = ChainMap()
     view.bind_to(lambda **changes: told.append(changes))
@@ -44,7 +44,7 @@ def test_who_is_bound_hears_of_changes() -> None:
     assert told == [{"a": 1, "b": 2}]
 
 
-def test_a_configuration_has_several_spellings() -> None:
+def test_a_configuration_view_accepts_old_and_new_keys() -> None:
     view = ConfigurationView(
         {"CELERY_QUEUE": "mail"},
         [{"queue": "celery", "size": 1}],
@@ -61,7 +61,7 @@ def test_a_configuration_has_several_spellings() -> None:
     assert view.queue == "celery"
 
 
-def test_items_as_attributes_and_attributes_as_items() -> None:
+def test_items_and_attributes_are_interchangeable() -> None:
     by_name = AttributeDict(a=1)
     by_name.b = 2
     assert (by_name["b"], by_name.a) == (2, 1)
@@ -72,7 +72,7 @@ def test_items_as_attributes_and_attributes_as_items() -> None:
     assert lpmerge({"a": 1, "b": 2}, {"a": None, "b": 3}) == {"a": 1, "b": 3}
 
 
-def test_a_limited_set_forgets_the_oldest() -> None:
+def test_a_limited_set_evicts_the_oldest_item() -> None:
     kept = LimitedSet(maxlen=2)
     for moment, item in enumerate("abcb"):
         kept.add(item, now=moment)
@@ -88,7 +88,7 @@ def test_a_limited_set_forgets_the_oldest() -> None:
         LimitedSet(maxlen=1, minlen=2)
 
 
-def test_a_buffer_loses_the_oldest() -> None:
+def test_a_full_buffer_drops_the_oldest_message() -> None:
     buffer = Messagebuffer(2)
     buffer.extend("abc")
     assert (len(buffer), buffer.take(), list(buffer)) == (2, "b", ["c"])
@@ -96,7 +96,7 @@ def test_a_buffer_loses_the_oldest() -> None:
         buffer.take()
 
 
-def test_buffers_by_key_share_the_room() -> None:
+def test_keyed_buffers_share_one_size_limit() -> None:
     buffers = BufferMap(3, {"a": [1, 2], "b": [3, 4]})
     assert buffers.total == 3
     assert [buffers.take("a"), buffers.take("b"), buffers.take("b")] == [2, 3, 4]

@@ -47,7 +47,7 @@ def test_the_first_program_runs(program: Any) -> None:
     assert program.ask(f"{answers}\nprint(1)") == 1
 
 
-def test_the_example_of_a_test_runs(tmp_path: Path) -> None:
+def test_the_testing_example_runs(tmp_path: Path) -> None:
     program, _, testing = blocks("getting-started.md")
     (tmp_path / "tasks.py").write_text(program)
     run(tmp_path, testing)

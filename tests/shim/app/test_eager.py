@@ -25,7 +25,7 @@ def eager(make_app: MakeApp) -> Any:
     return make_app(task_always_eager=True)
 
 
-def test_calls_run_here_and_now_and_nothing_is_stored(eager: Any) -> None:
+def test_eager_calls_run_inline_and_store_nothing(eager: Any) -> None:
     @eager.task
     def add(x: int, y: int) -> int:
         return x + y
@@ -38,7 +38,7 @@ def test_calls_run_here_and_now_and_nothing_is_stored(eager: Any) -> None:
         add.delay(1)
 
 
-def test_errors_are_kept_or_raised_as_the_setting_says(eager: Any) -> None:
+def test_errors_are_stored_or_raised_as_configured(eager: Any) -> None:
     @eager.task
     def fail() -> None:
         raise KeyError("gone")
@@ -79,7 +79,7 @@ def test_a_retry_may_change_arguments(app: Any) -> None:
     assert count.apply((1,)).get() == 6
 
 
-def test_the_request_says_that_it_is_eager(app: Any) -> None:
+def test_the_request_is_marked_eager(app: Any) -> None:
     seen: list[Any] = []
 
     @app.task(bind=True)
@@ -181,7 +181,7 @@ def test_what_is_linked_to_a_canvas_is_called_once(eager: Any) -> None:
 
 
 @pytest.mark.parametrize(("end", "state"), [(Ignore, "IGNORED"), (Reject, "REJECTED")])
-def test_a_chain_ends_where_a_task_is_not_to_be_told_of(
+def test_an_eager_chain_stops_at_a_task_that_does_not_succeed(
     eager: Any, end: type[Exception], state: str
 ) -> None:
     called = []

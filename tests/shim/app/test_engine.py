@@ -39,7 +39,7 @@ def test_an_app_has_one_engine_and_workers_share_its_store(app: Any) -> None:
     assert (worker.config.concurrency, engine.config.default_queue) == (3, "celery")
 
 
-def test_any_engine_worker_completes_the_app(app: Any) -> None:
+def test_any_engine_worker_finalizes_the_app(app: Any) -> None:
     @app.task
     def add(x: int) -> int:
         return x + 1
@@ -59,14 +59,14 @@ def test_any_engine_worker_completes_the_app(app: Any) -> None:
     assert (result.get(timeout=1), late.get(timeout=1)) == (2, "late")
 
 
-def test_a_changed_setting_keeps_what_is_in_memory(app: Any) -> None:
+def test_a_changed_setting_keeps_the_in_memory_store(app: Any) -> None:
     result = app.send_task("any")
     app.conf.result_expires = 10
     assert engine_for(app).config.result_ttl == 10
     assert result.exists()
 
 
-def test_two_threads_make_one_store(make_app: MakeApp) -> None:
+def test_concurrent_threads_share_one_store(make_app: MakeApp) -> None:
     app = make_app()
     start = threading.Barrier(8)
     found: list[Any] = []
@@ -98,7 +98,7 @@ print(*[app.AsyncResult(name).name for name in ("parent", "child")])
 """
 
 
-def test_a_forked_child_opens_the_store_anew(tmp_path: Path) -> None:
+def test_a_forked_child_reopens_the_store(tmp_path: Path) -> None:
     run = subprocess.run(
         [sys.executable, "-c", FORKING],
         cwd=tmp_path,
@@ -147,7 +147,7 @@ def test_a_store_that_cannot_be_reached_is_an_operational_error(app: Any) -> Non
         ),
     ],
 )
-def test_broker_urls(url: Any, native: str) -> None:
+def test_broker_urls_are_translated_to_store_urls(url: Any, native: str) -> None:
     assert broker_url(url) == native
 
 
@@ -168,7 +168,7 @@ def test_broker_options_complete_the_url() -> None:
         ("postgresql://db/jobs", "postgresql://db/jobs"),
     ],
 )
-def test_a_store_of_results_has_the_jobs_of_a_broker(results: str, state: str) -> None:
+def test_a_result_store_holds_the_jobs_of_a_broker(results: str, state: str) -> None:
     native = broker_url("amqp://guest@mq//", {}, results)
     assert native == f"amqp://guest@mq//?{urlencode({'state': state})}"
     named = broker_url("amqp://mq", {"state": "sqlite:///jobs.db"}, results)
@@ -178,7 +178,7 @@ def test_a_store_of_results_has_the_jobs_of_a_broker(results: str, state: str) -
 @pytest.mark.parametrize(
     "results", [None, "rpc://", "cache+memory://", "memory://", "db+mysql://h/x", "db+sqlite://"]
 )
-def test_without_such_a_store_they_are_in_a_file_of_this_machine(
+def test_without_a_result_store_jobs_go_to_a_local_file(
     results: str | None,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -220,7 +220,7 @@ def test_settings_without_effect_are_listed_with_the_reason(make_app: MakeApp) -
     assert "broker_transport_options" in unused_settings(app.conf)
 
 
-def test_json_is_kombus() -> None:
+def test_json_encoding_matches_kombu() -> None:
     codec = JsonCodec()
     for value in ({"a": [1, "é😀", None, 1.5]}, {"__json_text__": "x"}, [{"__json_text__": 1}]):
         assert codec.decode(codec.encode(value)) == value
@@ -235,7 +235,7 @@ def test_a_serializer_that_is_not_accepted_is_not_read() -> None:
         KombuCodec("pickle", ("json",)).decode(written)
 
 
-def test_closing_and_using_again(make_app: MakeApp, tmp_path: Path) -> None:
+def test_an_app_can_be_used_after_close(make_app: MakeApp, tmp_path: Path) -> None:
     app = make_app(broker=f"sqlite:///{tmp_path}/jobs.db")
     result = app.send_task("any")
     app.close()
@@ -251,7 +251,7 @@ def test_importing_celery_loads_nothing_else() -> None:
     assert run.stdout.split() == []
 
 
-def test_making_an_app_does_not_load_the_engine() -> None:
+def test_creating_an_app_does_not_load_the_engine() -> None:
     code = (
         "import sys\nfrom celery import Celery\napp = Celery('x')\n"
         "@app.task\ndef f(): ...\nprint('taskmq' in sys.modules)"

@@ -38,7 +38,7 @@ pytestmark = pytest.mark.unit
         (MaxRetriesExceededError("t", task_args=(1,)), "t"),
     ],
 )
-def test_texts(error: Exception, text: str) -> None:
+def test_exception_str_has_celerys_format(error: Exception, text: str) -> None:
     assert str(error) == text
 
 
@@ -57,7 +57,7 @@ def test_texts(error: Exception, text: str) -> None:
         ),
     ],
 )
-def test_representations(error: Exception, text: str) -> None:
+def test_exception_repr_has_celerys_format(error: Exception, text: str) -> None:
     assert repr(error) == text
 
 
@@ -71,7 +71,7 @@ def test_a_retry_survives_pickling() -> None:
     )
 
 
-def test_the_tree() -> None:
+def test_exceptions_have_celerys_hierarchy() -> None:
     assert issubclass(Retry, TaskPredicate)
     assert issubclass(NotRegistered, KeyError)
     assert issubclass(TaskError, CeleryError)

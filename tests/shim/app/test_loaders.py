@@ -63,7 +63,7 @@ def test_include_and_imports_are_imported_by_a_worker(
 
 @pytest.mark.usefixtures("on_path")
 @pytest.mark.parametrize("packages", [["shop", "empty"], lambda: ["shop", "empty"]])
-def test_tasks_are_discovered_when_a_worker_imports_the_rest(app: Any, packages: Any) -> None:
+def test_tasks_are_discovered_when_a_worker_imports_its_modules(app: Any, packages: Any) -> None:
     app.autodiscover_tasks(packages)
     assert "shop.tasks" not in sys.modules
     app.loader.import_default_modules()
@@ -79,7 +79,7 @@ def test_tasks_are_discovered_when_a_worker_imports_the_rest(app: Any, packages:
         (["apps.config.ShopConfig", "shop"], "tasks", "shop.tasks"),
     ],
 )
-def test_discovery_by_another_name_at_once(
+def test_forced_discovery_imports_a_custom_module_name_immediately(
     app: Any, packages: list[str], related: str | None, loaded: str
 ) -> None:
     app.autodiscover_tasks(packages, related_name=related, force=True)
@@ -88,13 +88,13 @@ def test_discovery_by_another_name_at_once(
 
 @pytest.mark.usefixtures("on_path")
 @pytest.mark.parametrize(("package", "missing"), [("broken", "no_such_dependency"), ("no", "no")])
-def test_errors_of_discovery_come_out(app: Any, package: str, missing: str) -> None:
+def test_discovery_errors_propagate(app: Any, package: str, missing: str) -> None:
     app.autodiscover_tasks([package])
     with pytest.raises(ModuleNotFoundError, match=f"No module named '{missing}'"):
         app.loader.import_default_modules()
 
 
-def test_a_signal_tells_of_the_import_and_its_errors_come_out(app: Any) -> None:
+def test_the_import_signal_is_sent_and_its_errors_propagate(app: Any) -> None:
     def fail(sender: Any = None, **kwargs: Any) -> None:
         raise ValueError(sender.main)
 
@@ -112,14 +112,14 @@ class Packages:
         return ["celery"]
 
 
-def test_without_packages_the_fixups_are_asked(make_app: Callable[..., Any]) -> None:
+def test_discovery_without_packages_uses_the_fixups(make_app: Callable[..., Any]) -> None:
     app = make_app(fixups=[Packages])
     app.autodiscover_tasks(related_name="states")
     app.loader.import_default_modules()
     assert "celery.states" in app.loader.task_modules
 
 
-def test_an_own_loader(make_app: Callable[..., Any]) -> None:
+def test_a_custom_loader_is_used(make_app: Callable[..., Any]) -> None:
     app = make_app(loader=OwnLoader, broker=None)
     assert app.conf.broker_url == "memory://own"
     app.loader.init_worker()
@@ -147,13 +147,13 @@ def test_modules_are_found_in_the_working_directory() -> None:
         find_module("nowhere.sub")
 
 
-def test_a_configuration_names_backends_of_its_own() -> None:
+def test_a_configuration_can_override_backends() -> None:
     app = Celery("t", set_as_current=False)
     app.loader.config_from_object({"override_backends": {"mine": "somewhere.mine:Backend"}})
     assert app.loader.override_backends == {"mine": "somewhere.mine:Backend"}
 
 
-def test_nothing_may_be_configured(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_loader_works_without_a_configuration(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("CELERY_CONFIG_MODULE", raising=False)
     loader = BaseLoader(app=Celery("t", set_as_current=False))
     assert loader.read_configuration() is None

@@ -23,7 +23,7 @@ class Thing:
     size = 1
 
 
-def test_a_proxy_asks_anew_at_every_use() -> None:
+def test_a_proxy_resolves_its_target_on_every_use() -> None:
     values = iter([[1], [1, 2], [1, 2, 3]])
     proxy: Any = Proxy(lambda: next(values))
     assert [len(proxy), proxy[1], proxy == [1, 2, 3]] == [1, 2, True]
@@ -79,7 +79,7 @@ def test_containers_and_context_managers_reach_the_object() -> None:
     assert raised.type is KeyError
 
 
-def test_a_proxy_without_object_is_false() -> None:
+def test_an_unbound_proxy_is_false() -> None:
     def nothing() -> None:
         raise RuntimeError("nothing is bound")
 
@@ -88,7 +88,7 @@ def test_a_proxy_without_object_is_false() -> None:
     assert (repr(proxy), dir(proxy)) == ("<Proxy unbound>", [])
 
 
-def test_a_promise_is_kept_once_when_it_is_needed() -> None:
+def test_a_promise_proxy_is_evaluated_once_on_first_use() -> None:
     made: list[int] = []
 
     def make() -> list[int]:
@@ -107,7 +107,7 @@ def test_a_promise_is_kept_once_when_it_is_needed() -> None:
     assert maybe_evaluate(3) == 3
 
 
-def test_a_class_property_is_one_of_the_class() -> None:
+def test_a_class_property_is_read_from_the_class() -> None:
     class Counter:
         count = 1
 
@@ -128,17 +128,17 @@ def test_a_class_property_is_one_of_the_class() -> None:
     assert (kind.count, kind.double) == (5, 10)
 
 
-def test_importing_what_may_not_be_there() -> None:
+def test_try_import_returns_a_default_for_a_missing_module() -> None:
     assert try_import("no_such_module", default=3) == 3
     assert try_import("json").loads("1") == 1
 
 
 @pytest.mark.parametrize("kind", [Celery, Task, AsyncResult, LocalStack, FallbackContext])
-def test_classes_may_be_written_with_their_types(kind: Any) -> None:
+def test_classes_accept_type_parameters(kind: Any) -> None:
     assert get_origin(kind[[int], str]) is kind
     assert get_args(kind[str]) == (str,)
 
 
-def test_a_text_of_its_own() -> None:
+def test_a_proxy_can_have_its_own_docstring() -> None:
     assert Proxy(lambda: int, __doc__="what it stands for").__doc__ == "what it stands for"
     assert Proxy(lambda: int).__doc__ == int.__doc__

@@ -44,14 +44,14 @@ def waiting(broker: Connection, queue: Any) -> list[Any]:
     return found
 
 
-def test_by_task(app: Celery, broker: Connection, source: Any) -> None:
+def test_messages_are_moved_by_task_name(app: Celery, broker: Connection, source: Any) -> None:
     target = Queue(f"to-{uuid.uuid4()}")
     state = migrate.move_by_taskmap({"add": target}, source=[source], app=app, timeout=0.05)
     assert state.filtered == 2
     assert waiting(broker, target) == [0, 2]
 
 
-def test_by_id(app: Celery, broker: Connection, source: Any) -> None:
+def test_messages_are_moved_by_task_id(app: Celery, broker: Connection, source: Any) -> None:
     target = Queue(f"to-{uuid.uuid4()}")
     seen: list[str] = []
     migrate.move_task_by_id(
@@ -66,7 +66,9 @@ def test_by_id(app: Celery, broker: Connection, source: Any) -> None:
     assert waiting(broker, target) == [1]
 
 
-def test_to_another_broker(app: Celery, broker: Connection, source: Any) -> None:
+def test_messages_are_migrated_to_another_broker(
+    app: Celery, broker: Connection, source: Any
+) -> None:
     renamed = f"to-{uuid.uuid4()}"
     migrate.migrate_tasks(
         broker, broker, app=app, queues=f"{source.name}:{renamed}", timeout=0.05, ack_messages=True
@@ -75,7 +77,7 @@ def test_to_another_broker(app: Celery, broker: Connection, source: Any) -> None
     assert waiting(broker, source) == []
 
 
-def test_names_of_queues() -> None:
+def test_queue_names_and_destinations_are_parsed() -> None:
     assert migrate.prepare_queues("a,b:c") == {"a": "a", "b": "c"}
     assert migrate.expand_dest(("x", "y"), "a", "b") == ("x", "y")
     assert migrate.expand_dest(True, "a", "b") == ("a", "b")

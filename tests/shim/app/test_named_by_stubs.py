@@ -50,13 +50,13 @@ class Titled(Celery):
     "module",
     ["celery.app.trace", "celery.beat", "celery.canvas", "celery.states", "celery.worker.control"],
 )
-def test_a_module_exports_what_celery_does(module: str) -> None:
+def test_a_module_exports_the_same_names_as_celery(module: str) -> None:
     given: dict[str, Any] = {}
     exec(f"from {module} import *", given)  # noqa: S102  # as a program does
     assert set(given) - {"__builtins__"} == set(importlib.import_module(module).__all__)
 
 
-def test_an_app_is_pickled_with_what_it_was_made_of() -> None:
+def test_an_app_is_pickled_with_its_constructor_arguments() -> None:
     app = Titled("proj", title="chief", set_as_current=False, task_queue_max_priority=7)
     app.conf.result_expires = 5
     again = pickle.loads(pickle.dumps(app))  # noqa: S301  # made here
@@ -64,13 +64,13 @@ def test_an_app_is_pickled_with_what_it_was_made_of() -> None:
     assert (again.conf.result_expires, again.conf.task_queue_max_priority) == (5, 7)
 
 
-def test_an_app_has_the_class_of_its_registry() -> None:
+def test_an_app_exposes_its_registry_class() -> None:
     assert Celery.registry_cls == "celery.app.registry:TaskRegistry"
     app = Celery("proj", set_as_current=False)
     assert type(app._tasks) is app.registry_cls
 
 
-def test_an_app_is_made_again_as_old_pickles_say() -> None:
+def test_an_app_is_restored_from_old_pickles() -> None:
     app = Celery("proj", set_as_current=False, config_source={"result_expires": 9})
     make, (kind, pickler, *args) = app.__reduce_v1__()
     again = make(kind, pickler, *args)
@@ -103,14 +103,14 @@ def test_a_subclass_prepares_the_configuration_and_checks_arguments() -> None:
     assert checked == [(1,)]
 
 
-def test_the_check_of_arguments_can_be_called() -> None:
+def test_the_argument_checker_is_callable() -> None:
     check = Celery("proj", set_as_current=False).type_checker(lambda x: x)
     check(1)
     with pytest.raises(TypeError):
         check()
 
 
-def test_settings_are_made_of_mappings_and_names() -> None:
+def test_settings_are_built_from_mappings_and_names() -> None:
     settings = Settings({"result_expires": 1}, {"result_expires": 2, "timezone": "UTC"}, extra=3)
     assert (settings.result_expires, settings.timezone, settings["extra"]) == (1, "UTC", 3)
     assert Settings(deprecated_settings={"CELERYD_POOL"}).changes["deprecated_settings"] == {
@@ -119,7 +119,7 @@ def test_settings_are_made_of_mappings_and_names() -> None:
     assert Settings({"TIME_ZONE": "Europe/Oslo"}).timezone == "Europe/Oslo"
 
 
-def test_options_of_sections_by_the_name_of_their_setting() -> None:
+def test_nested_options_are_flattened_to_setting_names() -> None:
     assert dict(flatten(NAMESPACES)) == OPTIONS
     one = Option(1, "int", alt="b")
     assert (one.default, one.type, one.alt, one.old) == (1, "int", "b", set())
@@ -127,7 +127,7 @@ def test_options_of_sections_by_the_name_of_their_setting() -> None:
     assert list(told) == [("r_a_", "b", one)]
 
 
-def test_a_promise_that_is_kept_lets_go_of_what_it_was_made_from() -> None:
+def test_an_evaluated_promise_releases_its_arguments() -> None:
     made_from = object()
     promise: Any = PromiseProxy(lambda thing: 5, (made_from,), name="five")
     assert (promise + 0, promise.__name__) == (5, "five")
@@ -135,7 +135,7 @@ def test_a_promise_that_is_kept_lets_go_of_what_it_was_made_from() -> None:
         object.__getattribute__(promise, "_Proxy__args")
 
 
-def test_a_proxy_has_what_numbers_had() -> None:
+def test_a_proxy_has_the_legacy_number_methods() -> None:
     seven: Any = Proxy(lambda: 7)
     assert (seven.__hex__(), seven.__oct__()) == ("0x7", "0o7")
 
@@ -149,19 +149,19 @@ def test_a_class_can_be_registered_as_a_task() -> None:
     assert not issubclass(int, CallableTask)
 
 
-def test_layers_from_keys() -> None:
+def test_a_chain_map_is_built_from_keys() -> None:
     made = ChainMap.fromkeys(["a", "b"], 1)
     assert dict(made) == {"a": 1, "b": 1}
 
 
-def test_how_many_arguments_a_function_takes() -> None:
+def test_arity_greater_counts_arguments() -> None:
     assert arity_greater(lambda x, y: None, 1)
     assert not arity_greater(lambda x: None, 1)
     assert arity_greater(lambda *x: None, 5)
     assert list(evaluate_promises([1, lazy(lambda: 2)])) == [1, 2]
 
 
-def test_formats_with_a_pattern_of_their_own() -> None:
+def test_simple_format_accepts_a_custom_pattern() -> None:
     assert simple_format("%a and %%", {"a": lambda: "x"}) == "x and %"
     braces = re.compile(r"\{(\w+)\}")
     assert simple_format("{name}!", {"name": "b"}, braces) == "b!"
@@ -170,7 +170,7 @@ def test_formats_with_a_pattern_of_their_own() -> None:
     assert dedent("    a\r\n  b", sep=" ") == "a   b"
 
 
-def test_values_on_a_command_line_with_their_types() -> None:
+def test_command_line_values_are_converted_to_their_types() -> None:
     parse = Celery("proj", set_as_current=False).loader.cmdline_config_parser
     assert parse(["worker.concurrency=(int)3", "broker.url=(string)x", "result.expires=5"]) == {
         "worker_concurrency": 3,
@@ -188,7 +188,7 @@ def test_values_on_a_command_line_with_their_types() -> None:
         parse(["worker.concurrency=(nosuch)3"])
 
 
-def test_what_was_set_can_be_replaced() -> None:
+def test_changed_settings_can_be_swapped() -> None:
     app = Celery("proj", set_as_current=False, result_expires=3)
     app.conf.changes = {"task_queue_max_priority": 1, "deprecated_settings": set()}
     assert app.conf.result_expires != 3
@@ -199,7 +199,7 @@ def test_what_was_set_can_be_replaced() -> None:
     assert app.amqp.utc
 
 
-def test_a_result_can_be_made_to_fail_for_those_who_wait() -> None:
+def test_a_result_can_throw_an_error_to_its_waiters() -> None:
     app = Celery("proj", broker="memory://", backend="rpc://", set_as_current=False)
     result = app.AsyncResult("t")
     seen: list[Any] = []
@@ -210,13 +210,13 @@ def test_a_result_can_be_made_to_fail_for_those_who_wait() -> None:
     app.close()
 
 
-def test_the_exchange_of_single_workers() -> None:
+def test_worker_direct_queues_use_the_direct_exchange() -> None:
     queue = nodenames.worker_direct("w@box")
     assert (queue.name, queue.exchange) == ("w@box.dq2", nodenames.WORKER_DIRECT_EXCHANGE)
 
 
 @pytest.mark.parametrize("kind", ["eventlet", "gevent", "threads"])
-def test_a_pool_of_threads_does_a_programs_calls(kind: str) -> None:
+def test_the_threads_pool_runs_application_calls(kind: str) -> None:
     pool = get_implementation(kind)(2)
     pool.start()
     got: list[int] = []
@@ -227,7 +227,7 @@ def test_a_pool_of_threads_does_a_programs_calls(kind: str) -> None:
         pool.apply_async(lambda x: x + 1, (1,))
 
 
-def test_relatives_and_promises_can_be_set() -> None:
+def test_relatives_and_promises_are_assignable() -> None:
     task, other = EventTask(uuid="a", parent_id="b"), EventTask(uuid="b")
     assert task.parent is None
     task.parent = task.root = other
@@ -241,12 +241,12 @@ def test_relatives_and_promises_can_be_set() -> None:
     app.close()
 
 
-def test_when_a_worker_is_given_up() -> None:
+def test_a_worker_heartbeat_expires_at_the_expected_time() -> None:
     assert heartbeat_expires(Decimal("10.0"), Decimal(2), 200) == 14.0
     assert heartbeat_expires(10, 2, 200) == 14.0
 
 
-def test_a_green_pool_tells_of_what_takes_too_long() -> None:
+def test_a_green_pool_reports_timeouts() -> None:
     pool = get_implementation("gevent")(1)
     pool.start()
     told: SimpleQueue[tuple[bool, float]] = SimpleQueue()
@@ -260,7 +260,7 @@ def test_a_green_pool_tells_of_what_takes_too_long() -> None:
     pool.stop()
 
 
-def test_only_a_visitor_comes_with_a_replacement() -> None:
+def test_replace_rejects_unknown_keywords() -> None:
     app = Celery("proj", set_as_current=False)
 
     @app.task(name="t")

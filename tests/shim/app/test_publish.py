@@ -40,7 +40,7 @@ def add(app: Any) -> Any:
     return add
 
 
-def test_a_plain_call_stores_little_beside_its_arguments(app: Any, add: Any) -> None:
+def test_a_plain_call_stores_little_more_than_its_arguments(app: Any, add: Any) -> None:
     result = add.delay(1, y=5)
     stored = envelope(app, result)
     assert (stored.id, stored.task, stored.queue) == (result.id, add.name, "celery")
@@ -50,7 +50,7 @@ def test_a_plain_call_stores_little_beside_its_arguments(app: Any, add: Any) -> 
     assert set(stored.headers) == {"origin"}
 
 
-def test_options_of_a_call(app: Any, add: Any) -> None:
+def test_call_options_are_stored_with_the_job(app: Any, add: Any) -> None:
     result = add.apply_async(
         (1,),
         queue="fast",
@@ -107,7 +107,7 @@ def test_a_naive_eta_is_utc_in_any_time_zone(
         (lambda f: f.apply_async("ab"), "task args must be a list or tuple"),
     ],
 )
-def test_arguments_that_do_not_fit_are_refused_at_once(
+def test_arguments_that_do_not_match_the_signature_are_refused(
     add: Any, call: Callable[[Any], Any], text: str
 ) -> None:
     with pytest.raises(TypeError, match=text):
@@ -128,7 +128,7 @@ def test_without_typing_arguments_are_not_checked(make_app: MakeApp) -> None:
         strict.delay()
 
 
-def test_arguments_that_cannot_be_sent_are_refused_at_once(app: Any, add: Any) -> None:
+def test_unserializable_arguments_are_refused(app: Any, add: Any) -> None:
     with pytest.raises(EncodeError, match="type set is not JSON serializable"):
         add.delay({1, 2})
     assert engine_for(app).transport.stats() == []
@@ -228,7 +228,7 @@ def test_signals_show_the_message_and_can_add_headers(app: Any, add: Any) -> Non
     assert envelope(app, result).headers["trace"] == "t-1"
 
 
-def test_an_id_of_ones_own_can_be_used_again(app: Any, add: Any, work: Any) -> None:
+def test_a_custom_task_id_can_be_reused(app: Any, add: Any, work: Any) -> None:
     runs = []
 
     @app.task
@@ -246,7 +246,7 @@ def test_an_id_of_ones_own_can_be_used_again(app: Any, add: Any, work: Any) -> N
     assert result.get() == 3
 
 
-def test_send_task_takes_no_notice_of_eager_mode(make_app: MakeApp) -> None:
+def test_send_task_ignores_eager_mode(make_app: MakeApp) -> None:
     app = make_app(task_always_eager=True)
     with pytest.warns(AlwaysEagerIgnored):
         result = app.send_task("any")
@@ -262,7 +262,7 @@ def test_send_task_takes_no_notice_of_eager_mode(make_app: MakeApp) -> None:
         ({"result_expires": "soon"}, "result_expires must be seconds or a timedelta"),
     ],
 )
-def test_what_the_engine_cannot_do_is_one_clear_line(
+def test_an_unsupported_option_gives_a_one_line_error(
     make_app: MakeApp, settings: dict[str, Any], text: str
 ) -> None:
     with pytest.raises(ImproperlyConfigured, match=text) as raised:
@@ -270,9 +270,7 @@ def test_what_the_engine_cannot_do_is_one_clear_line(
     assert "\n" not in str(raised.value)
 
 
-def test_called_by_name_the_task_says_whether_its_result_is_wanted(
-    make_app: MakeApp, work: Any
-) -> None:
+def test_a_call_by_name_uses_the_tasks_ignore_result(make_app: MakeApp, work: Any) -> None:
     app = make_app()
     seen: dict[str, Any] = {}
 

@@ -86,7 +86,7 @@ def test_a_canvas_is_stored_whole_once_the_store_is_back(app: Celery, after: boo
         ({}, {"retry_policy": {"max_retries": 4}}, 5),
     ],
 )
-def test_not_for_ever(
+def test_publish_retries_stop_at_the_limit(
     app: Celery, settings: dict[str, Any], options: dict[str, Any], tries: int
 ) -> None:
     app.conf.update(settings)
@@ -97,7 +97,7 @@ def test_not_for_ever(
     assert depth(app) == 0
 
 
-def test_the_signal_tells_of_the_policy_of_the_call(app: Celery) -> None:
+def test_the_publish_signal_has_the_retry_policy_of_the_call(app: Celery) -> None:
     from celery.signals import before_task_publish
 
     told: list[Any] = []

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.unit
 MakeApp = Callable[..., Celery]
 
 
-def test_what_a_queue_lacks_comes_from_the_defaults() -> None:
+def test_missing_queue_fields_come_from_the_defaults() -> None:
     queues = Queues(default_exchange=Exchange("mail"), default_routing_key="key", max_priority=9)
     queues["a"] = Queue("a")
     queues.add("b", exchange="other", exchange_type="topic", routing_key="b.#")
@@ -31,7 +31,7 @@ def test_what_a_queue_lacks_comes_from_the_defaults() -> None:
     assert queues["b"].queue_arguments == {"x-max-priority": 9}
 
 
-def test_queues_that_are_made_when_they_are_named() -> None:
+def test_missing_queues_are_created_on_first_use() -> None:
     queues = Queues(create_missing_queue_type="quorum", create_missing_queue_exchange_type="topic")
     assert queues["new"].queue_arguments == {"x-queue-type": "quorum"}
     assert queues["new"].exchange.type == "topic"
@@ -41,7 +41,7 @@ def test_queues_that_are_made_when_they_are_named() -> None:
         Queues(create_missing=False)["new"]
 
 
-def test_which_queues_are_consumed_from() -> None:
+def test_queues_can_be_selected_and_deselected() -> None:
     queues = Queues([Queue("a", alias="first"), Queue("b"), Queue("c")])
     queues.deselect("first")
     queues.add("for_routing")
@@ -54,7 +54,7 @@ def test_which_queues_are_consumed_from() -> None:
     assert list(queues.consume_from) == ["b"]
 
 
-def test_the_queues_of_the_settings(make_app: MakeApp) -> None:
+def test_queues_are_built_from_the_settings(make_app: MakeApp) -> None:
     app = make_app(task_default_queue="mail", task_default_queue_type="quorum")
     assert list(app.amqp.queues) == ["mail"]
     assert app.amqp.queues["mail"].queue_arguments == {"x-queue-type": "quorum"}
@@ -67,7 +67,7 @@ class OldRouter:
         return "old" if task == "old.task" else None
 
 
-def test_the_first_route_that_answers(make_app: MakeApp) -> None:
+def test_the_first_matching_route_wins(make_app: MakeApp) -> None:
     app = make_app()
     given = prepare([{"a.*": "first"}, {"a.b": "second"}, OldRouter()])
     router = Router(given, app.amqp.queues, app=app)
@@ -83,7 +83,7 @@ def test_the_first_route_that_answers(make_app: MakeApp) -> None:
     assert isinstance(prepare({"a": "b"})[0], MapRoute)
 
 
-def test_times_of_a_message_across_a_change_of_clocks(make_app: MakeApp) -> None:
+def test_message_times_are_correct_across_a_dst_change(make_app: MakeApp) -> None:
     app = make_app(timezone="America/New_York")
     zone = ZoneInfo("America/New_York")
     now = datetime(2026, 3, 8, 1, 30, tzinfo=zone)
@@ -94,7 +94,7 @@ def test_times_of_a_message_across_a_change_of_clocks(make_app: MakeApp) -> None
         app.amqp.as_task_v2("1", "t", countdown=-(2**40))
 
 
-def test_a_message_tells_its_arguments_as_text(make_app: MakeApp) -> None:
+def test_a_message_has_its_arguments_as_text(make_app: MakeApp) -> None:
     app = make_app()
     deep = [{"a": ["b", {"c": "d"}]}]
     message = app.amqp.as_task_v2("1", "t", args=deep, create_sent_event=True)
@@ -104,7 +104,7 @@ def test_a_message_tells_its_arguments_as_text(make_app: MakeApp) -> None:
     assert app.amqp.as_task_v2("1", "t", args=deep).headers["argsrepr"] == repr(deep)
 
 
-def test_messages_of_protocol_1(make_app: MakeApp) -> None:
+def test_protocol_1_messages_have_their_fields_in_the_body(make_app: MakeApp) -> None:
     app = make_app(task_protocol=1)
     now = app.now()
     message = app.amqp.create_task_message("1", "t", (2,), {"a": 1}, countdown=5, now=now)
@@ -115,7 +115,7 @@ def test_messages_of_protocol_1(make_app: MakeApp) -> None:
         app.amqp.as_task_v1("1", "t", args="abc")
 
 
-def test_publishing_with_a_producer_of_kombus(make_app: MakeApp) -> None:
+def test_a_message_is_published_through_a_kombu_producer(make_app: MakeApp) -> None:
     app = make_app(task_compression="gzip")
     told: list[dict[str, Any]] = []
 
@@ -156,7 +156,7 @@ def test_a_topic_exchange_keeps_the_routing_key(make_app: MakeApp) -> None:
     assert (sent["exchange"], sent["routing_key"]) == ("x", "a.#")
 
 
-def test_limits_and_stamps_of_a_request() -> None:
+def test_a_request_exposes_time_limits_and_stamps() -> None:
     request = Context(stamped_headers=["team"], stamps={"team": "red", "retries": 99}, retries=2)
     request.update([("timelimit", [30, 20])])
     assert (request.time_limit, request.soft_time_limit) == (30, 20)
@@ -186,7 +186,7 @@ class Refusing:
 AT_ONCE = {"max_retries": 2, "interval_start": 0, "interval_step": 0, "interval_max": 0}
 
 
-def test_what_a_worker_publishes_is_sent_again(make_app: MakeApp) -> None:
+def test_a_publish_from_a_worker_is_retried(make_app: MakeApp) -> None:
     app = make_app(task_publish_retry_policy=AT_ONCE)
     message = app.amqp.as_task_v2("1", "add")
     producer = Refusing(OperationalError("refused"), ConnectionResetError("gone"))
@@ -206,7 +206,7 @@ def test_what_a_worker_publishes_is_sent_again(make_app: MakeApp) -> None:
         ([OperationalError("refused")] * 9, {"retry_policy": {"max_retries": 0}}, 1),
     ],
 )
-def test_not_for_ever(
+def test_publish_retries_stop_at_the_limit(
     make_app: MakeApp, errors: list[Exception], options: dict[str, Any], sends: int
 ) -> None:
     app = make_app(task_publish_retry_policy=AT_ONCE)
@@ -217,7 +217,7 @@ def test_not_for_ever(
     assert len(producer.sent) == sends
 
 
-def test_a_policy_without_end_has_one_in_a_worker(
+def test_an_unlimited_retry_policy_is_bounded_in_a_worker(
     make_app: MakeApp, caplog: pytest.LogCaptureFixture
 ) -> None:
     app = make_app(task_publish_retry_policy={**AT_ONCE, "max_retries": None})
@@ -229,7 +229,7 @@ def test_a_policy_without_end_has_one_in_a_worker(
     assert caplog.text.count("sent again 3 times") == 1
 
 
-def test_the_router_follows_the_settings_it_is_made_from(make_app: MakeApp) -> None:
+def test_the_router_follows_changes_to_its_settings(make_app: MakeApp) -> None:
     app = make_app(task_routes={"a": "one"})
     before = app.amqp.router
     app.conf.worker_prefetch_multiplier = 1

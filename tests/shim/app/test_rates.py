@@ -26,7 +26,7 @@ MakeApp = Callable[..., Celery]
         ("0.5/h", Rate(1, per=7200.0)),
     ],
 )
-def test_rates(limit: Any, rate: Rate | None) -> None:
+def test_rate_limits_are_parsed(limit: Any, rate: Rate | None) -> None:
     found = rate_for(limit)
     assert (found and found.amount, found and pytest.approx(found.per)) == (
         rate and rate.amount,
@@ -35,7 +35,7 @@ def test_rates(limit: Any, rate: Rate | None) -> None:
 
 
 @pytest.mark.parametrize("limit", ["often", "1/w", "-1/s"])
-def test_what_is_no_rate(limit: str) -> None:
+def test_an_invalid_rate_limit_is_refused(limit: str) -> None:
     with pytest.raises(ValueError, match="rate limit"):
         rate_for(limit)
 
@@ -48,20 +48,20 @@ def policy(app: Celery, **options: Any) -> Any:
     return engine_for(app).tasks.find("send").policy  # type: ignore[union-attr]
 
 
-def test_each_worker_keeps_the_rate_of_a_task(make_app: MakeApp) -> None:
+def test_a_rate_limit_applies_per_worker(make_app: MakeApp) -> None:
     found = policy(make_app(), rate_limit="10/m")
     assert (found.rate_limit.per, found.rate_scope) == (pytest.approx(6.0), "worker")
 
 
-def test_the_rate_of_all_tasks(make_app: MakeApp) -> None:
+def test_the_default_rate_limit_applies_to_all_tasks(make_app: MakeApp) -> None:
     assert policy(make_app(task_default_rate_limit="2/s")).rate_limit == Rate(1, per=0.5)
 
 
-def test_rates_can_be_left_aside(make_app: MakeApp) -> None:
+def test_rate_limits_can_be_disabled(make_app: MakeApp) -> None:
     found = policy(make_app(worker_disable_rate_limits=True), rate_limit="10/m")
     assert found.rate_limit is None
 
 
-def test_a_rate_that_is_none_is_told_of(make_app: MakeApp) -> None:
+def test_an_invalid_task_rate_limit_is_reported(make_app: MakeApp) -> None:
     with pytest.raises(ConfigError, match=r"rate_limit of task send: .* got 'often'"):
         policy(make_app(), rate_limit="often")

@@ -27,9 +27,9 @@ def expected() -> Any:
     return json.loads((RECORDED / "celery-5.7.0.json").read_text())
 
 
-def test_results_are_celerys(printed: Any, expected: Any) -> None:
+def test_results_match_celery(printed: Any, expected: Any) -> None:
     assert printed["results"] == expected["results"]
 
 
-def test_hooks_and_signals_come_as_in_celery(printed: Any, expected: Any) -> None:
+def test_hooks_and_signals_match_celery(printed: Any, expected: Any) -> None:
     assert printed["log"] == expected["log"]

@@ -31,11 +31,11 @@ pytestmark = pytest.mark.unit
         (None, None),
     ],
 )  # fmt: skip
-def test_urls(url: Any, shown: Any) -> None:
+def test_passwords_in_urls_are_masked(url: Any, shown: Any) -> None:
     assert sanitize_url(url) == shown
 
 
-def test_whatever_goes_wrong_nothing_leaks() -> None:
+def test_an_unparsable_url_does_not_leak_its_password() -> None:
     class Odd(str):
         def partition(self, sep: Any) -> Any:
             raise RuntimeError
@@ -44,7 +44,7 @@ def test_whatever_goes_wrong_nothing_leaks() -> None:
     assert sanitize_url(Odd("redis://host/0")) == "<unparsable url>"
 
 
-def test_settings(app: Celery) -> None:
+def test_passwords_in_settings_are_masked(app: Celery) -> None:
     given: dict[Any, Any] = {
         "broker_read_url": "redis://:pw@host",
         "redis_password": "pw",
@@ -59,7 +59,7 @@ def test_settings(app: Celery) -> None:
     assert "pw" in app.conf.humanize(censored=False)
 
 
-def test_settings_can_be_forgotten(app: Celery) -> None:
+def test_settings_can_be_cleared(app: Celery) -> None:
     app.conf.task_always_eager = True
     app.conf.clear()
     assert app.conf.task_always_eager is False

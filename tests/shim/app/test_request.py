@@ -38,7 +38,7 @@ def show(app: Any, seen: list[Any]) -> Any:
     return show
 
 
-def test_a_request_has_all_that_was_asked_for(
+def test_a_request_has_all_options_of_the_call(
     app: Any, show: Any, seen: list[Any], work: Any
 ) -> None:
     result = show.apply_async(
@@ -80,7 +80,7 @@ def test_a_task_that_was_called_by_a_task_knows_its_parent_and_root(
     assert (request["root_id"], request["parent_id"]) == (result.id, result.id)
 
 
-def test_values_that_json_does_not_have_arrive_as_they_were(app: Any, work: Any) -> None:
+def test_non_json_values_arrive_unchanged(app: Any, work: Any) -> None:
     moment = datetime.datetime(2024, 1, 2, 3, 4, tzinfo=datetime.timezone.utc)
     sent = [moment, moment.date(), uuid.UUID(int=1), decimal.Decimal("1.5"), b"x", "é"]
     got: list[Any] = []
@@ -133,7 +133,7 @@ def test_called_as_a_function_a_task_has_a_request_of_its_own(app: Any) -> None:
     assert show(3) == (True, (3,), show.name)
 
 
-def test_a_context_takes_custom_headers_from_what_it_does_not_know() -> None:
+def test_a_context_treats_unknown_keys_as_custom_headers() -> None:
     context = Context({"id": "1", "task": "t", "lang": "py", "tenant": "x", "_private": 1})
     assert context.headers == {"tenant": "x", "_private": 1}
     assert (context.tenant, context.get("nothing", 3)) == ("x", 3)
@@ -146,7 +146,7 @@ def test_a_context_takes_custom_headers_from_what_it_does_not_know() -> None:
     assert context.id is None
 
 
-def test_the_text_of_arguments_is_made_when_it_is_asked_for() -> None:
+def test_the_argument_repr_is_built_lazily() -> None:
     context = Context({"args": [1, "x"], "kwargs": {"a": 1}})
     assert (context.argsrepr, context.kwargsrepr) == ("[1, 'x']", "{'a': 1}")
     assert Context({"args": [1], "argsrepr": "(hidden)"}).argsrepr == "(hidden)"
@@ -161,7 +161,7 @@ def test_requests_can_be_pushed_by_hand(app: Any, show: Any) -> None:
     assert show.request.id is None
 
 
-def test_what_is_not_pushed_is_as_before(show: Any) -> None:
+def test_a_pushed_request_inherits_the_other_fields(show: Any) -> None:
     show.push_request(id="outer", retries=2)
     show.push_request(id="inner")
     assert (show.request.id, show.request.retries) == ("inner", 2)
@@ -170,7 +170,7 @@ def test_what_is_not_pushed_is_as_before(show: Any) -> None:
     show.pop_request()
 
 
-def test_a_task_that_calls_itself_goes_on_with_its_run(app: Any) -> None:
+def test_a_task_that_calls_itself_keeps_its_request(app: Any) -> None:
     @app.task(bind=True)
     def deeper(self: Any, left: int) -> Any:
         if left:
@@ -185,7 +185,7 @@ def test_a_task_that_calls_itself_goes_on_with_its_run(app: Any) -> None:
 @pytest.mark.parametrize(
     "value", [math.nan, math.inf, -math.inf, "half \ud83d of a pair", "NaN", r"\ud83d", 1e308]
 )
-def test_values_that_strict_json_does_not_have_arrive_too(app: Any, work: Any, value: Any) -> None:
+def test_values_outside_strict_json_arrive_too(app: Any, work: Any, value: Any) -> None:
     got: list[Any] = []
 
     @app.task(bind=True)
@@ -203,7 +203,7 @@ def test_values_that_strict_json_does_not_have_arrive_too(app: Any, work: Any, v
     assert len(got) == 6
 
 
-def test_a_message_of_protocol_1_as_one_of_protocol_2() -> None:
+def test_a_protocol_1_message_is_converted_to_protocol_2() -> None:
     old = {
         "task": "t.add",
         "id": "i",

@@ -55,7 +55,7 @@ def fail(app: Any) -> Any:
     return fail
 
 
-def test_a_success(app: Any, add: Any, work: Any) -> None:
+def test_a_successful_result_has_its_value_and_state(app: Any, add: Any, work: Any) -> None:
     result = add.delay(1, 2)
     assert (result.state, result.ready(), result.result) == ("PENDING", False, None)
     work(app)
@@ -79,7 +79,7 @@ def test_a_failure_is_the_tasks_own_exception(app: Any, fail: Any, work: Any) ->
     assert "in fail" in result.traceback
 
 
-def test_an_unknown_id_is_pending_and_can_be_waited_for_only_so_long(app: Any) -> None:
+def test_an_unknown_id_is_pending_and_get_times_out(app: Any) -> None:
     result = app.AsyncResult("nobody-knows")
     assert (result.state, result.ready(), result.exists()) == ("PENDING", False, False)
     with pytest.raises(TimeoutError, match=r"The operation timed out\."):
@@ -118,7 +118,7 @@ def test_a_running_task_is_started_only_if_that_is_tracked(
     assert seen == [state]
 
 
-def test_without_a_result_backend_asking_is_an_error(make_app: Callable[..., Any]) -> None:
+def test_reading_a_result_without_a_backend_is_an_error(make_app: Callable[..., Any]) -> None:
     app = make_app(backend=None)
     result = app.send_task("any")
     assert isinstance(result.backend, DisabledBackend)
@@ -131,7 +131,7 @@ def test_without_a_result_backend_asking_is_an_error(make_app: Callable[..., Any
 
 
 @pytest.mark.parametrize("backend", ["rpc://", "rpc", "memory://", "sqlite:///any.db"])
-def test_backends_that_mean_the_engines_own_store(
+def test_some_backend_urls_select_the_native_store(
     make_app: Callable[..., Any], work: Any, backend: str
 ) -> None:
     app = make_app(backend=backend)
@@ -147,7 +147,7 @@ def test_backends_that_mean_the_engines_own_store(
     assert app.backend.written_by_worker is False
 
 
-def test_forgetting(app: Any, add: Any, fail: Any, work: Any) -> None:
+def test_a_forgotten_result_is_pending(app: Any, add: Any, fail: Any, work: Any) -> None:
     done, failed = add.delay(1, 2), fail.delay()
     work(app)
     for result in (done, failed):
@@ -156,7 +156,7 @@ def test_forgetting(app: Any, add: Any, fail: Any, work: Any) -> None:
         assert app.AsyncResult(result.id).state == "PENDING"
 
 
-def test_waiting_calls_back(app: Any, add: Any, work: Any) -> None:
+def test_get_calls_its_callbacks(app: Any, add: Any, work: Any) -> None:
     calls: list[Any] = []
     result = add.delay(1, 2)
     with pytest.raises(TimeoutError):
@@ -167,7 +167,7 @@ def test_waiting_calls_back(app: Any, add: Any, work: Any) -> None:
     assert calls[-1] == (result.id, 3)
 
 
-def test_a_result_is_a_value(app: Any) -> None:
+def test_results_compare_serialize_and_pickle_by_value(app: Any) -> None:
     app.set_current()
     parent = app.AsyncResult("p")
     result = app.AsyncResult("x", parent=parent)
@@ -196,7 +196,7 @@ def test_an_eager_result_has_its_value(app: Any) -> None:
     assert (good.state, EagerResult("3", None, "RETRY").get()) == ("REVOKED", None)
 
 
-def test_a_lost_worker_is_named(app: Any, add: Any) -> None:
+def test_a_job_that_exceeds_its_delivery_limit_fails(app: Any, add: Any) -> None:
     result = add.apply_async((1, 2))
     engine = engine_for(app)
     wanted = Reservation(queues={"celery": 1}, worker="w", lease=30, limit=1)
@@ -214,7 +214,9 @@ def test_a_lost_worker_is_named(app: Any, add: Any) -> None:
         ("child 12 ended with exit code 1", "exitcode 1"),
     ],
 )
-def test_how_a_worker_was_lost(app: Any, add: Any, told: str, manner: str) -> None:
+def test_a_worker_lost_error_says_how_the_process_ended(
+    app: Any, add: Any, told: str, manner: str
+) -> None:
     result = add.apply_async((1, 2))
     engine = engine_for(app)
     wanted = Reservation(queues={"celery": 1}, worker="w", lease=30, limit=1)
@@ -274,7 +276,7 @@ def test_custom_states_are_kept_until_the_end(app: Any, work: Any) -> None:
     assert result.state == "PENDING"
 
 
-def test_states_compare_by_how_far_they_are() -> None:
+def test_states_compare_by_precedence() -> None:
     assert states.state("PENDING") < states.state("SUCCESS")
     assert states.state("SUCCESS") > states.state("STARTED")
     assert states.state("FAILURE") >= "FAILURE"
@@ -282,14 +284,14 @@ def test_states_compare_by_how_far_they_are() -> None:
     assert states.precedence("PROGRESS") == states.precedence(None)
 
 
-def test_results_are_there_for_as_long_as_the_setting_says(make_app: Callable[..., Any]) -> None:
+def test_results_expire_as_configured(make_app: Callable[..., Any]) -> None:
     week = make_app(result_expires=datetime.timedelta(days=7))
     assert engine_for(week).config.result_ttl == 7 * 86400
     assert engine_for(make_app(result_expires=None)).config.result_ttl > 10 * 360 * 86400
 
 
 @pytest.mark.parametrize(("backend", "ignored"), [("rpc://", True), (None, False)])
-def test_a_success_that_nobody_can_ask_for_is_forgotten_a_failure_is_kept(
+def test_an_ignored_success_is_deleted_and_a_failure_is_kept(
     make_app: Callable[..., Any], work: Any, stored: Any, backend: str | None, ignored: bool
 ) -> None:
     app = make_app(backend=backend)
@@ -304,7 +306,7 @@ def test_a_success_that_nobody_can_ask_for_is_forgotten_a_failure_is_kept(
     assert stored(app, bad).failure.type == "builtins.ZeroDivisionError"
 
 
-def test_a_set_calls_back_for_members_that_were_there_before(make_app: Callable[..., Any]) -> None:
+def test_a_result_set_calls_back_for_existing_members(make_app: Callable[..., Any]) -> None:
     app = make_app(backend="redis://localhost:1")  # not asked: results come by themselves
     first, second, late = (app.AsyncResult(uuid()) for _ in range(3))
     called: list[str] = []
@@ -331,9 +333,7 @@ def test_a_set_calls_back_for_members_that_were_there_before(make_app: Callable[
         assert called == ["there", "added", "late"]
 
 
-def test_a_task_that_gave_itself_back_knows_that_it_was_delivered_before(
-    app: Any, work: Any
-) -> None:
+def test_a_requeued_task_is_marked_as_redelivered(app: Any, work: Any) -> None:
     @app.task(bind=True)
     def second_time(self: Any) -> Any:
         if not self.request.delivery_info["redelivered"]:

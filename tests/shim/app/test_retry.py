@@ -21,7 +21,7 @@ def runs() -> list[Any]:
     return []
 
 
-def test_a_retry_counts_up_to_the_ceiling(app: Any, runs: list[Any], work: Any) -> None:
+def test_retries_stop_at_max_retries(app: Any, runs: list[Any], work: Any) -> None:
     @app.task(bind=True, max_retries=2)
     def stubborn(self: Any, x: int) -> None:
         runs.append(self.request.retries)
@@ -35,7 +35,7 @@ def test_a_retry_counts_up_to_the_ceiling(app: Any, runs: list[Any], work: Any) 
     assert f"{stubborn.name}[{result.id}] args:(1,) kwargs:{{}}" in str(raised.value)
 
 
-def test_after_the_ceiling_the_error_itself_comes_out(app: Any, work: Any) -> None:
+def test_the_original_error_is_raised_after_max_retries(app: Any, work: Any) -> None:
     @app.task(bind=True, max_retries=1)
     def stubborn(self: Any) -> None:
         try:
@@ -49,7 +49,7 @@ def test_after_the_ceiling_the_error_itself_comes_out(app: Any, work: Any) -> No
         result.get(timeout=1)
 
 
-def test_the_state_is_retry_until_it_runs_to_its_end(app: Any, work: Any) -> None:
+def test_the_state_is_retry_until_the_task_finishes(app: Any, work: Any) -> None:
     @app.task(bind=True)
     def later(self: Any) -> str:
         if self.request.retries:
@@ -85,7 +85,7 @@ def test_a_retry_may_change_the_message(app: Any, runs: list[Any], work: Any) ->
     assert result.get(timeout=1) == 7
 
 
-def test_a_retry_without_throw_lets_the_body_end(app: Any, runs: list[Any], work: Any) -> None:
+def test_a_retry_without_throw_lets_the_task_return(app: Any, runs: list[Any], work: Any) -> None:
     @app.task(bind=True)
     def twice(self: Any) -> str:
         if self.request.retries == 0:
@@ -145,7 +145,9 @@ def test_called_directly_a_retry_raises_the_error(app: Any) -> None:
         ),
     ],
 )
-def test_autoretry(app: Any, runs: list[Any], work: Any, options: dict[str, Any], ran: int) -> None:
+def test_autoretry_retries_the_listed_exceptions(
+    app: Any, runs: list[Any], work: Any, options: dict[str, Any], ran: int
+) -> None:
     @app.task(**options)
     def fails() -> None:
         runs.append(1)
@@ -167,7 +169,9 @@ def test_autoretry(app: Any, runs: list[Any], work: Any, options: dict[str, Any]
         ({}, [180, 180, 180]),
     ],
 )
-def test_the_delays_of_autoretry(app: Any, options: dict[str, Any], delays: list[int]) -> None:
+def test_autoretry_delays_follow_the_backoff(
+    app: Any, options: dict[str, Any], delays: list[int]
+) -> None:
     @app.task(autoretry_for=(KeyError,), **options)
     def fails() -> None:
         raise KeyError("gone")
@@ -191,7 +195,7 @@ def test_jitter_is_at_most_the_backoff() -> None:
     assert get_exponential_backoff_interval(1, 5000, 600) == 600
 
 
-def test_a_class_based_task_retries_by_itself_too(
+def test_a_class_based_task_supports_autoretry(
     app: Any, runs: list[Any], work: Callable[..., None]
 ) -> None:
     class Fetch(app.Task):  # type: ignore[misc]  # made at run time

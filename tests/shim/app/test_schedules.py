@@ -58,7 +58,7 @@ def at(make_app: Callable[..., Any]) -> Make:
         ("day_of_month", "2-8/2", {2, 4, 6, 8}),
     ],
 )
-def test_fields_of_a_crontab(field: str, spec: Any, values: set[int]) -> None:
+def test_crontab_fields_are_expanded(field: str, spec: Any, values: set[int]) -> None:
     assert getattr(crontab(**{field: spec}), field) == values
 
 
@@ -78,7 +78,7 @@ def test_fields_of_a_crontab(field: str, spec: Any, values: set[int]) -> None:
         ({"minute": None}, TypeError, "not None"),
     ],
 )
-def test_a_wrong_field_says_what_is_wrong(
+def test_an_invalid_crontab_field_is_explained(
     fields: dict[str, Any], error: type[Exception], text: str
 ) -> None:
     with pytest.raises(error) as raised:
@@ -86,7 +86,7 @@ def test_a_wrong_field_says_what_is_wrong(
     assert text in str(raised.value)
 
 
-def test_a_crontab_is_a_value() -> None:
+def test_crontabs_compare_by_value() -> None:
     made = crontab(minute="*/15", hour="9-17", day_of_week="mon-fri")
     assert repr(made) == "<crontab: */15 9-17 * * mon-fri (m/h/dM/MY/d)>"
     assert (made._orig_minute, made._orig_day_of_week) == ("*/15", "mon-fri")
@@ -123,7 +123,7 @@ def test_a_crontab_is_a_value() -> None:
         ),
     ],
 )
-def test_when_a_crontab_is_next_due(
+def test_a_crontab_computes_its_next_run(
     at: Make, fields: dict[str, Any], last: tuple[int, ...], left: str
 ) -> None:
     made = at(**fields)
@@ -143,7 +143,7 @@ def test_when_a_crontab_is_next_due(
         ((10, 26, 23, 0), (10, 26, 0, 30), "1:30:00"),
     ],
 )
-def test_a_crontab_is_meant_in_the_apps_time_zone(
+def test_a_crontab_uses_the_apps_time_zone(
     at: Make, now: tuple[int, ...], last: tuple[int, ...], left: str
 ) -> None:
     made = at(moment(*now), "Europe/Berlin", hour=2, minute=30)
@@ -151,7 +151,7 @@ def test_a_crontab_is_meant_in_the_apps_time_zone(
     assert str(made.remaining_estimate(moment(*last))) == left
 
 
-def test_a_crontab_that_is_far_too_late_can_be_let_go(at: Make) -> None:
+def test_a_crontab_past_its_deadline_is_skipped(at: Make) -> None:
     made = at(hour=7, minute=0)
     yesterday = NOW - datetime.timedelta(days=1)
     assert made.is_due(yesterday).is_due
@@ -159,7 +159,7 @@ def test_a_crontab_that_is_far_too_late_can_be_let_go(at: Make) -> None:
     assert not made.is_due(yesterday).is_due
 
 
-def test_a_crontab_that_never_comes_says_so(at: Make) -> None:
+def test_a_crontab_that_never_occurs_is_an_error(at: Make) -> None:
     with pytest.raises(ValueError, match="never occurs in month_of_year"):
         at(day_of_month=31, month_of_year=2)
     made = at()
@@ -168,7 +168,7 @@ def test_a_crontab_that_never_comes_says_so(at: Make) -> None:
         made.is_due(NOW)
 
 
-def test_intervals(app: Any) -> None:
+def test_an_interval_is_due_after_its_period(app: Any) -> None:
     half = schedule(datetime.timedelta(seconds=30), nowfun=lambda: NOW, app=app)
     assert (repr(half), half.seconds) == ("<freq: 30.00 seconds>", 30)
     assert half.is_due(NOW - datetime.timedelta(seconds=10)) == schedstate(False, 20.0)
@@ -181,7 +181,7 @@ def test_intervals(app: Any) -> None:
     assert (copy.run_every, copy.relative) == (datetime.timedelta(seconds=60), True)
 
 
-def test_schedules_from_numbers(app: Any) -> None:
+def test_maybe_schedule_converts_numbers_and_timedeltas(app: Any) -> None:
     assert repr(maybe_schedule(30)) == "<freq: 30.00 seconds>"
     assert repr(maybe_schedule(datetime.timedelta(hours=2))) == "<freq: 2.00 hours>"
     made = crontab()
@@ -189,7 +189,7 @@ def test_schedules_from_numbers(app: Any) -> None:
     assert made.app is app
 
 
-def test_the_parser_alone() -> None:
+def test_the_crontab_parser_expands_ranges_and_steps() -> None:
     assert crontab_parser(60).parse("30-32,15,*/25") == {0, 15, 25, 30, 31, 32, 50}
     assert crontab_parser(12, 1).parse("*/2") == {1, 3, 5, 7, 9, 11}
 
@@ -243,7 +243,7 @@ def test_relative_schedules_follow_the_clock(
     assert often.is_due(ran) == (True, then - 1)
 
 
-def test_the_latest_run_that_was_missed_counts(make_app: Callable[..., Any]) -> None:
+def test_the_deadline_applies_to_the_latest_missed_run(make_app: Callable[..., Any]) -> None:
     app = make_app(beat_cron_starting_deadline=1800)
     now = moment(5, 17, 10, 30)
     twice = crontab(minute="0,45", nowfun=lambda: now, app=app)
@@ -263,12 +263,12 @@ def test_a_pickled_crontab_keeps_its_clock() -> None:
 
 
 @pytest.mark.parametrize("spec", ["*/", "-20", "1,,2"])
-def test_what_is_no_field_at_all(spec: str) -> None:
+def test_an_invalid_crontab_spec_raises_a_parse_error(spec: str) -> None:
     with pytest.raises(ParseException):
         crontab_parser(60).parse(spec)
 
 
-def test_times_are_moved_to_another_zone_only_to_reckon_with_them(
+def test_times_are_converted_to_another_zone_only_for_calculations(
     make_app: Callable[..., Any],
 ) -> None:
     every = schedule(10.0, app=make_app(timezone="Europe/Oslo"))

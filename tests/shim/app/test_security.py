@@ -65,12 +65,12 @@ def signing(who: tuple[str, str], *trusted: tuple[str, str]) -> SecureSerializer
     return SecureSerializer(PrivateKey(who[0]), Certificate(who[1]), store)
 
 
-def test_what_was_signed_is_read(ours: Any, theirs: Any) -> None:
+def test_a_signed_message_is_verified_and_read(ours: Any, theirs: Any) -> None:
     value = {"a": ["\x00\x01", 1]}
     assert signing(theirs, ours).deserialize(signing(ours).serialize(value)) == value
 
 
-def test_nothing_else_is(ours: Any, theirs: Any) -> None:
+def test_unsigned_forged_and_expired_messages_are_refused(ours: Any, theirs: Any) -> None:
     with pytest.raises(SecurityError):
         signing(ours, ours).deserialize("not signed")
     with pytest.raises(SecurityError, match="Unknown certificate"):
@@ -83,7 +83,7 @@ def test_nothing_else_is(ours: Any, theirs: Any) -> None:
         signing(ours, old).deserialize(signing(old).serialize(1))
 
 
-def test_only_keys_and_certificates_will_do(ours: Any) -> None:
+def test_invalid_keys_and_certificates_are_refused(ours: Any) -> None:
     with pytest.raises(SecurityError, match="Invalid private key"):
         PrivateKey("no key")
     with pytest.raises(SecurityError, match="Invalid certificate"):
@@ -94,7 +94,7 @@ def test_only_keys_and_certificates_will_do(ours: Any) -> None:
         store.add_cert(Certificate(ours[1]))
 
 
-def test_the_certificates_of_a_folder(tmp_path: Path, ours: Any, theirs: Any) -> None:
+def test_certificates_are_loaded_from_a_directory(tmp_path: Path, ours: Any, theirs: Any) -> None:
     for number, (_, certificate) in enumerate((ours, theirs)):
         (tmp_path / f"{number}.pem").write_text(certificate)
     assert len(list(FSCertStore(str(tmp_path)).itercerts())) == 2
@@ -116,7 +116,7 @@ def serializers() -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("serializers")
-def test_an_app_whose_messages_are_signed(
+def test_setup_security_signs_an_apps_messages(
     tmp_path: Path, make_app: Callable[..., Any], work: Callable[..., None], ours: Any
 ) -> None:
     (tmp_path / "key.pem").write_text(ours[0])
@@ -140,7 +140,7 @@ def test_an_app_whose_messages_are_signed(
 
 
 @pytest.mark.usefixtures("serializers")
-def test_what_is_missing_is_told(make_app: Callable[..., Any]) -> None:
+def test_missing_security_settings_are_reported(make_app: Callable[..., Any]) -> None:
     with pytest.raises(ImproperlyConfigured, match="task_serializer='auth'"):
         make_app().setup_security()
     with pytest.raises(ImproperlyConfigured, match="security_key"):

@@ -19,7 +19,7 @@ def signal() -> Signal:
     return Signal(name="stock", providing_args=["item"])
 
 
-def test_receivers_are_called_in_order_with_what_was_sent(signal: Signal) -> None:
+def test_receivers_are_called_in_order_with_the_sent_arguments(signal: Signal) -> None:
     def first(sender: Any = None, item: Any = None, **kwargs: Any) -> Any:
         return "first", sender, item, kwargs["signal"]
 
@@ -53,7 +53,7 @@ def test_connect_is_a_decorator(signal: Signal, form: str) -> None:
     assert calls == (["shop"] if form == "sender" else ["shop", "other"])
 
 
-def test_a_task_is_known_by_its_name(app: Any, signal: Signal) -> None:
+def test_a_task_sender_is_matched_by_name(app: Any, signal: Signal) -> None:
     task = app.task(name="t")(lambda: None)
     calls: list[Any] = []
 
@@ -68,7 +68,7 @@ def test_a_task_is_known_by_its_name(app: Any, signal: Signal) -> None:
     assert len(calls) == 3
 
 
-def test_an_error_of_a_receiver_is_logged_and_given_back(
+def test_a_receiver_error_is_logged_and_returned(
     signal: Signal, caplog: pytest.LogCaptureFixture
 ) -> None:
     def bad(**kwargs: Any) -> None:
@@ -86,7 +86,7 @@ def test_an_error_of_a_receiver_is_logged_and_given_back(
     assert "Signal handler <function" in caplog.text
 
 
-def test_receivers_do_not_live_longer_for_it_unless_asked(signal: Signal) -> None:
+def test_receivers_are_weakly_referenced_by_default(signal: Signal) -> None:
     class Shop:
         def sold(self, **kwargs: Any) -> str:
             return "sold"
@@ -102,7 +102,7 @@ def test_receivers_do_not_live_longer_for_it_unless_asked(signal: Signal) -> Non
     assert [value for _, value in signal.send(None)] == ["sold"]
 
 
-def test_disconnecting(signal: Signal) -> None:
+def test_disconnect_removes_a_receiver(signal: Signal) -> None:
     def receiver(**kwargs: Any) -> None: ...
 
     signal.connect(receiver, dispatch_uid="mine")
@@ -115,7 +115,7 @@ def test_disconnecting(signal: Signal) -> None:
     assert not signal.receivers
 
 
-def test_a_receiver_can_be_called_until_it_succeeds(
+def test_a_receiver_can_be_retried_until_it_succeeds(
     signal: Signal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("celery.utils.dispatch.signal.RETRY_SLEEP", 0.0)

@@ -28,7 +28,7 @@ from celery.utils.timer2 import Timer
 pytestmark = pytest.mark.unit
 
 
-def test_annotations() -> None:
+def test_annotation_helpers_inspect_optional_and_class_types() -> None:
     assert get_optional_arg(Optional[int])  # noqa: UP045  # what programs write is int
     assert get_optional_arg(int | None) is int
     assert get_optional_arg(int) is None
@@ -73,11 +73,11 @@ def test_deprecated_names_warn() -> None:
         ),
     ],
 )
-def test_dates(written: str, meant: datetime) -> None:
+def test_iso8601_dates_are_parsed(written: str, meant: datetime) -> None:
     assert parse_iso8601(written) == meant
 
 
-def test_the_class_that_defines_something() -> None:
+def test_mro_lookup_finds_the_defining_class() -> None:
     class Base:
         def run(self) -> None: ...
 
@@ -88,7 +88,7 @@ def test_the_class_that_defines_something() -> None:
     assert mro_lookup(Child, "run", stop={Base}, monkey_patched=["elsewhere"]) is Base
 
 
-def test_what_was_opened_here_is_closed_here() -> None:
+def test_a_fallback_context_closes_only_its_own_resource() -> None:
     manager = Mock(__enter__=Mock(return_value="opened"), __exit__=Mock(return_value=None))
     with FallbackContext(None, lambda: manager) as resource:
         assert resource == "opened"
@@ -98,7 +98,7 @@ def test_what_was_opened_here_is_closed_here() -> None:
         assert resource is given
 
 
-def test_an_attribute_that_is_an_item() -> None:
+def test_getitem_property_reads_and_writes_an_item() -> None:
     class Signature(dict[str, Any]):
         queue = getitem_property("options.queue")
 
@@ -108,7 +108,7 @@ def test_an_attribute_that_is_an_item() -> None:
     assert signature == {"options": {"queue": "mail"}}
 
 
-def test_text() -> None:
+def test_text_helpers_format_strings() -> None:
     assert text.remove_repeating_from_task("a.t", "a.t(1) | a.u(2)") == "a.t(1) | u(2)"
     assert text.match_case("queue", "CELERY") == "QUEUE"
     assert text.ensure_newlines("a") == "a\n\n"
@@ -119,12 +119,12 @@ def test_text() -> None:
     assert both.getvalue() == "ab"
 
 
-def test_colours() -> None:
+def test_colours_produce_ansi_escapes() -> None:
     assert str(term.colored().ired("stop")) == "\x1b[1;41mstop\x1b[0m"
     assert term.fg(31) == "\x1b[1;31m"
 
 
-def test_threads() -> None:
+def test_locals_are_per_thread() -> None:
     local, stack = Local(), LocalStack()
     local.name = "main"
     stack.push("main")
@@ -146,7 +146,7 @@ def test_threads() -> None:
         assert __import__("socket").getdefaulttimeout() == 3
 
 
-def test_a_background_thread_goes_on_until_it_is_stopped() -> None:
+def test_a_background_thread_runs_until_it_is_stopped() -> None:
     rounds = threading.Semaphore(0)
 
     class Beat(bgThread):
@@ -168,7 +168,9 @@ def test_a_timer_calls_later() -> None:
     timer.stop()
 
 
-def test_finding_modules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_find_module_locates_modules_and_reports_missing_ones(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     assert find_module("celery.worker.request")
     assert find_module("nowhere_at_all") is None
     with pytest.raises(ModuleNotFoundError):
@@ -183,7 +185,7 @@ def test_finding_modules(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Non
     assert find_module("celery.states")
 
 
-def test_queues() -> None:
+def test_queue_helpers_build_direct_queues_and_detect_quorum_queues() -> None:
     queue = worker_direct("w1@box")
     assert (queue.name, queue.exchange.name, queue.routing_key) == (
         "w1@box.dq2",
@@ -197,7 +199,7 @@ def test_queues() -> None:
     assert detect_quorum_queues(app, "redis") == (False, "")
 
 
-def test_the_machine(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_sysinfo_reports_cpus_and_disks(monkeypatch: pytest.MonkeyPatch) -> None:
     assert sysinfo.available_cpu_count() >= 1
     files = {
         "/proc/self/cgroup": "0::/pod/box\n",
@@ -213,7 +215,7 @@ def test_the_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     assert len(sysinfo.load_average()) == 3
 
 
-def test_debugging() -> None:
+def test_debug_helpers_report_memory_threads_and_blocking() -> None:
     assert humanbytes(4 * 2**20) == "4MB"
     assert "MainThread" in cry()
 
@@ -225,5 +227,5 @@ def test_debugging() -> None:
         hang()
 
 
-def test_files_of_the_package() -> None:
+def test_get_file_locates_package_files() -> None:
     assert Path(get_file("__init__.py")).exists()

@@ -26,7 +26,7 @@ def at(when: datetime, event: str, *place: float, app: Celery) -> solar:
     return solar(event, *(place or MELBOURNE), nowfun=lambda: when, app=app)
 
 
-def test_sunset(app: Celery) -> None:
+def test_a_solar_schedule_is_due_at_sunset(app: Celery) -> None:
     sunset = datetime(2026, 6, 1, 7, 8, tzinfo=timezone.utc)
     left = at(NOON, "sunset", app=app).remaining_estimate(NOON)
     assert abs(NOON + left - sunset) < timedelta(minutes=2)
@@ -39,7 +39,7 @@ def test_sunset(app: Celery) -> None:
     assert due.next == pytest.approx(23 * 3600, abs=600)
 
 
-def test_days_without_the_event_are_passed_over(app: Celery) -> None:
+def test_days_without_the_event_are_skipped(app: Celery) -> None:
     london = (51.5074, -0.1278)
     june = datetime(2026, 6, 15, tzinfo=timezone.utc)  # the nights are not dark
     when = june + at(june, "dawn_astronomical", *london, app=app).remaining_estimate(june)
@@ -54,12 +54,14 @@ def test_days_without_the_event_are_passed_over(app: Celery) -> None:
         ("sunset", (0, -181), "Argument longitude -181 is invalid"),
     ],
 )
-def test_wrong_arguments(event: str, place: tuple[float, float], said: str) -> None:
+def test_invalid_solar_arguments_are_refused(
+    event: str, place: tuple[float, float], said: str
+) -> None:
     with pytest.raises(ValueError, match=said):
         solar(event, *place)
 
 
-def test_it_is_a_value(app: Celery) -> None:
+def test_solar_schedules_compare_and_pickle_by_value(app: Celery) -> None:
     sunset = solar("sunset", *MELBOURNE)
     assert pickle.loads(pickle.dumps(sunset)) == sunset  # noqa: S301  # our own
     assert sunset != solar("sunrise", *MELBOURNE)
@@ -70,7 +72,7 @@ def test_it_is_a_value(app: Celery) -> None:
     assert never.remaining_estimate(NOON) == timedelta(0)  # the day on which to look again
 
 
-def test_without_ephem_it_says_so() -> None:
+def test_a_missing_ephem_names_the_extra() -> None:
     modules: dict[str, Any] = {"ephem": None}
     with (
         patch.dict("sys.modules", modules),
@@ -79,13 +81,13 @@ def test_without_ephem_it_says_so() -> None:
         solar("sunset", *MELBOURNE)
 
 
-def test_a_day_that_no_month_has() -> None:
+def test_a_day_that_never_occurs_in_the_month_is_refused() -> None:
     with pytest.raises(ValueError, match="day_of_month '30' never occurs in month_of_year 'feb'"):
         crontab(day_of_month="30", month_of_year="feb")
     assert crontab(day_of_month="29", month_of_year="2").day_of_month == {29}
 
 
-def test_time_across_a_change_of_clocks(app: Celery) -> None:
+def test_time_arithmetic_is_correct_across_a_dst_change(app: Celery) -> None:
     paris = zones.get_timezone("Europe/Paris")
     before = datetime(2020, 3, 29, 1, 59, 55, tzinfo=paris)
     after = datetime(2020, 3, 29, 3, 0, 5, tzinfo=paris)
@@ -98,7 +100,7 @@ def test_time_across_a_change_of_clocks(app: Celery) -> None:
     assert app.now().utcoffset() == timedelta(0)
 
 
-def test_text_of_bytes_and_sets() -> None:
+def test_saferepr_formats_bytes_and_sets() -> None:
     class Tags(set[int]): ...
 
     assert saferepr("ø".encode()) == "b'ø'"

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.unit
 MakeApp = Callable[..., Any]
 
 
-def test_a_function_becomes_a_task_when_it_is_needed(app: Any) -> None:
+def test_a_task_is_created_lazily(app: Any) -> None:
     @app.task
     def add(x: int, y: int) -> int:
         """Adds."""
@@ -40,13 +40,13 @@ def test_a_function_becomes_a_task_when_it_is_needed(app: Any) -> None:
     assert app.tasks[add.name] is add._get_current_object()
 
 
-def test_main_is_called_after_the_app(make_app: MakeApp) -> None:
+def test_tasks_in_main_are_named_after_the_app(make_app: MakeApp) -> None:
     assert make_app("shop").gen_task_name("f", "__main__") == "shop.f"
     assert make_app(None).gen_task_name("f", "__main__") == "__main__.f"
     assert make_app("shop").gen_task_name("f", "other.mod") == "other.mod.f"
 
 
-def test_options_become_attributes_known_or_not(app: Any) -> None:
+def test_all_task_options_become_attributes(app: Any) -> None:
     @app.task(name="n", bind=True, max_retries=None, queue="q", once={"graceful": True})
     def bound(self: Any, x: int) -> Any:
         return self, x
@@ -56,7 +56,7 @@ def test_options_become_attributes_known_or_not(app: Any) -> None:
     assert bound(3) == (app.tasks["n"], 3)
 
 
-def test_what_a_task_leaves_open_comes_from_the_settings(make_app: MakeApp) -> None:
+def test_unset_task_options_come_from_the_settings(make_app: MakeApp) -> None:
     app = make_app(task_ignore_result=True, task_serializer="yaml", task_track_started=True)
 
     @app.task
@@ -70,7 +70,7 @@ def test_what_a_task_leaves_open_comes_from_the_settings(make_app: MakeApp) -> N
 
 
 @pytest.mark.parametrize(("settings", "late"), [({}, None), ({"task_acks_late": False}, False)])
-def test_acks_late_is_open_unless_somebody_wrote_it(
+def test_acks_late_is_none_unless_it_is_set(
     make_app: MakeApp, settings: dict[str, Any], late: bool | None
 ) -> None:
     app = make_app(**settings)
@@ -94,7 +94,7 @@ def test_annotations_change_tasks_from_the_settings(make_app: MakeApp) -> None:
     assert (two.priority, hasattr(two, "queue")) == (3, False)
 
 
-def test_a_base_class_is_used_with_its_call(app: Any) -> None:
+def test_the_call_method_of_a_base_class_is_used(app: Any) -> None:
     class Base(Task):
         abstract = True
         seen: list[Any] = []  # noqa: RUF012  # what programs write
@@ -113,7 +113,7 @@ def test_a_base_class_is_used_with_its_call(app: Any) -> None:
 
 
 @pytest.mark.parametrize("assigned", ["attribute", "argument", "path"])
-def test_all_tasks_of_an_app_can_have_another_base(make_app: MakeApp, assigned: str) -> None:
+def test_an_app_can_set_the_base_class_of_all_tasks(make_app: MakeApp, assigned: str) -> None:
     given = {"argument": OwnTask, "path": f"{OwnTask.__module__}:OwnTask"}.get(assigned)
     if assigned == "path":
         given = OwnTask  # a module of tests cannot be imported by name
@@ -164,7 +164,7 @@ def test_a_shared_task_belongs_to_every_app(make_app: MakeApp) -> None:
         assert app.tasks["shared"].app is app
 
 
-def test_a_task_of_ones_own_wins_over_a_shared_one_of_its_name(make_app: MakeApp) -> None:
+def test_an_app_task_overrides_a_shared_task_of_the_same_name(make_app: MakeApp) -> None:
     one, two = make_app(), make_app()
 
     @one.task(name="same")
@@ -178,7 +178,7 @@ def test_a_task_of_ones_own_wins_over_a_shared_one_of_its_name(make_app: MakeApp
     assert (one.tasks["same"](), two.tasks["same"]()) == (1, 2)
 
 
-def test_without_autofinalize_tasks_wait(make_app: MakeApp) -> None:
+def test_without_autofinalize_tasks_need_an_explicit_finalize(make_app: MakeApp) -> None:
     app = make_app(autofinalize=False)
 
     @app.task
@@ -193,7 +193,7 @@ def test_without_autofinalize_tasks_wait(make_app: MakeApp) -> None:
     assert told == [app]
 
 
-def test_an_unknown_task_is_named(app: Any) -> None:
+def test_an_unknown_task_is_named_in_the_error(app: Any) -> None:
     with pytest.raises(NotRegistered, match=r"no\.such"):
         app.tasks["no.such"]
     with pytest.raises(NotRegistered):
@@ -207,12 +207,12 @@ def test_an_unknown_task_is_named(app: Any) -> None:
         (lambda app: app.task(len, 3), r"takes exactly 1 argument \(2 given\)"),
     ],
 )
-def test_a_wrong_decoration_says_so(app: Any, call: Callable[[Any], Any], text: str) -> None:
+def test_invalid_decorator_use_is_an_error(app: Any, call: Callable[[Any], Any], text: str) -> None:
     with pytest.raises(TypeError, match=text):
         call(app)
 
 
-def test_the_current_app_follows_the_program(make_app: MakeApp) -> None:
+def test_the_current_app_is_the_last_one_created_or_set(make_app: MakeApp) -> None:
     one, two = make_app("one", set_as_current=True), make_app("two", set_as_current=True)
     assert current_app.main == "two"
     one.set_current()
@@ -242,7 +242,7 @@ def test_versions_agree() -> None:
     assert celery.__version__.startswith("{}.{}.{}".format(*celery.VERSION[:3]))
 
 
-def test_all_that_the_package_names_is_there() -> None:
+def test_all_exported_names_exist() -> None:
     given: dict[str, Any] = {}
     exec("from celery import *", given)  # noqa: S102  # as a program does
     assert set(celery.__all__) <= set(given)
@@ -250,11 +250,11 @@ def test_all_that_the_package_names_is_there() -> None:
     assert given["SERIES"] in celery.VERSION_BANNER
 
 
-def test_a_name_that_is_not_there_says_so() -> None:
+def test_an_unknown_package_attribute_is_an_error() -> None:
     with pytest.raises(AttributeError, match="has no attribute 'nonsense'"):
         _ = celery.nonsense
 
 
-def test_a_shared_task_is_shared_once() -> None:
+def test_a_shared_task_is_registered_once() -> None:
     with pytest.raises(TypeError, match="more than once"):
         shared_task(shared_task(lambda: 1, name="t.once"))

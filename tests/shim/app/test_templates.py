@@ -52,7 +52,7 @@ def test_calls_differ_in_id_and_arguments(program: Any) -> None:
     assert bytes(stored(program, second).kwargs) == b'{"y":4}'
 
 
-def test_a_template_is_made_anew_for_other_options(program: Any) -> None:
+def test_a_template_is_rebuilt_for_other_options(program: Any) -> None:
     add = program.tasks[TASK]
     made = []
     to_q = {"queue": "q", "priority": 3}
@@ -63,7 +63,7 @@ def test_a_template_is_made_anew_for_other_options(program: Any) -> None:
     assert made == [("q", 3, None), ("q", 3, None), *others]
 
 
-def test_arguments_given_as_a_list_are_told_from_a_tuple(program: Any) -> None:
+def test_list_and_tuple_arguments_are_distinguished(program: Any) -> None:
     add = program.tasks[TASK]
     calls = [add.apply_async(args) for args in ((1,), [1], [2], (2,))]
     listed = ["taskmq_listed" in stored(program, each).headers for each in calls]
@@ -80,7 +80,7 @@ def test_delays_count_from_each_call(make_app: Callable[..., Any]) -> None:
     assert [stored(app, each).expires_at for each in (first, second)] == [1009, 2009]
 
 
-def test_what_can_be_changed_in_place_is_not_kept(program: Any) -> None:
+def test_mutable_options_are_not_cached(program: Any) -> None:
     add, headers = program.tasks[TASK], {"tenant": "a"}
     first = add.apply_async((1,), headers=headers)
     headers["tenant"] = "b"
@@ -125,7 +125,7 @@ def register_anew(app: Any) -> None:
         (change_messages, "shadow", "other"),
     ],
 )
-def test_what_a_message_is_made_from_may_change(
+def test_a_template_follows_changes_to_its_inputs(
     program: Any, change: Callable[[Any], None], field: str, value: Any
 ) -> None:
     def seen() -> Any:
@@ -138,13 +138,13 @@ def test_what_a_message_is_made_from_may_change(
     assert [seen(), seen()] == [value, value]
 
 
-def test_a_task_is_called_by_name_too(program: Any) -> None:
+def test_a_call_by_name_uses_a_template_too(program: Any) -> None:
     called, named = program.tasks[TASK].delay(1), program.send_task(TASK, (1,))
     assert "ignore_result" not in stored(program, called).headers
     assert stored(program, named).headers["ignore_result"] is None  # the worker decides
 
 
-def test_a_source_is_asked_for_each_call(make_app: Callable[..., Any]) -> None:
+def test_a_configuration_source_is_read_for_each_call(make_app: Callable[..., Any]) -> None:
     settings = SimpleNamespace(task_default_priority=1, task_default_queue="one")
     app = make_app()
     app.config_from_object(settings)
@@ -156,7 +156,7 @@ def test_a_source_is_asked_for_each_call(make_app: Callable[..., Any]) -> None:
     assert made == [(1, "one"), (2, "one"), (2, "two")]
 
 
-def test_who_connects_later_sees_the_next_message(program: Any) -> None:
+def test_a_receiver_connected_later_sees_the_next_message(program: Any) -> None:
     seen: list[Any] = []
 
     def look(headers: Any = None, **kwargs: Any) -> None:
@@ -171,7 +171,7 @@ def test_who_connects_later_sees_the_next_message(program: Any) -> None:
     assert seen == [(result.id, "(5,)")]
 
 
-def test_an_id_is_used_once_more(program: Any, work: Callable[..., None]) -> None:
+def test_a_task_id_can_be_reused(program: Any, work: Callable[..., None]) -> None:
     add = program.tasks[TASK]
     add.apply_async((1,), task_id="mine")
     beside = add.apply_async((2,), task_id="mine")
@@ -182,7 +182,7 @@ def test_an_id_is_used_once_more(program: Any, work: Callable[..., None]) -> Non
     assert (again.id, again.get(timeout=1)) == ("mine", 7)
 
 
-def test_messages_of_another_class_are_made_for_each_call(make_app: Callable[..., Any]) -> None:
+def test_a_custom_amqp_class_builds_each_message(make_app: Callable[..., Any]) -> None:
     class Numbered(AMQP):
         count = 0
 
@@ -195,7 +195,7 @@ def test_messages_of_another_class_are_made_for_each_call(make_app: Callable[...
     assert [stored(app, each).headers["shadow"] for each in calls] == ["n1", "n2"]
 
 
-def test_names_of_tasks_without_end_are_not_all_kept(
+def test_the_number_of_cached_templates_is_bounded(
     app: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("celery._bridge.publishing.templates.MAX_TEMPLATES", 10)

@@ -38,11 +38,11 @@ UTC = datetime.timezone.utc
         (text.simple_format("%n%%-%h", {"n": "a", "h": lambda: "b"}), "a%-b"),
     ],
 )
-def test_text(got: Any, expected: Any) -> None:
+def test_text_helpers_give_the_expected_strings(got: Any, expected: Any) -> None:
     assert got == expected
 
 
-def test_an_unknown_format_says_so() -> None:
+def test_an_unknown_format_is_an_error() -> None:
     with pytest.raises(ValueError, match="Unknown format %z in string 'x%z'"):
         text.simple_format("x%z", {})
 
@@ -57,11 +57,11 @@ def test_an_unknown_format_says_so() -> None:
         (86400 * 3, "3.00 days"),
     ],
 )
-def test_durations_in_words(seconds: float, words: str) -> None:
+def test_durations_are_humanized(seconds: float, words: str) -> None:
     assert time.humanize_seconds(seconds) == words
 
 
-def test_times_and_zones() -> None:
+def test_times_are_converted_between_zones() -> None:
     naive = datetime.datetime(2020, 1, 1)
     berlin = time.timezone.get_timezone("Europe/Berlin")
     assert time.is_naive(naive)
@@ -80,11 +80,11 @@ def test_times_and_zones() -> None:
 @pytest.mark.parametrize(
     ("rate", "per_second"), [("10/m", 10 / 60), ("1/s", 1), ("2/h", 2 / 3600), (5, 5), (None, 0)]
 )
-def test_rates(rate: Any, per_second: float) -> None:
+def test_rates_are_converted_to_per_second(rate: Any, per_second: float) -> None:
     assert time.rate(rate) == per_second
 
 
-def test_moving_forward() -> None:
+def test_ffwd_moves_a_datetime_forward() -> None:
     start = datetime.datetime(2024, 2, 10, 15, 30)
     assert start + time.ffwd(hour=3, minute=0) == datetime.datetime(2024, 2, 10, 3, 0)
     assert start + time.ffwd(day=31) == datetime.datetime(2024, 2, 29, 15, 30)
@@ -112,13 +112,13 @@ def test_moving_forward() -> None:
         (None, {"maxlen": 1}, "None"),
     ],
 )
-def test_safe_texts_are_neither_long_nor_deep(
+def test_saferepr_limits_length_and_depth(
     value: Any, options: dict[str, Any], expected: str
 ) -> None:
     assert saferepr(value, **options) == expected
 
 
-def test_safe_texts_never_fail() -> None:
+def test_saferepr_never_raises() -> None:
     class Broken:
         def __repr__(self) -> str:
             raise ValueError("no")
@@ -138,7 +138,7 @@ def test_safe_texts_never_fail() -> None:
         (lambda *a, **k: 0, (1, 2), None),
     ],
 )
-def test_heads_check_arguments(
+def test_head_from_fun_checks_arguments(
     function: Callable[..., Any], args: tuple[Any, ...], message: str | None
 ) -> None:
     head = functional.head_from_fun(function)
@@ -150,7 +150,7 @@ def test_heads_check_arguments(
             head(*args)
 
 
-def test_a_bound_head_has_its_first_argument() -> None:
+def test_a_bound_head_supplies_its_first_argument() -> None:
     def body(self: Any, x: int) -> None: ...
 
     class Adder:
@@ -162,7 +162,7 @@ def test_a_bound_head_has_its_first_argument() -> None:
         functional.head_from_fun(body, bound=True)()
 
 
-def test_functions_about_functions() -> None:
+def test_functional_helpers_give_the_expected_values() -> None:
     assert list(functional.chunks(iter(range(5)), 2)) == [[0, 1], [2, 3], [4]]
     assert functional.padlist([1, 2], 3) == [1, 2, None]
     assert functional.first(lambda x: x > 1, [1, 2, 3]) == 2
@@ -174,7 +174,7 @@ def test_functions_about_functions() -> None:
     assert not functional.fun_accepts_kwargs(lambda k: 0)
 
 
-def test_imports_by_name() -> None:
+def test_objects_are_named_and_imported_by_path() -> None:
     assert imports.qualname(datetime.datetime) == "datetime.datetime"
     assert imports.qualname(3) == "builtins.int"
     assert imports.instantiate("datetime:date", 2020, 1, 1) == datetime.date(2020, 1, 1)
@@ -197,7 +197,7 @@ def test_a_local_stack_belongs_to_a_thread() -> None:
     assert (stack.top, len(stack), stack.pop(), len(stack)) == (1, 1, 1, 0)
 
 
-def test_a_head_is_of_the_wrapper_that_is_called() -> None:
+def test_a_head_has_the_signature_of_the_wrapper() -> None:
     def inner(x: int, session: Any) -> None: ...
 
     @functools.wraps(inner)
@@ -206,7 +206,7 @@ def test_a_head_is_of_the_wrapper_that_is_called() -> None:
     functional.head_from_fun(wrapper)(1, colour="red")
 
 
-def test_arguments_that_a_function_takes() -> None:
+def test_fun_takes_argument_inspects_the_signature() -> None:
     def add(x: int, y: int) -> int:
         return x + y
 
@@ -217,7 +217,7 @@ def test_arguments_that_a_function_takes() -> None:
     assert not functional.fun_takes_argument("x", add, position=3)
 
 
-def test_small_functions_about_sequences() -> None:
+def test_sequence_helpers_give_the_expected_values() -> None:
     assert list(functional.lookahead("abc")) == [("a", "b"), ("b", "c"), ("c", None)]
     assert list(functional.lookahead("")) == []
     assert functional.seq_concat_item((1, 2), 3) == (1, 2, 3)
@@ -232,16 +232,16 @@ def test_small_functions_about_sequences() -> None:
         raise KeyError
 
 
-def test_hours_behind_utc_may_be_broken() -> None:
+def test_a_utc_offset_can_be_fractional() -> None:
     india = SimpleNamespace(timezone=-19800, altzone=-19800)
     assert time.utcoffset(india, lambda: SimpleNamespace(tm_isdst=0)) == -5.5
 
 
-def test_a_time_that_the_clock_leaves_out_comes_later() -> None:
+def test_a_time_in_a_dst_gap_moves_forward() -> None:
     eastern = time.timezone.get_timezone("US/Eastern")
     moved = time.make_aware(datetime.datetime(2024, 3, 10, 2, 30), eastern)
     assert moved.isoformat() == "2024-03-10T03:30:00-04:00"
 
 
-def test_how_often() -> None:
+def test_rate_accepts_hours_fractions_and_none() -> None:
     assert (time.rate("10/h"), time.rate("2.5/s"), time.rate(None)) == (10 / 60 / 60, 2.5, 0)

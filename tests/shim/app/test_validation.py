@@ -62,13 +62,13 @@ def test_arguments_are_validated_and_results_are_dumped(bill: Any) -> None:
         bill({"number": "two"})
 
 
-def test_models_travel_as_plain_values(bill: Any, app: Celery, work: Work) -> None:
+def test_models_are_serialized_as_plain_values(bill: Any, app: Celery, work: Work) -> None:
     result = bill.delay(Order(number=2), extra=Order(number=3))
     work(app)
     assert result.get(timeout=1) == {"total": 5}
 
 
-def test_arguments_without_models_stay_what_they_are(bill: Any, app: Celery) -> None:
+def test_arguments_without_models_are_unchanged(bill: Any, app: Celery) -> None:
     args, kwargs = [{"number": 1}], {"extra": None}
     with patch.object(app, "send_task") as sent:
         bill.apply_async(args, kwargs)
@@ -79,7 +79,7 @@ def test_arguments_without_models_stay_what_they_are(bill: Any, app: Celery) -> 
     assert second.args[1] == [Order(number=1)]
 
 
-def test_a_model_that_would_change_on_the_way_is_refused(app: Celery) -> None:
+def test_a_model_that_does_not_round_trip_is_refused(app: Celery) -> None:
     @app.task(pydantic=True)  # type: ignore[untyped-decorator]  # as in Celery
     def take(order: Order | None = None, secret: Secret | None = None) -> None: ...
 
@@ -90,7 +90,7 @@ def test_a_model_that_would_change_on_the_way_is_refused(app: Celery) -> None:
         take.delay(secret=Secret(word=pydantic.SecretStr("sesame")))
 
 
-def test_validators_know_the_task_and_what_it_gives_them(app: Celery) -> None:
+def test_validators_get_the_task_and_its_context(app: Celery) -> None:
     @app.task(name="take", bind=True, pydantic=True, pydantic_context={"limit": 3})  # type: ignore[untyped-decorator]  # as in Celery
     def take(self: Any, checked: Checked) -> str:
         return f"{self.name} {checked.number}"
@@ -103,7 +103,7 @@ def test_validators_know_the_task_and_what_it_gives_them(app: Celery) -> None:
     assert sent.call_args.args[1] == ({"number": 2},)
 
 
-def test_how_strict_and_how_dumped(app: Celery) -> None:
+def test_strict_mode_and_dump_options_are_applied(app: Celery) -> None:
     @app.task(pydantic=True, pydantic_strict=True, pydantic_dump_kwargs={"exclude_defaults": True})  # type: ignore[untyped-decorator]  # as in Celery
     def take(order: Order) -> Urgent:
         return Urgent(number=order.number)
@@ -113,7 +113,7 @@ def test_how_strict_and_how_dumped(app: Celery) -> None:
         take({"number": "1"})
 
 
-def test_without_pydantic_it_says_so(bill: Any) -> None:
+def test_a_missing_pydantic_is_reported(bill: Any) -> None:
     bill.name  # noqa: B018  # makes the task
     with (
         patch("importlib.import_module", side_effect=ModuleNotFoundError("pydantic")),

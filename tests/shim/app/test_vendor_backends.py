@@ -40,7 +40,7 @@ MakeApp = Callable[..., Any]
         ("s3", "boto3", "s3://"),
     ],
 )
-def test_a_backend_says_which_extra_brings_its_library(
+def test_a_backend_names_the_extra_for_its_missing_library(
     make_app: MakeApp, monkeypatch: pytest.MonkeyPatch, extra: str, library: str, url: str
 ) -> None:
     module = f"celery.backends.{extra}"
@@ -61,12 +61,12 @@ def test_a_backend_says_which_extra_brings_its_library(
         (CosmosDBSQLBackend, None, "needs a key and a host"),
     ],
 )
-def test_a_url_that_lacks_something_says_what(kind: Any, url: str | None, said: str) -> None:
+def test_an_incomplete_url_names_the_missing_part(kind: Any, url: str | None, said: str) -> None:
     with pytest.raises(ImproperlyConfigured, match=said):
         kind._parse_url(url)
 
 
-def test_cosmos_db_is_asked_by_tls_unless_there_is_a_port() -> None:
+def test_cosmos_db_uses_tls_unless_a_port_is_given() -> None:
     assert CosmosDBSQLBackend._parse_url("cosmosdbsql://:a%2Fb@host") == ("https://host:443", "a/b")
     assert CosmosDBSQLBackend._parse_url("cosmosdbsql://:key@host:80") == ("http://host:80", "key")
 
@@ -74,7 +74,7 @@ def test_cosmos_db_is_asked_by_tls_unless_there_is_a_port() -> None:
 @pytest.mark.parametrize(
     ("place", "is_address"), [("127.0.0.1", True), ("::1", True), ("us-east-1", False)]
 )
-def test_an_address_is_told_from_a_region(place: str, is_address: bool) -> None:
+def test_an_address_is_distinguished_from_a_region(place: str, is_address: bool) -> None:
     assert DynamoDBBackend._is_valid_ip(place) is is_address
 
 
@@ -85,7 +85,7 @@ class Recorder:
         return lambda **kwargs: (name, kwargs)
 
 
-def test_elasticsearch_9_is_called_in_its_own_way() -> None:
+def test_elasticsearch_9_uses_its_own_api() -> None:
     client, place = _Client(Recorder()), {"id": "celery-task-meta-1", "index": "celery"}
     assert client.get(**place, doc_type="doc") == ("get", place)
     assert client.delete(**place, doc_type="doc") == ("delete", place)

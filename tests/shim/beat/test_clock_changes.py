@@ -13,7 +13,7 @@ from celery.schedules import crontab
     ("fields", "runs"),
     [({"minute": 30}, 5), ({"minute": "*/20"}, 15), ({"minute": 30, "hour": 2}, 1)],
 )
-def test_runs_in_five_hours_across_the_change(fields, runs):
+def test_the_run_count_is_correct_across_a_dst_change(fields, runs):
     app = Celery(set_as_current=False)
     app.conf.timezone = "Europe/Berlin"
     now = datetime(2026, 10, 24, 23, tzinfo=timezone.utc)

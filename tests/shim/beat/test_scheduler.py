@@ -36,7 +36,7 @@ def run_for(scheduler: Any, now: Any, seconds: float) -> None:
         now.pass_(min(max(wait, 0.001), left))
 
 
-def test_everything_runs_as_often_as_it_is_due(make_app: Callable[..., Any], now: Any) -> None:
+def test_every_entry_runs_as_often_as_it_is_due(make_app: Callable[..., Any], now: Any) -> None:
     entries = {
         "often": {"task": "often", "schedule": 10.0},
         "seldom": {"task": "seldom", "schedule": 60.0},
@@ -51,7 +51,7 @@ def test_everything_runs_as_often_as_it_is_due(make_app: Callable[..., Any], now
     assert scheduler.schedule["by the hour"].total_run_count == 1
 
 
-def test_what_was_missed_runs_once(make_app: Callable[..., Any], now: Any) -> None:
+def test_missed_runs_are_merged_into_one(make_app: Callable[..., Any], now: Any) -> None:
     app = make_app(beat_schedule={"daily": {"task": "daily", "schedule": crontab("0", "6")}})
     scheduler = Sending(app)
     now.pass_(3 * 86_400)
@@ -88,7 +88,7 @@ def test_a_change_of_the_schedule_is_seen(make_app: Callable[..., Any], now: Any
     assert scheduler.sent == ["b"] * 3
 
 
-def test_a_task_is_called_with_what_is_worked_out_now(make_app: Callable[..., Any]) -> None:
+def test_lazy_arguments_are_evaluated_at_send_time(make_app: Callable[..., Any]) -> None:
     app = make_app()
     called: list[Any] = []
 
@@ -113,7 +113,7 @@ def test_a_task_is_called_with_what_is_worked_out_now(make_app: Callable[..., An
     assert scheduler.schedule["r"].total_run_count == 2
 
 
-def test_what_cannot_be_sent_is_an_error_with_its_name(make_app: Callable[..., Any]) -> None:
+def test_a_send_failure_raises_an_error_with_the_entry_name(make_app: Callable[..., Any]) -> None:
     scheduler = Scheduler(make_app(), lazy=True)
     entry = scheduler.add(name="bad", task="t", schedule=1.0, options={"serializer": "nosuch"})
     with pytest.raises(SchedulingError, match=r"Couldn't apply scheduled task bad: .*nosuch"):
@@ -136,7 +136,7 @@ def test_periodic_tasks_are_put_on_the_schedule_by_code(make_app: Callable[..., 
     assert (entry.task, entry.args, entry.options) == ("add", (1, 2), {"expires": 10})
 
 
-def test_entries_are_values(make_app: Callable[..., Any], now: Any) -> None:
+def test_entries_compare_by_value(make_app: Callable[..., Any], now: Any) -> None:
     entry = ScheduleEntry("n", "t", schedule=10.0, args=(1,), kwargs={"a": 2}, app=make_app())
     assert repr(entry) == "<ScheduleEntry: n t(1, a=2) <freq: 10.00 seconds>>"
     after = next(entry)

@@ -67,7 +67,7 @@ def every(seconds: float, app: Celery, clock: Clock) -> schedule:
     return schedule(timedelta(seconds=seconds), nowfun=clock, app=app)
 
 
-def test_what_is_due_is_sent_in_order_and_the_wait_is_until_the_next(
+def test_due_entries_are_sent_in_order_and_tick_returns_the_next_delay(
     app: Celery, clock: Clock
 ) -> None:
     app.conf.beat_schedule = {
@@ -87,11 +87,11 @@ def test_what_is_due_is_sent_in_order_and_the_wait_is_until_the_next(
     assert scheduler.schedule["fast"].last_run_at == clock.now
 
 
-def test_an_empty_schedule_waits_for_the_longest_time(app: Celery) -> None:
+def test_an_empty_schedule_waits_for_the_max_interval(app: Celery) -> None:
     assert Scheduler(app, max_interval=7).tick() == 7
 
 
-def test_a_task_is_sent_with_what_is_computed_then_and_its_options(app: Celery) -> None:
+def test_a_task_is_sent_with_its_lazy_arguments_and_options(app: Celery) -> None:
     seen: list[Any] = []
     app.conf.beat_schedule = {
         "a": {
@@ -119,7 +119,7 @@ def test_a_task_of_another_program_is_stored_by_its_name(app: Celery) -> None:
     assert scheduler.schedule["x"].total_run_count == 1
 
 
-def test_apply_entry_is_called_as_a_method_that_can_be_replaced(
+def test_apply_entry_can_be_overridden(
     app: Celery, clock: Clock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     seen: list[Any] = []
@@ -136,7 +136,7 @@ def test_apply_entry_is_called_as_a_method_that_can_be_replaced(
     assert seen == [((scheduler, entry), ["producer"])]
 
 
-def test_a_task_that_cannot_be_sent_is_logged_and_the_others_go_on(
+def test_a_send_failure_is_logged_and_other_entries_still_run(
     app: Celery, caplog: pytest.LogCaptureFixture
 ) -> None:
     scheduler = Scheduler(app)
@@ -167,7 +167,7 @@ def current(app: Celery) -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("current")
-def test_an_entry_is_what_others_pickle_and_compare(app: Celery) -> None:
+def test_an_entry_can_be_pickled_and_compared(app: Celery) -> None:
     entry = ScheduleEntry("n", "t", START, 3, schedule(5), (1,), {"y": 2}, {"queue": "q"})
     assert entry.__reduce__()[1][:4] == ("n", "t", START, 3)
     copied = pickle.loads(pickle.dumps(entry))  # noqa: S301  # our own
@@ -202,7 +202,7 @@ def test_a_persistent_schedule_remembers_when_tasks_ran(app: Celery, tmp_path: P
     second.close()
 
 
-def test_a_schedule_file_that_cannot_be_read_is_made_anew(
+def test_an_unreadable_schedule_file_is_recreated(
     app: Celery, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     path = tmp_path / "schedule"

@@ -34,9 +34,7 @@ def tick(scheduler: Any) -> None:
         pass
 
 
-def test_what_one_has_sent_the_other_does_not(
-    make_beat: Callable[..., Any], store: str, now: Any
-) -> None:
+def test_two_beats_send_a_run_once(make_beat: Callable[..., Any], store: str, now: Any) -> None:
     one, other = make_beat(store, EVERY_MINUTE), make_beat(store, EVERY_MINUTE)
     tick(one)
     tick(other)
@@ -49,7 +47,9 @@ def test_what_one_has_sent_the_other_does_not(
 
 
 @pytest.mark.integration
-def test_on_redis(make_beat: Callable[..., Any], redis_url: str, now: Any) -> None:
+def test_two_beats_on_redis_send_a_run_once(
+    make_beat: Callable[..., Any], redis_url: str, now: Any
+) -> None:
     one, other = make_beat(redis_url, EVERY_MINUTE), make_beat(redis_url, EVERY_MINUTE)
     now.pass_(60)
     tick(one)
@@ -57,7 +57,7 @@ def test_on_redis(make_beat: Callable[..., Any], redis_url: str, now: Any) -> No
     assert one.app.control.purge() == 1
 
 
-def test_two_who_look_at_the_same_moment(
+def test_two_beats_that_check_at_the_same_time_send_once(
     make_beat: Callable[..., Any], store: str, now: Any
 ) -> None:
     one, other = make_beat(store, EVERY_MINUTE), make_beat(store, EVERY_MINUTE)
@@ -69,7 +69,7 @@ def test_two_who_look_at_the_same_moment(
     assert one.app.control.purge() == 1
 
 
-def test_one_that_dies_between_sending_and_noting(
+def test_a_beat_that_dies_between_sending_and_saving_causes_no_duplicate(
     make_beat: Callable[..., Any], store: str, now: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     one, other = make_beat(store, EVERY_MINUTE), make_beat(store, EVERY_MINUTE)
@@ -88,9 +88,7 @@ def test_one_that_dies_between_sending_and_noting(
     assert other.app.control.purge() == 1
 
 
-def test_a_new_host_runs_what_was_missed(
-    make_beat: Callable[..., Any], store: str, now: Any
-) -> None:
+def test_a_new_host_sends_missed_runs(make_beat: Callable[..., Any], store: str, now: Any) -> None:
     daily = crontab("0", "6")
     one = make_beat(store, daily)
     now.pass_(86_400)
@@ -114,7 +112,7 @@ def test_the_file_survives_a_restart(make_beat: Callable[..., Any], now: Any) ->
     assert again.app.control.purge() == 0
 
 
-def test_a_file_that_is_broken_is_made_anew(
+def test_a_corrupt_file_is_recreated(
     make_beat: Callable[..., Any], tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     for suffix in PersistentScheduler.known_suffixes:
@@ -125,7 +123,7 @@ def test_a_file_that_is_broken_is_made_anew(
     assert list(one.schedule) == ["a"]
 
 
-def test_what_is_due_waits_for_the_store(
+def test_a_due_run_waits_for_the_store(
     make_beat: Callable[..., Any],
     store: str,
     now: Any,
@@ -147,7 +145,7 @@ def test_what_is_due_waits_for_the_store(
     assert one.app.control.purge() == 1
 
 
-def test_apps_of_another_name_are_not_mixed_up(
+def test_apps_with_different_names_have_separate_state(
     make_beat: Callable[..., Any], store: str, now: Any
 ) -> None:
     one, other = make_beat(store, EVERY_MINUTE), make_beat(store, EVERY_MINUTE)
@@ -164,7 +162,7 @@ def test_apps_of_another_name_are_not_mixed_up(
         st.tuples(st.integers(0, 2), st.sampled_from([0, 7, 31, 60, 200])), min_size=1, max_size=25
     )
 )
-def test_whoever_ticks_and_whenever(
+def test_any_tick_order_sends_one_run_per_minute(
     make_beat: Callable[..., Any],
     tmp_path_factory: pytest.TempPathFactory,
     now: Any,

@@ -81,7 +81,7 @@ def test_native_delayed_delivery_carries_retries(rabbit):
     assert sorted(rabbit.notes(4)) == ["before any worker", "try 0", "try 1", "try 2"]
 
 
-def test_broadcast_and_changing_queues(rabbit):
+def test_broadcast_and_queue_changes_work(rabbit):
     rabbit.configure("task_queues=[Broadcast('all')]")
     rabbit.worker(), rabbit.worker()
     rabbit.send("note", "both", queue="all")
@@ -160,7 +160,7 @@ def test_a_bad_consumer_timeout_is_named(rabbit):
 
 
 @pytest.mark.parametrize(("cancels", "starts"), [(False, 1), (True, 2)])
-def test_failover_while_a_task_runs(rabbitmq_url, proxy, deploy, cancels, starts):
+def test_a_running_task_survives_a_failover(rabbitmq_url, proxy, deploy, cancels, starts):
     site = deploy(f"{proxy.through(rabbitmq_url)};{rabbitmq_url}")
     site.configure(f"worker_cancel_long_running_tasks_on_connection_loss={cancels}")
     site.send("block", "long")

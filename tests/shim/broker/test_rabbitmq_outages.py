@@ -83,7 +83,7 @@ def test_a_redelivered_backlog_keeps_its_order_and_is_counted_within_a_budget(si
     assert 0 < int(published) <= BUDGET + (time.monotonic() - started)
 
 
-def test_a_killer_deep_in_a_redelivered_backlog_is_capped(site):
+def test_a_crashing_task_deep_in_a_redelivered_backlog_is_capped(site):
     for number in range(150):
         site.send("note", number)
     culprit = site.send("crash")
@@ -279,7 +279,7 @@ def test_revoke_survives_a_cut_connection(rabbitmq_url, proxy, deploy):
     assert site.depth("taskmq.revoked") == 2
 
 
-def test_a_worker_that_cannot_read_revocations_says_so_and_keeps_trying(rabbit):
+def test_a_worker_that_cannot_read_revocations_warns_and_retries(rabbit):
     revoked = rabbit.send("note", "revoked", countdown=3600)
     rabbit.app.control.revoke(revoked)
     rabbit.send("note", "wanted")

@@ -105,7 +105,7 @@ def test_native_jobs_use_the_store_without_lua(no_lua, capsys):
     assert no_lua.program.ask(code) == [True, "once"]
 
 
-def test_priorities_and_a_graceful_stop(no_lua):
+def test_priorities_and_a_graceful_stop_work(no_lua):
     no_lua.configure("worker_prefetch_multiplier=4")
     for priority in (9, 3, 6):
         no_lua.send("note", priority, priority=priority)
@@ -138,7 +138,7 @@ def test_an_outage_chooses_no_mode(no_lua_server):
         assert app.control.purge() == 1
 
 
-def test_the_option_decides_without_a_connection():
+def test_the_lua_option_selects_the_mode_without_a_connection():
     nowhere = "redis://127.0.0.1:1"
     with client(f"{nowhere}?lua=off") as app:
         assert wire_of(app).broker == "kombu"
@@ -206,7 +206,7 @@ def test_broken_connections_lose_and_repeat_nothing(no_lua_server, start_service
     assert sorted(map(int, site.notes())) == list(range(1500))
 
 
-def test_sentinel_failover(start_service, deploy):
+def test_work_continues_after_a_sentinel_failover(start_service, deploy):
     sentinels = start_service(services.SentinelSet)
     for server in sentinels.servers:
         server.cli("ACL", "SETUSER", "default", "-@scripting")
@@ -225,7 +225,7 @@ def test_sentinel_failover(start_service, deploy):
     assert site.notes().count("held") == 1
 
 
-def test_fanout_and_the_messages_of_dead_celery_workers(no_lua, no_lua_server):
+def test_fanout_works_and_messages_of_dead_celery_workers_are_restored(no_lua, no_lua_server):
     no_lua.configure("task_queues=[Queue('celery'), Broadcast('all')]", visibility_timeout=1)
     no_lua.send("note", "unacked")
     with closing(redis.Redis.from_url(no_lua_server.url)) as plain:
@@ -237,7 +237,7 @@ def test_fanout_and_the_messages_of_dead_celery_workers(no_lua, no_lua_server):
     assert sorted(no_lua.notes(3)) == ["each", "each", "unacked"]
 
 
-def test_commands(no_lua, no_lua_server):
+def test_doctor_and_rollback_work_without_lua(no_lua, no_lua_server):
     worker = no_lua.worker("-P", "threads")
     no_lua.send("block", "held")
     no_lua.notes(1)

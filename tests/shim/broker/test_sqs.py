@@ -29,7 +29,7 @@ def test_long_tasks_and_etas_outlast_the_visibility_timeout(sqs):
     assert sorted(sqs.notes(3)) == ["eta", "last", "long"]
 
 
-def test_predefined_queues_with_fifo_and_redrive(sqs, client):
+def test_predefined_queues_work_with_fifo_and_redrive(sqs, client):
     failed = create(client)
     arn = client.get_queue_attributes(QueueUrl=failed, AttributeNames=["QueueArn"])["Attributes"]
     policy = json.dumps({"deadLetterTargetArn": arn["QueueArn"], "maxReceiveCount": 1})
@@ -50,7 +50,7 @@ def test_predefined_queues_with_fifo_and_redrive(sqs, client):
     assert "'ordered.fifo' has no redrive policy" in worker.output
 
 
-def test_a_fifo_queue_is_blocked_by_no_running_scheduled_or_unknown_task(sqs):
+def test_running_scheduled_and_unknown_tasks_do_not_block_a_fifo_queue(sqs):
     sqs.configure("task_default_queue='jobs.fifo'")
     sqs.send("note", "tomorrow", countdown=86_400), sqs.send("unknown"), sqs.send("block", "long")
     worker = sqs.worker("-c", "2")

@@ -25,7 +25,7 @@ def steer(state, method):
 
 
 @pytest.mark.parametrize("lua", ["on", "off"])
-def test_pause_resume_and_prefetch_limit(redis_url, deploy, lua):
+def test_a_consumer_can_pause_resume_and_change_its_prefetch_limit(redis_url, deploy, lua):
     site = deploy(redis_url, lua=lua)
     site.configure(code=STEPS)
     worker = site.worker("-P", "threads")

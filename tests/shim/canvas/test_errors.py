@@ -39,7 +39,7 @@ def test_a_chord_fails_with_its_header(t: Any, work: Work) -> None:
     assert not any(name == "total" for name, *_ in t.ran)
 
 
-def test_the_error_callback_of_a_body_that_cannot_run(t: Any, work: Work) -> None:
+def test_the_errback_of_a_body_that_cannot_run_is_called(t: Any, work: Work) -> None:
     body = t.total.s().on_error(t.tell.s())
     result = chord([t.same.s(1), t.fail.s(), t.fail.s()], body).apply_async()
     work()
@@ -57,7 +57,7 @@ def test_old_style_error_callbacks_get_the_id_of_the_body(t: Any, work: Work) ->
 
 @pytest.mark.filterwarnings(LEGACY)
 @pytest.mark.parametrize("body", ["a chain", "behind the group"])
-def test_error_callbacks_of_a_chain_behind_a_group_get_the_id_of_its_end(
+def test_errbacks_of_a_chain_after_a_group_get_the_id_of_its_last_task(
     t: Any, work: Work, body: str
 ) -> None:
     steps = [t.total.s(), t.same.s(), t.same.s()]
@@ -70,9 +70,7 @@ def test_error_callbacks_of_a_chain_behind_a_group_get_the_id_of_its_end(
     assert "deliberate" in error
 
 
-def test_what_is_behind_a_header_without_tasks_fails_with_the_group_before(
-    t: Any, work: Work
-) -> None:
+def test_tasks_after_an_empty_header_fail_with_the_preceding_group(t: Any, work: Work) -> None:
     body = chain(chord([], t.total.s().on_error(t.tell.s())), t.same.s())
     result = chord([t.fail.s(), t.same.s(1)], body).apply_async()
     work()
@@ -82,7 +80,7 @@ def test_what_is_behind_a_header_without_tasks_fails_with_the_group_before(
 
 @pytest.mark.filterwarnings(LEGACY)
 @pytest.mark.parametrize("replaced", [False, True])
-def test_error_callbacks_of_a_chord_are_called_behind_one_whose_body_ran_and_failed(
+def test_errbacks_of_a_chord_are_called_after_an_earlier_chord_body_fails(
     t: Any, work: Work, replaced: bool
 ) -> None:
     failing = t.become.si(t.fail.s()) if replaced else t.fail.si()
@@ -93,9 +91,7 @@ def test_error_callbacks_of_a_chord_are_called_behind_one_whose_body_ran_and_fai
     assert len(told(t)) == 2
 
 
-def test_nothing_runs_behind_headers_without_tasks_if_the_group_before_has_failed(
-    t: Any, work: Work
-) -> None:
+def test_nothing_runs_after_empty_headers_if_the_preceding_group_failed(t: Any, work: Work) -> None:
     body = chord([], chord([], t.total.s()))
     result = chord([t.fail.s(), t.same.s(1)], body).apply_async()
     work()
@@ -114,7 +110,7 @@ def test_a_chord_error_names_the_task_that_failed_before_the_header_could_start(
     assert str(result.result) == f"Dependency {failing.id} raised ValueError('deliberate')"
 
 
-def test_the_error_behind_two_groups_that_never_started(t: Any, work: Work) -> None:
+def test_the_error_passes_through_two_groups_that_never_started(t: Any, work: Work) -> None:
     failing = t.fail.s()
     failing.freeze()
     before = chord([failing, t.same.s(1)], t.same.s())
@@ -125,7 +121,7 @@ def test_the_error_behind_two_groups_that_never_started(t: Any, work: Work) -> N
     assert str(result.result) == f"Dependency {failing.id} raised ValueError('deliberate')"
 
 
-def test_a_group_that_ends_a_body_and_never_started(t: Any, work: Work) -> None:
+def test_a_chord_after_an_unstarted_group_gets_the_original_error(t: Any, work: Work) -> None:
     before = chord([t.same.s(1)], t.fail.s())
     behind = chord([t.same.s(), t.same.s()], t.total.s())
     result = chain(before, group(t.same.s(), t.same.s()), behind).apply_async()
@@ -144,7 +140,9 @@ def test_every_task_of_a_body_that_is_a_group_has_its_callbacks_called(t: Any, w
 
 @pytest.mark.filterwarnings(LEGACY)
 @pytest.mark.parametrize("on_header", [False, True])
-def test_callbacks_of_a_chord_on_its_header(app: Any, t: Any, work: Work, on_header: bool) -> None:
+def test_chord_errbacks_are_called_for_the_header_on_request(
+    app: Any, t: Any, work: Work, on_header: bool
+) -> None:
     app.conf.task_allow_error_cb_on_chord_header = on_header
     canvas = chord([t.fail.s(), t.same.s(1), t.fail.s()], t.total.s())
     canvas.link_error(t.tell.s())
@@ -157,7 +155,7 @@ def test_callbacks_of_a_chord_on_its_header(app: Any, t: Any, work: Work, on_hea
 
 @pytest.mark.filterwarnings(LEGACY)
 @pytest.mark.parametrize("shape", ["chord", "upgraded", "chain"])
-def test_callbacks_of_a_chord_are_for_chords_in_its_header(t: Any, work: Work, shape: str) -> None:
+def test_chord_errbacks_apply_to_chords_in_its_header(t: Any, work: Work, shape: str) -> None:
     made: dict[str, Callable[[], Any]] = {
         "chord": lambda: chord([t.same.s(1)], t.fail.s()),
         "upgraded": lambda: group(t.same.s(1), t.same.s(2)) | t.fail.s(),
@@ -174,7 +172,7 @@ def test_callbacks_of_a_chord_are_for_chords_in_its_header(t: Any, work: Work, s
 
 
 @pytest.mark.filterwarnings(LEGACY)
-def test_what_a_chord_in_a_header_has_called_is_not_called_again(t: Any, work: Work) -> None:
+def test_errbacks_called_by_a_nested_chord_are_not_called_again(t: Any, work: Work) -> None:
     inner = chord([t.same.s(1), t.fail.s()], t.total.s())
     body = t.total.s().on_error(t.note.si("body"))
     canvas = chord(group(t.same.s(2), inner), body)
@@ -189,7 +187,7 @@ def test_what_a_chord_in_a_header_has_called_is_not_called_again(t: Any, work: W
 
 
 @pytest.mark.filterwarnings(LEGACY)
-def test_a_chord_with_several_losses_calls_back_for_itself(t: Any, work: Work) -> None:
+def test_a_chord_with_several_failures_calls_its_own_errbacks(t: Any, work: Work) -> None:
     inner = chord([t.fail.s()], t.total.s())
     canvas = chord([inner, t.fail.s()], t.total.s())
     canvas.on_error(t.tell.s())
@@ -199,7 +197,7 @@ def test_a_chord_with_several_losses_calls_back_for_itself(t: Any, work: Work) -
     assert called == sorted([result.parent.results[0].id, result.id])
 
 
-def test_a_failure_before_a_chord_calls_back_once(t: Any, work: Work) -> None:
+def test_a_failure_before_a_chord_calls_errbacks_once(t: Any, work: Work) -> None:
     canvas = chain(t.fail.s(), group(t.same.s(), t.same.s()), t.total.s(), t.same.s())
     result = canvas.on_error(t.tell.s()).apply_async()
     work()
@@ -212,7 +210,7 @@ def test_a_failure_before_a_chord_calls_back_once(t: Any, work: Work) -> None:
 
 
 @pytest.mark.filterwarnings(LEGACY)
-def test_a_callback_that_is_said_twice_is_called_once(t: Any, work: Work) -> None:
+def test_a_callback_linked_twice_is_called_once(t: Any, work: Work) -> None:
     behind = chord([t.same.s(), t.same.s()], t.total.s())
     canvas = chain(group(t.same.s(1), t.same.s(2)), t.fail.s(), behind)
     canvas.on_error(t.tell.s()).apply_async(link_error=t.tell.s())
@@ -220,7 +218,7 @@ def test_a_callback_that_is_said_twice_is_called_once(t: Any, work: Work) -> Non
     assert len(told(t)) == 1
 
 
-def test_a_failure_reaches_chords_around_and_behind(t: Any, work: Work) -> None:
+def test_a_failure_reaches_enclosing_and_following_chords(t: Any, work: Work) -> None:
     inner = chord([t.same.s(1), t.fail.s()], t.total.s())
     canvas = chord([inner, t.same.s(2)], t.total.s())
     body = canvas.body.freeze()
@@ -233,7 +231,7 @@ def test_a_failure_reaches_chords_around_and_behind(t: Any, work: Work) -> None:
     assert "deliberate" in str(result.result)
 
 
-def test_a_chain_that_breaks_in_a_header(t: Any, work: Work) -> None:
+def test_a_failed_chain_in_a_header_calls_the_errback_of_the_chord(t: Any, work: Work) -> None:
     body = t.total.s().on_error(t.tell.s())
     result = chord([chain(t.same.s(1), t.fail.s(), t.same.s()), t.same.s(2)], body).apply_async()
     work()
@@ -242,7 +240,7 @@ def test_a_chain_that_breaks_in_a_header(t: Any, work: Work) -> None:
     assert "deliberate" in error
 
 
-def test_a_task_of_a_group_that_fails_keeps_no_other_from_running(t: Any, work: Work) -> None:
+def test_a_failed_group_member_does_not_stop_the_others(t: Any, work: Work) -> None:
     result = group(t.same.s(1), t.fail.s(), t.same.s(3)).apply_async()
     work()
     assert [each.state for each in result] == ["SUCCESS", "FAILURE", "SUCCESS"]
@@ -264,7 +262,7 @@ def test_a_member_that_is_revoked_fails_the_chord(t: Any, work: Work) -> None:
         result.get(timeout=1)
 
 
-def test_a_retry_in_a_header(app: Any, t: Any, work: Work) -> None:
+def test_a_chord_waits_for_a_retry_in_its_header(app: Any, t: Any, work: Work) -> None:
     @app.task(name="flaky", bind=True, default_retry_delay=0)
     def flaky(self: Any) -> int:
         if self.request.retries < 2:
@@ -276,13 +274,13 @@ def test_a_retry_in_a_header(app: Any, t: Any, work: Work) -> None:
     assert result.get(timeout=1) == 6
 
 
-def test_groups_have_no_links(t: Any) -> None:
+def test_linking_to_a_group_is_refused(t: Any) -> None:
     for option in ("link", "link_error"):
         with pytest.raises(TypeError, match="Cannot add link to group"):
             group(t.same.s(1)).apply_async(**{option: t.note.s()})
 
 
-def test_the_link_of_a_group_is_that_of_its_first_task(t: Any, work: Work) -> None:
+def test_a_group_link_is_attached_to_its_first_task(t: Any, work: Work) -> None:
     canvas = group(t.same.s(1), t.same.s(2))
     canvas.link(t.note.s("linked"))
     canvas.apply_async()
@@ -290,7 +288,7 @@ def test_the_link_of_a_group_is_that_of_its_first_task(t: Any, work: Work) -> No
     assert t.ran.count(("note", "linked")) == 1
 
 
-def test_links_that_are_canvases(t: Any, work: Work) -> None:
+def test_a_link_can_be_a_canvas(t: Any, work: Work) -> None:
     first = t.same.s(1)
     first.link(chord([t.add.s(1), t.add.s(2)], t.note.s()))
     first.link(group(t.add.s(10), t.add.s(20)) | t.note.s())
@@ -299,7 +297,7 @@ def test_links_that_are_canvases(t: Any, work: Work) -> None:
     assert sorted(what for name, what, *_ in t.ran if name == "note") == [[2, 3], [11, 21]]
 
 
-def test_tasks_of_a_body_that_is_a_group_have_the_error_itself(t: Any, work: Work) -> None:
+def test_tasks_of_a_group_body_get_the_original_error(t: Any, work: Work) -> None:
     result = chord([t.same.s(1), t.fail.s()], group(t.total.s(), t.same.s())).apply_async()
     wide = chain(
         group(*(t.same.si(1) for _ in range(11)), t.fail.s()),
@@ -313,7 +311,7 @@ def test_tasks_of_a_body_that_is_a_group_have_the_error_itself(t: Any, work: Wor
 
 
 @pytest.mark.parametrize("shape", ["chord", "group"])
-def test_callbacks_of_a_chord_in_the_body(t: Any, work: Work, shape: str) -> None:
+def test_errbacks_are_called_for_a_chord_in_the_body(t: Any, work: Work, shape: str) -> None:
     inner = chord([t.total.s(), t.total.s()], t.total.s())
     body = inner if shape == "chord" else group(inner, t.total.s())
     chord([t.same.s(1), t.fail.s()], body).apply_async(link_error=t.note.si("failed"))
@@ -321,16 +319,14 @@ def test_callbacks_of_a_chord_in_the_body(t: Any, work: Work, shape: str) -> Non
     assert t.ran.count(("note", "failed")) == (1 if shape == "chord" else 2)
 
 
-def test_a_link_given_to_a_chord_with_a_group_behind_runs_once(t: Any, work: Work) -> None:
+def test_a_link_on_a_chord_followed_by_a_group_runs_once(t: Any, work: Work) -> None:
     body = group(t.total.s(), t.total.s())
     chord([t.same.s(1), t.same.s(2)], body).apply_async(link=t.note.s("linked"))
     work()
     assert t.ran.count(("note", "linked")) == 1
 
 
-def test_behind_a_group_that_never_started_is_the_error_of_what_was_before(
-    t: Any, work: Work
-) -> None:
+def test_tasks_after_an_unstarted_group_get_the_earlier_error(t: Any, work: Work) -> None:
     result = chain(t.fail.s(), group(t.same.s(), t.same.s()), t.total.s(), t.same.s()).apply_async()
     work()
     assert repr(result.result) == repr(result.parent.result) == "ValueError('deliberate')"
@@ -347,7 +343,7 @@ def test_an_error_callback_that_is_a_method_gets_the_id(app: Any, t: Any, work: 
 
 
 @pytest.mark.parametrize("before", ["chord", "task"])
-def test_behind_an_empty_header_nothing_runs_if_what_is_before_failed(
+def test_nothing_runs_after_an_empty_header_if_its_predecessor_failed(
     t: Any, work: Work, before: str
 ) -> None:
     behind = chord([], t.note.s())
@@ -358,7 +354,7 @@ def test_behind_an_empty_header_nothing_runs_if_what_is_before_failed(
     assert not any(name == "note" for name, *_ in t.ran)
 
 
-def test_a_chord_in_a_group_behind_a_failed_group_has_the_error_itself(t: Any, work: Work) -> None:
+def test_a_nested_chord_after_a_failed_group_gets_the_original_error(t: Any, work: Work) -> None:
     inner = chord([t.same.s(), t.add.s(1)], t.total.s().on_error(t.tell.s()))
     result = chord([t.fail.s(), t.same.s(1)], group(t.total.s(), inner)).apply_async()
     work()
@@ -374,7 +370,7 @@ def test_a_chord_in_a_group_fails_with_its_own_header(t: Any, work: Work) -> Non
     assert isinstance(result[1].result, ChordError)
 
 
-def test_a_chord_error_names_the_task_that_failed_also_behind_a_chord(t: Any, work: Work) -> None:
+def test_a_chord_error_names_the_failed_task_after_another_chord_too(t: Any, work: Work) -> None:
     failing = t.fail.s()
     failing.freeze()
     canvas = chord([failing], chord([t.total.s(), t.same.s()], t.total.s()))
@@ -383,7 +379,7 @@ def test_a_chord_error_names_the_task_that_failed_also_behind_a_chord(t: Any, wo
     assert str(result.result) == f"Dependency {failing.id} raised ValueError('deliberate')"
 
 
-def test_nothing_runs_behind_an_empty_body_if_the_header_failed(t: Any, work: Work) -> None:
+def test_nothing_runs_after_an_empty_body_if_the_header_failed(t: Any, work: Work) -> None:
     nothing = group(iter([]))
     canvas = group(t.fail.s(), t.same.s(1)) | nothing | chain(t.total.s(), t.same.s())
     result = canvas.apply_async()
@@ -392,7 +388,7 @@ def test_nothing_runs_behind_an_empty_body_if_the_header_failed(t: Any, work: Wo
     assert not any(name == "total" for name, *_ in t.ran)
 
 
-def test_a_task_whose_result_is_ignored_tells_that_it_could_not_run(t: Any, work: Work) -> None:
+def test_a_task_with_an_ignored_result_reports_that_it_could_not_run(t: Any, work: Work) -> None:
     result = chain(t.fail.s(), t.same.s().set(ignore_result=True)).apply_async()
     work()
     assert result.state == "FAILURE"
@@ -400,7 +396,7 @@ def test_a_task_whose_result_is_ignored_tells_that_it_could_not_run(t: Any, work
 
 
 @pytest.mark.parametrize("when", ["before", "applied"])
-def test_links_of_a_chain_that_ends_as_a_group_are_for_each_of_its_tasks(
+def test_links_of_a_chain_that_ends_in_a_group_apply_to_each_member(
     t: Any, work: Work, when: str
 ) -> None:
     canvas = chain(t.same.s(1), group(t.add.s(1), t.add.s(2)))
@@ -418,7 +414,7 @@ def test_links_of_a_chain_that_ends_as_a_group_are_for_each_of_its_tasks(
     ]
 
 
-def test_links_of_a_call_take_the_place_of_those_of_a_chain(t: Any, work: Work) -> None:
+def test_links_of_a_call_replace_the_links_of_a_chain(t: Any, work: Work) -> None:
     canvas = chain(t.add.s(1, 1), t.add.s(1))
     canvas.link(t.same.si("its own"))
     canvas.apply_async(link=t.same.si("of the call"))
@@ -426,7 +422,7 @@ def test_links_of_a_call_take_the_place_of_those_of_a_chain(t: Any, work: Work) 
     assert [each for each in t.ran if each[0] == "same"] == [("same", "of the call")]
 
 
-def test_behind_an_empty_header_is_the_error_of_what_was_before_the_group(
+def test_tasks_after_an_empty_header_get_the_error_from_before_the_group(
     t: Any, work: Work
 ) -> None:
     group_behind = chain(t.fail.s(), group(t.same.s(), t.same.s()))

@@ -149,7 +149,7 @@ def test_doctor_names_the_hook_that_makes_a_canvas_stepwise(app):
             assert "because before_task_publish has a receiver" in routes()[1]
 
 
-def test_a_router_function_decides_when_the_turn_comes(app):
+def test_a_router_function_is_called_when_the_step_is_published(app):
     app.conf.task_routes = [lambda *_, **__: {"queue": "elsewhere" if app.ran else "celery"}]
     result = (app.step("a") | app.step("b"))()
     assert work(app) == ["a"]
@@ -182,7 +182,7 @@ def test_redelivery_after_publishing_repeats_no_step_and_no_join(app, stepwise):
     assert result.get(PATIENCE) == ["a", "a"]
 
 
-def test_failed_and_added_parts_of_a_stepwise_chord(app):
+def test_a_stepwise_chord_handles_failed_and_added_parts(app):
     app.conf.taskmq_stepwise = True
     app.actions = {"bad": lambda _: 1 / 0, "grow": lambda task: task.add_to_chord(app.step("more"))}
     failed = chord([app.step("bad"), app.step("a")], app.step("never"))()

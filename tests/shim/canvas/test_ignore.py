@@ -48,7 +48,7 @@ def t(app: Any) -> Any:
     return make_tasks(app)
 
 
-def test_nothing_behind_it_runs_and_no_error_callback(t: Any, skip: Any, work: Work) -> None:
+def test_ignore_skips_successors_and_calls_no_errback(t: Any, skip: Any, work: Work) -> None:
     in_chain = chain(skip.si(), t.same.si(1), group(t.same.si(2), t.same.si(3))).apply_async()
     body = t.same.si(4).on_error(t.note.si("error"))
     in_chord = chord([skip.si(), t.note.si("beside")], body).apply_async()
@@ -62,7 +62,7 @@ def test_nothing_behind_it_runs_and_no_error_callback(t: Any, skip: Any, work: W
             result.get(timeout=0.01)
 
 
-def test_a_state_of_its_own_stays(app: Any, t: Any, skip: Any, work: Work) -> None:
+def test_an_ignored_task_keeps_its_custom_state(app: Any, t: Any, skip: Any, work: Work) -> None:
     result = group(skip.s("BANKING"), t.same.s(1)).apply_async()
     work()
     assert (result[0].state, result[0].info) == ("BANKING", {"of": "mine"})
@@ -72,7 +72,7 @@ def test_a_state_of_its_own_stays(app: Any, t: Any, skip: Any, work: Work) -> No
     assert result.get(timeout=1) == ["paid", 1]
 
 
-def test_an_error_that_it_stores_is_its_result(t: Any, skip: Any, work: Work) -> None:
+def test_an_error_stored_by_an_ignored_task_is_its_result(t: Any, skip: Any, work: Work) -> None:
     result = group(skip.s("FAILURE"), t.same.s(1)).apply_async()
     work()
     with pytest.raises(ValueError, match="mine"):

@@ -18,13 +18,13 @@ Value = Callable[[Any], Any]
 Work = Callable[[], None]
 
 
-def test_a_task_gives_what_its_replacement_gives(t: Any, value: Value) -> None:
+def test_a_task_returns_the_result_of_its_replacement(t: Any, value: Value) -> None:
     assert value(t.become.delay(t.add.s(1, 2))) == 3
     assert value(t.become.delay(t.add.s(1, 2) | t.add.s(10))) == 13
     assert value(t.become.delay(chord([t.same.s(1), t.same.s(2)], t.total.s()))) == 3
 
 
-def test_a_group_gives_a_list(t: Any, value: Value) -> None:
+def test_a_group_replacement_returns_a_list(t: Any, value: Value) -> None:
     assert value(t.become.delay(group(t.same.s(1), t.same.s(2)))) == [1, 2]
     assert value(t.become.delay(t.same.s(1) | group(t.add.s(1), t.add.s(2)))) == [2, 3]
     ends_as_one = chord([t.same.si(1)], group(t.total.s(), t.same.s()))
@@ -32,14 +32,14 @@ def test_a_group_gives_a_list(t: Any, value: Value) -> None:
     assert value(t.become.delay(t.same.s(1) | ends_as_one)) == [1, [1]]
 
 
-def test_replacements_of_replacements(t: Any, value: Value) -> None:
+def test_a_replacement_can_be_replaced(t: Any, value: Value) -> None:
     sig = t.add.s(1, 1)
     for _ in range(4):
         sig = t.become.s(sig)
     assert value(sig.delay()) == 2
 
 
-def test_within_canvases(t: Any, value: Value) -> None:
+def test_replace_works_inside_canvases(t: Any, value: Value) -> None:
     own = t.become.si(t.add.s(1, 1) | t.add.s(1))
     assert value((t.same.s(0) | own | t.add.s(10)).delay()) == 13
     assert value(group(own, t.same.s(5)).delay()) == [3, 5]
@@ -69,7 +69,7 @@ def test_the_replacement_has_the_id_of_the_task(app: Any, t: Any, value: Value) 
     assert value(result) == [result.id, result.id, 2]
 
 
-def test_error_callbacks_go_over_to_the_replacement(t: Any, work: Work) -> None:
+def test_errbacks_move_to_the_replacement(t: Any, work: Work) -> None:
     result = t.become.s(t.same.s(1) | t.fail.s()).on_error(t.note.s()).delay()
     work()
     assert result.state == "FAILURE"
@@ -77,7 +77,7 @@ def test_error_callbacks_go_over_to_the_replacement(t: Any, work: Work) -> None:
     assert ("note", result.id) in t.ran
 
 
-def test_a_replacement_that_fails_in_a_header(t: Any, work: Work) -> None:
+def test_a_failed_replacement_in_a_header_fails_the_chord(t: Any, work: Work) -> None:
     result = chord([t.become.s(t.fail.s()), t.same.s(1)], t.total.s()).delay()
     work()
     assert isinstance(result.result, ChordError)
@@ -87,7 +87,7 @@ def test_a_replacement_that_fails_in_a_header(t: Any, work: Work) -> None:
 
 
 @pytest.mark.parametrize("nothing", [chain(), _chain(chain(), chain())])
-def test_nothing_is_no_replacement(app: Any, t: Any, work: Work, nothing: Any) -> None:
+def test_an_empty_replacement_is_refused(app: Any, t: Any, work: Work, nothing: Any) -> None:
     @app.task(name="vanish", bind=True)
     def vanish(self: Any) -> None:
         self.replace(nothing)
@@ -98,12 +98,12 @@ def test_nothing_is_no_replacement(app: Any, t: Any, work: Work, nothing: Any) -
         result.get(timeout=1)
 
 
-def test_eagerly(app: Any, t: Any) -> None:
+def test_replace_works_in_eager_mode(app: Any, t: Any) -> None:
     assert t.become.apply((t.add.s(1, 2),)).get() == 3
     assert t.become.apply((group(t.same.s(1), t.same.s(2)),)).get() == [1, 2]
 
 
-def test_the_last_word_on_a_replacement(app: Any, t: Any, value: Value) -> None:
+def test_on_replace_can_change_the_replacement(app: Any, t: Any, value: Value) -> None:
     class Careful(app.Task):  # type: ignore[misc]  # a class at run time
         def on_replace(self, sig: Any) -> Any:
             return super().on_replace(sig.set(priority=7))
@@ -120,7 +120,7 @@ def test_the_last_word_on_a_replacement(app: Any, t: Any, value: Value) -> None:
     assert value(careful.delay()) == 7
 
 
-def test_adding_to_a_chord(t: Any, value: Value) -> None:
+def test_add_to_chord_extends_the_header(t: Any, value: Value) -> None:
     added = [t.add.s(1, 1), t.same.s(5), chord([t.same.s(1), t.same.s(2)], t.total.s())]
     result = chord([t.join.s(*added), t.same.s(7)], t.same.s()).delay()
     given = value(result)
@@ -128,7 +128,7 @@ def test_adding_to_a_chord(t: Any, value: Value) -> None:
     assert sorted(given[2:]) == [2, 3, 5]
 
 
-def test_adding_to_a_group_that_nobody_waits_for(t: Any, work: Work) -> None:
+def test_add_to_chord_works_for_a_group_without_a_body(t: Any, work: Work) -> None:
     result = group(t.join.s(t.same.s(1))).delay()
     work()
     with pytest.raises(ValueError, match="not member of any chord"):
@@ -136,14 +136,14 @@ def test_adding_to_a_group_that_nobody_waits_for(t: Any, work: Work) -> None:
 
 
 @pytest.mark.parametrize("behind", ["a task", "a chord"])
-def test_a_task_joins_a_group_that_is_behind_a_chord(t: Any, value: Value, behind: str) -> None:
+def test_a_task_can_join_a_group_that_follows_a_chord(t: Any, value: Value, behind: str) -> None:
     before = chord([t.same.s(8)], t.same.si(1))
     last = t.total.s() if behind == "a task" else chord([t.same.s()], t.total.s())
     canvas = chain(before, group(t.join.si(t.same.s(2)), t.same.si(3)), last)
     assert value(canvas.delay()) == 5
 
 
-def test_a_task_that_joins_late_fails_the_chord(t: Any, work: Work) -> None:
+def test_a_failed_added_task_fails_the_chord(t: Any, work: Work) -> None:
     result = chord([t.join.s(t.fail.s())], t.same.s()).delay()
     work()
     assert isinstance(result.result, ChordError)
@@ -176,7 +176,7 @@ def test_a_replacement_has_no_stamps_of_the_task(app: Any, t: Any, value: Value)
     assert value(replaced.apply_async()) == {}
 
 
-def test_a_task_may_become_a_chord_without_a_body(t: Any, value: Value) -> None:
+def test_a_task_can_be_replaced_by_a_chord_without_a_body(t: Any, value: Value) -> None:
     header = group(t.add.s(1, 1), t.add.s(1, 2))
     result = (t.become.si(chord(header, chain())) | t.total.s()).apply_async()
     assert value(result) == 5

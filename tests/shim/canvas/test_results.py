@@ -36,7 +36,7 @@ def test_the_parent_of_a_chord_is_its_header(t: Any) -> None:
         assert result.parent.parent is None
 
 
-def test_what_tasks_know_of_their_place(t: Any, value: Value) -> None:
+def test_tasks_know_their_root_parent_group_and_index(t: Any, value: Value) -> None:
     result = (
         t.ids.si() | t.ids.si() | group(t.ids.si() for _ in range(3)) | t.ids.si() | t.ids.si()
     ).apply_async()
@@ -52,7 +52,7 @@ def test_what_tasks_know_of_their_place(t: Any, value: Value) -> None:
     assert last[:2] == [root, result.parent.id]
 
 
-def test_children_of_a_chain_and_its_graph(app: Any, t: Any, value: Value) -> None:
+def test_a_chain_result_has_children_and_a_graph(app: Any, t: Any, value: Value) -> None:
     result = (t.add.s(1, 1) | group(t.add.s(1), t.add.s(2)) | t.total.s()).apply_async()
     value(result)
     first = app.AsyncResult(result.parent.parent.id)  # asked from elsewhere
@@ -62,7 +62,7 @@ def test_children_of_a_chain_and_its_graph(app: Any, t: Any, value: Value) -> No
     assert [found for _, found in first.collect()] == [2, [3, 4], 3, 4]
 
 
-def test_children_of_a_body_that_calls_others(app: Any, t: Any, value: Value) -> None:
+def test_tasks_called_from_a_task_are_its_children(app: Any, t: Any, value: Value) -> None:
     @app.task(name="calls")  # type: ignore[untyped-decorator]
     def calls() -> None:
         t.add.delay(1, 1)
@@ -99,7 +99,7 @@ def test_groups_can_be_saved(app: Any, t: Any, value: Value) -> None:
     assert GroupResult.restore(empty.id, app=app).results == []
 
 
-def test_results_as_values(app: Any, t: Any) -> None:
+def test_results_compare_copy_and_pickle_by_value(app: Any, t: Any) -> None:
     result = chord([t.same.s(1), t.same.s(2)], t.total.s()).apply_async()
     again = result_from_tuple(json.loads(json.dumps(result.as_tuple())), app)
     assert (again, again.parent) == (result, result.parent)
@@ -108,7 +108,7 @@ def test_results_as_values(app: Any, t: Any) -> None:
     assert result.as_list() == [result.id, result.parent.id]
 
 
-def test_results_one_by_one(app: Any, t: Any, work: Work) -> None:
+def test_a_result_set_yields_results_as_they_finish(app: Any, t: Any, work: Work) -> None:
     results = ResultSet([t.same.delay(1), t.same.delay(2)], app=app)
     results.add(t.same.delay(3))
     results.add(results[0])
@@ -124,7 +124,7 @@ def test_results_one_by_one(app: Any, t: Any, work: Work) -> None:
     assert not results.ready()
 
 
-def test_results_that_are_there_are_joined_at_once(t: Any) -> None:
+def test_finished_results_are_joined_immediately(t: Any) -> None:
     done = group(t.same.s(1), chain(group(t.same.s(2), t.same.s(3)))).apply()
     done.on_ready()
     assert done.join_native(timeout=1) == [1, [2, 3]]
@@ -160,7 +160,7 @@ def test_a_frozen_canvas_runs_again_when_it_is_applied_again(t: Any, value: Valu
     assert sum(name == "note" for name, *_ in t.ran) == 4
 
 
-def test_a_header_of_one_chain_that_ends_as_a_group_is_that_group(t: Any, value: Value) -> None:
+def test_a_header_of_one_chain_that_ends_in_a_group_is_that_group(t: Any, value: Value) -> None:
     header = [chain(t.same.s(1), group(t.add.s(1), t.add.s(2)))]
     result = chord(header, t.total.s()).apply_async()
     assert value(result) == 5
@@ -175,13 +175,13 @@ def test_a_chain_of_one_chord_has_the_header_as_its_parent(t: Any, value: Value)
     assert result.parent.get(timeout=1) == [1]
 
 
-def test_a_body_without_tasks_gives_nothing(t: Any, value: Value) -> None:
+def test_an_empty_body_returns_an_empty_list(t: Any, value: Value) -> None:
     result = chord([t.same.s(1)], group(iter([]))).apply_async()
     assert value(result) == []
     assert result.parent.get(timeout=1) == [1]
 
 
-def test_a_header_with_a_group_without_tasks_in_it(t: Any, value: Value) -> None:
+def test_a_header_can_contain_an_empty_group(t: Any, value: Value) -> None:
     nothing = chord([t.same.s(1)], group([]))
     result = chord([t.same.s(2), nothing, t.same.s(3)], t.same.s()).apply_async()
     assert value(result) == [2, [], 3]
@@ -189,7 +189,7 @@ def test_a_header_with_a_group_without_tasks_in_it(t: Any, value: Value) -> None
     assert value(result) == [2, [], 3]
 
 
-def test_the_only_task_of_a_group_goes_on_with_the_body_of_a_chord(t: Any, value: Value) -> None:
+def test_a_single_task_group_continues_into_the_chord_body(t: Any, value: Value) -> None:
     ends = {
         "several": group([group([t.same.s(), t.same.s()])]),
         "a chain": group([t.same.s() | t.same.s()]),
@@ -220,18 +220,14 @@ def test_links_of_a_chain_in_a_chain_survive_json(app: Any, t: Any, value: Value
     assert [name for name, *_ in t.ran].count("note") == 1
 
 
-def test_links_of_a_chain_that_ends_as_a_group_behind_a_task_are_of_every_task(
-    t: Any, value: Value
-) -> None:
+def test_links_of_a_chain_of_a_task_and_a_group_apply_to_every_member(t: Any, value: Value) -> None:
     canvas = chain(t.same.s(1), group(t.add.s(1), t.add.s(2)))
     canvas.link(t.note.s())
     assert value(canvas.apply_async()) == [2, 3]
     assert sorted(each for each in t.ran if each[0] == "note") == [("note", 2), ("note", 3)]
 
 
-def test_links_of_a_chain_that_ends_as_a_group_behind_a_group_are_called_once(
-    t: Any, value: Value
-) -> None:
+def test_links_of_a_chain_of_two_groups_are_called_once(t: Any, value: Value) -> None:
     canvas = chain(t.same.s(1), group(t.add.s(1), t.add.s(2)), group(t.total.s(), t.total.s()))
     canvas.link(t.note.s("linked"))
     assert value(canvas.apply_async()) == [5, 5]
@@ -239,9 +235,7 @@ def test_links_of_a_chain_that_ends_as_a_group_behind_a_group_are_called_once(
 
 
 @pytest.mark.parametrize("chords", [False, True])
-def test_links_that_are_called_once_get_no_result_whatever_they_are(
-    t: Any, value: Value, chords: bool
-) -> None:
+def test_links_that_are_called_once_never_get_a_result(t: Any, value: Value, chords: bool) -> None:
     notes = group(t.note.s(1), t.note.s(2))
     canvas = chain(t.same.s(1), group(t.same.s(), t.same.s()), group(t.total.s(), t.total.s()))
     link = chord(notes, t.same.s()) if chords else notes

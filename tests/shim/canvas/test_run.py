@@ -131,14 +131,16 @@ CANVASES: dict[str, tuple[Callable[[Any], Any], Any]] = {
 
 
 @pytest.mark.parametrize("name", CANVASES)
-def test_what_canvases_give(t: Any, value: Value, name: str) -> None:
+def test_canvases_return_the_expected_results(t: Any, value: Value, name: str) -> None:
     make, expected = CANVASES[name]
     assert value(make(t).apply_async()) == expected
 
 
 @pytest.mark.parametrize("url", ["memory"], indirect=True)
 @pytest.mark.parametrize("name", [name for name in CANVASES if name != "chunks"])
-def test_what_they_give_after_a_journey_as_json(t: Any, value: Value, name: str) -> None:
+def test_canvases_return_the_same_results_after_a_json_round_trip(
+    t: Any, value: Value, name: str
+) -> None:
     make, expected = CANVASES[name]
     again = signature(json.loads(json.dumps(make(t))))
     assert value(again.apply_async()) == expected
@@ -146,7 +148,7 @@ def test_what_they_give_after_a_journey_as_json(t: Any, value: Value, name: str)
 
 @pytest.mark.parametrize("url", ["memory"], indirect=True)
 @pytest.mark.parametrize("name", [name for name in CANVASES if "only chain" not in name])
-def test_what_they_give_eagerly(app: Any, t: Any, name: str) -> None:
+def test_canvases_return_the_same_results_in_eager_mode(app: Any, t: Any, name: str) -> None:
     make, expected = CANVASES[name]
     app.conf.task_always_eager = True
     given = make(t).apply_async().get()
@@ -157,7 +159,7 @@ def test_what_they_give_eagerly(app: Any, t: Any, name: str) -> None:
 class TestOneStep:
     """A canvas is stored at once, with a size that is linear in its tasks."""
 
-    def test_everything_is_one_batch(self, app: Any, t: Any, batches: list[Any]) -> None:
+    def test_a_canvas_is_stored_in_one_batch(self, app: Any, t: Any, batches: list[Any]) -> None:
         chain(
             t.same.s(1), group(t.add.s(1), t.add.s(2) | t.add.s(3)), t.total.s(), t.note.s()
         ).apply_async()
@@ -172,7 +174,9 @@ class TestOneStep:
             group(t.same.s(1), t.same.s(object())).apply_async()
         assert batches == []
 
-    def test_depth_costs_what_its_tasks_cost(self, app: Any, t: Any, batches: list[Any]) -> None:
+    def test_stored_size_does_not_grow_with_nesting_depth(
+        self, app: Any, t: Any, batches: list[Any]
+    ) -> None:
         def nested(depth: int) -> Any:
             if depth == 0:
                 return t.same.si(1)
@@ -186,7 +190,7 @@ class TestOneStep:
             sizes.append(sum(len(one.data) for one in batch) / len(batch))
         assert sizes[1] < 1.2 * sizes[0]
 
-    def test_wide_groups_behind_each_other_have_no_edge_for_each_pair(
+    def test_consecutive_wide_groups_avoid_an_edge_per_pair(
         self, app: Any, t: Any, batches: list[Any]
     ) -> None:
         chain(
@@ -194,7 +198,7 @@ class TestOneStep:
         ).apply_async()
         assert sum(len(one.envelope.after) for one in batches[0]) == 100
 
-    def test_tasks_that_wait_for_nothing_go_through_their_own_apply_async(
+    def test_tasks_without_dependencies_use_their_own_apply_async(
         self, app: Any, batches: list[Any]
     ) -> None:
         called: list[Any] = []
@@ -238,7 +242,7 @@ def batches(app: Any) -> list[Any]:
     return found
 
 
-def test_a_header_may_be_of_tasks_themselves(t: Any, value: Value) -> None:
+def test_a_header_can_contain_task_objects(t: Any, value: Value) -> None:
     nested = chord([t.total, t.total], t.total.s())
     assert value(chord([t.same.s(1), t.same.s(2)], nested).delay()) == 6
 

@@ -35,7 +35,7 @@ def sent(monkeypatch: pytest.MonkeyPatch) -> tuple[Celery, list[Any]]:
         (lambda c: c.ping("w"), "ping", []),
     ],
 )
-def test_everything_is_sent_by_keyword(
+def test_command_arguments_are_sent_by_keyword(
     sent: tuple[Celery, list[Any]], call: Callable[[Any], Any], name: str, arguments: list[str]
 ) -> None:
     app, told = sent
@@ -44,7 +44,7 @@ def test_everything_is_sent_by_keyword(
     assert (command, said["destination"], list(said["arguments"])) == (name, "w", arguments)
 
 
-def test_revoking_says_what_the_caller_said(sent: tuple[Celery, list[Any]]) -> None:
+def test_revoke_broadcasts_the_callers_arguments(sent: tuple[Celery, list[Any]]) -> None:
     app, told = sent
     app.control.revoke("not-there-yet", signal="SIGKILL")
     ((_, said),) = told
@@ -55,7 +55,7 @@ def test_revoking_says_what_the_caller_said(sent: tuple[Celery, list[Any]]) -> N
     }
 
 
-def test_one_worker_by_name_answers_for_itself() -> None:
+def test_a_single_destination_returns_its_reply_unwrapped() -> None:
     app = Celery("t", broker="memory://", set_as_current=False)
     replies = [{"w1": {"ok": "pong"}}, {"w2": {"ok": "pong"}}]
     assert Inspect(destination="w1", app=app)._prepare(replies) == {"ok": "pong"}

@@ -42,14 +42,14 @@ def asked(command: str) -> list[str]:
     return [command, "-d", NAME, "-t", str(PATIENCE)]
 
 
-def test_status(run: Run) -> None:
+def test_status_lists_online_nodes(run: Run) -> None:
     done = run(*asked("status"))
     assert (done.exit_code, done.output) == (0, f"->  {NAME}: OK\n\n1 node online.\n")
     done = run(*asked("status"), "--json")
     assert done.output == f'{{"{NAME}": {{"ok": "pong"}}}}\n\n1 node online.\n'
 
 
-def test_inspect(run: Run) -> None:
+def test_inspect_prints_worker_replies(run: Run) -> None:
     done = run(*asked("inspect"), "ping")
     assert (done.exit_code, done.output) == (0, f"->  {NAME}: OK\n        pong\n\n1 node online.\n")
     assert run(*asked("inspect"), "active").output.splitlines()[1] == "    - empty -"
@@ -59,7 +59,7 @@ def test_inspect(run: Run) -> None:
     assert json.loads(told)[NAME]["pool"]["max-concurrency"] >= 1
 
 
-def test_control(run: Run) -> None:
+def test_control_prints_worker_replies(run: Run) -> None:
     done = run(*asked("control"), "heartbeat")
     assert done.exit_code == 0
     assert done.output.startswith(f"->  {NAME}: OK\n")
@@ -70,13 +70,13 @@ def test_control(run: Run) -> None:
 
 
 @pytest.mark.parametrize("words", [["status"], ["inspect", "ping"], ["control", "heartbeat"]])
-def test_nobody_answers(run: Run, words: list[str]) -> None:
+def test_no_reply_exits_as_unavailable(run: Run, words: list[str]) -> None:
     done = run(words[0], "-d", "other@box", "-t", "0.1", *words[1:])
     assert (done.exit_code, done.output) == (EX_UNAVAILABLE, NOBODY)
 
 
 @pytest.mark.parametrize("kind", ["inspect", "control"])
-def test_what_is_no_command(run: Run, kind: str) -> None:
+def test_an_unknown_command_is_a_usage_error(run: Run, kind: str) -> None:
     other = {"inspect": "shutdown", "control": "ping"}[kind]
     for command in ("nope", other):
         done = run(kind, command)
@@ -87,7 +87,7 @@ def test_what_is_no_command(run: Run, kind: str) -> None:
     assert "Error: Missing argument 'COMMAND'." in run(kind).output
 
 
-def test_arguments_that_do_not_fit(run: Run) -> None:
+def test_invalid_command_arguments_are_a_usage_error(run: Run) -> None:
     done = run("control", "pool_grow", "1", "2", "3")
     assert done.exit_code == 2
     assert "Error: Command 'pool_grow' takes arguments: [N=1]" in done.output
@@ -96,7 +96,7 @@ def test_arguments_that_do_not_fit(run: Run) -> None:
     assert "Error: Command 'pool_grow': n: invalid literal for int()" in done.output
 
 
-def test_lists(run: Run) -> None:
+def test_the_list_option_prints_the_commands(run: Run) -> None:
     told = run("inspect", "--list")
     assert told.exit_code == 0
     assert told.output.startswith("Inspect Commands:\n  active ")

@@ -15,7 +15,7 @@ from celery import bootsteps
 pytestmark = pytest.mark.integration
 
 
-def test_workers_know_each_other_and_choose_one(redis_server: services.Redis) -> None:
+def test_workers_discover_each_other_and_elect_one(redis_server: services.Redis) -> None:
     redis_server.cli("FLUSHALL")
     app = make_app(redis_server.url)
     seen: queue.SimpleQueue[tuple[str, str, str]] = queue.SimpleQueue()

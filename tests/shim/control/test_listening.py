@@ -43,7 +43,7 @@ def ping(app: Any) -> Any:
     return asked(app, "ping")
 
 
-def test_processes_grow_and_the_worker_stops_when_told(program: Any, redis_url: str) -> None:
+def test_the_pool_grows_and_the_worker_shuts_down_on_command(program: Any, redis_url: str) -> None:
     program.environment["CELERY_BROKER_URL"] = redis_url
     worker = program.ready_worker("-P", "prefork", "-c", "1", "-n", NAME)
     app = Celery(broker=redis_url)
@@ -64,14 +64,14 @@ def test_processes_grow_and_the_worker_stops_when_told(program: Any, redis_url: 
     app.close()
 
 
-def test_memory() -> None:
+def test_ping_works_on_the_memory_broker() -> None:
     app = make_app("memory://")
     with worker_of(app):
         assert ping(app) == PONG
     app.close()
 
 
-def test_rabbitmq(rabbitmq_url: str, tmp_path: Path) -> None:
+def test_ping_works_on_rabbitmq(rabbitmq_url: str, tmp_path: Path) -> None:
     app = make_app(f"{rabbitmq_url}?state=sqlite:///{tmp_path}/jobs.db")
     with worker_of(app):
         assert ping(app) == PONG
@@ -94,7 +94,7 @@ def test_rabbitmq(rabbitmq_url: str, tmp_path: Path) -> None:
         (None, None),
     ],
 )
-def test_what_kombu_is_told_of_a_url(url: Any, kept: Any) -> None:
+def test_a_url_is_converted_for_kombu(url: Any, kept: Any) -> None:
     assert connection_url(url) == kept
 
 
@@ -105,14 +105,14 @@ def test_a_broker_that_cannot_broadcast_gives_no_replies(caplog):
     assert "sqs:// cannot broadcast" in caplog.text
 
 
-def test_a_worker_that_is_not_to_listen(redis_url: str) -> None:
+def test_a_worker_with_remote_control_disabled_does_not_listen(redis_url: str) -> None:
     app = make_app(redis_url, worker_enable_remote_control=False)
     with worker_of(app):
         assert app.control.inspect([NAME], timeout=0.3).ping() is None
     app.close()
 
 
-def test_the_pool_of_one_app_is_not_closed_with_another(redis_url: str) -> None:
+def test_closing_one_app_leaves_the_pool_of_another_open(redis_url: str) -> None:
     app, other = make_app(redis_url), make_app(redis_url)
     with worker_of(app):
         assert ping(other) == PONG
@@ -121,7 +121,7 @@ def test_the_pool_of_one_app_is_not_closed_with_another(redis_url: str) -> None:
     app.close()
 
 
-def test_a_broker_that_comes_back(
+def test_remote_control_resumes_after_a_broker_outage(
     start_service: Callable[..., Any], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lines: list[str] = []
@@ -142,7 +142,7 @@ def test_a_broker_that_comes_back(
     app.close()
 
 
-def test_a_consumer_step_goes_on_when_the_broker_comes_back(
+def test_a_consumer_step_resumes_after_a_broker_outage(
     start_service: Callable[..., Any],
 ) -> None:
     own = OwnQueue()
@@ -163,7 +163,7 @@ def test_a_consumer_step_goes_on_when_the_broker_comes_back(
     app.close()
 
 
-def test_a_broker_is_tried_again_as_the_settings_say(
+def test_broker_reconnects_follow_the_settings(
     caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("kombu.utils.functional.sleep", lambda seconds: None)
@@ -187,7 +187,7 @@ def test_a_broker_is_tried_again_as_the_settings_say(
     assert "Trying again" not in caplog.text
 
 
-def test_what_runs_is_ended_with_its_connection_if_it_is_given_out_again(
+def test_a_running_task_that_will_be_redelivered_is_cancelled_on_connection_loss(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     app = Celery("t", broker="memory://", set_as_current=False)

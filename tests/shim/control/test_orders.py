@@ -31,7 +31,7 @@ def panel() -> Iterator[None]:
     Panel.meta.update(meta)
 
 
-def test_queues_are_taken_up_and_left_while_it_runs(app: Any, order: Any, ask: Any) -> None:
+def test_queues_are_added_and_cancelled_at_run_time(app: Any, order: Any, ask: Any) -> None:
     def names() -> list[str]:
         return [queue["name"] for queue in ask.active_queues()]
 
@@ -66,13 +66,13 @@ def test_queues_are_taken_up_and_left_while_it_runs(app: Any, order: Any, ask: A
         ("pool_grow", {"n": 1}, "fixed number of slots"),
     ],
 )
-def test_what_it_cannot_do_it_says(
+def test_an_unsupported_command_replies_with_an_error(
     order: Any, command: str, arguments: dict[str, Any], answer: str
 ) -> None:
     assert answer in order(command, **arguments)["error"]
 
 
-def test_a_rate_limit_for_this_worker_from_now_on(app: Any, order: Any, ask: Any) -> None:
+def test_rate_limit_changes_the_limit_of_this_worker(app: Any, order: Any, ask: Any) -> None:
     held = app.tasks["hold"]
     before = held.rate_limit
     try:
@@ -99,20 +99,20 @@ def test_a_rate_limit_for_this_worker_from_now_on(app: Any, order: Any, ask: Any
         held.rate_limit = before
 
 
-def test_revoke_with_an_answer(app: Any) -> None:
+def test_revoke_replies_with_the_revoked_ids(app: Any) -> None:
     waiting = app.tasks["add"].apply_async((1, 2), countdown=3600)
     (answer,) = app.control.revoke(waiting.id, reply=True, limit=1, timeout=PATIENCE)
     assert answer == {NAME: {"ok": f"tasks {{{waiting.id!r}}} flagged as revoked"}}
     assert waiting.state == "REVOKED"
 
 
-def test_an_order_to_revoke_from_elsewhere(app: Any, order: Any) -> None:
+def test_a_revoke_command_from_another_client_is_applied(app: Any, order: Any) -> None:
     waiting = app.tasks["add"].apply_async((1, 2), countdown=3600)
     assert "ok" in order("terminate", signal="SIGTERM", task_id=[waiting.id])
     assert waiting.state == "REVOKED"
 
 
-def test_revoke_by_stamps(app: Any) -> None:
+def test_revoke_by_stamps_revokes_only_matching_tasks(app: Any) -> None:
     gone, stays = (
         app.tasks["add"].apply_async(
             (1, 2), countdown=3600, stamped_headers=["customer"], customer=customer
@@ -126,7 +126,7 @@ def test_revoke_by_stamps(app: Any) -> None:
     assert (gone.state, stays.state) == ("REVOKED", "PENDING")
 
 
-def test_a_task_that_is_revoked_before_it_is_sent(app: Any) -> None:
+def test_a_task_can_be_revoked_before_it_is_sent(app: Any) -> None:
     told: list[Any] = []
 
     def hear(request: Any, **kwargs: Any) -> None:
@@ -153,7 +153,7 @@ def test_a_task_that_is_revoked_before_it_is_sent(app: Any) -> None:
 
 
 @pytest.mark.usefixtures("panel")
-def test_commands_of_a_program(app: Any, order: Any) -> None:
+def test_custom_control_commands_are_dispatched(app: Any, order: Any) -> None:
     @control_command(args=[("n", int)], signature="[N=1]")
     def double(state: Any, n: int = 1) -> Any:
         return {"ok": [state.app.main, state.hostname, state.consumer.hostname, 2 * n]}
@@ -177,7 +177,7 @@ def test_commands_of_a_program(app: Any, order: Any) -> None:
     assert order("ping") == {"ok": "pong"}
 
 
-def test_one_name_twice() -> None:
+def test_a_duplicate_node_name_warns() -> None:
     with pytest.warns(DuplicateNodenameWarning, match=r"node name: w1@box\."):
         assert flatten_reply([{"w1@box": 1}, {"w2@box": 2}, {"w1@box": 3}]) == {
             "w1@box": 3,
@@ -185,7 +185,9 @@ def test_one_name_twice() -> None:
         }
 
 
-def test_time_limits_for_calls_that_have_none(app: Any, order: Any, ask: Any) -> None:
+def test_time_limit_applies_to_calls_without_their_own_limits(
+    app: Any, order: Any, ask: Any
+) -> None:
     task = app.tasks["hold"]
     try:
         answer = order("time_limit", task_name="hold", soft=20, hard=30)

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.integration
 DELIVERY = {"exchange": "", "routing_key": "celery", "priority": 0, "redelivered": False}
 
 
-def test_ping_reaches_whom_it_is_for(app: Any) -> None:
+def test_ping_reaches_only_its_destination(app: Any) -> None:
     pong = {NAME: {"ok": "pong"}}
     assert app.control.ping(limit=1, timeout=PATIENCE) == [pong]
     assert app.control.inspect([NAME], timeout=PATIENCE).ping() == pong
@@ -31,7 +31,7 @@ def test_ping_reaches_whom_it_is_for(app: Any) -> None:
     assert app.control.inspect(pattern="x*", matcher="glob", timeout=0.3).ping() is None
 
 
-def test_a_task_that_runs(app: Any, ask: Any) -> None:
+def test_active_lists_a_running_task(app: Any, ask: Any) -> None:
     sent = app.tasks["hold"].delay(1, two=[2])
     assert app.started.wait(PATIENCE)
     (found,) = ask.active()
@@ -56,7 +56,7 @@ def test_a_task_that_runs(app: Any, ask: Any) -> None:
     assert ask.reserved() == []
 
 
-def test_a_task_that_waits_for_its_time(app: Any, ask: Any) -> None:
+def test_scheduled_lists_a_task_with_an_eta(app: Any, ask: Any) -> None:
     eta = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(hours=1)
     sent = app.tasks["add"].apply_async((1, 2), eta=eta)
     wait_for(lambda: ask.query_task([sent.id]))  # the worker has taken its message
@@ -69,7 +69,7 @@ def test_a_task_that_waits_for_its_time(app: Any, ask: Any) -> None:
     assert ask.query_task([sent.id]) == {sent.id: ["scheduled", request]}
 
 
-def test_a_task_that_it_has_not_started(app: Any, ask: Any) -> None:
+def test_reserved_lists_a_task_that_has_not_started(app: Any, ask: Any) -> None:
     seen: list[Any] = []
 
     def look(**_: Any) -> None:  # while this asks, the worker starts nothing
@@ -86,7 +86,7 @@ def test_a_task_that_it_has_not_started(app: Any, ask: Any) -> None:
     assert (found["time_start"], found["acknowledged"]) == (None, False)
 
 
-def test_what_it_is(app: Any, ask: Any) -> None:
+def test_stats_describe_the_worker(app: Any, ask: Any) -> None:
     stats = ask.stats()
     assert stats["pid"] == os.getpid()
     assert stats["pool"]["max-concurrency"] == 1
@@ -102,7 +102,7 @@ def test_what_it_is(app: Any, ask: Any) -> None:
     assert "software -> celery:" in ask.report()["ok"]
 
 
-def test_what_it_knows(app: Any, ask: Any) -> None:
+def test_inspect_lists_tasks_queues_and_settings(app: Any, ask: Any) -> None:
     assert set(ask.registered()) >= {"add [rate_limit=10/m]", "hold"}
     assert "hold [name=hold]" in ask.registered("name")
     (queue,) = ask.active_queues()
@@ -113,7 +113,7 @@ def test_what_it_knows(app: Any, ask: Any) -> None:
     assert ask.conf(with_defaults=True)["task_default_queue"] == "celery"
 
 
-def test_revoked_tasks_are_those_of_the_store_and_of_other_workers(app: Any, ask: Any) -> None:
+def test_revoked_lists_ids_from_the_store_and_other_workers(app: Any, ask: Any) -> None:
     mine = app.tasks["add"].apply_async((1, 2), countdown=3600)
     mine.revoke()
     try:
@@ -124,12 +124,12 @@ def test_revoked_tasks_are_those_of_the_store_and_of_other_workers(app: Any, ask
         worker_state.revoked.discard("theirs")
 
 
-def test_memory(ask: Any) -> None:
+def test_memory_commands_reply(ask: Any) -> None:
     assert isinstance(ask.memdump(samples=1), str)
     assert "error" in ask.objgraph()
 
 
-def test_workers_tell_each_other_at_the_start_what_is_revoked(app: Any) -> None:
+def test_workers_exchange_revoked_ids_at_startup(app: Any) -> None:
     asking = SimpleNamespace(
         app=app, hostname="other@box", steps=[], connect=lambda: app.connection_for_read()
     )

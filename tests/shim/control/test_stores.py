@@ -22,7 +22,7 @@ def app(request, tmp_path):
         yield made
 
 
-def test_commands_and_events(app):
+def test_commands_and_events_work_through_a_store(app):
     seen = []
     with app.connection() as connection, worker_of(app, task_events=True):
         receiver = app.events.Receiver(connection, handlers={"task-revoked": seen.append})

@@ -27,7 +27,7 @@ def watched(program: Any, redis_url: str) -> Any:
     return program
 
 
-def test_dump_and_camera(watched: Any) -> None:
+def test_events_are_dumped_and_passed_to_a_camera(watched: Any) -> None:
     dump = watched.start("events", "--dump")
     dump.wait_for("starting capture")
     camera = watched.start("events", "-c", "proj.Counter", "-F", "0.1")

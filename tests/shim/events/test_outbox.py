@@ -57,13 +57,13 @@ def put(box: Outbox, numbers: Sequence[int]) -> None:
         box.put(("task-progress", {"n": number}))
 
 
-def test_in_order_and_together(box: Outbox, broker: Broker) -> None:
+def test_events_are_sent_in_order_and_in_batches(box: Outbox, broker: Broker) -> None:
     put(box, range(1000))
     assert broker.got(1000) == [*range(1000)]
     assert broker.batches.empty()
 
 
-def test_what_is_there_at_the_end_is_sent(broker: Broker) -> None:
+def test_pending_events_are_flushed_on_close(broker: Broker) -> None:
     box = Outbox(broker.send, broker.forgotten.set, name="outbox-test")
     put(box, range(3))
     box.close(PATIENCE)
@@ -71,7 +71,7 @@ def test_what_is_there_at_the_end_is_sent(broker: Broker) -> None:
     assert broker.forgotten.is_set()
 
 
-def test_a_broker_that_is_away_is_waited_for(
+def test_the_outbox_waits_out_a_broker_outage(
     box: Outbox, broker: Broker, caplog: pytest.LogCaptureFixture
 ) -> None:
     broker.away.set()
@@ -85,7 +85,7 @@ def test_a_broker_that_is_away_is_waited_for(
     assert "Events: nobody is there; buffering them and retrying in" in caplog.text
 
 
-def test_what_is_too_much_is_lost_and_counted(
+def test_overflowing_events_are_dropped_and_counted(
     box: Outbox, broker: Broker, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "MAX_BUFFERED", 10)
@@ -101,7 +101,7 @@ def test_what_is_too_much_is_lost_and_counted(
     assert "Events: 3 were lost while the broker was unavailable" in caplog.text
 
 
-def test_a_broker_that_stays_away_holds_up_no_end(
+def test_a_broker_outage_does_not_block_close(
     broker: Broker, caplog: pytest.LogCaptureFixture
 ) -> None:
     box = Outbox(broker.send, broker.forgotten.set, name="outbox-test")
@@ -114,7 +114,7 @@ def test_a_broker_that_stays_away_holds_up_no_end(
     assert "Events: the last 3 are lost" in caplog.text
 
 
-def test_beats_go_on_until_they_are_cancelled(
+def test_heartbeats_continue_until_they_are_cancelled(
     box: Outbox, broker: Broker, caplog: pytest.LogCaptureFixture
 ) -> None:
     beats: queue.SimpleQueue[Any] = queue.SimpleQueue()

@@ -22,7 +22,9 @@ SENT = {
 }
 
 
-def test_an_event_arrives_with_who_and_when(app: Any, listen: Callable[..., Any]) -> None:
+def test_an_event_has_its_hostname_timestamp_and_clock(
+    app: Any, listen: Callable[..., Any]
+) -> None:
     heard = listen(app)
     with app.events.default_dispatcher(hostname="me@here") as dispatcher:
         dispatcher.send("weather-changed", to="rain")
@@ -32,7 +34,7 @@ def test_an_event_arrives_with_who_and_when(app: Any, listen: Callable[..., Any]
     assert event["clock"] <= app.clock.value
 
 
-def test_events_of_a_group_travel_together(app: Any, listen: Callable[..., Any]) -> None:
+def test_events_of_a_buffered_group_are_sent_together(app: Any, listen: Callable[..., Any]) -> None:
     heard = listen(app)
     kept: list[None] = []
     with app.connection_for_write() as connection:
@@ -50,7 +52,7 @@ def test_events_of_a_group_travel_together(app: Any, listen: Callable[..., Any])
         assert [event["number"] for event in heard.until("task-progress", 4)] == [0, 1, 2, 3]
 
 
-def test_only_groups_that_are_wanted(app: Any, listen: Callable[..., Any]) -> None:
+def test_only_enabled_groups_are_sent(app: Any, listen: Callable[..., Any]) -> None:
     heard = listen(app)
     with app.connection_for_write() as connection:
         with app.events.Dispatcher(connection, groups={"worker"}) as dispatcher:
@@ -64,7 +66,7 @@ def test_only_groups_that_are_wanted(app: Any, listen: Callable[..., Any]) -> No
     assert [event["type"] for event in heard.events] == ["worker-online", "worker-heartbeat"]
 
 
-def test_what_cannot_be_sent_is_kept_for_later(app: Any, listen: Callable[..., Any]) -> None:
+def test_unsent_events_are_buffered(app: Any, listen: Callable[..., Any]) -> None:
     heard = listen(app)
     with app.connection_for_write() as connection:
         dispatcher = app.events.Dispatcher(connection)
@@ -86,7 +88,7 @@ class Broken:
         raise ConnectionError("gone")
 
 
-def test_a_receiver_stops_after_so_many(app: Any) -> None:
+def test_a_receiver_stops_at_its_limit(app: Any) -> None:
     with app.connection_for_write() as connection:
         dispatcher = app.events.Dispatcher(connection)
         seen: list[str] = []
@@ -111,7 +113,7 @@ def test_a_queue_is_exclusive_or_durable(app: Any) -> None:
 # -- task-sent -----------------------------------------------------------------------------------
 
 
-def test_calling_a_task_is_told_if_that_is_wanted(
+def test_task_sent_is_emitted_if_enabled(
     make_app: Callable[..., Any], listen: Callable[..., Any]
 ) -> None:
     app = make_app(task_send_sent_event=True)
@@ -130,7 +132,7 @@ def test_calling_a_task_is_told_if_that_is_wanted(
     assert [each["uuid"] for each in heard.until("task-sent", 2)] == [called.id, last.id]
 
 
-def test_a_canvas_is_told_as_a_whole(
+def test_task_sent_is_emitted_for_a_whole_canvas(
     make_app: Callable[..., Any], listen: Callable[..., Any]
 ) -> None:
     app = make_app(task_send_sent_event=True)
@@ -174,7 +176,7 @@ def test_an_event_that_could_not_be_sent_is_sent_with_the_next(
     assert app.amqp._event_dispatcher.buffered_count == 0
 
 
-def test_a_task_is_sent_though_nobody_can_be_told(
+def test_a_task_is_sent_even_if_its_event_cannot_be(
     make_app: Callable[..., Any],
     caplog: pytest.LogCaptureFixture,
     monkeypatch: pytest.MonkeyPatch,

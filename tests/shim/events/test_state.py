@@ -43,7 +43,7 @@ def pickled(state: State) -> Any:
 
 
 @given(st.permutations(list(enumerate(LIFE, start=1))))
-def test_whatever_the_order_the_same_is_known(events: Any) -> None:
+def test_state_does_not_depend_on_event_order(events: Any) -> None:
     state = State()
     for clock, (kind, fields) in events:
         state.event(task_event(kind, clock, timestamp=100.0 + clock, **fields))
@@ -66,7 +66,7 @@ def test_tasks_come_in_the_order_of_the_logical_clock(clocks: list[int]) -> None
     assert [uuid for uuid, _ in state.tasks_by_time(reverse=False)] == ["t0", "t1", "t2", "t3"]
 
 
-def test_a_retry_starts_over() -> None:
+def test_a_retry_resets_the_task_state() -> None:
     state = State()
     kinds = ("received", "started", "retried", "received", "started", "failed")
     for clock, kind in enumerate(kinds, start=1):
@@ -77,7 +77,7 @@ def test_a_retry_starts_over() -> None:
     assert state.task_count == 2
 
 
-def test_an_event_of_ones_own_is_a_state_of_ones_own() -> None:
+def test_a_custom_event_sets_a_custom_state() -> None:
     state = State()
     state.event(task_event("received", 1))
     answer = state.event(task_event("progress", 2, percent=30))
@@ -110,7 +110,7 @@ def test_a_worker_that_leaves_is_offline_at_once() -> None:
     assert not state.workers["w1"].alive
 
 
-def test_who_joins_and_leaves_is_told() -> None:
+def test_node_join_and_leave_callbacks_are_called() -> None:
     joined: list[Worker] = []
     left: list[Worker] = []
     state = State(on_node_join=joined.append, on_node_leave=left.append)
@@ -121,14 +121,14 @@ def test_who_joins_and_leaves_is_told() -> None:
     assert not state.workers
 
 
-def test_clocks_that_are_apart_are_warned_of_once() -> None:
+def test_clock_drift_warns_once() -> None:
     worker = Worker("late-by-a-minute")
     with pytest.warns(UserWarning, match=r"Substantial drift from late-by-a-minute: .* 60 seconds"):
         worker.event(None, 1000.0, 1060.0)
     worker.event(None, 1001.0, 1061.0)  # warnings are errors here
 
 
-def test_only_the_last_are_kept() -> None:
+def test_only_the_most_recent_entries_are_kept() -> None:
     state = State(max_tasks_in_memory=3, max_workers_in_memory=2)
     for number in range(20):
         for kind in ("received", "started"):
@@ -144,7 +144,7 @@ def test_only_the_last_are_kept() -> None:
 
 
 @pytest.mark.parametrize("order", [("parent", "child"), ("child", "parent")])
-def test_families(order: tuple[str, str]) -> None:
+def test_tasks_are_linked_to_their_parent_root_and_children(order: tuple[str, str]) -> None:
     events = {
         "parent": task_event("received", 1, uuid="parent", name="p"),
         "child": task_event("received", 2, uuid="child", parent_id="parent", root_id="parent"),
@@ -159,7 +159,7 @@ def test_families(order: tuple[str, str]) -> None:
     assert child.as_dict()["parent"] == "parent"
 
 
-def test_by_worker_and_by_type() -> None:
+def test_tasks_can_be_listed_by_worker_and_by_type() -> None:
     state = State()
     for number in range(6):
         fields = {"name": f"type{number % 2}", "hostname": f"w{number % 3}"}
@@ -171,7 +171,7 @@ def test_by_worker_and_by_type() -> None:
     assert [*state.tasks_by_type("unheard")] == []
 
 
-def test_clearing_leaves_what_is_not_over() -> None:
+def test_clear_keeps_unfinished_tasks() -> None:
     state = State()
     state.event(task_event("succeeded", 1, uuid="over"))
     state.event(task_event("started", 2, uuid="running"))
@@ -184,7 +184,7 @@ def test_clearing_leaves_what_is_not_over() -> None:
 
 
 @pytest.mark.parametrize("copied", [pickled, copy.deepcopy])
-def test_copies_know_the_same(copied: Any) -> None:
+def test_a_copied_state_has_the_same_tasks(copied: Any) -> None:
     state = State(max_tasks_in_memory=50)
     for number, (kind, fields) in enumerate(LIFE, start=1):
         state.event(task_event(kind, number, uuid="parent", **fields))
@@ -201,7 +201,7 @@ def test_copies_know_the_same(copied: Any) -> None:
     assert state.tasks["child"].state == states.RECEIVED
 
 
-def test_what_is_no_event_of_a_worker_or_task() -> None:
+def test_other_event_types_reach_custom_handlers_and_the_callback() -> None:
     class Own(State):
         def deploy_event(self, subject: str, event: dict[str, Any]) -> str:
             return f"{subject} by {event['who']}"
@@ -215,7 +215,7 @@ def test_what_is_no_event_of_a_worker_or_task() -> None:
     assert state.event_count == 3
 
 
-def test_info_is_what_is_known() -> None:
+def test_info_returns_only_the_known_fields() -> None:
     task = Task("id", name="add", args="(1,)", runtime=0.5, worker="w1")
     assert task.info() == {"args": "(1,)", "runtime": 0.5}
     assert task.info(["args", "eta"], extra=["worker"]) == {"args": "(1,)", "worker": "w1"}

@@ -79,7 +79,9 @@ def types_of(heard: Any, task_id: str) -> list[str]:
     return [event["type"] for event in heard.events if event.get("uuid") == task_id]
 
 
-def test_it_says_that_it_lives(app: Any, listen: Callable[..., Any]) -> None:
+def test_a_worker_sends_online_heartbeat_and_offline_events(
+    app: Any, listen: Callable[..., Any]
+) -> None:
     heard = listen(app)
     sent: list[Any] = []
 
@@ -102,7 +104,7 @@ def test_it_says_that_it_lives(app: Any, listen: Callable[..., Any]) -> None:
     assert len(sent) >= len(kinds)
 
 
-def test_without_heartbeat(app: Any, listen: Callable[..., Any]) -> None:
+def test_without_heartbeat_only_task_events_are_sent(app: Any, listen: Callable[..., Any]) -> None:
     heard = listen(app)
     with worker_of(app, without_heartbeat=True, task_events=True):
         app.send_task("add", (1, 2))
@@ -110,7 +112,7 @@ def test_without_heartbeat(app: Any, listen: Callable[..., Any]) -> None:
     assert {event["type"].partition("-")[0] for event in heard.events} == {"task"}
 
 
-def test_tasks_are_told_of_from_arrival_to_end(app: Any, listen: Callable[..., Any]) -> None:
+def test_task_events_cover_receipt_to_completion(app: Any, listen: Callable[..., Any]) -> None:
     heard = listen(app)
     with worker_of(app, task_events=True, concurrency=1, without_heartbeat=True):
         ids = {
@@ -153,7 +155,7 @@ def test_tasks_are_told_of_from_arrival_to_end(app: Any, listen: Callable[..., A
     assert received.keys() == OF_ALL | more
 
 
-def test_tasks_that_do_not_run_are_told_of(app: Any, listen: Callable[..., Any]) -> None:
+def test_tasks_that_do_not_run_send_events(app: Any, listen: Callable[..., Any]) -> None:
     heard = listen(app)
     with worker_of(app, task_events=True, concurrency=1, without_heartbeat=True):
         app.send_task("hold")
@@ -166,7 +168,7 @@ def test_tasks_that_do_not_run_are_told_of(app: Any, listen: Callable[..., Any])
     assert told == (True, False, None)
 
 
-def test_orders_switch_them_on_and_off(app: Any, listen: Callable[..., Any]) -> None:
+def test_control_commands_enable_and_disable_events(app: Any, listen: Callable[..., Any]) -> None:
     heard = listen(app)
 
     def order(command: str) -> Any:
@@ -204,7 +206,7 @@ def test_groups_are_shared_with_children() -> None:
 
 
 @pytest.mark.integration
-def test_child_processes_tell_of_their_tasks(
+def test_child_processes_send_task_events(
     program: Any, redis_url: str, listen: Callable[..., Any]
 ) -> None:
     program.environment["CELERY_BROKER_URL"] = redis_url

@@ -43,7 +43,7 @@ def test_a_stalled_consumer_does_not_hide_a_reply(redis_url, monkeypatch):
     assert inbox.latest("a") == reply
 
 
-def test_replies_on_rabbitmq(deploy):
+def test_replies_arrive_on_rabbitmq(deploy):
     deployment = deploy("rabbitmq", "rpc")
     deployment.worker()
     (actual, expected), states, again, elsewhere = deployment.ask("""

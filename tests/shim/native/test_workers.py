@@ -81,14 +81,14 @@ WANTED = {"chain": 5, "chord": 6, "routed": "other", "routed job": "other", "fla
 WANTED |= {"slow": "interrupted", "limited": "a", "by id": 2, "workflow": 4}
 
 
-def test_the_celery_command_on_redis(program, redis_url):
+def test_the_celery_command_runs_mixed_tasks_on_redis(program, redis_url):
     program.environment |= {"CELERY_BROKER_URL": redis_url, "CELERY_RESULT_BACKEND": redis_url}
     program.write(MIXED)
     program.ready_worker("-c", "2", "-Q", "celery,other")
     assert program.ask(CLIENT) == WANTED
 
 
-def test_the_taskmq_command_on_sqlite(program):
+def test_the_taskmq_command_runs_mixed_tasks_on_sqlite(program):
     program.write(MIXED)
     worker = program.taskmq("worker", "-A", "proj:app", "-c", "2", "-Q", "celery,other")
     worker.wait_for("ticked")

@@ -82,7 +82,7 @@ def is_idle(site, app):
     return not any(each.ready or each.running for each in site.store(app).stats())
 
 
-def test_costs_of_a_drain(site):
+def test_a_drain_stays_within_its_round_trip_and_byte_budget(site):
     """Round trips, commands and bytes per task, with a backend in another database."""
     backend = site.url.rpartition("/")[0] + "/9"
     site.program.environment["CELERY_RESULT_BACKEND"] = backend
@@ -134,7 +134,7 @@ def test_a_backend_that_is_patched_after_its_first_task_is_called(site, patch):
     assert f"stored {last.id}" in site.notes(11)
 
 
-def test_with_one_slot_a_task_finds_the_result_of_the_one_before(site):
+def test_with_one_slot_a_task_finds_the_previous_result(site):
     site.tasks("app.task(name='state')(lambda of: note(app.AsyncResult(of).state) or 1)")
     app = site.app()
     last = app.send_task("mark", ["SUCCESS"])
@@ -144,7 +144,7 @@ def test_with_one_slot_a_task_finds_the_result_of_the_one_before(site):
     assert set(site.notes(51)) == {"SUCCESS"}
 
 
-def test_a_monitor_finds_the_result_when_it_hears_of_the_success(site):
+def test_a_monitor_finds_the_result_when_it_gets_the_success_event(site):
     app, found, ready = site.app(), queue.SimpleQueue(), threading.Event()
 
     def on_success(event):

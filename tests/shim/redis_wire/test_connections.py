@@ -35,7 +35,7 @@ def test_a_bare_true_verifies_the_certificate(site, start_service):
         app.send_task("mark", retry=False)
 
 
-def test_tls_to_sentinels_and_their_master(site, start_service):
+def test_tls_is_used_for_sentinels_and_their_master(site, start_service):
     master = start_service(services.Redis, tls=True)
 
     class TlsSentinel(services.Redis):
@@ -55,7 +55,7 @@ def test_tls_to_sentinels_and_their_master(site, start_service):
     assert carried(site, **settings) == 2
 
 
-def test_credentials_and_an_acl_that_allows_only_the_prefix(site, start_service):
+def test_credentials_work_with_an_acl_that_allows_only_the_prefix(site, start_service):
     server = start_service(services.Redis, users=["user shop on >word ~shop:* &shop:* +@all"])
     login = {"broker_user": "shop", "broker_password": "word"}
     options = {"global_keyprefix": "shop:"}
@@ -79,11 +79,11 @@ def test_jobs_that_were_stored_without_the_prefix_are_drained(site):
     assert [each.job_id for each in site.reserve(app)] == ["old"]
 
 
-def test_a_unix_socket_with_a_database(site, redis_server):
+def test_a_unix_socket_url_selects_a_database(site, redis_server):
     assert carried(site, broker_url=f"redis+socket://{redis_server.unix_path}?virtual_host=3") == 2
 
 
-def test_a_failover_list(site, start_service):
+def test_a_failover_list_skips_an_unreachable_server(site, start_service):
     down = start_service(services.Redis)
     down.kill()
     assert carried(site, broker_url=[down.url, site.url]) == 2

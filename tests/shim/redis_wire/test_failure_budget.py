@@ -29,7 +29,7 @@ def letters(site, app):
     return [each.id for each in site.store(app).find(JobFilter(dead=True, limit=1000))]
 
 
-def test_the_oldest_failures_make_room(site):
+def test_the_oldest_failures_are_evicted(site):
     fail(site, app_with_task(site, taskmq_dead_letter_bytes="all"), "stored before")
     app = app_with_task(site, taskmq_dead_letter_bytes="20K")
     fail(site, app, "crashed", reason="worker_lost")
@@ -64,6 +64,6 @@ def test_a_larger_budget_keeps_large_arguments(site, budget):
 
 
 @pytest.mark.parametrize("budget", ["lots", 0, -1, 1.5, True])
-def test_a_budget_that_is_no_size_is_refused(site, budget):
+def test_an_invalid_budget_is_refused(site, budget):
     with pytest.raises(ConfigError, match="taskmq_dead_letter_bytes must be a size"):
         site.store(site.app(taskmq_dead_letter_bytes=budget))

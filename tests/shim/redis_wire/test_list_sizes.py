@@ -33,6 +33,6 @@ def test_a_large_message_further_back_keeps_claims_small(redis_url):
     assert allowed_after_small_messages(redis_url, "x" * 2 * MAX_BATCH_BYTES) == CAUTIOUS_COUNT
 
 
-def test_a_server_that_does_not_tell_sizes_is_judged_by_the_last_messages(start_service):
+def test_without_memory_usage_sizes_are_estimated_from_recent_messages(start_service):
     server = start_service(services.Redis, {"rename-command": "MEMORY HIDDEN"})
     assert allowed_after_small_messages(server.url) == 500

@@ -89,7 +89,7 @@ def test_the_lowest_priority_number_runs_first_in_workflows_too(site):
 @pytest.mark.parametrize(
     ("strategy", "order"), [("round_robin", "ZAza"), ("priority", "ZzAa"), ("sorted", "AaZz")]
 )
-def test_queue_order_strategy(site, strategy, order, limit):
+def test_queue_order_strategy_is_honoured(site, strategy, order, limit):
     app = site.app(broker_transport_options={"queue_order_strategy": strategy})
     send(app, "A", "a", queue="a")
     send(app, "Z", "z", queue="z")

@@ -39,7 +39,7 @@ def test_a_retry_runs_after_earlier_messages_and_before_later_ones(site):
     assert site.redis.keys("{taskmq}:behind:*") == []
 
 
-def test_a_message_that_is_given_back_stays_ahead_of_a_retry(site):
+def test_a_requeued_message_stays_ahead_of_a_retry(site):
     app = site.app()
     send(app, *"abc")
     first, second = site.reserve(app, 2)
@@ -78,7 +78,7 @@ def test_a_retry_that_waits_for_its_turn_can_be_revoked_and_purged(site):
     assert drain(site, app, 1) == "d"
 
 
-def test_a_task_that_releases_itself_goes_behind_too(site):
+def test_a_task_that_releases_itself_goes_to_the_back_too(site):
     app = site.app()
     send(app, *"abc")
     site.store(app).settle([Defer(site.reserve(app, 1)[0], 0.0, behind=True)])

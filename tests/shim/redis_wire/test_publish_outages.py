@@ -205,7 +205,7 @@ def test_a_server_that_refuses_receipts_gets_the_message(site, server, rules):
 
 
 @pytest.mark.parametrize("lua", [True, False], ids=["lua", "no lua"])
-def test_a_push_that_fails_is_not_taken_for_done(site, lua):
+def test_a_failed_push_is_not_counted_as_published(site, lua):
     app = site.app(task_publish_retry_policy=AT_ONCE, broker_transport_options={"lua": lua})
     app.send_task("mark", ["x"])
     site.redis.set("celery", "not a list")

@@ -195,7 +195,7 @@ def test_a_purged_task_stays_purged(site):
     assert site.reserve(app) == []
 
 
-def test_a_worker_without_copies_steps_over_what_is_left_of_a_job(site):
+def test_a_worker_without_copies_skips_a_partially_lost_job(site):
     one, other = site.app(), site.app()
     (step(one, "ready") | step(one, "waiting")).delay()
     step(one, "delayed").apply_async(link=step(one, "link"), countdown=SOON, expires=600)
@@ -304,7 +304,7 @@ def test_an_exchange_that_runs_after_its_timeout_leases_nothing(site, monkeypatc
     assert len(site.queued()) == 1
 
 
-def test_a_wrong_idea_of_the_server_clock_costs_one_exchange(site):
+def test_a_wrong_server_clock_estimate_costs_one_exchange(site):
     app = site.app()
     step(app, "a").delay()
     wire = site.store(app)

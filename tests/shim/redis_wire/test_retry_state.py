@@ -45,7 +45,7 @@ def on_retry(request, **_):
 
 
 @pytest.mark.parametrize(("backend", "pool"), [("redis", "prefork"), ("database", "threads")])
-def test_a_retry_that_is_overtaken_by_its_next_attempt(site, tmp_path, backend, pool):
+def test_a_retry_does_not_overwrite_the_state_of_its_next_attempt(site, tmp_path, backend, pool):
     url = site.url if backend == "redis" else f"db+sqlite:///{tmp_path}/results.db"
     site.program.environment["CELERY_RESULT_BACKEND"] = url
     site.tasks(OVERTAKEN)

@@ -67,7 +67,7 @@ def busy_worker(site, start_service, tmp_path):
         ("no_lua", "prefork", "silent", {}),
     ],
 )
-def test_the_next_worker_settles_what_finished(site, busy_worker, mode, pool, outage, options):
+def test_the_next_worker_settles_finished_tasks(site, busy_worker, mode, pool, outage, options):
     worker, proxy, app, result = busy_worker(mode, pool, **options)
     OUTAGES[outage](proxy)
     worker.send(signal.SIGTERM)

@@ -27,11 +27,11 @@ def carries(site, url, **settings):
 
 
 @pytest.mark.parametrize("query", QUERIES)
-def test_an_option_of_a_redis_url(site, query):
+def test_each_redis_url_option_is_accepted(site, query):
     assert carries(site, f"{site.url}?{query}")
 
 
-def test_a_worker_runs_with_all_of_them(site):
+def test_a_worker_runs_with_all_url_options(site):
     url = f"{site.url}?connect_timeout=3&timeout=9&protocol=2"
     site.worker(CELERY_BROKER_URL=url)
     app = site.app(broker_url=url)
@@ -45,19 +45,19 @@ def test_protocol_2_suits_a_server_without_resp3(site, start_service):
 
 
 @pytest.mark.parametrize("verify", ["required", "cert_required", "CERT_REQUIRED"])
-def test_tls_options(site, start_service, verify):
+def test_tls_options_in_the_url_are_applied(site, start_service, verify):
     server = start_service(services.Redis, tls=True)
     query = f"ssl_ca_certs={server.certificate}&ssl_cert_reqs={verify}&ssl_check_hostname=0"
     assert carries(site, f"{server.url}?{query}&connect_timeout=3")
 
 
-def test_a_failover_list_with_options(site, start_service):
+def test_a_failover_list_accepts_url_options(site, start_service):
     down = start_service(services.Redis)
     down.kill()
     assert carries(site, f"{down.url}?connect_timeout=3;{site.url}?connect_timeout=3")
 
 
-def test_the_login_at_sentinels(site, start_service):
+def test_sentinel_credentials_in_the_url_are_used(site, start_service):
     master = start_service(services.Redis)
 
     class Sentinel(services.Redis):
@@ -70,7 +70,7 @@ def test_the_login_at_sentinels(site, start_service):
     assert carries(site, url, broker_transport_options={"master_name": "main"})
 
 
-def test_timeouts_of_a_rabbitmq_url(site, rabbitmq_url):
+def test_rabbitmq_url_timeouts_are_applied(site, rabbitmq_url):
     app = site.app(broker_url=f"{rabbitmq_url}?connect_timeout=3&heartbeat=10&publish_timeout=5")
     with app.connection_for_write() as connection:
         connection.connect()

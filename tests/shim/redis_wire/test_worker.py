@@ -20,7 +20,7 @@ def dead_letters(site, count):
     return store.find(JobFilter(dead=True))
 
 
-def test_protocols_serializers_and_compression(site):
+def test_all_protocols_serializers_and_compressions_run(site):
     site.tasks("app.conf.accept_content = ['json', 'pickle', 'msgpack', 'yaml']")
     results = {}
     for protocol in (1, 2):
@@ -34,7 +34,7 @@ def test_protocols_serializers_and_compression(site):
     assert [each.get(PATIENCE) for each in results.values()] == list(results)
 
 
-def test_minimal_messages_of_other_languages(site):
+def test_minimal_messages_from_other_languages_run(site):
     site.worker()
     site.push({"task": "mark", "id": 7, "args": ["one"], "eta": "2020-01-01T00:00:00"})
     site.push([["two"], {}, None], task="mark", id="größe")
@@ -77,7 +77,7 @@ def test_only_signed_tasks_run(site):
     assert len(dead_letters(site, 2)) == 2
 
 
-def test_what_a_dead_celery_worker_left_unacknowledged_runs(site):
+def test_messages_left_unacknowledged_by_a_dead_celery_worker_run(site):
     for tag, taken_at in [("old", 1), ("recent", 4e9)]:
         payload = site.payload([[tag], {}, {}], task="mark", id=tag)
         site.redis.hset("unacked", tag, json.dumps([payload, "", "celery"]))
@@ -134,7 +134,7 @@ def test_retries_keep_count_priority_and_typed_headers(site, wire):
     assert site.notes(4) == [str((n, count, 5, 2001)) for count, n in enumerate([1, 1, 2, 2])]
 
 
-def test_topic_and_broadcast_routing(site):
+def test_topic_and_broadcast_routing_reach_the_bound_queues(site):
     site.tasks("""
         topic = Exchange("topic", "topic")
         app.conf.task_queues = [Queue("celery"), Queue("feeds", topic, "feed.#"), Broadcast("all")]
