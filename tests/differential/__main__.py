@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import os
 import sys
 import tempfile
 import time
@@ -30,6 +31,7 @@ from .program import SLOTS
 from .shrinking import smallest
 from .sides import Side, celery, shim
 
+IN_MESSAGES = os.environ.get("TASKMQ_WIRE") == "celery"
 STORES = ("redis", "sqlite")
 AGAIN = 2
 """Times that Celery is asked again what it makes of a canvas that differs."""
@@ -103,7 +105,7 @@ class Comparison:
 
 def differences(canvas: Canvas, theirs: Outcome, ours: dict[str, Outcome]) -> set[str] | None:
     """The names of those that are meant to be; ``None`` if there is another one."""
-    names = [explained(canvas, theirs, each) for each in ours.values()]
+    names = [explained(canvas, theirs, each, in_messages=IN_MESSAGES) for each in ours.values()]
     return None if None in names else {name for found in names for name in found or ()}
 
 
@@ -114,7 +116,8 @@ def show(canvas: Canvas, theirs: Outcome, ours: dict[str, Outcome]) -> None:
             if theirs.get(key) != each.get(key):
                 print(f"  celery {key}: {json.dumps(theirs.get(key), ensure_ascii=False)}")
                 print(f"  {name:6} {key}: {json.dumps(each.get(key), ensure_ascii=False)}")
-        print(f"  {name:6} meant to be: {explained(canvas, theirs, each)}", flush=True)
+        intended = explained(canvas, theirs, each, in_messages=IN_MESSAGES)
+        print(f"  {name:6} meant to be: {intended}", flush=True)
 
 
 def compare(comparison: Comparison, canvases: Sequence[Canvas], shrink: int) -> int:

@@ -164,10 +164,12 @@ class Agreement:
                 each(self, a.get(key) or {}, b.get(key) or {}) for each in leeways if each
             ):
                 return False
+        if self._let_pass(arguments, ours[1]):
+            return True
         if name == "told":  # the id, the error, its own
             same = self._texts(arguments[1], ours[1][1])
             return same and self.in_turn([arguments[0], *arguments[2:]], [ours[1][0], *ours[1][2:]])
-        return self.in_turn(arguments, ours[1]) or self._let_pass(arguments, ours[1])
+        return self.in_turn(arguments, ours[1])
 
 
 def _merged(more: list[dict[str, Any]]) -> dict[str, Any]:

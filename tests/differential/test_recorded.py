@@ -11,7 +11,7 @@ import pytest
 
 from . import recorded
 from .intended import DIFFERENCES, Difference, explained
-from .sides import Side, shim, shim_with_worker
+from .sides import ShimWithWorker, Side, shim, shim_with_worker
 
 pytestmark = pytest.mark.filterwarnings("ignore:task_allow_error_cb_on_chord_header=False")
 
@@ -46,7 +46,7 @@ def test_outcomes_match_the_celery_recording(side: Side, part: int) -> None:
     wrong = [
         (json.dumps(canvas), theirs, outcome)
         for (canvas, theirs), outcome in zip(found, ours, strict=True)
-        if explained(canvas, theirs, outcome) is None
+        if explained(canvas, theirs, outcome, in_messages=isinstance(side, ShimWithWorker)) is None
     ]
     assert not wrong, f"{len(wrong)} canvases differ, such as {wrong[0]}"
 

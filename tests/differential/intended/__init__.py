@@ -21,11 +21,14 @@ DIFFERENCES = [each for theme in THEMES for each in theme.DIFFERENCES]
 """Where two of them explain the same, the first is told of."""
 
 
-def explained(canvas: Canvas, theirs: Outcome, ours: Outcome) -> list[str] | None:
+def explained(
+    canvas: Canvas, theirs: Outcome, ours: Outcome, *, in_messages: bool = False
+) -> list[str] | None:
     """The names of the differences that are meant to be; ``None`` if there is another one."""
     if theirs == ours:
         return []
-    needed = [each for each in DIFFERENCES if each.applies(canvas)]
+    allowed = [*DIFFERENCES, *(failing.IN_MESSAGES if in_messages else ())]
+    needed = [each for each in allowed if each.applies(canvas)]
     if not _agree(canvas, theirs, ours, needed):
         return None
     for difference in tuple(reversed(needed)):

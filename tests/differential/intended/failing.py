@@ -151,6 +151,15 @@ def _got_one_of_several(both: Agreement, theirs: Any, ours: Any) -> bool:
     return errors[0] == errors[1] != ""
 
 
+def _gets_the_outer_error(both: Agreement, theirs: Any, ours: Any) -> bool:
+    """Whether our error callback's arguments are Celery's, wrapped in one more `ChordError`."""
+    match theirs, ours:
+        case [str(part), str(inner), "new"], ["<id>", str(outer), "new"]:
+            wrapped = f"ChordError('Dependency {part} raised {inner}')"
+            return outer.replace("\\", "") == wrapped.replace("\\", "")
+    return False
+
+
 hangs_where_it_fails = Leeway(outcome=_hangs_where_it_fails)
 never_ran = Leeway(node=_never_ran, got=_got_failed)
 callbacks_behind = Leeway(more=_is_unreached)
@@ -222,3 +231,24 @@ DIFFERENCES = [
         which_error,
     ),
 ]
+
+IN_MESSAGES = [
+    Difference(
+        "an outer chord's error callback gets the outer chord's id and error",
+        {
+            "is": "chord",
+            "of": [
+                {
+                    "is": "chord",
+                    "of": [keep(1)],
+                    "body": {"is": "chord", "of": [fail(2)], "body": keep(3)},
+                }
+            ],
+            "body": keep(4),
+            "errbacks": ["new"],
+        },
+        _failing_chord,
+        Leeway(node=_gets_the_outer_error),
+    ),
+]
+"""Further differences of canvases that travel in messages."""
