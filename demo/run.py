@@ -80,16 +80,22 @@ def perform(stage: Stage, show: Show, files: list[Example]) -> Iterator[Check]:
             lambda: tutorial(stage),
         ),
         (
-            *("examples/next-steps", f"{WORKER} proj worker -l INFO", "a package, a chain"),
+            "examples/next-steps",
+            f"{WORKER} proj worker -l INFO",
+            "a package, a chain",
             lambda: next_steps(stage),
         ),
         (
-            *("demo/program", f"{WORKER} orders worker -l INFO -Q celery,warehouse"),
-            *("retries, a chain, a failure, a second queue", lambda: program(stage, place)),
+            "demo/program",
+            f"{WORKER} orders worker -l INFO -Q celery,warehouse",
+            "retries, a chain, a failure, a second queue",
+            lambda: program(stage, place),
         ),
         (
-            *("SIGKILL", f"{WORKER} orders worker -l INFO -Q celery,warehouse"),
-            *("in the middle of a task, with more waiting", lambda: crash(stage, place)),
+            "SIGKILL",
+            f"{WORKER} orders worker -l INFO -Q celery,warehouse",
+            "in the middle of a task, with more waiting",
+            lambda: crash(stage, place),
         ),
         ("examples/app", "", "what came of it", app.finish),
     ]

@@ -3,8 +3,19 @@
 import pytest
 
 ENDINGS = [
-    *("success", "failure", "retry", "ignore", "reject", "expiry", "revoke", "terminate"),
-    *("soft_limit", "hard_limit", "exit", "killed", "failed_predecessor"),
+    "success",
+    "failure",
+    "retry",
+    "ignore",
+    "reject",
+    "expiry",
+    "revoke",
+    "terminate",
+    "soft_limit",
+    "hard_limit",
+    "exit",
+    "killed",
+    "failed_predecessor",
 ]
 OBSERVERS = ["row", "signals", "events", "errbacks", "task_hooks", "request_hooks"]
 

@@ -65,9 +65,18 @@ def main():
             client = TestClient(dashboard, "http://localhost", client=("127.0.0.1", 1))
             sides.append((stack.enter_context(client), ids, dashboard.state.sampler))
         for path in (
-            *("", "queues", "workers", "schedules", "jobs", "jobs?state=failed"),
-            *("jobs?state=running", "jobs?task=absent", "jobs/{job}", "dead-letters"),
-            *("workflows", "workflows/{workflow}"),
+            "",
+            "queues",
+            "workers",
+            "schedules",
+            "jobs",
+            "jobs?state=failed",
+            "jobs?state=running",
+            "jobs?task=absent",
+            "jobs/{job}",
+            "dead-letters",
+            "workflows",
+            "workflows/{workflow}",
         ):
             urls = [(client, f"/{path}".format(**ids)) for client, ids, _ in sides]
             for client, url in urls:

@@ -86,9 +86,16 @@ def test_commands_have_a_tolerance_and_connections_have_none():
 def test_tasks_are_counted_for_their_own_workload():
     evidence = Evidence(
         events(
-            *("sent plain:0/0", "started plain:0/0", "started plain:0/0", "finished plain:0/0"),
-            *("sent plain:1/0", "sent plain:2/0", "queued plain:2/0"),
-            *("sent long:0/0", "started long:0/0", "finished long:0/0"),
+            "sent plain:0/0",
+            "started plain:0/0",
+            "started plain:0/0",
+            "finished plain:0/0",
+            "sent plain:1/0",
+            "sent plain:2/0",
+            "queued plain:2/0",
+            "sent long:0/0",
+            "started long:0/0",
+            "finished long:0/0",
         )
     )
     assert observe(evidence, "plain") == {"repeated": 1, "lost": 1, "stuck": 1}

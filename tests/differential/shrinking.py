@@ -15,8 +15,19 @@ MOST = 50
 """Canvases that are tried at a time."""
 
 MORE = (
-    *("args", "kwargs", "immutable", "ignored", "links", "errbacks", "stamp", "visitor", "json"),
-    *("lazy", "given", "call", "called"),
+    "args",
+    "kwargs",
+    "immutable",
+    "ignored",
+    "links",
+    "errbacks",
+    "stamp",
+    "visitor",
+    "json",
+    "lazy",
+    "given",
+    "call",
+    "called",
 )
 CANVASES = ("of", "links", "body", "tag")
 

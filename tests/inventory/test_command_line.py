@@ -48,8 +48,11 @@ def spelling(*names):
         spelling("--broker", "--result-backend", "--loader", "--config", "--app"),
         spelling("BROKER_URL", "RESULT_BACKEND", "LOADER", "CONFIG_MODULE", "APP"),
         spelling(
-            *("CELERY_BROKER_URL", "CELERY_RESULT_BACKEND", "CELERY_LOADER"),
-            *("CELERY_CONFIG_MODULE", ""),
+            "CELERY_BROKER_URL",
+            "CELERY_RESULT_BACKEND",
+            "CELERY_LOADER",
+            "CELERY_CONFIG_MODULE",
+            "",
         ),
     ],
 )

@@ -75,7 +75,9 @@ def site(require_server):
     ("command", "as_options"),
     list(
         cases(
-            *("logfile", "pidfile", "umask"),
+            "logfile",
+            "pidfile",
+            "umask",
             options={"worker": ["detach", "pidfile", "umask"], "beat": ["detach", "umask"]},
         )
     ),

@@ -9,9 +9,18 @@ import sys
 import types
 
 LIBRARIES = (
-    *("azure", "bson", "cassandra", "couchbase", "elastic_transport", "elasticsearch"),
-    *("pyArango", "pydocumentdb", "pymemcache", "pymongo"),
-    *("google.api_core", "google.cloud"),
+    "azure",
+    "bson",
+    "cassandra",
+    "couchbase",
+    "elastic_transport",
+    "elasticsearch",
+    "pyArango",
+    "pydocumentdb",
+    "pymemcache",
+    "pymongo",
+    "google.api_core",
+    "google.cloud",
 )
 
 

@@ -53,12 +53,16 @@ def test_options_for_an_unknown_node_are_refused(tmp_path: Path) -> None:
 
 
 def test_a_node_builds_its_command_line(tmp_path: Path) -> None:
-    (node,) = nodes(*(tmp_path, "a", "-A", "proj", "-E", "-l", "INFO", "--", "x=1"), suffix="box")
+    (node,) = nodes(tmp_path, "a", "-A", "proj", "-E", "-l", "INFO", "--", "x=1", suffix="box")
     assert node.argv == (
         "-m celery -A proj worker --detach",
-        *(f"--pidfile={tmp_path}/a.pid", f"--logfile={tmp_path}/a%I.log", "-E", "-l INFO"),
+        f"--pidfile={tmp_path}/a.pid",
+        f"--logfile={tmp_path}/a%I.log",
+        "-E",
+        "-l INFO",
         "-n a@box",
-        *(f"--executable={sys.executable}", "-- x=1"),
+        f"--executable={sys.executable}",
+        "-- x=1",
     )
     assert node.pidfile == f"{tmp_path}/a.pid"
     assert node.prepare_argv(node.argv, "py")[:5] == ["py", "-m", "celery", "-A", "proj"]

@@ -348,15 +348,37 @@ def test_loggers_have_the_names_of_their_modules(module: str, name: str | None) 
 @pytest.mark.parametrize(
     "module",
     [
-        *("celery.app.amqp", "celery.app.control", "celery.app.events", "celery.app.log"),
-        *("celery.apps.beat", "celery.apps.multi", "celery.apps.worker", "celery.backends.redis"),
-        *("celery.bin.amqp", "celery.bin.control", "celery.bin.graph", "celery.bin.list"),
-        *("celery.bin.logtool", "celery.bin.migrate", "celery.bin.multi", "celery.bin.purge"),
-        *("celery.bin.shell", "celery.bin.upgrade", "celery.concurrency.prefork"),
-        *("celery.concurrency.solo", "celery.concurrency.thread", "celery.events.state"),
-        *("celery.fixups.django", "celery.loaders.app", "celery.utils.dispatch"),
-        *("celery.utils.static", "celery.worker.components", "celery.worker.consumer"),
-        *("celery.worker.control", "celery.worker.state", "celery.worker.strategy"),
+        "celery.app.amqp",
+        "celery.app.control",
+        "celery.app.events",
+        "celery.app.log",
+        "celery.apps.beat",
+        "celery.apps.multi",
+        "celery.apps.worker",
+        "celery.backends.redis",
+        "celery.bin.amqp",
+        "celery.bin.control",
+        "celery.bin.graph",
+        "celery.bin.list",
+        "celery.bin.logtool",
+        "celery.bin.migrate",
+        "celery.bin.multi",
+        "celery.bin.purge",
+        "celery.bin.shell",
+        "celery.bin.upgrade",
+        "celery.concurrency.prefork",
+        "celery.concurrency.solo",
+        "celery.concurrency.thread",
+        "celery.events.state",
+        "celery.fixups.django",
+        "celery.loaders.app",
+        "celery.utils.dispatch",
+        "celery.utils.static",
+        "celery.worker.components",
+        "celery.worker.consumer",
+        "celery.worker.control",
+        "celery.worker.state",
+        "celery.worker.strategy",
     ],
 )
 def test_modules_keep_their_import_paths(module: str) -> None:
@@ -366,9 +388,12 @@ def test_modules_keep_their_import_paths(module: str) -> None:
 def test_commonly_patched_attributes_exist() -> None:
     """Names that libraries replace by assignment."""
     for path in (
-        *("celery.platforms:close_open_fds", "celery.utils.term:imgcat"),
-        *("celery.concurrency.prefork:process_initializer", "celery.local:Proxy"),
-        *("celery.concurrency.prefork:process_destructor", "celery.backends.database:retry"),
+        "celery.platforms:close_open_fds",
+        "celery.utils.term:imgcat",
+        "celery.concurrency.prefork:process_initializer",
+        "celery.local:Proxy",
+        "celery.concurrency.prefork:process_destructor",
+        "celery.backends.database:retry",
     ):
         module, _, name = path.partition(":")
         assert callable(getattr(importlib.import_module(module), name))

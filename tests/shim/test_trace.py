@@ -149,8 +149,10 @@ def test_a_base_exception_passes_through(
         (
             ValueError("x"),
             [
-                *("on_failure ValueError('x')", "task_failure"),
-                *("after_return FAILURE ValueError('x')", "task_postrun FAILURE"),
+                "on_failure ValueError('x')",
+                "task_failure",
+                "after_return FAILURE ValueError('x')",
+                "task_postrun FAILURE",
             ],
         ),
         (

@@ -47,9 +47,18 @@ def test_worker_signals_are_sent_in_order(program: Any) -> None:
     assert worker.stop() == 0
     heard = [(name, sender) for name, sender, _ in told(program)]
     assert [name for name, _ in heard] == [
-        *("import_modules", "celeryd_init", "worker_init", "after_setup_logger"),
-        *("after_setup_task_logger", "celeryd_after_setup", "worker_process_init", "worker_ready"),
-        *("task_received", "worker_shutting_down", "worker_process_shutdown", "worker_shutdown"),
+        "import_modules",
+        "celeryd_init",
+        "worker_init",
+        "after_setup_logger",
+        "after_setup_task_logger",
+        "celeryd_after_setup",
+        "worker_process_init",
+        "worker_ready",
+        "task_received",
+        "worker_shutting_down",
+        "worker_process_shutdown",
+        "worker_shutdown",
     ]
     senders = dict(heard)
     assert senders["celeryd_init"] == senders["celeryd_after_setup"] == "'w1@box'"

@@ -45,7 +45,9 @@ NotingTask = noting(
     Task,
     "task_hooks",
     lambda _, args: next(each for each in args if isinstance(each, str) and each.islower()),
-    *("before_start", "after_return", *HOOKS),
+    "before_start",
+    "after_return",
+    *HOOKS,
 )
 
 

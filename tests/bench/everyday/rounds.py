@@ -30,8 +30,13 @@ from tests.bench.report import number
 
 SETUPS = ("redis", "rabbitmq", "django-db", "sqlalchemy", "otel", "mixed")
 REAL_CELERY = (
-    *("celery[redis]==5.7.0", "hiredis", "django-celery-results", "psycopg[binary]"),
-    *("opentelemetry-instrumentation-celery", "opentelemetry-sdk", "sqlalchemy"),
+    "celery[redis]==5.7.0",
+    "hiredis",
+    "django-celery-results",
+    "psycopg[binary]",
+    "opentelemetry-instrumentation-celery",
+    "opentelemetry-sdk",
+    "sqlalchemy",
 )
 Figures = dict[str, float]
 

@@ -16,9 +16,25 @@ from celery import chain, group
 from celery.exceptions import ImproperlyConfigured
 
 SENT = {
-    *("hostname", "utcoffset", "pid", "clock", "uuid", "root_id", "parent_id", "name", "args"),
-    *("kwargs", "retries", "eta", "expires", "queue", "exchange", "routing_key"),
-    *("timestamp", "type", "local_received"),
+    "hostname",
+    "utcoffset",
+    "pid",
+    "clock",
+    "uuid",
+    "root_id",
+    "parent_id",
+    "name",
+    "args",
+    "kwargs",
+    "retries",
+    "eta",
+    "expires",
+    "queue",
+    "exchange",
+    "routing_key",
+    "timestamp",
+    "type",
+    "local_received",
 }
 
 

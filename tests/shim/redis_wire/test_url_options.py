@@ -10,9 +10,19 @@ from taskmq import ConfigError
 pytestmark = pytest.mark.integration
 
 QUERIES = [
-    *("connect_timeout=3", "timeout=9", "socket_timeout=9", "health_check_interval=5"),
-    *("protocol=2", "protocol=3", "lua=on", "lua=off", "max_batch=100", "failure_ttl=60"),
-    *("namespace=shop&connect_timeout=0.5", "db=0&connect_timeout=3", "cluster=0&protocol=2"),
+    "connect_timeout=3",
+    "timeout=9",
+    "socket_timeout=9",
+    "health_check_interval=5",
+    "protocol=2",
+    "protocol=3",
+    "lua=on",
+    "lua=off",
+    "max_batch=100",
+    "failure_ttl=60",
+    "namespace=shop&connect_timeout=0.5",
+    "db=0&connect_timeout=3",
+    "cluster=0&protocol=2",
 ]
 
 
