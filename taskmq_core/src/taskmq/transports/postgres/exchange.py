@@ -284,29 +284,42 @@ def _deliveries(rows: Rows, lease_until: float) -> list[Delivery]:
     inputs: dict[str, dict[str, Payload]] = {}
     losses: dict[str, dict[str, Loss]] = {}
     if rows and rows[-1][0] != "job":
-        for row in rows:
-            if row[0] == "input":
-                inputs[row[1]] = _inputs(_decode(row[11]), row[10])
-            elif row[0] == "loss":
-                losses.setdefault(row[1], {})[row[2]] = _decode_loss(row[11])
+        for kind, job_id, dependency, *_, data, details in rows:
+            if kind == "input":
+                inputs[job_id] = _inputs(_decode(details), data)
+            elif kind == "loss":
+                losses.setdefault(job_id, {})[dependency] = _decode_loss(details)
     return [
         Delivery(
-            job_id=row[1],
-            queue=row[2],
-            priority=row[3],
-            envelope=row[10],
-            token=row[4],
-            attempt=row[5],
-            deliveries=row[6],
-            reclaims=row[7],
-            yields=row[8],
+            job_id=job_id,
+            queue=queue,
+            priority=priority,
+            envelope=envelope,
+            token=token,
+            attempt=attempt,
+            deliveries=deliveries,
+            reclaims=reclaims,
+            yields=yields,
             lease_until=lease_until,
-            parked_at=row[9],
-            inputs=inputs.get(row[1]) if inputs else None,
-            losses=losses.get(row[1]) if losses else None,
+            parked_at=parked_at,
+            inputs=inputs.get(job_id) if inputs else None,
+            losses=losses.get(job_id) if losses else None,
         )
-        for row in rows
-        if row[0] == "job"
+        for (
+            kind,
+            job_id,
+            queue,
+            priority,
+            token,
+            attempt,
+            deliveries,
+            reclaims,
+            yields,
+            parked_at,
+            envelope,
+            _,
+        ) in rows
+        if kind == "job"
     ]
 
 

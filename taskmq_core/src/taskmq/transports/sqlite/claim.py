@@ -28,9 +28,12 @@ MAX_HELD = 5_000
 """The most jobs that one exchange holds (about 50 ms). Beyond that it reports unfinished work."""
 
 Claimed = tuple[Any, ...]
-ENVELOPE = 10
+"""A row of the claim statements. The constants below are the positions of its columns."""
+SEQ, ID, PRIORITY, TOKEN, ATTEMPT = range(5)
+DELIVERIES, RECLAIMS, YIELDS, DEPENDENCIES, PARKED_AT, ENVELOPE = range(5, 11)
 CONTROLLED = 11  # whether it has limits or a turn; if not, no further query is needed
-PARTS = itemgetter(12, 1, 10)  # the envelope's pattern, the id, and the part stored in the row
+PATTERN = 12
+PARTS = itemgetter(PATTERN, ID, ENVELOPE)  # what `patterns.whole` joins into an envelope
 QUEUE = 13  # in statement ``claim_named`` only
 Controls = Mapping[int, "tuple[str | None, int]"]
 """The limits and rank of jobs that have either, by ``seq``."""
@@ -106,7 +109,7 @@ class Claim:
         places = {name: place for place, name in enumerate(dict.fromkeys(self._wanted.jobs or ()))}
         wanted = {"jobs": json_of(places), "queues": json_of(open_queues), "now": self._now}
         rows = self._within_size(SQL["claim_named"], wanted)
-        rows.sort(key=lambda row: places[row[1]])
+        rows.sort(key=lambda row: places[row[ID]])
         for queue, group in groupby(rows, key=lambda row: str(row[QUEUE])):
             self._lease_first(queue, list(group), self._at_most(queue, self._left))
         return self._tops()
@@ -154,7 +157,7 @@ class Claim:
                 and self._gates.refill_urgent()
             ):
                 return 0, True
-        controlled = [row[0] for row in rows if row[CONTROLLED]]
+        controlled = [row[SEQ] for row in rows if row[CONTROLLED]]
         is_stale = False
         if controlled:
             taken, is_stale = self._pass(queue, rows, count, self._controls_of(controlled))
@@ -187,7 +190,7 @@ class Claim:
 
     def _without_paused(self, queue: str, rows: list[Claimed]) -> list[Claimed]:
         """Hold the jobs of paused workflows, and return the others."""
-        seqs = json_of_numbers([row[0] for row in rows])
+        seqs = json_of_numbers([row[SEQ] for row in rows])
         found = self._connection.execute(CONTROL["jobs_in_paused_workflows"], (seqs,)).fetchall()
         stopped = {seq: limits for seq, _, limits in found}
         self._connection.executemany(
@@ -195,10 +198,10 @@ class Claim:
         )
         self._held += len(found)
         for row in rows:
-            if stopped.get(row[0]) is not None:
+            if stopped.get(row[SEQ]) is not None:
                 self._gates = self._gates or open_gates(self._connection, self._now)
-                self._gates.withdraw(limits_of(stopped[row[0]]), queue, row[2])
-        return [row for row in rows if row[0] not in stopped]
+                self._gates.withdraw(limits_of(stopped[row[SEQ]]), queue, row[PRIORITY])
+        return [row for row in rows if row[SEQ] not in stopped]
 
     def _controls_of(self, seqs: Sequence[int]) -> Controls:
         rows = self._connection.execute(SQL["limits_and_ranks"], (json_of_numbers(seqs),))
@@ -213,13 +216,13 @@ class Claim:
         for row in rows:
             if taken == count:
                 break
-            limits, _ = controls.get(row[0], FREE)
-            gate = None if limits is None else gates.admit(limits_of(limits), queue, row[2])
+            limits, _ = controls.get(row[SEQ], FREE)
+            gate = None if limits is None else gates.admit(limits_of(limits), queue, row[PRIORITY])
             if gate is None:
                 passed.append(row)
                 taken += 1
             else:
-                held.append((gate, row[0]))
+                held.append((gate, row[SEQ]))
             if gates.has_urgent_lanes:
                 self._write(queue, passed, held, controls)
                 passed, held = [], []
@@ -239,7 +242,7 @@ class Claim:
         self._connection.executemany(GATES["hold"], held)
         self._held += len(held)
         self._lease(queue, passed)
-        known = [(row[0], *controls[row[0]]) for row in passed if row[CONTROLLED]]
+        known = [(row[SEQ], *controls[row[SEQ]]) for row in passed if row[CONTROLLED]]
         limited = [(seq, limits) for seq, limits, _ in known if limits is not None]
         pass_gates(self._connection, limited)
         fair.serve(self._connection, [seq for seq, _, rank in known if rank])
@@ -249,26 +252,26 @@ class Claim:
             return
         lease_until = self._now + self._wanted.lease
         values = (lease_until, self._now, self._wanted.worker)
-        update_many(self._connection, SQL["lease"], values, [row[0] for row in rows])
-        dependents = [row[0] for row in rows if row[8]]
+        update_many(self._connection, SQL["lease"], values, [row[SEQ] for row in rows])
+        dependents = [row[SEQ] for row in rows if row[DEPENDENCIES]]
         inputs = dependencies.inputs_of(self._connection, dependents) if dependents else {}
         losses = dependencies.losses_of(self._connection, dependents)
         envelopes = patterns.whole(self._connection, list(map(PARTS, rows)))
         self.deliveries += [
             Delivery(
-                job_id=row[1],
+                job_id=row[ID],
                 queue=queue,
-                priority=row[2],
+                priority=row[PRIORITY],
                 envelope=envelope,
-                token=row[3] + 1,
-                attempt=row[4],
-                deliveries=row[5] + 1,
-                reclaims=row[6],
-                yields=row[7],
+                token=row[TOKEN] + 1,
+                attempt=row[ATTEMPT],
+                deliveries=row[DELIVERIES] + 1,
+                reclaims=row[RECLAIMS],
+                yields=row[YIELDS],
                 lease_until=lease_until,
-                parked_at=row[9],
-                inputs=inputs.get(row[0]) if inputs else None,
-                losses=losses.get(row[0]) if losses else None,
+                parked_at=row[PARKED_AT],
+                inputs=inputs.get(row[SEQ]) if inputs else None,
+                losses=losses.get(row[SEQ]) if losses else None,
             )
             for row, envelope in zip(rows, envelopes, strict=True)
         ]

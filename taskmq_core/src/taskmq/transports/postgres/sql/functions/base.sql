@@ -11,7 +11,7 @@
 --   phase + 0, id || ''    a filter or an order for which no index can be chosen
 -- A statement is also skipped when its array of keys is empty or NULL: a plan for no keys may read a
 -- whole partial index instead.
--- tests/integration/transports/postgres/test_stale_statistics.py counts the rows that are read.
+-- tests/engine/transports/postgres/test_stale_statistics.py counts the rows that are read.
 
 -- The caller's time if given, otherwise the server's.
 CREATE OR REPLACE FUNCTION taskmq.instant(p_now double precision)
