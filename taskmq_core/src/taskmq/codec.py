@@ -10,11 +10,12 @@ that an application registers.
 
 from __future__ import annotations
 
+import copy
 import dataclasses
 import json
 import math
 from collections.abc import Callable, Iterable, Sequence
-from functools import partial
+from functools import cached_property, partial
 from typing import Any, Literal, Protocol
 
 import msgspec
@@ -22,6 +23,7 @@ import msgspec
 from .errors import ConfigError, DecodeError, EncodeError
 from .model import typed_values
 from .model.payload_references import OFFLOADED
+from .model.standard_types import advice_for, plain_scalar
 from .model.type_adapters import TypeAdapter, TypeAdapters
 
 __all__ = [
@@ -87,16 +89,31 @@ class CodecRegistry:
         self._decoders: dict[str, Callable[[Any], Any]] = dict(typed_values.DECODERS)
         self._is_typed = serializer == "typed"
         self._codecs: dict[str, Codec] = {}
-        if serializer == "json":
+        self._serializer = serializer
+        self._load: Callable[[bytes], Any] = (
+            json.loads if serializer == "json" else msgspec.json.Decoder().decode
+        )
+        self._has_annotations = False
+        self._make_encoders()
+
+    def _make_encoders(self) -> None:
+        if self._serializer == "json":
             self._plain: Callable[[Any], bytes] = partial(_dump, default=self._no_plain_form)
             self._tagged: Callable[[Any], bytes] = partial(_dump, default=self._tagged_form)
-            self._load: Callable[[bytes], Any] = json.loads
             self._lines: Callable[[Sequence[Any]], bytes] | None = None
         else:
             plain = msgspec.json.Encoder(enc_hook=self._no_plain_form)
             self._plain, self._lines = plain.encode, plain.encode_lines
             self._tagged = msgspec.json.Encoder(enc_hook=self._tagged_form).encode
-            self._load = msgspec.json.Decoder().decode
+
+    @cached_property
+    def for_annotated(self) -> CodecRegistry:
+        """The same codecs, which also encode the values that only an annotation restores, such as
+        paths (`TypeAdapter.is_checked`)."""
+        view = copy.copy(self)
+        view._has_annotations = True
+        view._make_encoders()
+        return view
 
     def register(self, codec: Codec) -> None:
         """Make ``codec`` readable (and writable, where a task or call names it)."""
@@ -255,11 +272,17 @@ class CodecRegistry:
     def _no_plain_form(self, value: Any) -> Any:
         if type(value) in self._types:
             raise _NeedsTag  # nested in a dataclass or struct, which was not inspected
-        adapter = self.adapters.find(type(value))
-        if adapter is None:
-            kind = f"{type(value).__module__}.{type(value).__qualname__}"
-            raise EncodeError(f"cannot encode a {kind}; register it with app.register_codec")
-        plain = adapter.encode(value)
+        adapter, plain = self.adapters.find(type(value)), plain_scalar(value)
+        kind = f"{type(value).__module__}.{type(value).__qualname__}"
+        if adapter is not None and (plain is value or not adapter.is_checked):
+            plain = adapter.encode(value)
+            if adapter.is_checked and not self._has_annotations:
+                raise EncodeError(
+                    f"cannot encode a {kind} here: annotate the task's parameter or result with "
+                    f"its type, or pass it as a {type(plain).__name__}"
+                )
+        elif plain is value:
+            raise EncodeError(f"cannot encode a {kind}; {advice_for(value)}")
         refuse_non_finite(plain)
         return plain
 
@@ -285,7 +308,11 @@ class CodecRegistry:
             return {TAG: PLAIN_DICT, VALUE: list(escaped.items())} if TAG in value else escaped
         if isinstance(value, (list, tuple, set, frozenset)):
             return [self._escape(item) for item in value]
-        if not self._is_typed or type(value) in FINITE:
+        if type(value) in FINITE:
+            return value
+        if _has_tag_key(value):  # in the fields of a record
+            return self._escape(msgspec.to_builtins(value, enc_hook=self._no_plain_form))
+        if not self._is_typed:
             return value
         if tagged := typed_values.tag_of(value):
             return {TAG: tagged[0], VALUE: tagged[1]}
@@ -339,6 +366,10 @@ def refuse_non_finite(value: Any) -> None:
             refuse_non_finite(item)
 
 
+def _has_tag_key(value: Any) -> bool:
+    return (isinstance(value, dict) and TAG in value) or any(map(_has_tag_key, _parts(value)))
+
+
 def _parts(value: Any) -> Iterable[Any]:
     """The items of a JSON-encodable container."""
     if isinstance(value, dict):
@@ -349,4 +380,4 @@ def _parts(value: Any) -> Iterable[Any]:
         return [getattr(value, name) for name in value.__struct_fields__]
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return [getattr(value, field.name) for field in dataclasses.fields(value)]
-    return ()
+    return [getattr(value, field.name) for field in getattr(value, "__attrs_attrs__", ())]

@@ -35,15 +35,14 @@ from .context import TaskContext, current_task
 from .errors import ConfigError, TaskNotBound
 from .injection import Injection, injection_of, without_parameters
 from .model.argument_conversion import (
-    ArgumentCheck,
     ArgumentConverter,
-    argument_check,
     argument_converter,
     result_type,
 )
 from .model.policy import TaskPolicy
 from .model.task_limits import Rules, rules_of
 from .model.type_adapters import TypeAdapters
+from .model.value_checks import ArgumentCheck, ValueCheck, argument_check, result_check
 from .support.annotations import signature_of
 from .support.to_thread import submit_in_thread
 
@@ -74,6 +73,7 @@ FROM_SIGNATURE = (
     "signature",
     "converter",
     "type_check",
+    "result_check",
     "result_type",
     "flow",
     "_arity",
@@ -411,6 +411,11 @@ class Task(Generic[P, R]):
         return result_type(self.function, self._adapters) if self.policy.convert else None
 
     @cached_property
+    def result_check(self) -> ValueCheck | None:
+        """Finds a result whose type the return annotation cannot restore."""
+        return result_check(self.function, self._adapters) if self.policy.convert else None
+
+    @cached_property
     def flow(self) -> Rules | None:
         """The task's rate, concurrency and fairness rules, if any."""
         return rules_of(self.name, self.policy, self.signature)
@@ -505,6 +510,10 @@ class FunctionTask(Task[P, R]):
     @cached_property
     def result_type(self) -> Any | None:
         return result_type(self.__wrapped__, self._adapters) if self.policy.convert else None
+
+    @cached_property
+    def result_check(self) -> ValueCheck | None:
+        return result_check(self.__wrapped__, self._adapters) if self.policy.convert else None
 
 
 class CoroutineTask(FunctionTask[P, R]):

@@ -158,7 +158,9 @@ class DeadLetterBox:
             changes["expires_at"] = None
         if edit.args is not None or edit.kwargs is not None:
             envelope, args, kwargs = _arguments(self._app, envelope, edit)
-            codec, (a, k) = self._app.codecs.encode_many((args, kwargs), envelope.codec)
+            codec, (a, k) = self._app.codecs.for_annotated.encode_many(
+                (args, kwargs), envelope.codec
+            )
             is_json = self._app.codecs.is_json(codec)
             changes |= {
                 "codec": codec,

@@ -130,12 +130,14 @@ class EnvelopeBuilder:
 
     def _arguments(self, call: Call[Any], codec: str | None) -> dict[str, Any]:
         """The fields of an envelope that hold arguments."""
+        codecs = self._codecs
         if call.task.type_check is not None:
-            call.task.type_check(call.args, call.kwargs, self._codecs, codec)
+            call.task.type_check(_in_final_positions(call), call.kwargs, codecs, codec)
+            codecs = codecs.for_annotated
         if not call.kwargs and (codec is None or codec in BUILT_IN):
-            codec, (args,) = self._codecs.encode_many((call.args,), codec)
+            codec, (args,) = codecs.encode_many((call.args,), codec)
             return {"codec": codec, "args": Raw(args)}
-        codec, (args, kwargs) = self._codecs.encode_many((call.args, call.kwargs), codec)
+        codec, (args, kwargs) = codecs.encode_many((call.args, call.kwargs), codec)
         if codec in BUILT_IN:
             return {"codec": codec, "args": Raw(args), "kwargs": Raw(kwargs)}
         is_json = self._codecs.is_json(codec)
@@ -265,3 +267,11 @@ def _is_cacheable(pattern: Pattern) -> bool:
 
 def _or(value: T | None, default: T) -> T:
     return default if value is None else value
+
+
+def _in_final_positions(call: Call[Any]) -> list[Any]:
+    """The positional arguments, with ``None`` where a dependency's result will be inserted."""
+    args = list(call.args)
+    for position in sorted({each.into for each in call.after if isinstance(each.into, int)}):
+        args.insert(position, None)
+    return args

@@ -72,6 +72,7 @@ class OutcomeResolver:
     def __init__(self, app: App) -> None:
         self._app = app
         self._clock = app.clock
+        self._warned_results: set[str] = set()
         self._codecs = app.codecs
         is_offloaded = app.offload is not None and app.config.offload_above is not None
         self._max_result_bytes = math.inf if is_offloaded else app.config.max_result_bytes
@@ -94,7 +95,7 @@ class OutcomeResolver:
                 spawn, result = self._seal(result.calls), result.result
             payload = None
             if envelope.store_result or envelope.feeds:
-                payload = self._payload(envelope, result)
+                payload = self._payload(envelope, task, result)
         except PayloadUnavailable as error:  # the added jobs can be stored later
             logger.warning("job %s is deferred: %s", delivery.job_id, error)
             return Defer(delivery, OUTAGE_DELAY)
@@ -256,14 +257,21 @@ class OutcomeResolver:
         except TaskmqError as error:
             raise EncodeError(str(error)) from error
 
-    def _payload(self, envelope: Envelope, result: Any) -> Payload:
+    def _payload(self, envelope: Envelope, task: Task[..., Any], result: Any) -> Payload:
         if result is None:
             return NULL
         if type(result) is Payload:  # the task has encoded it
             if type(result.data) is not bytes or not _is_codec_name(result.codec):
                 raise EncodeError("a Payload needs the name of a codec, and bytes")
             return result
-        return self._codecs.encode(result, envelope.codec)
+        if (check := task.result_check) is None:
+            return self._codecs.encode(result, envelope.codec)
+        # The job has run, so a result of the wrong type is stored all the same.
+        is_new = task.name not in self._warned_results
+        if is_new and (problem := check.problem(result, self._codecs, envelope.codec)):
+            self._warned_results.add(task.name)
+            logger.warning("the result of %s changes its type: %s", task.name, problem)
+        return self._codecs.for_annotated.encode(result, envelope.codec)
 
 
 def _is_codec_name(name: object) -> bool:

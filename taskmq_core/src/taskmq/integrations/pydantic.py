@@ -1,9 +1,10 @@
-"""pydantic models as arguments and results. Loaded on the first use of a model."""
+"""pydantic models and types as arguments and results. Loaded on the first use of one."""
 
 from __future__ import annotations
 
 import inspect
 import json
+import sys
 from collections.abc import Callable, Mapping
 from typing import Any
 
@@ -12,7 +13,7 @@ import pydantic
 from taskmq.codec import TypeAdapter
 from taskmq.errors import EncodeError
 
-__all__ = ["MODELS"]
+__all__ = ["MODELS", "VALUES"]
 
 MASK = "**********"
 """What pydantic writes in place of a secret."""
@@ -27,6 +28,11 @@ def _is_model(kind: type) -> bool:
 
 
 def _encode(model: Any) -> Any:
+    if _is_table(model) and (expired := model._sa_instance_state.expired_attributes):
+        raise EncodeError(
+            f"the {type(model).__name__} row has not loaded {', '.join(sorted(expired))} since its "
+            "commit: pass its primary key, and load the row in the task"
+        )
     if isinstance(model, pydantic.BaseModel):
         plain = model.model_dump(mode="json", by_alias=not BY_NAME, round_trip=True)
     else:
@@ -60,7 +66,7 @@ def _masked_field(value: Any, plain: Any) -> str | None:
 
 def _decode(kind: Any, value: Any) -> Any:
     if issubclass(kind, pydantic.BaseModel):
-        return kind.model_validate_json(json.dumps(value), **VALIDATE)
+        return _validate_tables(kind.model_validate_json(json.dumps(value), **VALIDATE))
     return kind.parse_obj(value)
 
 
@@ -76,11 +82,45 @@ def _decoder_for(hint: Any) -> Callable[[Any], Any] | None:
         try:
             text = json.dumps(value)
         except TypeError:  # A registered codec has already restored some of it.
-            return validator.validate_python(value, **VALIDATE)
+            return _validate_tables(validator.validate_python(value, **VALIDATE))
         # Strict models accept dates as text only in JSON mode..
-        return validator.validate_json(text, **VALIDATE)
+        return _validate_tables(validator.validate_json(text, **VALIDATE))
 
     return decode
+
+
+def _is_table(value: object) -> bool:
+    return isinstance(value, pydantic.BaseModel) and bool(value.model_config.get("table"))
+
+
+def _validate_tables(value: Any) -> Any:
+    """Convert the fields of SQLModel's table models, whose constructor validates nothing."""
+    if "sqlmodel" not in sys.modules:
+        return value
+    if _is_table(value):
+        fields = {name: each for name, each in vars(value).items() if not name.startswith("_")}
+        valid = type(value).model_validate(fields)
+        for name in fields:
+            setattr(value, name, getattr(valid, name))
+    elif isinstance(value, pydantic.BaseModel) or hasattr(value, "__dataclass_fields__"):
+        _validate_tables(getattr(value, "__dict__", {}))
+    elif isinstance(value, (dict, list, tuple)):
+        for item in value.values() if isinstance(value, dict) else value:
+            _validate_tables(item)
+    return value
+
+
+def _encode_value(value: Any) -> Any:
+    if hasattr(value, "get_secret_value"):
+        raise EncodeError(
+            f"a {type(value).__name__} would arrive as {MASK!r}. Pass a reference to the secret, "
+            "or its get_secret_value() to store it in the queue"
+        )
+    return pydantic.TypeAdapter(type(value)).dump_python(value, mode="json")
+
+
+def _decode_value(kind: Any, value: Any) -> Any:
+    return pydantic.TypeAdapter(kind).validate_python(value)
 
 
 def _has_version_1_model(hint: Any) -> bool:
@@ -90,3 +130,11 @@ def _has_version_1_model(hint: Any) -> bool:
 
 
 MODELS = TypeAdapter(handles=_is_model, encode=_encode, decode=_decode, decoder_for=_decoder_for)
+VALUES = TypeAdapter(
+    handles=lambda kind: hasattr(kind, "__get_pydantic_core_schema__"),
+    encode=_encode_value,
+    decode=_decode_value,
+    decoder_for=_decoder_for,
+    is_checked=True,
+)
+"""pydantic's other classes, such as ``AwareDatetime`` and ``HttpUrl``."""

@@ -20,17 +20,18 @@ from typing import Any
 
 import msgspec
 
-from taskmq.codec import CodecRegistry
-from taskmq.errors import DecodeError, EncodeError
-from taskmq.support.annotations import Unresolved, field_hints, hints_of, signature_of
+from taskmq.errors import DecodeError
+from taskmq.support.annotations import WRAPPED_TYPE, Unresolved, field_hints, hints_of, signature_of
 
 from .type_adapters import TypeAdapters
 
 __all__ = [
-    "ArgumentCheck",
+    "BUILT_IN",
+    "PLAIN",
     "ArgumentConverter",
-    "argument_check",
+    "Parameters",
     "argument_converter",
+    "conversion_of",
     "convert",
     "result_type",
 ]
@@ -38,8 +39,6 @@ __all__ = [
 ArgumentConverter = Callable[
     [Sequence[Any], dict[str, Any]], "tuple[Sequence[Any], dict[str, Any]]"
 ]
-ArgumentCheck = Callable[[Sequence[Any], Mapping[str, Any], CodecRegistry, "str | None"], None]
-"""Takes a call's arguments, the app's codecs and the name of the codec in use."""
 
 BUILT_IN = TypeAdapters()
 PLAIN = (str, int, float, bool, type(None))
@@ -70,7 +69,7 @@ def needs_conversion(
     if isinstance(hint, (Unresolved, enum.Enum)):  # the latter as the argument of a Literal
         return True
     seen = (*seen, hint)
-    for wrapped in ("__supertype__", "__value__"):  # a NewType, a `type` statement
+    for wrapped in WRAPPED_TYPE:
         if hasattr(hint, wrapped):
             return needs_conversion(getattr(hint, wrapped), seen, adapters)
     origin, arguments = typing.get_origin(hint), typing.get_args(hint)
@@ -99,19 +98,23 @@ def convert(value: Any, hint: Any, adapters: TypeAdapters = BUILT_IN) -> Any:
         raise DecodeError(str(error)) from None
 
 
-class _Parameters:
+class Parameters:
     """Maps the arguments of a call to the annotated parameters."""
 
     def __init__(self, function: Callable[..., Any], bound: bool, adapters: TypeAdapters) -> None:
         self.hints: dict[str, Any] = {}
         """By parameter: the type to convert to, or an `Unresolved`."""
+        self.written: dict[str, Any] = {}
+        """By parameter: its annotation."""
         self._by_position: list[str] = []
         self._by_name: set[str] = set()
         self._rest: dict[Any, str] = {}
         written = hints_of(function)
         parameters = list(signature_of(function).parameters.values()) if written else []
         for parameter in parameters[bound:]:
-            hint = _conversion_of(written.get(parameter.name), adapters, parameter.default)
+            hint = conversion_of(written.get(parameter.name), adapters, parameter.default)
+            if parameter.name in written:
+                self.written[parameter.name] = written[parameter.name]
             if hint is not None:
                 self.hints[parameter.name] = hint
             if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
@@ -140,7 +143,7 @@ def argument_converter(
 
     ``bound``: the first parameter is filled in already.
     """
-    parameters = _Parameters(function, bound, adapters)
+    parameters = Parameters(function, bound, adapters)
     hints = {name: h for name, h in parameters.hints.items() if not isinstance(h, Unresolved)}
     if not hints:
         return None
@@ -160,48 +163,7 @@ def argument_converter(
     return converted
 
 
-def argument_check(
-    function: Callable[..., Any], *, bound: bool = False, adapters: TypeAdapters = BUILT_IN
-) -> ArgumentCheck | None:
-    """A check that raises `EncodeError` for an argument that would arrive as another type, because
-    its annotation cannot be converted to. ``None`` if ``function`` has no such annotation."""
-    parameters = _Parameters(function, bound, adapters)
-    unusable = {name: h for name, h in parameters.hints.items() if isinstance(h, Unresolved)}
-    if not unusable:
-        return None
-
-    def check(
-        args: Sequence[Any], kwargs: Mapping[str, Any], codecs: CodecRegistry, codec: str | None
-    ) -> None:
-        given = [(parameters.at(n), value) for n, value in enumerate(args)]
-        given += [(parameters.named(keyword), value) for keyword, value in kwargs.items()]
-        for name, value in given:
-            if name not in unusable or type(value) in PLAIN:
-                continue
-            if changed := _changed_type(value, codecs.decode(codecs.encode(value, codec))):
-                annotation, reason = unusable[name]
-                raise EncodeError(
-                    f"argument {name!r}: {changed}, because the annotation {annotation} cannot "
-                    f"be used at run time ({reason}). Import its names at module level, outside "
-                    "TYPE_CHECKING, or pass a plain JSON value"
-                )
-
-    return check
-
-
-def _changed_type(sent: Any, received: Any) -> str:
-    """Describe the part of a value whose type changes in transit. Tuples may become lists."""
-    if isinstance(sent, dict) and isinstance(received, dict):
-        sent, received = list(sent.items()), list(received.items())
-    is_sequence = type(sent) is tuple or isinstance(sent, list)
-    if is_sequence and isinstance(received, (list, tuple)):
-        return next(filter(None, map(_changed_type, sent, received)), "")
-    if type(sent) is type(received):
-        return ""
-    return f"a {type(sent).__name__} would arrive as a {type(received).__name__}"
-
-
-def _conversion_of(
+def conversion_of(
     hint: Any, adapters: TypeAdapters, default: object = inspect.Parameter.empty
 ) -> Any:
     """The type to convert to: `Unresolved` if msgspec does not support it, ``None`` if JSON
@@ -222,5 +184,5 @@ def _conversion_of(
 
 def result_type(function: Callable[..., Any], adapters: TypeAdapters = BUILT_IN) -> Any | None:
     """The return annotation if a result needs converting to it, else ``None``."""
-    hint = _conversion_of(hints_of(function).get("return"), adapters)
+    hint = conversion_of(hints_of(function).get("return"), adapters)
     return None if isinstance(hint, Unresolved) else hint

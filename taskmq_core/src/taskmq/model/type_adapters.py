@@ -2,11 +2,20 @@
 
 from __future__ import annotations
 
+import dataclasses
+import enum
 import importlib
+import sys
 import typing
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
+
+import msgspec
+
+from taskmq.support.annotations import parts_of
+
+from .standard_types import DICT_TYPES, is_restored_from_text, is_scalar_type, plain_scalar
 
 __all__ = ["TypeAdapter", "TypeAdapters"]
 
@@ -17,7 +26,7 @@ PYDANTIC_BASES = ("pydantic.main", "pydantic.v1.main")
 class TypeAdapter:
     """Converts a family of types to and from JSON values. Nothing on the wire names the type.
 
-    >>> TypeAdapter(handles=lambda kind: issubclass(kind, Path), encode=str,
+    >>> TypeAdapter(handles=lambda kind: issubclass(kind, Fraction), encode=str,
     ...             decode=lambda kind, text: kind(text))
     """
 
@@ -28,10 +37,24 @@ class TypeAdapter:
     decoder_for: Callable[[Any], Callable[[Any], Any] | None] | None = None
     """Optional: builds a decoder for a whole annotation that contains a handled type, such as a
     union. If it returns ``None``, `decode` is called for each such type."""
+    is_checked: bool = False
+    """Whether a submit checks that the annotation restores each argument. The values are then
+    refused where no annotation names their type."""
+
+
+def _construct(hint: Any, value: Any) -> Any:
+    return (typing.get_origin(hint) or hint)(value)
+
+
+STANDARD = (
+    TypeAdapter(handles=is_scalar_type, encode=plain_scalar, decode=_construct, is_checked=True),
+    TypeAdapter(handles=is_restored_from_text, encode=str, decode=_construct, is_checked=True),
+    TypeAdapter(handles=DICT_TYPES.__contains__, encode=dict, decode=_construct, is_checked=True),
+)
 
 
 class TypeAdapters:
-    """The adapters of one app. The last one added wins; pydantic models need none."""
+    """The adapters of one app. The last one added wins over the others and the built-in ones."""
 
     def __init__(self) -> None:
         self._adapters: list[TypeAdapter] = []
@@ -48,10 +71,12 @@ class TypeAdapters:
         for adapter in self._adapters:
             if adapter.handles(kind):
                 return adapter
-        if any(base.__module__ in PYDANTIC_BASES for base in kind.__mro__):
-            models: TypeAdapter = importlib.import_module("taskmq.integrations.pydantic").MODELS
-            return models
-        return None
+        is_model = any(base.__module__ in PYDANTIC_BASES for base in kind.__mro__)
+        if is_model or _is_pydantic_type(kind):
+            pydantic = importlib.import_module("taskmq.integrations.pydantic")
+            found: TypeAdapter = pydantic.MODELS if is_model else pydantic.VALUES
+            return found
+        return next((adapter for adapter in STANDARD if adapter.handles(kind)), None)
 
     def decoder(self, hint: Any) -> Callable[[Any], Any] | None:
         """An adapter's decoder for the whole annotation, if it has one."""
@@ -64,14 +89,21 @@ class TypeAdapters:
             return self._make_decoder(hint)
 
     def _make_decoder(self, hint: Any) -> Callable[[Any], Any] | None:
-        found = self._within(hint)
-        build = found.pop().decoder_for if len(found) == 1 else None
-        return None if build is None else build(hint)
+        adapters = (self.find(part) for part in parts_of(hint))
+        builders = {each.decoder_for for each in adapters if each and each not in STANDARD}
+        build = builders.pop() if len(builders) == 1 else None
+        return None if build is None or self._suits_msgspec(hint) else build(hint)
 
-    def _within(self, hint: Any) -> set[TypeAdapter]:
-        found = {each for part in typing.get_args(hint) for each in self._within(part)}
-        own = self.find(typing.get_origin(hint) or hint)
-        return found if own is None else {*found, own}
+    def _suits_msgspec(self, hint: Any) -> bool:
+        """Whether adapted types occur only in the fields of records, where `decode` is enough."""
+        if any(each and each not in STANDARD for each in map(self.find, _outer_types(hint))):
+            return False
+        try:
+            msgspec.json.Decoder(hint, dec_hook=self.decode)
+        except (NameError, TypeError):  # such as a union of models
+            return False
+        adapters = map(self.find, parts_of(hint))
+        return not any(each and each.is_checked and each not in STANDARD for each in adapters)
 
     def decode(self, hint: Any, value: Any) -> Any:
         """The ``dec_hook`` for msgspec."""
@@ -82,3 +114,16 @@ class TypeAdapters:
         if adapter is None:
             raise NotImplementedError(hint)
         return adapter.decode(hint, value)
+
+
+def _outer_types(hint: Any) -> list[Any]:
+    """The types of an annotation, without those in the fields of records."""
+    inner = [each for part in typing.get_args(hint) for each in _outer_types(part)]
+    return [typing.get_origin(hint) or hint, *inner]
+
+
+def _is_pydantic_type(kind: type) -> bool:
+    """Whether pydantic alone knows the class, as with ``AwareDatetime`` and ``HttpUrl``."""
+    if issubclass(kind, enum.Enum) or dataclasses.is_dataclass(kind):
+        return False
+    return hasattr(kind, "__get_pydantic_core_schema__") and "pydantic" in sys.modules

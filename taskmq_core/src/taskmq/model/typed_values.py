@@ -6,12 +6,13 @@ import base64
 import enum
 import json
 import math
-import sys
 from collections.abc import Callable
 from datetime import date, datetime, time
 from decimal import Decimal
 from typing import Any
 from uuid import UUID
+
+from .standard_types import plain_scalar
 
 __all__ = ["DECODERS", "json_key", "simplified", "tag_of"]
 
@@ -49,14 +50,8 @@ def simplified(value: Any) -> Any:
     Django's lazy text. Any other value is returned as it is."""
     if isinstance(value, enum.Enum):
         return value.value
-    if isinstance(value, str):
-        return str.__str__(value)
-    if isinstance(value, (int, float)):
-        return int(value) if isinstance(value, int) else float(value)
-    if hasattr(value, "__json__"):
-        return value.__json__()
-    lazy = getattr(sys.modules.get("django.utils.functional"), "Promise", ())
-    return str(value) if isinstance(value, lazy) else value
+    plain = plain_scalar(value)
+    return value.__json__() if plain is value and hasattr(value, "__json__") else plain
 
 
 def json_key(key: Any) -> Any:

@@ -3,17 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from functools import cached_property, partial
 from typing import Any
 
 import msgspec
 
-from taskmq.errors import PayloadLost
-from taskmq.model.argument_conversion import ArgumentConverter
+from taskmq.errors import DecodeError, PayloadLost
+from taskmq.model.argument_conversion import ArgumentConverter, convert
+from taskmq.model.standard_types import is_scalar_type
 from taskmq.model.type_adapters import TypeAdapters
 from taskmq.tasks import FunctionTask
 
-from .entries import ARGUMENT, PAYLOAD, TRACE_FIELDS, Entry, bytes_of, entry_of
+from .entries import ARGUMENT, JSON_FIELDS, PAYLOAD, TRACE_FIELDS, Entry, bytes_of, entry_of
 
 __all__ = ["Decode", "Handler", "UndecodableEntry", "entry_decoder", "payload_decoder"]
 
@@ -46,7 +48,7 @@ class Handler(FunctionTask[..., Any]):
         plain = vars(FunctionTask)["converter"].func(self)
         decode = self.decode
 
-        def convert(args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        def converted(args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
             stored = kwargs.get(ARGUMENT)
             if stored is None:
                 return (args, kwargs) if plain is None else plain(args, kwargs)
@@ -56,7 +58,7 @@ class Handler(FunctionTask[..., Any]):
                 entry_id = stored.get("id", "") if isinstance(stored, dict) else ""
                 raise UndecodableEntry(self.stream, entry_id, error) from error
 
-        return convert
+        return converted
 
 
 def entry_decoder(decoder: Callable[[Entry], Any]) -> Decode:
@@ -69,6 +71,8 @@ def payload_decoder(hint: Any, field: str | None, adapters: TypeAdapters) -> Dec
     if hint is Entry:
         return entry_of
     from_json, from_text = _converters(hint, adapters)
+    is_str = isinstance(hint, type) and issubclass(hint, str)
+    is_text = hint is str or (is_str and is_scalar_type(hint))
 
     def from_field(stored: dict[str, Any], name: str = field or PAYLOAD) -> Any:
         value = stored["fields"].get(name)
@@ -78,7 +82,7 @@ def payload_decoder(hint: Any, field: str | None, adapters: TypeAdapters) -> Dec
             return bytes_of(value)
         if type(value) is not str:
             raise ValueError(f"field {name!r} is not UTF-8")
-        return value if hint is str else from_json(value)
+        return from_text(value) if is_text else from_json(value)
 
     def from_any(stored: dict[str, Any]) -> Any:
         fields = stored["fields"]
@@ -86,15 +90,19 @@ def payload_decoder(hint: Any, field: str | None, adapters: TypeAdapters) -> Dec
             return from_json(text)
         if PAYLOAD in fields and WRAPPER_FIELDS.issuperset(fields):
             return from_field(stored)
-        return from_text(
-            {
-                name: value if type(value) is str else bytes_of(value)
-                for name, value in fields.items()
-                if name not in TRACE_FIELDS
-            }
-        )
+        values = {
+            name: value if type(value) is str else bytes_of(value)
+            for name, value in fields.items()
+            if name not in TRACE_FIELDS
+        }
+        if JSON_FIELDS in values:
+            for name in msgspec.json.decode(values.pop(JSON_FIELDS), type=list[str]):
+                values[name] = msgspec.json.decode(values[name])
+            with suppress(DecodeError):  # the handler may want a number where text was sent
+                return convert(values, hint, adapters)
+        return from_text(values)
 
-    return from_any if field is None and hint not in (str, bytes) else from_field
+    return from_any if field is None and not is_text and hint is not bytes else from_field
 
 
 def _converters(

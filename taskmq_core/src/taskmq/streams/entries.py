@@ -13,6 +13,7 @@ from taskmq.errors import TaskmqError
 
 __all__ = [
     "ARGUMENT",
+    "JSON_FIELDS",
     "PAYLOAD",
     "TRACE_FIELDS",
     "Entry",
@@ -28,6 +29,8 @@ ARGUMENT = "stream_entry"
 """The keyword argument of a job that holds the undecoded entry."""
 PAYLOAD = "payload"
 TRACE_FIELDS = ("traceparent", "tracestate")
+JSON_FIELDS = "taskmq_json"
+"""In a flat entry whose text alone would be ambiguous: the list of the fields that hold JSON."""
 
 RawEntry = Sequence[Any]
 """An entry as Redis sends it: its id, and a list of alternating field names and values."""

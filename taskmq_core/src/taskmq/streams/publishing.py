@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Mapping
+from functools import lru_cache
 from importlib import import_module
 from typing import Any
 
@@ -12,9 +13,11 @@ import msgspec
 from taskmq.codec import refuse_non_finite
 from taskmq.context import current_task
 from taskmq.errors import EncodeError
+from taskmq.model.standard_types import advice_for, plain_scalar
 from taskmq.model.type_adapters import TypeAdapters
+from taskmq.support.annotations import has_alternatives, parts_of
 
-from .entries import TRACE_FIELDS
+from .entries import JSON_FIELDS, TRACE_FIELDS
 from .server import Command
 
 __all__ = ["EntryEncoder", "current_trace"]
@@ -53,13 +56,18 @@ class EntryEncoder:
         )
         if not isinstance(plain, dict) or not plain:
             raise TypeError("field=None needs a non-empty mapping, dataclass, struct or model")
-        return {name: self._value(value) for name, value in plain.items()}
+        fields = {name: self._value(value) for name, value in plain.items()}
+        record: type = type(payload)
+        if _is_ambiguous(record) or any(map(_has_no_text_form, plain.values())):
+            names = [name for name, value in plain.items() if type(value) not in (str, bytes)]
+            fields[JSON_FIELDS] = self._json(names)
+        return fields
 
     def _value(self, value: Any) -> bytes:
         if type(value) is bytes:
             return value
-        if type(value) is str:
-            return value.encode()
+        if type(text := plain_scalar(value)) is str:
+            return text.encode()
         data = self._json(value)
         if b"null" in data:  # msgspec writes NaN as null
             refuse_non_finite(value)
@@ -67,6 +75,18 @@ class EntryEncoder:
 
     def _adapt(self, value: Any) -> Any:
         adapter = self._adapters.find(type(value))
-        if adapter is None:
-            raise TypeError(f"a {type(value).__name__} has no JSON form")
-        return adapter.encode(value)
+        if adapter is not None:
+            return adapter.encode(value)
+        if (plain := plain_scalar(value)) is value:
+            raise TypeError(f"a {type(value).__name__} has no JSON form; {advice_for(value)}")
+        return plain
+
+
+def _has_no_text_form(value: object) -> bool:
+    return value is None or isinstance(value, (dict, list, tuple))
+
+
+@lru_cache(maxsize=256)
+def _is_ambiguous(record: type) -> bool:
+    """Whether a field allows several types, so that its text does not tell which one it has."""
+    return any(map(has_alternatives, parts_of(record)))

@@ -2,14 +2,34 @@
 
 from __future__ import annotations
 
+import enum
 import inspect
 import sys
 import types
 import typing
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple
 
-__all__ = ["Unresolved", "field_hints", "hints_of", "signature_of"]
+__all__ = [
+    "WRAPPED_TYPE",
+    "Unresolved",
+    "field_hints",
+    "has_alternatives",
+    "hints_of",
+    "parts_of",
+    "signature_of",
+]
+
+WRAPPED_TYPE = ("__supertype__", "__value__")
+"""The attributes that hold the type behind a ``NewType`` and a ``type`` statement."""
+RECORD_MARKS = (
+    "__attrs_attrs__",
+    "__dataclass_fields__",
+    "__required_keys__",
+    "__struct_fields__",
+    "_fields",
+)
+"""An attribute of each kind of class whose annotated fields msgspec converts."""
 
 
 class Unresolved(NamedTuple):
@@ -59,6 +79,34 @@ def field_hints(kind: type) -> list[Any]:
         return list(typing.get_type_hints(kind).values())
     except Exception as error:
         return [Unresolved(kind.__name__, str(error))]
+
+
+def has_alternatives(hint: Any) -> bool:
+    """Whether it is a union of several types other than ``None``."""
+    return _is_union(hint) and sum(each is not type(None) for each in typing.get_args(hint)) > 1
+
+
+def _is_union(hint: Any) -> bool:
+    return typing.get_origin(hint) in (typing.Union, types.UnionType)
+
+
+def parts_of(hint: Any, seen: tuple[Any, ...] = ()) -> Iterator[Any]:
+    """Each type in an annotation, also in the fields of records. ``list[int]`` gives ``list`` and
+    ``int``, and a union gives itself and its members."""
+    if any(hint is each for each in seen) or hint is Any:
+        return
+    origin, inner = typing.get_origin(hint), list(typing.get_args(hint))
+    kind = hint if origin is None or _is_union(hint) else origin
+    if origin is typing.Annotated:
+        inner = inner[:1]
+    else:
+        yield kind
+    if not isinstance(hint, enum.Enum):
+        inner += [getattr(hint, name) for name in WRAPPED_TYPE if hasattr(hint, name)]
+    if isinstance(kind, type) and any(hasattr(kind, name) for name in RECORD_MARKS):
+        inner += field_hints(kind)
+    for part in inner:
+        yield from parts_of(part, (*seen, hint))
 
 
 def _resolved(annotation: Any, names: dict[str, Any], own: dict[str, Any], extras: bool) -> Any:

@@ -50,7 +50,7 @@ def decode_result(task: Task[..., Any] | None, value: Any) -> Any:
 
 
 def _plain(task: Task[..., Any], value: Any) -> Any:
-    return msgspec.json.decode(task.app.codecs.encode(value, JSON).data)
+    return msgspec.json.decode(task.app.codecs.for_annotated.encode(value, JSON).data)
 
 
 def _restored(task: Task[..., Any], value: Any) -> Any:

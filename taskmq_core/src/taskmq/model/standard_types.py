@@ -1,0 +1,74 @@
+"""JSON forms for common types that msgspec does not know, and advice for those without one.
+
+No library is imported here: a value of its type shows that the program has imported it.
+"""
+
+from __future__ import annotations
+
+import enum
+import sys
+from collections import Counter, OrderedDict
+from collections.abc import Iterator
+from typing import Any
+
+__all__ = ["DICT_TYPES", "advice_for", "is_restored_from_text", "is_scalar_type", "plain_scalar"]
+
+SCALARS = (str, int, float)
+TEXT_TYPES = {
+    "pathlib": ("PurePath",),
+    "ipaddress": ("IPv4Address", "IPv6Address", "IPv4Network", "IPv6Network"),
+}
+"""By module: classes that travel as ``str(value)`` and are restored by ``kind(text)``."""
+DICT_TYPES = (OrderedDict, Counter)
+NUMPY_SCALARS = ("integer", "floating", "bool_")
+
+
+def _is_subclass(kind: type, module: str, *names: str) -> bool:
+    loaded = vars(sys.modules[module]) if module in sys.modules else {}
+    return any(issubclass(kind, loaded[name]) for name in names if name in loaded)
+
+
+def is_scalar_type(kind: type) -> bool:
+    """Whether it is a subclass of ``str``, ``int`` or ``float``, or a number of numpy."""
+    if kind in (*SCALARS, bool) or issubclass(kind, enum.Enum):
+        return False
+    if _is_subclass(kind, "numpy", "timedelta64"):  # an integer for numpy, with a unit
+        return False
+    return issubclass(kind, SCALARS) or _is_subclass(kind, "numpy", *NUMPY_SCALARS)
+
+
+def plain_scalar(value: Any) -> Any:
+    """The equal built-in value of an `is_scalar_type`, or the text of Django's lazy string. Any
+    other value is returned as it is."""
+    if _is_subclass(type(value), "django.utils.functional", "Promise"):
+        value = str(value)
+    if not is_scalar_type(type(value)):
+        return value
+    if isinstance(value, str):
+        return str.__str__(value)
+    if isinstance(value, (int, float)):
+        return int.__int__(value) if isinstance(value, int) else float.__float__(value)
+    return float(value) if _is_subclass(type(value), "numpy", "floating") else value.item()
+
+
+def is_restored_from_text(kind: type) -> bool:
+    """Whether it is a path or an IP address."""
+    return any(_is_subclass(kind, module, *names) for module, names in TEXT_TYPES.items())
+
+
+def advice_for(value: object) -> str:
+    """What to do about a value that has no JSON form."""
+    kind = type(value)
+    if _is_subclass(kind, "django.db.models", "Model") or hasattr(kind, "_sa_class_manager"):
+        return "pass its primary key, and load the row in the task"
+    if _is_subclass(kind, "django.utils.functional", "LazyObject"):  # such as request.user
+        return "pass the plain value, or the primary key of a model instance"
+    if _is_subclass(kind, "django.db.models", "QuerySet"):
+        return "pass a list of primary keys, and run the query in the task"
+    if _is_subclass(kind, "numpy", "ndarray", "generic"):
+        return "pass its tolist(), or register it with app.register_codec"
+    if hasattr(kind, "read"):
+        return "save its content, and pass the location"
+    if issubclass(kind, (Iterator, range, type({}.keys()), type({}.values()))):
+        return "pass a list"
+    return "register it with app.register_codec"
