@@ -133,6 +133,34 @@ def pooler_url(start_service: Callable[..., PgBouncer], quiet_server: Postgres) 
     quiet_server.drop_database(name)
 
 
+@pytest.mark.parametrize("listens_first", [True, False])
+def test_a_pooler_is_detected_and_its_sessions_stay_clean(pooler_url, listens_first):
+    url = pooler_url.partition("?")[0]
+    store = from_url(url, clock=SystemClock())
+    if not listens_first:
+        store.stats()
+    listener = store.listen(list(WANTED.queues))
+    assert not store.capabilities.wakeups
+    for _ in range(10):
+        store.enqueue([job()])
+        assert listener.wait(PATIENCE)
+        store.settle([Ack(one) for one in store.reserve(WANTED)])
+    left_behind = store.database.call(
+        "SELECT (SELECT count(*) FROM pg_prepared_statements), current_setting('enable_seqscan'),"
+        " (SELECT count(*) FROM pg_locks WHERE locktype = 'advisory')"
+    )
+    store.close()
+    assert left_behind == [(0, "on", 0)]
+
+
+def test_a_session_pooler_keeps_wake_ups_when_the_url_says_so(start_service, quiet_server):
+    pooler = start_service(PgBouncer, quiet_server, {"pool_mode": "session"})
+    store = from_url(f"{pooler.url}?pooler=none", clock=SystemClock())
+    store.stats()
+    assert store.capabilities.wakeups
+    store.close()
+
+
 def test_the_store_works_behind_a_transaction_pooler(pooler_url: str) -> None:
     """Six threads share two sessions of the server, in which nothing is left behind."""
     store = from_url(pooler_url, clock=SystemClock())

@@ -8,6 +8,7 @@ callers waiting; see ADR 6.
 from __future__ import annotations
 
 import contextlib
+import logging
 import random
 import threading
 import time
@@ -32,6 +33,12 @@ __all__ = ["Database", "Rows"]
 
 R = TypeVar("R")
 
+logger = logging.getLogger("taskmq.postgres")
+
+POOLER_FOUND = (
+    "%s is behind a connection pooler, so pooler=transaction applies and idle workers poll. If it "
+    "pools whole sessions, add pooler=none to the URL for immediate wake-ups"
+)
 ATTEMPTS = 8
 """Attempts for a transaction that fails with a conflict."""
 PAUSE = 0.005
@@ -180,6 +187,7 @@ class Database:
             self._discard(connection)
         connection = connect(self.options)
         try:
+            self.detect_pooler(connection)
             _configure_session(connection, self.options)
             self._check(connection)
         except BaseException:
@@ -187,6 +195,21 @@ class Database:
             raise
         self.pids.add(connection.info.backend_pid)
         return connection
+
+    def detect_pooler(self, connection: Connection) -> None:
+        """Switch to ``pooler=transaction`` if a new connection leads to a pooler.
+
+        A pooler invents the process id that it sends at login. Its mode cannot be read, and what
+        is safe in transaction mode is safe in the others.
+        """
+        if self.options.detects_pooler:
+            connection.call_timeout = left(self.options.timeout)
+            found = connection.execute("SELECT pg_backend_pid()").fetchall()
+            if found != [(connection.info.backend_pid,)]:
+                self.options = replace(self.options, pooler=True, detects_pooler=False)
+                logger.info(POOLER_FOUND, self.options.where)
+        if self.options.pooler:
+            connection.prepare_threshold = None
 
     def _check(self, connection: Connection) -> None:
         with self._checking:

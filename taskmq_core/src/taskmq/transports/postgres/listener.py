@@ -178,6 +178,10 @@ class Hub:
         while not self._closed:
             try:
                 with connect(self._database.options) as connection:
+                    self._database.detect_pooler(connection)
+                    if self._database.options.pooler:
+                        self._subscribed.set()
+                        break
                     connection.add_notify_handler(self._on_notify)
                     pause = FIRST_PAUSE
                     self._serve(connection, wakeup)

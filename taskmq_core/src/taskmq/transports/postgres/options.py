@@ -50,6 +50,8 @@ class Options:
     """Whether a pooler such as PgBouncer may give each transaction another session."""
     create: bool = True
     """Whether to create a missing schema on first use."""
+    detects_pooler: bool = False
+    """Whether the URL leaves ``pooler`` open."""
 
 
 def parse(url: str) -> Options:
@@ -91,6 +93,7 @@ def parse(url: str) -> Options:
         timeout=_seconds(ours.get("timeout", str(Options.timeout))),
         connections=_count(ours.get("connections", str(Options.connections))),
         pooler=_choice("pooler", ours.get("pooler", "none"), "none", "transaction"),
+        detects_pooler="pooler" not in ours,
         create=not _choice("create", ours.get("create", "on"), "on", "off"),
     )
 

@@ -100,12 +100,16 @@ class PostgresTransport:
     """
 
     def __init__(self, options: Options, clock: Clock) -> None:
-        self.capabilities = BEHIND_A_POOLER if options.pooler else CAPABILITIES
         self.database = Database(options)
         self._clock = None if isinstance(clock, SystemClock) else clock
         self._exchanger = Exchanger(self.database)
         self._hub = Hub(self.database)
         self._maintenance_batch = MAX_MAINTENANCE_BATCH
+
+    @property
+    def capabilities(self) -> Capabilities:
+        """A pooler that the URL does not name shows here after the first connection."""
+        return BEHIND_A_POOLER if self.database.options.pooler else CAPABILITIES
 
     def reopen_specs(self) -> list[ReopenSpec]:
         """See `taskmq.transport.reopen_specs`."""
