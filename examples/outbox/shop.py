@@ -24,11 +24,11 @@ def main() -> None:
         connection.execute("CREATE TABLE IF NOT EXISTS orders (id integer)")
 
         connection.execute("INSERT INTO orders VALUES (1)")
-        abandoned = confirm.submit(1, connection=connection)
+        abandoned = confirm.call(1).submit(connection=connection)
         connection.rollback()
 
         connection.execute("INSERT INTO orders VALUES (2)")
-        placed = confirm.submit(2, connection=connection)
+        placed = confirm.call(2).submit(connection=connection)
         connection.commit()
 
         print(placed.get(timeout=30))  # noqa: T201  # the output of the example

@@ -133,6 +133,8 @@ def test_every_folder_that_builds_the_shim_gives_the_same_contents(wheel, tmp_pa
     top = wheel("celery")
     assert modules(wheel("taskmq-py")) < modules(top)
     assert {"gevent", "msgpack", "redis", "sqs"} <= set(top.metadata.get_all("Provides-Extra"))
+    engine_extras = set(wheel("taskmq-py").metadata.get_all("Provides-Extra"))
+    assert engine_extras <= set(top.metadata.get_all("Provides-Extra"))
     # Only kombu's own extra makes an installer choose a kombu that supports the pinned driver.
     for extra in ("gcpubsub", "mongodb", "msgpack", "redis", "sqlalchemy", "sqs", "yaml"):
         assert f"kombu[{extra}]" in " ".join(top.metadata.get_all("Requires-Dist"))
