@@ -121,13 +121,11 @@ def test_the_process_environment_is_the_default(monkeypatch: pytest.MonkeyPatch)
     ("variable", "text"),
     [
         ("TASKMQ_CONCURRENCY", "eight"),
-        ("TASKMQ_CONCURRENCY", ""),
         ("TASKMQ_CONCURRENCY", "0"),
         ("TASKMQ_LEASE", "1 moon"),
         ("TASKMQ_LEASE", "nan"),
         ("TASKMQ_EAGER", "maybe"),
         ("TASKMQ_POOL", "fibers"),
-        ("TASKMQ_TRANSPORT", ""),
     ],
 )
 def test_a_wrong_text_is_refused_by_the_name_of_its_variable(variable: str, text: str) -> None:
@@ -163,3 +161,22 @@ def test_every_field_but_the_queues_has_a_listed_variable() -> None:
     fields = {field.name for field in dataclasses.fields(Config)}
     assert set(Config.environment_variables().values()) == fields - {"queues"}
     assert Config.environment_variables()["TASKMQ_MAX_MESSAGE_BYTES"] == "max_message_bytes"
+
+
+def test_empty_variables_are_unset():
+    empty = dict.fromkeys([*Config.environment_variables(), "TASKMQ_UNKNOWN"], "")
+    assert Config.from_env(empty | {"TASKMQ_LEASE": '""'}) == Config()
+
+
+def test_quotes_and_letter_case_of_variables_do_not_matter():
+    config = Config.from_env(
+        {
+            "TASKMQ_TRANSPORT": "'sqlite:///Jobs.db'",
+            "TASKMQ_CONCURRENCY": '"8"',
+            "TASKMQ_LOG_FORMAT": "JSON",
+            "TASKMQ_POOL": "Plugin:Mine",
+            "TASKMQ_DEFAULT_QUEUE": "Mail",
+        }
+    )
+    assert (config.transport, config.concurrency) == ("sqlite:///Jobs.db", 8)
+    assert (config.log_format, config.pool, config.default_queue) == ("json", "plugin:Mine", "Mail")

@@ -151,8 +151,10 @@ def test_job_events_are_logged(
     with caplog.at_level(logging.DEBUG):
         LogSink().handle([event])
     (made,) = caplog.records
-    assert (made.name, made.levelname, made.getMessage()) == ("taskmq.jobs", level, message)
+    assert (made.name, made.levelname) == ("taskmq.jobs", level)
+    assert made.getMessage() == f"shop.pay[J1] {message}"
     line = as_json(made)
+    assert line["msg"] == message
     assert (line["job_id"], line["task"], line["queue"]) == ("J1", "shop.pay", "money")
     assert line["event"].startswith("task.")
 

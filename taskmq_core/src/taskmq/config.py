@@ -23,6 +23,7 @@ from .envelope import DAY
 from .errors import ConfigError
 from .model.given_transport import GivenTransport, is_transport
 from .model.limits import Capacity, Rate, RateScope, check_rate
+from .support.environment import variable_value
 from .support.units import DURATION_EXAMPLE, SIZE_EXAMPLE, parse_duration, parse_size
 from .support.urls import normalized, without_passwords
 from .support.validation import (
@@ -93,6 +94,27 @@ DURATIONS = (
 )
 SIZES = ("max_memory_per_child", "max_message_bytes", "max_result_bytes", "offload_above")
 URLS = ("transport", "result", "outbox", "payload_store", "celery_result_backend")
+CHOICES = (
+    "pool",
+    "event_loop",
+    "serializer",
+    "id_format",
+    "start_method",
+    "log_format",
+    "events",
+    "unsupported_limits",
+    "require",
+)
+"""The settings whose values are lower-case words."""
+
+
+class _UnnamedPool(str):
+    """Equal to ``"threads"``, but distinct from that pool named on purpose."""
+
+    __slots__ = ()
+
+
+DEFAULT_POOL = _UnnamedPool("threads")
 
 
 def _only_known_fields(cls: type[T]) -> type[T]:
@@ -165,8 +187,9 @@ class Config:
     """Settings by queue name. Queues need not be declared; the default weight is 1."""
     concurrency: int = 4
     """Slots of a worker: how many jobs it runs at once."""
-    pool: str = "threads"
-    """``solo``, ``threads``, ``processes``, ``asyncio``, or ``plugin:NAME``."""
+    pool: str = DEFAULT_POOL
+    """``solo``, ``threads``, ``processes``, ``asyncio``, or ``plugin:NAME``. If none is named, an
+    app with ``async def`` tasks gets ``asyncio``, and any other ``threads``."""
     event_loop: Literal["asyncio", "uvloop"] = "asyncio"
     """The event loop of the asyncio pool. ``uvloop`` must be installed separately."""
     unsupported_limits: Literal["refuse", "warn"] = "refuse"
@@ -258,6 +281,8 @@ class Config:
     idle_interval: float | None = None
     """How often a worker that has no job and is not woken runs maintenance, sends its heartbeat and
     reads the registry. ``None``: as often as a busy one, with maintenance every 10 seconds."""
+    redact: str | None = None
+    """``module:function`` that filters job data before the dashboard or a command shows it."""
 
     def __post_init__(self) -> None:
         if self.eager and not self.transport:  # Test settings often name no store.
@@ -311,8 +336,8 @@ class Config:
         hints = {f.name: str(f.type) for f in dataclasses.fields(cls)}
         values = {}
         for variable, name in cls.environment_variables().items():
-            if variable in environ and name not in explicit:
-                values[name] = _parse(variable, name, environ[variable], hints[name])
+            if name not in explicit and (given := variable_value(environ, variable)):
+                values[name] = _parse(variable, name, given, hints[name])
                 _CHECKS[name](variable, values[name])
         return cls(**{**values, **explicit})
 
@@ -330,6 +355,12 @@ class Config:
         known = {f.name: getattr(self, f.name) for f in dataclasses.fields(self)}
         return Config(**{**known, **changes})
 
+    def with_pool_for(self, *, async_tasks: bool) -> Config:
+        """This config with a pool that can run the app's tasks, unless it names a pool."""
+        if not isinstance(self.pool, _UnnamedPool):
+            return self
+        return self.replace(pool="asyncio" if async_tasks else "threads")
+
     def weight(self, queue: str) -> int:
         """The weight of ``queue``; 1 if it is not declared."""
         declared = self.queues.get(queue)
@@ -338,7 +369,7 @@ class Config:
 
 def _check_variable_names(environ: Mapping[str, str], known: Mapping[str, str]) -> None:
     for name in environ:
-        if not name.startswith(PREFIX) or name in known:
+        if not name.startswith(PREFIX) or name in known or not variable_value(environ, name):
             continue
         if not NOT_SETTINGS.fullmatch(name.removeprefix(PREFIX)):
             raise ConfigError(
@@ -368,6 +399,9 @@ def _in_base_units(label: str, name: str, value: object) -> object:
 
 def _parse(variable: str, name: str, text: str, hint: str) -> Any:
     """A value from the text of an environment variable, by the field's annotation."""
+    if name in CHOICES:
+        kind, colon, plugin = text.partition(":")
+        text = kind.lower() + colon + plugin
     if hint in ("int | None", "float | None") and text.strip().lower() == "none":
         return None
     try:
@@ -528,6 +562,7 @@ _CHECKS: dict[str, Check] = {
     "outbox": optional(_outbox_url),
     "max_message_bytes": count,
     "max_result_bytes": count,
+    "redact": optional(text),
     "payload_store": optional(_payload_url),
     "offload_above": optional(count),
     "timezone": _zone,

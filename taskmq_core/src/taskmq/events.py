@@ -198,6 +198,10 @@ class Emitter:
         self._sinks: list[EventSink] = []
         self.active = False
 
+    @property
+    def sinks(self) -> Sequence[EventSink]:
+        return tuple(self._sinks)
+
     def add(self, sink: EventSink) -> None:
         self._sinks.append(sink)
         self.active = True

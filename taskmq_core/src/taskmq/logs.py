@@ -5,7 +5,7 @@ Every JSON line has the fields ``ts``, ``level``, ``event``, ``job_id``, ``task`
 to=to)``, and ``exc`` for a traceback.
 
 The command line calls `configure`. A program with its own logging setup can use the formatters
-directly.
+directly. With any other formatter, a job's message starts with ``task[job id]``.
 """
 
 from __future__ import annotations
@@ -13,12 +13,14 @@ from __future__ import annotations
 import datetime
 import json
 import logging
-from collections.abc import Sequence
+import sys
+from collections.abc import Iterator, Sequence
 from typing import IO, Any, Literal
 
 import msgspec
 
 from .events import (
+    Emitter,
     Event,
     JobDeferred,
     JobDelegated,
@@ -30,7 +32,7 @@ from .events import (
 )
 from .support.text import printable, printable_line
 
-__all__ = ["LEVELS", "JsonFormatter", "LogSink", "PrettyFormatter", "configure"]
+__all__ = ["LEVELS", "JsonFormatter", "LogSink", "PrettyFormatter", "configure", "log_jobs"]
 
 LEVELS = ("debug", "info", "warning", "error", "critical")
 STOPPED = ("malformed", "revoked", "lease_lost")
@@ -46,8 +48,8 @@ def configure(
     format: Literal["json", "pretty"] = "pretty",
     stream: IO[str],
     color: bool = False,
-) -> None:
-    """Write log records to ``stream``.
+) -> bool:
+    """Write log records to ``stream``, and return whether ``format`` applies.
 
     If the root logger already has a handler, only the level of the engine's loggers is set.
     """
@@ -56,9 +58,42 @@ def configure(
     if not root.handlers:
         handler = logging.StreamHandler(stream)
         handler.setFormatter(JsonFormatter() if format == "json" else PrettyFormatter(color=color))
+        handler.addFilter(lambda record: not _is_printed_by_others(record, handler))
         root.addHandler(handler)
         root.setLevel(wanted)
-    logging.getLogger("taskmq").setLevel(wanted)
+    engine = logging.getLogger("taskmq")
+    engine.setLevel(wanted)
+    for name in list(root.manager.loggerDict):
+        if name.partition(".")[0] == "taskmq":  # dictConfig disables the loggers that exist
+            logging.getLogger(name).disabled = False
+    kind = JsonFormatter if format == "json" else PrettyFormatter
+    return any(isinstance(handler.formatter, kind) for handler in _handlers_of(logger))
+
+
+def _handlers_of(start: logging.Logger) -> Iterator[logging.Handler]:
+    """The handlers that get a logger's records."""
+    current: logging.Logger | None = start
+    while current is not None:
+        yield from current.handlers
+        current = current.parent if current.propagate else None
+
+
+def _is_printed_by_others(record: logging.LogRecord, own: logging.Handler) -> bool:
+    """Whether a handler of the program writes the record to the console too."""
+    return any(
+        handler is not own
+        and isinstance(handler, logging.StreamHandler)
+        and handler.stream in (sys.stdout, sys.stderr)
+        and record.levelno >= handler.level
+        and handler.filter(record)
+        for handler in _handlers_of(logging.getLogger(record.name))
+    )
+
+
+def log_jobs(emitter: Emitter) -> None:
+    """Add a `LogSink`, unless there is one."""
+    if not any(isinstance(sink, LogSink) for sink in emitter.sinks):
+        emitter.add(LogSink())
 
 
 class JsonFormatter(logging.Formatter):
@@ -72,10 +107,10 @@ class JsonFormatter(logging.Formatter):
             "event": fields.pop("event", record.name),
         }
         line |= {name: fields.pop(name, None) for name in JOB_FIELDS}
-        line["msg"] = record.getMessage()
+        line["msg"] = _message_of(record)
         for name, value in fields.items():
             line[f"{name}_" if name in line else name] = value
-        if record.exc_info:
+        if record.exc_info and record.name != logger.name:  # a job's traceback is a field
             line["exc"] = self.formatException(record.exc_info)
         return _as_json(line)
 
@@ -98,15 +133,20 @@ class PrettyFormatter(logging.Formatter):
         at = datetime.datetime.fromtimestamp(record.created).strftime("%H:%M:%S.%f")[:-3]
         details = "".join(f"  {name}={value}" for name, value in fields.items())
         level = self._colorize(f"{record.levelname:<7}", COLORS.get(record.levelname, "0"))
-        text = f"{at} {level} {self._colorize(subject, '1')}  {_indented(record.getMessage())}"
+        text = f"{at} {level} {self._colorize(subject, '1')}  {_indented(_message_of(record))}"
         text += self._colorize(details, "2")
-        if record.exc_info:
+        if record.exc_info and record.name != logger.name:
             trace = self.formatException(record.exc_info)
         return f"{text}\n{printable(trace.rstrip())}" if trace else text
 
     def _colorize(self, text: str, code: str) -> str:
         text = printable_line(text)
         return f"\x1b[{code}m{text}\x1b[0m" if self._color and text else text
+
+
+def _message_of(record: logging.LogRecord) -> str:
+    """The message without the task and the job, which these formatters show as fields."""
+    return str(record.__dict__.get("taskmq_message") or record.getMessage())
 
 
 def _indented(message: str) -> str:
@@ -130,7 +170,22 @@ class LogSink:
                 about["event"] = type(event).__struct_config__.tag
                 if level == logging.ERROR:
                     about["exc"] = fields["traceback"]
-                logger.log(level, "%s", message, extra={"taskmq": about})
+                logger.handle(_job_record(event, level, message, about))
+
+
+def _job_record(event: Event, level: int, message: str, about: dict[str, Any]) -> logging.LogRecord:
+    arguments = (about["task"], about["job_id"], printable(message))
+    extra = {"taskmq": about, "taskmq_message": message}
+    record = logger.makeRecord(
+        logger.name, level, __file__, 0, "%s[%s] %s", arguments, None, extra=extra
+    )
+    if isinstance(event, JobFailed):
+        from .support.remote_traceback import rebuild_exception  # a rare case, imported late
+
+        error = rebuild_exception(event.error_type, event.error, event.traceback)
+        record.exc_info = type(error), error, error.__traceback__
+        record.exc_text = printable(event.traceback.rstrip())  # with the causes
+    return record
 
 
 def describe_event(event: Event) -> tuple[int, str]:

@@ -155,6 +155,18 @@ class Result(Generic[R]):
         """`wait` for asyncio callers; like `aget`."""
         return (await self._afinished(timeout)).state
 
+    async def astate(self) -> JobState:
+        """`state` for asyncio callers."""
+        return await in_thread(lambda: self.state)
+
+    async def ainfo(self) -> dict[str, Any]:
+        """`info` for asyncio callers."""
+        return await in_thread(lambda: self.info)
+
+    async def aprogress(self) -> Progress | None:
+        """`progress` for asyncio callers."""
+        return await in_thread(lambda: self.progress)
+
     def revoke(self, *, terminate: bool = False, by: str | None = None) -> bool:
         """Revoke the job: it will not start, or is asked to stop if it is running.
 

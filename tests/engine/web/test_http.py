@@ -163,6 +163,34 @@ def test_without_authentication_only_this_machine_is_served(shop, client, capsys
     assert "TASKMQ_WEB_PASSWORD" in capsys.readouterr().err
 
 
+@pytest.mark.parametrize(
+    ("name", "value", "status"),
+    [
+        ("x-forwarded-proto", "https", 403),
+        ("via", "1.1 gateway", 403),
+        ("cf-ray", "1", 403),
+        ("origin", "http://jobs.example", 403),
+        ("origin", "null", 403),
+        ("referer", "https://localhost@jobs.example/localhost", 403),
+        ("referer", "http://localhost:8000/admin/", 200),
+        ("origin", "http://[::1]:8555", 200),
+    ],
+)
+def test_without_authentication_signs_of_a_proxy_are_refused(client, name, value, status):
+    assert client.get("/api/jobs", headers={name: value}).status_code == status
+
+
+def test_without_authentication_a_request_as_nginx_sends_it_is_refused(shop):
+    dashboard = create_app(shop.app)
+
+    async def over_http_1_0(scope, receive, send):
+        await dashboard({**scope, "http_version": "1.0"}, receive, send)
+
+    client = TestClient(over_http_1_0, "http://localhost", client=("127.0.0.1", 1))
+    assert client.get("/api/jobs", headers={"connection": "close"}).status_code == 403
+    assert client.get("/api/jobs").status_code == 200
+
+
 def test_a_password_guards_every_route(shop, connect):
     client = connect(shop.app, password="pässword")  # noqa: S106
     for path in ("/", "/api/jobs", "/metrics", "/static/dashboard.js"):

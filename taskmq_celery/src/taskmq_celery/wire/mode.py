@@ -10,6 +10,7 @@ from urllib.parse import parse_qsl
 from kombu.transport import TRANSPORT_ALIASES
 
 from taskmq import ConfigError
+from taskmq.support.environment import variable_value
 from taskmq_celery.celery_app import CeleryApp
 
 from .scripting import detect, known
@@ -54,7 +55,8 @@ def wire_of(app: CeleryApp) -> Wire:
     The first call connects to a Redis broker, to see whether it runs Lua.
     """
     conf = app.conf
-    choice = os.environ.get("TASKMQ_WIRE") or conf.get("taskmq_wire") or "auto"
+    named = (variable_value(os.environ, "TASKMQ_WIRE") or "").lower()
+    choice = named or conf.get("taskmq_wire") or "auto"
     if choice not in CHOICES:
         raise ConfigError(
             f"taskmq_wire (or TASKMQ_WIRE) must be one of {', '.join(CHOICES)}, got {choice!r}"

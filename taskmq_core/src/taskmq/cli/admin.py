@@ -12,7 +12,7 @@ from taskmq.records import JobRecord, QueueStats
 
 from .app_loading import open_store
 from .exits import CommandFailed, Exit
-from .job import as_document, progress_of, show_facts, show_history
+from .job import as_document, progress_of, redaction_of, show_facts, show_history
 from .output import Printer
 from .values import counted
 
@@ -23,24 +23,26 @@ def inspect(arguments: argparse.Namespace) -> int:
     """Show a job's details, and why it is not running."""
     app = open_store(arguments)
     job = look_up(app.transport, arguments.job)
-    findings = diagnose(job, situation_of(app.transport, job, app.clock.now()))
+    readable = job and redaction_of(app, job).with_errors()
+    findings = diagnose(readable, situation_of(app.transport, job, app.clock.now()))
     if job is None and app.outbox is not None:
         job, findings = _in_outbox(app, arguments.job) or (job, findings)
     if job is None:
         raise UnknownJob(f"no job {arguments.job}: {findings[0].text}")
     printer = Printer(timezone=app.config.timezone)
+    redaction = redaction_of(app, job)
+    findings = [Finding(each.code, redaction.without_secrets(each.text)) for each in findings]
     if arguments.json:
         shown = [{"code": each.code, "text": each.text} for each in findings]
-        printer.json(
-            {"job": as_document(job), "progress": progress_of(app, job), "findings": shown}
-        )
+        document = as_document(redaction.record())
+        printer.json({"job": document, "progress": progress_of(app, job), "findings": shown})
         return Exit.OK
     show_facts(job, printer, app)
     printer.line()
     printer.heading("How it stands" if job.finished_at is None else "How it ended")
     for finding in findings:
         printer.line(f"  {finding.text}")
-    show_history(job, printer)
+    show_history(redaction.with_errors(), printer)
     return Exit.OK
 
 

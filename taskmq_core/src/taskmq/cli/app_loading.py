@@ -14,6 +14,7 @@ from typing import Any
 
 from taskmq import App, Config, ConfigError, TaskmqError
 from taskmq.plugins import entry_points
+from taskmq.support.environment import variable_value
 from taskmq.support.urls import normalized
 from taskmq.support.validation import nearest
 
@@ -67,7 +68,7 @@ def open_store(arguments: argparse.Namespace) -> App:
         return _bare_app(Config.from_env(transport=arguments.transport, plugins=plugins))
     if spec:
         return open_app(arguments, any_front_end=True)
-    if os.environ.get("TASKMQ_TRANSPORT"):
+    if variable_value(os.environ, "TASKMQ_TRANSPORT"):
         return _bare_app(Config.from_env(plugins=plugins_of(arguments)))
     raise ConfigError(f"no store given: {HOW}, or pass --transport URL or set TASKMQ_TRANSPORT")
 
@@ -105,7 +106,7 @@ def _import_from_here() -> None:
 def _spec(arguments: argparse.Namespace) -> str:
     if arguments.app and arguments.transport:
         raise ConfigError("pass --app or --transport, not both: an app brings its own store")
-    return arguments.app or os.environ.get("TASKMQ_APP", "")
+    return arguments.app or variable_value(os.environ, "TASKMQ_APP") or ""
 
 
 def load_app(spec: str, *, any_front_end: bool = False) -> App:

@@ -12,13 +12,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from types import FrameType
 
-from taskmq import App, ConfigError, logs
+from taskmq import App, ConfigError
 from taskmq.scheduler import Scheduler
 from taskmq.worker import Worker, WorkerHook, WorkerReport
 
 from .app_loading import open_store, program_of, run_front_end
 from .exits import Exit
-from .output import wants_color
+from .logging_setup import set_up_logging
 from .schedule_source import load_schedules
 from .systemd import ServiceManager
 from .values import counted
@@ -47,10 +47,7 @@ def beat(arguments: argparse.Namespace) -> int:
         return code
     else:
         app, others = open_store(arguments), {}
-    log_format = arguments.log_format or app.config.log_format
-    color = log_format == "pretty" and wants_color(sys.stderr)
-    logs.configure(arguments.log_level, format=log_format, stream=sys.stderr, color=color)
-    app.add_sink(logs.LogSink())
+    set_up_logging(app, arguments)
     if not app.transport.capabilities.shared:
         sys.stderr.write(
             f"taskmq: warning: {app.store_name} is local to this process: no worker gets these "

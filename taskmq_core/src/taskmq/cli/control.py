@@ -13,7 +13,7 @@ from taskmq.support.validation import nearest
 from .admin import confirm
 from .app_loading import open_store
 from .exits import CommandFailed, Exit
-from .job import as_document
+from .job import as_document, redaction_of
 from .output import Printer
 from .values import counted
 
@@ -84,7 +84,7 @@ def revoked(arguments: argparse.Namespace) -> int:
     limit: int = arguments.limit
     jobs = app.revoked(**wanted, limit=limit + 1)
     if arguments.json:
-        printer.json([as_document(job) for job in jobs[:limit]])
+        printer.json([as_document(redaction_of(app, job).record()) for job in jobs[:limit]])
         return Exit.OK
     rows = [
         (

@@ -11,7 +11,7 @@ from taskmq.records import JobRecord
 from .admin import confirm
 from .app_loading import open_store
 from .exits import CommandFailed, Exit
-from .job import as_document, show_facts, show_history
+from .job import as_document, redaction_of, show_facts, show_history
 from .output import Printer
 from .values import counted, parse_json, shorten
 
@@ -23,7 +23,8 @@ def list_letters(arguments: argparse.Namespace) -> int:
     app = open_store(arguments)
     printer, limit = Printer(timezone=app.config.timezone), arguments.limit
     box = app.dead_letters
-    letters = list(box.list(queue=arguments.queue, task=arguments.task, limit=limit + 1))
+    stored = box.list(queue=arguments.queue, task=arguments.task, limit=limit + 1)
+    letters = [redaction_of(app, letter).record() for letter in stored]
     if arguments.json:
         printer.json([as_document(letter) for letter in letters[:limit]])
         return Exit.OK
@@ -55,11 +56,12 @@ def show(arguments: argparse.Namespace) -> int:
     app = open_store(arguments)
     letter = app.dead_letters.get(arguments.job)
     printer = Printer(timezone=app.config.timezone)
+    shown = redaction_of(app, letter).record()
     if arguments.json:
-        printer.json(as_document(letter))
+        printer.json(as_document(shown))
         return Exit.OK
     show_facts(letter, printer, app)
-    show_history(letter, printer)
+    show_history(shown, printer)
     return Exit.OK
 
 

@@ -9,6 +9,7 @@ import msgspec
 
 from taskmq import App, Progress
 from taskmq.admin.diagnosis import format_duration
+from taskmq.admin.redaction import Redaction, load_hook
 from taskmq.codec import BUILT_IN
 from taskmq.envelope import Envelope, load
 from taskmq.errors import MessageError
@@ -19,13 +20,19 @@ from .offloaded import shown_envelope, shown_result
 from .output import Printer
 from .values import payload_text, shorten
 
-__all__ = ["as_document", "progress_of", "show_facts", "show_history"]
+__all__ = ["as_document", "progress_of", "redaction_of", "show_facts", "show_history"]
 
 MAX_RAW_BYTES = 200
 
 
-def show_facts(job: JobRecord, printer: Printer, app: App) -> None:
-    """State, counters, arguments and instants."""
+def redaction_of(app: App, job: JobRecord) -> Redaction:
+    """Applies `Config.redact` to a job. Raises `ConfigError`."""
+    return Redaction(app, load_hook(app.config.redact), job)
+
+
+def show_facts(stored: JobRecord, printer: Printer, app: App) -> None:
+    """State, counters, arguments and instants, redacted."""
+    job = redaction_of(app, stored).record()
     now = app.clock.now()
 
     def instant(at: float | None) -> str:
@@ -62,7 +69,7 @@ def show_facts(job: JobRecord, printer: Printer, app: App) -> None:
             "finished": instant(job.finished_at),
             "lease until": instant(job.lease_until),
             "worker": job.worker,
-            "progress": _progress(app, job),
+            "progress": _progress(app, stored),
             "parked": job.parked_reason,
             "dead": job.dead_reason,
             "revoked": _revoked(job, instant),
@@ -105,9 +112,13 @@ def as_document(job: JobRecord) -> dict[str, Any]:
 def progress_of(app: App, job: JobRecord) -> Progress | None:
     """The job's last report. ``None`` also if this process cannot decode it."""
     try:
-        return app.result(job.id).progress
+        found = app.result(job.id).progress
     except MessageError:
         return None
+    if found is None or app.config.redact is None:
+        return found
+    meta = msgspec.json.decode(app.codecs.encode(found.meta).data)
+    return msgspec.structs.replace(found, meta=redaction_of(app, job).value("progress", meta))
 
 
 def _progress(app: App, job: JobRecord) -> str:

@@ -9,14 +9,15 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
-from taskmq import App, Config, __version__, logs
+from taskmq import App, Config, __version__
+from taskmq.support.environment import variable_value
 from taskmq.support.text import printable
 from taskmq.support.urls import without_passwords
 from taskmq.worker import Worker
 
 from .app_loading import open_app, program_of, run_front_end
 from .beat import EmbeddedScheduler
-from .output import wants_color
+from .logging_setup import set_up_logging
 from .systemd import ServiceManager
 from .worker_process import WorkerProcess
 
@@ -55,10 +56,7 @@ def dev(arguments: argparse.Namespace) -> int:
 
 
 def _run(app: App, arguments: argparse.Namespace, queues: Sequence[str] | None) -> int:
-    log_format = arguments.log_format or app.config.log_format
-    color = log_format == "pretty" and wants_color(sys.stderr)
-    logs.configure(arguments.log_level, format=log_format, stream=sys.stderr, color=color)
-    app.add_sink(logs.LogSink())
+    set_up_logging(app, arguments)
     if arguments.events is not None:
         app.write_events(app.config.replace(events=arguments.events).events)
     config = app.config.replace(**_settings(app, arguments), plugins=tuple(app.plugins.loaded))
@@ -140,7 +138,7 @@ def _unread_variables(config: Config) -> list[str]:
         f"{without_passwords(repr(getattr(config, name)))}); Config.from_env(...) would read it"
         for variable, name in Config.environment_variables().items()
         if name != "plugins"  # the command line loads them
-        and variable in os.environ
+        and variable_value(os.environ, variable)
         and getattr(environment, name) != getattr(config, name)
     ]
 

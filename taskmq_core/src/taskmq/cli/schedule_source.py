@@ -11,6 +11,7 @@ from typing import Any
 
 from taskmq import App, ConfigError
 from taskmq.schedule import Schedule
+from taskmq.support.environment import variable_value
 
 from .app_loading import explain_import, find_object, open_store
 
@@ -23,7 +24,7 @@ def load_schedules(arguments: argparse.Namespace) -> tuple[App, list[Schedule]]:
     Without ``--app`` or ``--transport``, the source must contain the app.
     """
     source: str = arguments.schedule
-    names_app = arguments.app or arguments.transport or os.environ.get("TASKMQ_APP")
+    names_app = arguments.app or arguments.transport or variable_value(os.environ, "TASKMQ_APP")
     app = open_store(arguments) if names_app else None
     own = list(app.schedules) if app else []
     values = _values(source)

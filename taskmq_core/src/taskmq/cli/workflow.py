@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from taskmq import App, ConfigError
 from taskmq.admin.diagnosis import format_duration
@@ -29,6 +30,7 @@ from taskmq.workflow.drawing import to_dot, to_mermaid, to_svg
 from .admin import confirm
 from .app_loading import open_app, open_store
 from .exits import CommandFailed, Exit
+from .job import redaction_of
 from .output import Printer
 from .status import CLEAR
 from .values import counted, shorten
@@ -220,6 +222,8 @@ class _Screen:
 def _print(
     status: WorkflowStatus, printer: Printer, app: App, arguments: argparse.Namespace
 ) -> None:
+    if app.config.redact is not None:
+        status = replace(status, nodes=[_redacted(app, node) for node in status.nodes])
     if arguments.json:
         printer.json(status)
         return
@@ -241,6 +245,13 @@ def _print(
     printer.table(("NODE", "STATE", "ATTEMPT", "WAITED", "RAN", "ADDED", "ERROR"), rows)
     if len(status.nodes) > limit:
         printer.line(f"  (the first {limit} of {len(status.nodes):,}; --limit shows more)")
+
+
+def _redacted(app: App, node: NodeStatus) -> NodeStatus:
+    (job,) = app.transport.get([node.id]) if node.error else [None]
+    return replace(
+        node, error="" if job is None else redaction_of(app, job).text("error", node.error)
+    )
 
 
 def _pause(pause: PausedWorkflow, now: float) -> str:

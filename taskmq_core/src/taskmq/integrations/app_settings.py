@@ -13,6 +13,7 @@ from taskmq.client.routing import Router
 from taskmq.config import QueueConfig
 from taskmq.model.routes import check_router
 from taskmq.schedule import Schedule
+from taskmq.support.environment import variable_value
 from taskmq.support.validation import nearest
 
 __all__ = ["AppSettings", "lowercase_keys", "read_settings"]
@@ -68,7 +69,9 @@ def _settings(values: dict[str, Any]) -> AppSettings:
     if isinstance(values.get("queues"), Mapping):
         values["queues"] = {name: _queue(name, each) for name, each in values["queues"].items()}
     config = Config.from_env(**values)
-    if "transport" not in values and "TASKMQ_TRANSPORT" not in os.environ and not config.eager:
+    if not (
+        "transport" in values or variable_value(os.environ, "TASKMQ_TRANSPORT") or config.eager
+    ):
         raise ConfigError("TRANSPORT is missing: set it to a URL such as 'sqlite:///jobs.db'")
     return AppSettings(config, include, router, schedules)
 

@@ -4,6 +4,7 @@ extra."""
 from __future__ import annotations
 
 import logging
+import os
 import socket
 from collections.abc import Awaitable, Callable
 from typing import Any
@@ -60,7 +61,10 @@ class MetricsServer(WorkerMetrics):
         # Only a check: child processes would inherit a socket that is opened this early.
         try:
             found = socket.getaddrinfo(self._host, self._port, type=socket.SOCK_STREAM)
-            socket.create_server((self._host, self._port), family=found[0][0]).close()
+            with socket.socket(found[0][0]) as unconnectable:  # bound, but never listening
+                if os.name == "posix":  # as the server does; Windows would share the port
+                    unconnectable.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+                unconnectable.bind(found[0][4])
         except OSError as error:
             raise ConfigError(
                 f"cannot serve metrics on {address}: {error}. Give each worker its own port"

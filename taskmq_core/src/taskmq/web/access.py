@@ -28,7 +28,23 @@ HEADERS = {
     "referrer-policy": "same-origin",
     "x-content-type-options": "nosniff",
 }
-PROXY_HEADERS = ("forwarded", "x-forwarded-for", "x-real-ip")
+PROXY_HEADERS = (
+    "cdn-loop",
+    "cf-",
+    "fly-",
+    "forwarded",
+    "tailscale-",
+    "true-client-ip",
+    "via",
+    "x-amzn-trace-id",
+    "x-client-ip",
+    "x-envoy-",
+    "x-forwarded-",
+    "x-original-",
+    "x-real-ip",
+    "x-scheme",
+)
+"""How the names of the headers that proxies add begin."""
 MAX_USER_NAME = 100
 
 
@@ -120,10 +136,25 @@ def _local_user(request: Request, host: str) -> User:
     advice = "Without authentication, the dashboard serves only this machine: set a password."
     if not is_loopback(host):
         raise HTTPException(400, f"Host {host!r} is not a loopback name. {advice}")
-    is_proxied = any(name in request.headers for name in PROXY_HEADERS)
-    if is_proxied or request.client is None or not is_loopback(request.client.host):
+    if request.client is None or not is_loopback(request.client.host):
         raise HTTPException(403, advice)
+    if sign := _sign_of_proxy(request):
+        raise HTTPException(403, f"This request {sign}. {advice}")
     return User("local user")
+
+
+def _sign_of_proxy(request: Request) -> str | None:
+    headers = request.headers
+    for name in headers:
+        if name.startswith(PROXY_HEADERS):
+            return f"has the header {name}, which a proxy adds"
+    for name in ("origin", "referer"):
+        address = headers.get(name, "//localhost").partition("//")[2]
+        if not is_loopback(_host_name(address.partition("/")[0].rpartition("@")[2])):
+            return f"has the {name.title()} of another site; if you followed a link, enter the URL"
+    if request.scope.get("http_version") == "1.0" and headers.get("connection") == "close":
+        return "uses HTTP/1.0, as nginx does when it passes a request on"
+    return None
 
 
 def _basic_user(request: Request, password: str) -> User:

@@ -21,6 +21,7 @@ from starlette.routing import BaseRoute, Mount, Route, Router
 from starlette.staticfiles import StaticFiles
 
 from taskmq import errors
+from taskmq.admin.redaction import load_hook
 from taskmq.app import App
 from taskmq.support.urls import without_passwords
 from taskmq.transport import keeps_jobs
@@ -77,7 +78,9 @@ def create_app(
         raise errors.ConfigError(f"expected a taskmq.App or a Celery app, got {app!r}")
     policy = AccessPolicy(password, authenticate, allowed_hosts, read_only)
     sampler = Sampler(engine)
-    endpoints = Endpoints(Context(engine, sampler, JobData(engine, redact)))
+    endpoints = Endpoints(
+        Context(engine, sampler, JobData(engine, redact or load_hook(engine.config.redact)))
+    )
 
     @asynccontextmanager
     async def lifespan(_: Starlette) -> AsyncIterator[None]:

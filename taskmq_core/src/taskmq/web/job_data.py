@@ -3,30 +3,22 @@
 from __future__ import annotations
 
 import json
-import logging
-from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
 import msgspec
-from msgspec.structs import replace
 
+from taskmq.admin.redaction import JSON_CODECS, Redact, Redaction
 from taskmq.app import App
-from taskmq.codec import BUILT_IN, SKIPPED, Payload
+from taskmq.codec import SKIPPED, Payload
 from taskmq.envelope import load
 from taskmq.errors import TaskmqError
 from taskmq.model import progress
 from taskmq.model.payload_references import OFFLOADED
-from taskmq.records import Failure, JobRecord
+from taskmq.records import JobRecord
 
 __all__ = ["JobData", "Redact", "Value", "error_kind"]
 
-logger = logging.getLogger("taskmq.web")
-
-Redact = Callable[[str, str, Any], Any]
-"""``redact(task, field, value)`` returns the value to show."""
-
-JSON_CODECS = BUILT_IN | {"kombu-json"}
 MAX_SHOWN = 100_000
 """Characters of one value."""
 MAX_MESSAGE_IN_LIST = 300
@@ -65,17 +57,8 @@ class JobData:
             "message": message.partition("\n")[0][:MAX_MESSAGE_IN_LIST],
         }
 
-    def redacted(self, job: JobRecord) -> JobRecord:
-        """The job with its error texts redacted."""
-        failure = job.failure
-        if failure is not None:
-            failure = Failure(
-                type=failure.type,
-                message=self._text(job, "error", failure.message),
-                traceback=self._text(job, "traceback", failure.traceback),
-            )
-        history = [replace(e, detail=self._text(job, "error", e.detail)) for e in job.history]
-        return replace(job, failure=failure, history=tuple(history))
+    def redaction(self, job: JobRecord) -> Redaction:
+        return Redaction(self._app, self._redact, job)
 
     def arguments(self, job: JobRecord) -> dict[str, Value]:
         """``args`` and ``kwargs``."""
@@ -132,7 +115,7 @@ class JobData:
             stored = _pretty(value)
         except (ValueError, RecursionError):
             return Value(note="The stored value is not valid JSON.")
-        text = stored if self._redact is None else _pretty(self._hook(job, field, value))
+        text = stored if self._redact is None else _pretty(self.redaction(job).value(field, value))
         if len(text) > MAX_SHOWN:
             return Value(text[:MAX_SHOWN], f"The first {MAX_SHOWN:,} of {len(text):,} characters.")
         if text != stored:
@@ -140,14 +123,7 @@ class JobData:
         return Value(text, editable=True, codec=payload.codec)
 
     def _text(self, job: JobRecord, field: str, text: str) -> str:
-        return str(self._hook(job, field, text)) if text else ""
-
-    def _hook(self, job: JobRecord, field: str, value: Any) -> Any:
-        try:
-            return value if self._redact is None else self._redact(job.task, field, value)
-        except Exception as error:  # its message may quote the secret
-            logger.warning("The redaction hook raised %s for %s", type(error).__name__, field)
-            return "(hidden: the redaction hook failed)"
+        return self.redaction(job).text(field, text)
 
 
 def _pretty(value: Any) -> str:

@@ -32,3 +32,44 @@ def test_connections_are_closed_between_jobs(tmp_path):
     command = [sys.executable, "-c", PROGRAM]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
     assert done.stdout.split() == ["False", "True"], done.stderr
+
+
+ASYNC_PROGRAM = """
+import asyncio, django
+from asgiref.sync import sync_to_async
+from django.conf import settings
+from django.db import connection
+from taskmq import App, Config
+from taskmq.worker import Worker
+
+database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "db", "CONN_MAX_AGE": None}
+settings.configure(DATABASES={"default": database})
+app = App(Config(concurrency=2), setup=django.setup)
+seen, both = [], asyncio.Event()
+
+def connect():
+    connection.ensure_connection()
+    return connection.connection
+
+@app.task
+async def ask():
+    seen.append(await sync_to_async(connect)())
+    if len(seen) == 2:
+        both.set()
+    await both.wait()
+
+ask.delay(), ask.delay()
+Worker(app).run_until_idle(30)
+print(seen[0] is seen[1])
+for each in seen:
+    try:
+        each.cursor()
+    except Exception as error:
+        print("closed" in str(error))
+"""
+
+
+def test_each_async_job_has_a_connection_of_its_own_that_ends_with_it(tmp_path):
+    command = [sys.executable, "-c", ASYNC_PROGRAM]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
+    assert done.stdout.split() == ["False", "True", "True"], done.stderr

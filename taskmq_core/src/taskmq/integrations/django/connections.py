@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from typing import Any
 
-from asgiref.sync import sync_to_async
+from asgiref.sync import ThreadSensitiveContext, sync_to_async
 from django.conf import settings
 from django.db import connections
 
@@ -46,12 +46,15 @@ class _Connections(Middleware, WorkerHook):
 
     @asynccontextmanager
     async def around_async_run(self, run: Run) -> AsyncIterator[None]:
-        close = sync_to_async(_close_old)  # in the thread that runs the ORM's async queries
-        await close(run)
-        try:
+        """As for an ASGI request, the ORM's queries get a thread and a connection of their own."""
+        if run.context.app.is_eager:  # An eager job uses its caller's connections.
             yield
-        finally:
-            await close(run)
+            return
+        async with ThreadSensitiveContext():
+            try:
+                yield
+            finally:
+                await sync_to_async(connections.close_all)()
 
     def on_start(self, worker: object) -> None:
         """Close what importing the tasks has opened, before children are forked."""

@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager
 
 from taskmq import App
 from taskmq.hooks import WorkerHook
+from taskmq.logs import log_jobs
 from taskmq.scheduler import Scheduler
 from taskmq.worker import Worker
 
@@ -26,6 +27,7 @@ class _WorkerThread(WorkerHook):
 
     def __init__(self, app: App) -> None:
         config = app.config.replace(pool="asyncio", autoscale=None)
+        log_jobs(app.emitter)
         self.worker = Worker(app, config=config, hook=self)
         self.ready: Future[None] = Future()
         self.ready.set_running_or_notify_cancel()

@@ -35,7 +35,7 @@ def workers_group(app: App) -> click.Group:
             "--app": context.find_root().obj.app_path,  # It names the owner of the schedules.
             "--queues": ",".join(queues) or None,
             "--concurrency": concurrency,
-            "--pool": pool or _default_pool(app),
+            "--pool": pool,
         }
         words = [f"{option}={value}" for option, value in given.items() if value is not None]
         # Imported by name: the command line is a layer above the integrations.
@@ -50,14 +50,3 @@ def workers_group(app: App) -> click.Group:
         click.get_current_context().exit(0 if report.healthy else 1)
 
     return workers
-
-
-def _default_pool(app: App) -> str | None:
-    """The asyncio pool replaces the default pool, which cannot run ``async def`` tasks."""
-    if app.config.pool != "threads":
-        return None
-    try:
-        app.load()
-    except Exception:
-        return None  # The worker command loads the app again, and explains the error.
-    return "asyncio" if any(task.is_async for task in app.tasks) else None

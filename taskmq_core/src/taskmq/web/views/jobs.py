@@ -59,10 +59,12 @@ def job(context: Context, fields: Fields) -> dict[str, Any]:
     found = look_up(store, job_id)
     if found is None:
         raise UnknownJob(f"job {job_id} is not in the store: it was never stored, or has expired")
-    shown = data.redacted(found)
+    redaction = data.redaction(found)
+    shown = redaction.with_errors()
     queues = context.sampler.snapshot().queues
     situation = situation_of(store, shown, context.app.clock.now(), queues)
     findings = diagnose(shown, situation)
+    findings = [replace(each, text=redaction.without_secrets(each.text)) for each in findings]
     if len(findings) > MAX_FINDINGS:
         more = f"and {len(findings) - MAX_FINDINGS:,} more"
         findings[MAX_FINDINGS:] = [replace(findings[-1], text=more)]

@@ -1,0 +1,26 @@
+"""Set up the log of a worker or a scheduler."""
+
+from __future__ import annotations
+
+import argparse
+import sys
+
+from taskmq import App, logs
+
+from .output import wants_color
+
+__all__ = ["set_up_logging"]
+
+
+def set_up_logging(app: App, arguments: argparse.Namespace) -> None:
+    """Log to standard error, or through the handlers that the program has configured."""
+    log_format = arguments.log_format or app.config.log_format
+    color = log_format == "pretty" and wants_color(sys.stderr)
+    applies = logs.configure(arguments.log_level, format=log_format, stream=sys.stderr, color=color)
+    if not applies and (arguments.log_format or log_format != "pretty"):
+        sys.stderr.write(
+            f"taskmq: warning: --log-format {log_format} has no effect, because the program "
+            f"configures logging itself: give its handler taskmq.logs.{log_format.title()}Formatter"
+            "\n"
+        )
+    logs.log_jobs(app.emitter)
