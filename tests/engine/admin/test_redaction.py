@@ -36,8 +36,8 @@ def stored(request, tmp_path, monkeypatch):
 
         @app.task(name="sync", retry=Retry(max_attempts=2, base=0, jitter=False), dedup="{token}")
         def sync(*, token, shop):
-            current_task().progress({"using": token})
-            raise KeyError(token, f"{shop} refused {token}")
+            current_task().progress("SYNCING", {"using": token})
+            raise KeyError(repr(token), f"{shop} refused {token}")
 
         @app.task(name="django")
         def django(*, token):

@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import logging
 import pkgutil
+import re
 from collections.abc import Callable, Iterator
 from functools import cached_property
 from typing import Any, Protocol
@@ -34,6 +35,7 @@ ARGUMENTS = ("args", "kwargs")
 DJANGO_RESULT = {"return_value", *ARGUMENTS}
 """The keys of a ``django.tasks`` result, which repeats the job's arguments."""
 MASK = "***"
+ESCAPES = re.compile(r"""\\+(?!['"\\])|\\*(?=['"])""")
 HOOK_FAILED = "(hidden: the redaction hook failed)"
 NOT_JSON = "(hidden: only JSON can be redacted)"
 MIN_SECRET_LENGTH = 3
@@ -79,17 +81,17 @@ class Redaction:
 
     def without_secrets(self, value: Any) -> Any:
         """Text or a JSON value, without what the hook removes from the job's arguments."""
-        if not self._secrets:
+        if self._secrets is None:
             return value
         if isinstance(value, dict):
             return {self.without_secrets(k): self.without_secrets(v) for k, v in value.items()}
         if isinstance(value, (list, tuple)):
             return [self.without_secrets(item) for item in value]
-        if not isinstance(value, str):
-            return MASK if type(value) in (int, float) and str(value) in self._secrets else value
-        for secret in self._secrets:
-            value = value.replace(secret, MASK)
-        return value
+        if isinstance(value, str):
+            return self._secrets.sub(MASK, value)
+        return (
+            MASK if type(value) in (int, float) and self._secrets.fullmatch(str(value)) else value
+        )
 
     def with_errors(self) -> JobRecord:
         """The job with its failure and history redacted."""
@@ -151,8 +153,8 @@ class Redaction:
         return {name: result[name] for name in ARGUMENTS} if _is_django_result(result) else {}
 
     @cached_property
-    def _secrets(self) -> list[str]:
-        """The values that the hook removes, also as Python and JSON quote them; longest first."""
+    def _secrets(self) -> re.Pattern[str] | None:
+        """Matches the values that the hook removes, also as Python and JSON quote them."""
         removed: set[str] = set()
         for name, value in ({} if self._hook is None else self._arguments()).items():
             before = set(_leaves(value))  # read first: a hook may change its argument
@@ -160,10 +162,13 @@ class Redaction:
         forms = {
             form
             for text in removed - {NOT_JSON}
-            if len(text) >= MIN_SECRET_LENGTH
+            if len(text.strip("\\")) >= MIN_SECRET_LENGTH
             for form in (text, repr(text)[1:-1], json.dumps(text)[1:-1])
         }
-        return sorted(forms, key=len, reverse=True)
+        # Each round of quoting multiplies the backslashes.
+        parts = (ESCAPES.split(form) for form in sorted(forms, key=len, reverse=True))
+        patterns = [r"\\*".join(map(re.escape, each)) for each in parts]
+        return re.compile("|".join(patterns)) if patterns else None
 
     def _filtered(self, field: str, value: Any) -> Any:
         try:
