@@ -155,3 +155,12 @@ def test_native_features_are_refused_on_a_broker_without_a_store():
 
         with pytest.raises(ConfigError, match="need a job store"):
             once.delay(1)
+
+
+def test_a_task_that_returns_a_coroutine_fails_with_advice(app):
+    async def fetch():
+        return 1
+
+    job = app.engine.task(name="forgot")(lambda: fetch()).delay()  # a sync task
+    assert job.state == "FAILURE"
+    assert "without running it" in str(job.result)

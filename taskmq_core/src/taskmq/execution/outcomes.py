@@ -28,6 +28,7 @@ from taskmq.errors import (
 )
 from taskmq.model.deliveries import ReleaseInPlace
 from taskmq.model.failures import describe, forget_frames, text_of
+from taskmq.model.unstarted_results import LAZY_TYPES, refuse_unstarted
 from taskmq.retry import DEFAULT_RETRY, Retry, policy_of_job
 from taskmq.states import JobState
 from taskmq.transport import (
@@ -87,6 +88,8 @@ class OutcomeResolver:
     ) -> Settlement:
         """The settlement of a task that returned a value, an extension or a replacement."""
         try:
+            if type(result) in LAZY_TYPES:
+                refuse_unstarted(result, task.function)
             if type(result) is Replacement:
                 jobs = self._seal(result.calls)
                 return Delegate(delivery, jobs, result.to, result.is_retry)

@@ -15,6 +15,7 @@ from taskmq.context import active_context
 from taskmq.errors import RejectJob, RetryJob
 from taskmq.execution.outcomes import call_hook
 from taskmq.middleware import Run
+from taskmq.model.unstarted_results import LAZY_TYPES, refuse_unstarted
 from taskmq.retry import DEFAULT_RETRY
 from taskmq_celery.execution.request_state import ADDITIONS
 
@@ -75,7 +76,9 @@ class NativeRun:
         else:
             result = task.body(*args, **kwargs)
         if task.is_async:
-            return run_coroutine(self._celery_task.app, result)
+            result = run_coroutine(self._celery_task.app, result)
+        if type(result) in LAZY_TYPES:
+            refuse_unstarted(result, task.function)
         return result
 
     def _returned(self, context: CeleryContext, result: Any) -> Any:
