@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, fields, is_dataclass
 from decimal import Decimal
 from pathlib import Path, PurePosixPath
-from typing import Annotated, Literal, NamedTuple, NewType, Protocol, TypedDict
+from typing import Annotated, Any, Literal, NamedTuple, NewType, Protocol, TypedDict
 
 import attrs
 import msgspec
@@ -31,6 +31,13 @@ class Email(str):
 
 class Cents(int):
     pass
+
+
+class Price(int):
+    def __new__(cls, amount, currency="EUR"):
+        price = super().__new__(cls, amount)
+        price.currency = currency
+        return price
 
 
 class Ratio(float):
@@ -75,6 +82,12 @@ class Upload:
     file: Path
     at: pydantic.AwareDatetime
     note: str | None = None
+
+
+@dataclass
+class Note:
+    file: Path
+    extra: Any
 
 
 class Tagged(msgspec.Struct):
@@ -159,8 +172,12 @@ RESTORED = {
     "sequence": (Sequence[Path], [Path("a")]),
     "mapping": (Mapping[uuid.UUID, dt.date], {ID: NOON.date()}),
     "subclass keys": (dict[Email, int], {Email("a"): 1}),
+    "number subclass keys": (dict[Cents, int], {Cents(5): 1}),
+    "numpy false": (np.bool_, np.False_),
     "ordered dict": (OrderedDict[str, int], OrderedDict(b=1, a=2)),
     "counter": (Counter[str], Counter("aab")),
+    "ordered dict of dates": (OrderedDict[str, dt.date], OrderedDict(a=NOON.date())),
+    "counter of numbers": (Counter[int], Counter([1, 1])),
     "union": (Decimal | int, Decimal(5)),
     "union of models": (Cat | Hook, Hook(url=URL, wait=dt.timedelta(0))),
 }
@@ -176,6 +193,13 @@ SIMPLIFIED = {
     "numpy as float": (dict[str, float], {"a": np.float64(0.5)}, {"a": 0.5}),
     "numpy as bool": (bool, np.False_, False),
     "text as a path": (Path, "a", Path("a")),
+    "iterable": (Iterable[uuid.UUID], (ID,), [ID]),
+    "optional iterable": (Iterable[Path] | None, [Path("a")], [Path("a")]),
+    "any numpy integer": (np.integer, 5, np.int64(5)),
+    "any numpy float": (np.floating, np.float32(0.5), np.float64(0.5)),
+    "parsed JSON": (pydantic.Json, {"a": 1}, {"a": 1}),
+    "Any beside a path": (Note, Note(Path("a"), dt.timedelta(1)), Note(Path("a"), "P1D")),
+    "Any beside a model": (Cat | dict[str, Any], {"a": dt.timedelta(1)}, {"a": "P1D"}),
 }
 """Each arrives as its annotated type, with an equal value."""
 
@@ -185,7 +209,13 @@ REFUSED = {
     "subclass or text": (Email | str, Email("a"), "would arrive as a str"),
     "text as safe HTML": (SafeString, "<script>", "would arrive as a SafeString"),
     "look-alike models": (Cat | Dog, Dog(name="Rex"), "a Dog would arrive as a Cat"),
-    "iterable": (Iterable[Path], [Path("a")], "would arrive as a str"),
+    "nested iterable": (list[Iterable[Path]], [[Path("a")]], "would arrive as a str"),
+    "datetime as date": (dt.date, NOON, "could not convert"),
+    "fraction as int subclass": (Cents, 2.5, "a Cents cannot be made from a float"),
+    "subclass with state": (Price, Price(5, "USD"), "a Price would lose its attributes"),
+    "choice in a literal": (Literal[Size.SMALL], Size.SMALL, "a Size would arrive as a str"),
+    "any model": (pydantic.BaseModel, Cat(name="Tom"), "a Cat would arrive as a dict"),
+    "path beside Any": (Path | dict, Path("a"), "would arrive as a str"),
     "default dict": (defaultdict[str, int], defaultdict(int, a=1), "would arrive as a dict"),
     "protocol": (Named, Person("Ann"), "a Person would arrive as a dict"),
     "pydantic type in a struct": (Tagged, Tagged(NOON), "could not convert"),

@@ -2,12 +2,15 @@
 
 import dataclasses
 import datetime as dt
+import logging
 import random
+import sys
 from decimal import Decimal
 from pathlib import Path
-from typing import Optional
+from typing import ClassVar, Optional
 
 import numpy as np
+import pydantic
 import pytest
 import sqlmodel
 from tests.waiting import PATIENCE
@@ -194,3 +197,17 @@ def test_a_row_that_a_commit_has_expired_is_refused(app):
         with pytest.raises(EncodeError, match="pass its primary key"):
             take.delay(hero)
     engine.dispose()
+
+
+def test_a_class_variable_does_not_make_a_dataclass_need_a_check(app):
+    @dataclasses.dataclass
+    class Order:
+        log: ClassVar[logging.Logger]
+        number: int
+
+    assert app.task(name="take")(annotated(lambda order: None, order=Order)).type_check is None
+
+
+def test_an_annotation_that_needs_a_missing_package_still_takes_plain_values(app, monkeypatch):
+    monkeypatch.setitem(sys.modules, "email_validator", None)
+    assert arrivals(app, pydantic.EmailStr, "a@shop.example") == ["a@shop.example"] * 6

@@ -13,15 +13,25 @@ import datetime
 import decimal
 import enum
 import inspect
+import operator
 import typing
 import uuid
 from collections.abc import Callable, Mapping, Sequence
+from functools import reduce
+from types import GenericAlias
 from typing import Any
 
 import msgspec
 
 from taskmq.errors import DecodeError
-from taskmq.support.annotations import WRAPPED_TYPE, Unresolved, field_hints, hints_of, signature_of
+from taskmq.support.annotations import (
+    WRAPPED_TYPE,
+    Unresolved,
+    field_hints,
+    hints_of,
+    is_union,
+    signature_of,
+)
 
 from .type_adapters import TypeAdapters
 
@@ -173,12 +183,23 @@ def conversion_of(
     try:
         if hint is None or not needs_conversion(hint, (), adapters):
             return None
+        hint = _with_lists(hint)
         if default is None:
             hint = hint | None  # `when: datetime = None` is implicitly optional
         if adapters.decoder(hint) is None:
             msgspec.json.Decoder(hint, dec_hook=adapters.decode)
-    except (NameError, NotImplementedError, TypeError) as error:
+    except (ImportError, NameError, NotImplementedError, TypeError) as error:
         return Unresolved(inspect.formatannotation(hint), str(error))
+    return hint
+
+
+def _with_lists(hint: Any) -> Any:
+    """``list[X]`` in place of an outer ``Iterable[X]``, which msgspec does not know."""
+    inner = typing.get_args(hint)
+    if typing.get_origin(hint) is collections.abc.Iterable:
+        return GenericAlias(list, inner)
+    if is_union(hint) and tuple(map(_with_lists, inner)) != inner:
+        return reduce(operator.or_, map(_with_lists, inner))
     return hint
 
 

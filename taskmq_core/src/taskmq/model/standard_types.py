@@ -6,12 +6,20 @@ No library is imported here: a value of its type shows that the program has impo
 from __future__ import annotations
 
 import enum
+import json
 import sys
 from collections import Counter, OrderedDict
 from collections.abc import Iterator
 from typing import Any
 
-__all__ = ["DICT_TYPES", "advice_for", "is_restored_from_text", "is_scalar_type", "plain_scalar"]
+__all__ = [
+    "DICT_TYPES",
+    "advice_for",
+    "is_restored_from_text",
+    "is_scalar_type",
+    "plain_scalar",
+    "restore_scalar",
+]
 
 SCALARS = (str, int, float)
 TEXT_TYPES = {
@@ -21,6 +29,13 @@ TEXT_TYPES = {
 """By module: classes that travel as ``str(value)`` and are restored by ``kind(text)``."""
 DICT_TYPES = (OrderedDict, Counter)
 NUMPY_SCALARS = ("integer", "floating", "bool_")
+NUMPY_ABSTRACT = {
+    "floating": "float64",
+    "integer": "int64",
+    "signedinteger": "int64",
+    "unsignedinteger": "uint64",
+}
+"""The type that stands in for each of numpy's classes that have no instances of their own."""
 
 
 def _is_subclass(kind: type, module: str, *names: str) -> bool:
@@ -49,6 +64,23 @@ def plain_scalar(value: Any) -> Any:
     if isinstance(value, (int, float)):
         return int.__int__(value) if isinstance(value, int) else float.__float__(value)
     return float(value) if _is_subclass(type(value), "numpy", "floating") else value.item()
+
+
+def restore_scalar(kind: type, value: Any) -> Any:
+    """The reverse of `plain_scalar`. Raises ``TypeError`` rather than round a value."""
+    if issubclass(kind, str):
+        accepted: tuple[type, ...] = (str,)
+    elif issubclass(kind, float) or _is_subclass(kind, "numpy", "floating"):
+        accepted = (int, float)
+    else:
+        accepted = (int,)
+    if isinstance(value, str) and str not in accepted:  # a dict's key, or a stream's field
+        value = json.loads(value)
+    if not isinstance(value, accepted):
+        raise TypeError(f"a {kind.__name__} cannot be made from a {type(value).__name__}")
+    if kind.__module__ == "numpy" and kind.__name__ in NUMPY_ABSTRACT:
+        kind = vars(sys.modules["numpy"])[NUMPY_ABSTRACT[kind.__name__]]
+    return kind(value)
 
 
 def is_restored_from_text(kind: type) -> bool:

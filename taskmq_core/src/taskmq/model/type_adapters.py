@@ -9,13 +9,20 @@ import sys
 import typing
 from collections.abc import Callable
 from dataclasses import dataclass
+from types import GenericAlias
 from typing import Any
 
 import msgspec
 
 from taskmq.support.annotations import parts_of
 
-from .standard_types import DICT_TYPES, is_restored_from_text, is_scalar_type, plain_scalar
+from .standard_types import (
+    DICT_TYPES,
+    is_restored_from_text,
+    is_scalar_type,
+    plain_scalar,
+    restore_scalar,
+)
 
 __all__ = ["TypeAdapter", "TypeAdapters"]
 
@@ -47,7 +54,9 @@ def _construct(hint: Any, value: Any) -> Any:
 
 
 STANDARD = (
-    TypeAdapter(handles=is_scalar_type, encode=plain_scalar, decode=_construct, is_checked=True),
+    TypeAdapter(
+        handles=is_scalar_type, encode=plain_scalar, decode=restore_scalar, is_checked=True
+    ),
     TypeAdapter(handles=is_restored_from_text, encode=str, decode=_construct, is_checked=True),
     TypeAdapter(handles=DICT_TYPES.__contains__, encode=dict, decode=_construct, is_checked=True),
 )
@@ -71,7 +80,7 @@ class TypeAdapters:
         for adapter in self._adapters:
             if adapter.handles(kind):
                 return adapter
-        is_model = any(base.__module__ in PYDANTIC_BASES for base in kind.__mro__)
+        is_model = any(base.__module__ in PYDANTIC_BASES for base in kind.__mro__[1:])
         if is_model or _is_pydantic_type(kind):
             pydantic = importlib.import_module("taskmq.integrations.pydantic")
             found: TypeAdapter = pydantic.MODELS if is_model else pydantic.VALUES
@@ -113,6 +122,9 @@ class TypeAdapters:
         adapter = self.find(kind)
         if adapter is None:
             raise NotImplementedError(hint)
+        if kind in DICT_TYPES and (inner := typing.get_args(hint)):
+            items = GenericAlias(dict, (*inner, int)[:2])  # a Counter names only its keys
+            value = msgspec.convert(value, items, str_keys=True, dec_hook=self.decode)
         return adapter.decode(hint, value)
 
 
@@ -125,5 +137,9 @@ def _outer_types(hint: Any) -> list[Any]:
 def _is_pydantic_type(kind: type) -> bool:
     """Whether pydantic alone knows the class, as with ``AwareDatetime`` and ``HttpUrl``."""
     if issubclass(kind, enum.Enum) or dataclasses.is_dataclass(kind):
+        return False
+    if kind.__module__ in PYDANTIC_BASES:  # BaseModel itself does not say which model to make
+        return False
+    if (kind.__module__, kind.__name__) == ("pydantic.types", "Json"):  # its values are parsed
         return False
     return hasattr(kind, "__get_pydantic_core_schema__") and "pydantic" in sys.modules

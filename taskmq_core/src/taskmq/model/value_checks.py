@@ -7,6 +7,7 @@ the value is encoded, decoded and compared before it is sent.
 from __future__ import annotations
 
 import dataclasses
+import datetime
 import enum
 import inspect
 from collections.abc import Callable, Mapping, Sequence
@@ -19,7 +20,7 @@ from taskmq.errors import DecodeError, EncodeError
 from taskmq.support.annotations import Unresolved, has_alternatives, hints_of, parts_of
 
 from .argument_conversion import BUILT_IN, PLAIN, Parameters, conversion_of, convert
-from .standard_types import plain_scalar
+from .standard_types import is_scalar_type, plain_scalar
 from .type_adapters import TypeAdapters
 
 __all__ = ["ArgumentCheck", "ValueCheck", "argument_check", "result_check"]
@@ -37,8 +38,10 @@ class ValueCheck:
     def __init__(self, written: Any, conversion: Any, adapters: TypeAdapters) -> None:
         self._written, self._conversion, self._adapters = written, conversion, adapters
         self.converts = conversion is not None and not isinstance(conversion, Unresolved)
-        self._named = {part for part in parts_of(written) if isinstance(part, type)}
+        parts = list(parts_of(written))
+        self._named = {part for part in parts if isinstance(part, type)}
         """The classes that the annotation names."""
+        self._named |= {type(part) for part in parts if isinstance(part, enum.Enum)}  # in a Literal
 
     def problem(self, value: Any, codecs: CodecRegistry, codec: str | None) -> str | None:
         """Describe how ``value`` would change. Raises `EncodeError` if it cannot be encoded."""
@@ -67,6 +70,8 @@ class ValueCheck:
         """Describe the first part of a value whose type changes against its annotation."""
         if not self._may_arrive_as(sent, received):
             return f"a {type(sent).__name__} would arrive as a {type(received).__name__}"
+        if type(sent) is type(received) and _attributes(sent) != _attributes(received):
+            return f"a {type(sent).__name__} would lose its attributes"
         if type(sent) in PLAIN or isinstance(sent, dict) != isinstance(received, dict):
             return None
         changes = map(self._changed_type, _items(sent), _items(received))
@@ -83,9 +88,19 @@ class ValueCheck:
             return isinstance(sent, list) or type(sent) is tuple
         if type(sent) in self._named:
             return False
+        if object in self._named and not self._is_subclass_of_named(type(sent)):
+            return True  # under Any, a value arrives as decoded
         plain = sent.value if isinstance(sent, enum.Enum) else plain_scalar(sent)
         is_equal = isinstance(sent, type(received)) or not isinstance(sent, enum.Enum)
         return is_equal and isinstance(plain, type(received))
+
+    def _is_subclass_of_named(self, kind: type) -> bool:
+        return not self._named.isdisjoint(set(kind.__mro__) - {object, *JSON_TYPES})
+
+
+def _attributes(value: Any) -> dict[str, Any]:
+    """The state that a subclass of ``str``, ``int`` or ``float`` adds to its plain value."""
+    return getattr(value, "__dict__", {}) if is_scalar_type(type(value)) else {}
 
 
 def _items(value: Any) -> Sequence[Any]:
@@ -115,6 +130,8 @@ def _is_inexact(written: Any, conversion: Any, adapters: TypeAdapters) -> bool:
     guesses = conversion is not None and adapters.decoder(conversion) is not None
     for part in parts_of(written):
         if guesses and has_alternatives(part):
+            return True
+        if part is datetime.date:  # A datetime passes type checkers, but does not convert.
             return True
         if not isinstance(part, type) or part in JSON_TYPES:
             continue

@@ -16,6 +16,7 @@ __all__ = [
     "field_hints",
     "has_alternatives",
     "hints_of",
+    "is_union",
     "parts_of",
     "signature_of",
 ]
@@ -76,27 +77,33 @@ def hints_of(
 def field_hints(kind: type) -> list[Any]:
     """The types of the fields of a class; one `Unresolved` if they cannot be read."""
     try:
-        return list(typing.get_type_hints(kind).values())
+        hints = typing.get_type_hints(kind).values()
     except Exception as error:
         return [Unresolved(kind.__name__, str(error))]
+    return [each for each in hints if typing.get_origin(each) is not typing.ClassVar]
 
 
 def has_alternatives(hint: Any) -> bool:
     """Whether it is a union of several types other than ``None``."""
-    return _is_union(hint) and sum(each is not type(None) for each in typing.get_args(hint)) > 1
+    return is_union(hint) and sum(each is not type(None) for each in typing.get_args(hint)) > 1
 
 
-def _is_union(hint: Any) -> bool:
+def is_union(hint: Any) -> bool:
+    """Whether it is ``Union[A, B]`` or ``A | B``."""
     return typing.get_origin(hint) in (typing.Union, types.UnionType)
 
 
 def parts_of(hint: Any, seen: tuple[Any, ...] = ()) -> Iterator[Any]:
     """Each type in an annotation, also in the fields of records. ``list[int]`` gives ``list`` and
-    ``int``, and a union gives itself and its members."""
-    if any(hint is each for each in seen) or hint is Any:
+    ``int``, a union gives itself and its members, and ``object`` stands for any open type."""
+    if any(hint is each for each in seen):
         return
     origin, inner = typing.get_origin(hint), list(typing.get_args(hint))
-    kind = hint if origin is None or _is_union(hint) else origin
+    if hint is Any:
+        hint = object
+    elif not inner and (origin or hint) in (list, dict):
+        inner = [object]
+    kind = hint if origin is None or is_union(hint) else origin
     if origin is typing.Annotated:
         inner = inner[:1]
     else:
