@@ -73,3 +73,15 @@ def test_each_async_job_has_a_connection_of_its_own_that_ends_with_it(tmp_path):
     command = [sys.executable, "-c", ASYNC_PROGRAM]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
     assert done.stdout.split() == ["False", "True", "True"], done.stderr
+
+
+def test_the_query_log_of_debug_mode_is_cleared_between_jobs(tmp_path):
+    program = (
+        PROGRAM.replace("settings.configure(", "settings.configure(DEBUG=True, ")
+        .replace("connection.ensure_connection()", "connection.cursor().execute('SELECT 1')")
+        .replace("seen.append(connection.connection)", "seen.append(len(connection.queries))")
+        .replace("seen[0] is seen[1], seen[2] is seen[3]", "*seen")
+    )
+    command = [sys.executable, "-c", program]
+    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
+    assert done.stdout.split() == ["1", "1", "1", "2"], done.stderr

@@ -9,7 +9,7 @@ from typing import Any
 
 from asgiref.sync import ThreadSensitiveContext, sync_to_async
 from django.conf import settings
-from django.db import connections
+from django.db import connections, reset_queries
 
 from taskmq import App, Middleware
 from taskmq.hooks import WorkerHook
@@ -75,6 +75,7 @@ def _close_old(run: Run) -> None:
     if not run.context.app.is_eager:  # An eager job uses its caller's connections.
         for connection in _idle_connections():
             connection.close_if_unusable_or_obsolete()
+        reset_queries()  # With DEBUG, a connection keeps the text of its last 9,000 queries.
 
 
 def _idle_connections() -> list[Any]:
