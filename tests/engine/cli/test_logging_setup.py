@@ -1,11 +1,13 @@
 """A worker's log is complete whichever way the program configures logging."""
 
+import builtins
 import subprocess
 import sys
 import traceback
 
 import pytest
 
+from taskmq.model.failures import describe
 from taskmq.support.remote_traceback import rebuild_exception
 
 PROGRAM = """
@@ -80,3 +82,61 @@ def test_any_traceback_text_gives_an_exception_that_can_be_formatted(text):
     error = rebuild_exception("shop.errors.Refused", "no", text)
     assert traceback.format_exception_only(error) == ["shop.errors.Refused: no\n"]
     assert len(list(traceback.walk_tb(error.__traceback__))) <= 100
+
+
+def raised(function):
+    try:
+        function()
+    except Exception as error:
+        return error
+    raise AssertionError("nothing was raised")
+
+
+def rebuilt(error):
+    failure = describe(error)
+    return rebuild_exception(failure.type, failure.message, failure.traceback)
+
+
+def last_frame(error):
+    return list(traceback.walk_tb(error.__traceback__))[-1][0]
+
+
+def look_up():
+    return {}["order"]
+
+
+def charge():
+    try:
+        try:
+            look_up()
+        except KeyError:
+            int("x")
+    except ValueError as error:
+        raise OSError("refused") from error
+
+
+def test_a_rebuilt_exception_has_its_causes_and_its_modules():
+    error = rebuilt(raised(charge))
+    first = error.__cause__.__context__
+    chain = [(type(each).__name__, str(each)[:7]) for each in (error, error.__cause__, first)]
+    assert chain == [("OSError", "refused"), ("ValueError", "invalid"), ("KeyError", "'order'")]
+    assert last_frame(first).f_code.co_name == "look_up"
+    assert last_frame(error).f_globals["__name__"] == __name__
+
+
+@pytest.mark.skipif(sys.version_info < (3, 11), reason="needs exception groups")
+def test_a_rebuilt_exception_group_has_its_frames_and_shows_its_members():
+    def gather():
+        raise builtins.ExceptionGroup("tasks failed", [raised(charge)])
+
+    error = rebuilt(raised(gather))
+    assert last_frame(error).f_code.co_name == "gather"
+    assert "OSError: refused" in "".join(traceback.format_exception(error))
+
+
+@pytest.mark.parametrize("flush", ["print('flushed', file=sys.stderr)", "int('flushed')"])
+def test_a_child_process_flushes_sentry_before_it_exits(tmp_path, flush):
+    (tmp_path / "sentry_sdk.py").write_text(f"import sys\ndef flush(): {flush}")
+    _, log = log_of_failure(tmp_path, "import sentry_sdk", "--pool", "processes", "-c", "1")
+    assert "flushed" in log
+    assert "stopped: 1 job" in log

@@ -95,6 +95,7 @@ class Child:
                 self._flush()  # The last job's outcome must not wait for the shutdown.
             lifespans.stop(self._settings.config.shutdown_timeout)
             self._settings.call_hooks("on_child_stop")
+            _flush_sentry()
             self._report(Exiting(self._exit_reason or "retired"))
             self._flush()
             logging.shutdown()
@@ -286,3 +287,12 @@ def _read(sock: socket.socket, size: int) -> bytearray | None:
             return None
         received += count
     return buffer
+
+
+def _flush_sentry() -> None:
+    """Sentry sends its last events from ``atexit``, which a child skips."""
+    if (sentry := sys.modules.get("sentry_sdk")) is not None:
+        try:
+            sentry.flush()
+        except Exception:
+            logger.exception("child %d could not send its Sentry events", os.getpid())
