@@ -1,6 +1,7 @@
 """What the hook removes from a job's arguments shows on no page and in no command's output."""
 
 import json
+import threading
 
 import pytest
 from starlette.testclient import TestClient
@@ -89,3 +90,80 @@ def test_a_hook_that_cannot_be_imported_shows_nothing(stored, capsys, monkeypatc
     shown = capsys.readouterr()
     assert shown.out == ""
     assert "cannot import the redact function 'nowhere:redact'" in shown.err
+
+
+@pytest.fixture
+def app(tmp_path, monkeypatch):
+    monkeypatch.setenv("TASKMQ_TRANSPORT", f"sqlite:///{tmp_path}/jobs.db")
+    monkeypatch.setenv("TASKMQ_REDACT", HOOK)
+    with App(Config.from_env()) as made:
+
+        @made.task(name="login", retry=Retry(max_attempts=2, base=0, jitter=False))
+        def login(*, token, failures):
+            if current_task().attempt <= failures:
+                raise ValueError(f"refused {token}")
+            return f"accepted {token}" if failures == 0 else None
+
+        yield made
+
+
+def inspected(job_id, capsys):
+    assert main(["inspect", job_id, "--json"]) == 0
+    return capsys.readouterr().out
+
+
+def test_the_history_of_a_job_that_succeeded_keeps_only_the_error_type(app, capsys):
+    job = app.tasks["login"].delay(token=SECRET, failures=1)
+    Worker(app).run_until_idle(PATIENCE)
+    shown = inspected(job.id, capsys)
+    assert "hunter2" not in shown
+    assert "ValueError: (hidden" in shown
+
+
+def test_a_long_secret_is_masked_where_the_store_has_truncated_it(app, capsys):
+    job = app.tasks["login"].delay(token="hunter2" + "0123456789" * 200, failures=2)
+    Worker(app).run_until_idle(PATIENCE)
+    shown = inspected(job.id, capsys)
+    assert "hunter2" not in shown
+    assert "0123456789" not in shown
+
+
+def test_a_secret_that_a_workflow_passes_in_is_masked(app, capsys):
+    flow = Workflow("flow")
+    token = flow.add(app.task(name="token")(lambda: SECRET))
+    flow.add(app.tasks["login"], token=token, failures=2)
+    flow.submit()
+    Worker(app).run_until_idle(PATIENCE)
+    (letter,) = app.dead_letters.list(task="login")
+    shown = inspected(letter.id, capsys)
+    assert "hunter2" not in shown
+    assert "refused ***" in shown
+
+
+@pytest.mark.parametrize("how", [f"--timeout={PATIENCE}", "--local"])
+@pytest.mark.parametrize(("failures", "expected"), [(0, "accepted ***"), (2, "refused ***")])
+def test_call_does_not_repeat_the_secret(app, capsys, how, failures, expected):
+    keywords = json.dumps({"token": SECRET, "failures": failures})
+    words = ["call", "login", "--app", "shop", "--kwargs", keywords, how, "--traceback"]
+    worker = Worker(app)
+    running = threading.Thread(target=worker.run)
+    running.start()
+    try:
+        main(words, app=app)
+    finally:
+        worker.stop()
+        running.join(PATIENCE)
+    shown = "".join(capsys.readouterr())
+    assert "hunter2" not in shown
+    assert expected in shown
+
+
+def test_the_variable_applies_to_an_app_that_does_not_read_the_environment(app, capsys):
+    job = app.tasks["login"].delay(token=SECRET, failures=0)
+    with App(Config(transport=app.config.transport)) as other:
+        assert main(["inspect", job.id, "--app", "shop"], app=other) == 0
+        with TestClient(create_app(other), "http://localhost", client=("127.0.0.1", 1)) as client:
+            page = client.get(f"/jobs/{job.id}").text
+    for shown in (capsys.readouterr().out, page):
+        assert "***" in shown
+        assert "hunter2" not in shown

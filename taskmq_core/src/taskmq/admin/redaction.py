@@ -8,20 +8,29 @@ from __future__ import annotations
 
 import json
 import logging
+import os
 import pkgutil
-import re
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import cached_property
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 from msgspec.structs import replace
 
 from taskmq.codec import BUILT_IN, JSON, SKIPPED, Payload
+from taskmq.config import Config
 from taskmq.envelope import Envelope, load
 from taskmq.errors import ConfigError, TaskmqError
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.records import JobRecord
+from taskmq.support.environment import variable_value
+from taskmq.transport import Transport
+
+if TYPE_CHECKING:
+    from taskmq.payloads import Offload
+
+from .secret_masking import MASK, Secrets
 
 __all__ = ["JSON_CODECS", "Redact", "Redaction", "load_hook"]
 
@@ -34,22 +43,30 @@ JSON_CODECS = BUILT_IN | {"kombu-json"}
 ARGUMENTS = ("args", "kwargs")
 DJANGO_RESULT = {"return_value", *ARGUMENTS}
 """The keys of a ``django.tasks`` result, which repeats the job's arguments."""
-MASK = "***"
-ESCAPES = re.compile(r"""\\+(?!['"\\])|\\*(?=['"])""")
 HOOK_FAILED = "(hidden: the redaction hook failed)"
 NOT_JSON = "(hidden: only JSON can be redacted)"
-MIN_SECRET_LENGTH = 3
-"""Shorter values occur in any text by chance."""
+NO_ARGUMENTS = "(hidden: it may repeat arguments that are no longer stored)"
 
 
 class PayloadSource(Protocol):
-    """The part of `taskmq.App` that loads offloaded arguments."""
+    """The part of `taskmq.App` that loads offloaded arguments and the results of dependencies."""
+
+    @property
+    def transport(self) -> Transport: ...
+
+    @property
+    def offload(self) -> Offload | None: ...
 
     def fetch(self, envelope: Envelope) -> Envelope: ...
 
 
-def load_hook(spec: str | None) -> Redact | None:
-    """Import the ``module:function`` of `Config.redact`. Raises `ConfigError`."""
+def load_hook(config: Config) -> Redact | None:
+    """Import the ``module:function`` of `Config.redact`. Raises `ConfigError`.
+
+    ``TASKMQ_REDACT`` also applies to a config that does not come from the environment, such as a
+    Celery app's: to ignore it would show secrets.
+    """
+    spec = config.redact or variable_value(os.environ, "TASKMQ_REDACT")
     if spec is None:
         return None
     try:
@@ -64,8 +81,17 @@ def load_hook(spec: str | None) -> Redact | None:
 class Redaction:
     """Redacts the fields of one job. Without a hook, it changes nothing."""
 
-    def __init__(self, app: PayloadSource, hook: Redact | None, job: JobRecord) -> None:
+    def __init__(
+        self,
+        app: PayloadSource,
+        hook: Redact | None,
+        job: JobRecord,
+        *,
+        arguments: dict[str, Any] | None = None,
+    ) -> None:
+        """``arguments`` has ``args`` and ``kwargs`` as JSON values, in place of the job's own."""
         self._app, self._hook, self._job = app, hook, job
+        self._given = None if arguments is None else json.dumps(arguments)
 
     def value(self, field: str, value: Any) -> Any:
         """A field's JSON value or text, as it may be shown."""
@@ -81,17 +107,15 @@ class Redaction:
 
     def without_secrets(self, value: Any) -> Any:
         """Text or a JSON value, without what the hook removes from the job's arguments."""
-        if self._secrets is None:
+        if not self._secrets:
             return value
         if isinstance(value, dict):
             return {self.without_secrets(k): self.without_secrets(v) for k, v in value.items()}
         if isinstance(value, (list, tuple)):
             return [self.without_secrets(item) for item in value]
         if isinstance(value, str):
-            return self._secrets.sub(MASK, value)
-        return (
-            MASK if type(value) in (int, float) and self._secrets.fullmatch(str(value)) else value
-        )
+            return self._secrets.mask(value)
+        return MASK if type(value) in (int, float) and str(value) in self._secrets else value
 
     def with_errors(self) -> JobRecord:
         """The job with its failure and history redacted."""
@@ -101,16 +125,27 @@ class Redaction:
             trace = self.text("traceback", failure.traceback)
             args = tuple(self.text("error", each) for each in failure.args)
             failure = replace(failure, message=message, traceback=trace, args=args)
-        history = [replace(each, detail=self.text("error", each.detail)) for each in job.history]
+        history = [replace(each, detail=self._detail(each.detail)) for each in job.history]
         return replace(job, failure=failure, history=tuple(history))
+
+    def _detail(self, text: str) -> str:
+        """The text of a history entry. A success deletes the arguments that would mask it."""
+        kind, _, message = text.partition(": ")
+        if message and self._hook is not None and not self._job.envelope and not self._arguments():
+            return f"{kind}: {NO_ARGUMENTS}"
+        return self.text("error", text)
+
+    def result(self, payload: Payload) -> Payload:
+        """A result, for display only."""
+        if self._hook is None or payload.codec == SKIPPED:
+            return payload
+        return Payload(JSON, self._encoded("result", self._loaded(payload)))
 
     def record(self) -> JobRecord:
         """The whole job, for display only."""
         if self._hook is None:
             return self._job
-        result = self._job.result
-        if result is not None and result.codec != SKIPPED:
-            result = Payload(JSON, self._encoded("result", result))
+        result = self._job.result and self.result(self._job.result)
         held = self._job.held
         if held is not None:
             held = replace(
@@ -147,32 +182,56 @@ class Redaction:
             return None
 
     def _arguments(self) -> dict[str, Any]:
+        if self._given is not None:
+            return dict(json.loads(self._given))
         if self._envelope is not None:
             return {name: _parsed(each) for name, each in _payloads(self._envelope).items()}
-        result: Any = None if self._job.result is None else _parsed(self._job.result)
+        result: Any = None if self._job.result is None else _parsed(self._loaded(self._job.result))
         return {name: result[name] for name in ARGUMENTS} if _is_django_result(result) else {}
 
-    @cached_property
-    def _secrets(self) -> re.Pattern[str] | None:
-        """Matches the values that the hook removes, also as Python and JSON quote them."""
-        removed: set[str] = set()
-        for name, value in ({} if self._hook is None else self._arguments()).items():
-            before = set(_leaves(value))  # read first: a hook may change its argument
-            removed |= before - set(_leaves(self._filtered(name, value)))
-        forms = {
-            form
-            for text in removed - {NOT_JSON}
-            if len(text.strip("\\")) >= MIN_SECRET_LENGTH
-            for form in (text, repr(text)[1:-1], json.dumps(text)[1:-1])
-        }
-        # Each round of quoting multiplies the backslashes.
-        parts = (ESCAPES.split(form) for form in sorted(forms, key=len, reverse=True))
-        patterns = [r"\\*".join(map(re.escape, each)) for each in parts]
-        return re.compile("|".join(patterns)) if patterns else None
+    def _removed(self, field: str, value: Any, task: str | None = None) -> set[str]:
+        before = set(_leaves(value))  # read first: a hook may change its argument
+        return before - set(_leaves(self._filtered(field, value, task)))
 
-    def _filtered(self, field: str, value: Any) -> Any:
+    def _removed_from_inputs(self) -> Iterator[str]:
+        """What the hook removes from the results that a workflow passes in as arguments."""
+        inputs = (
+            [each for each in self._envelope.after if each.into is not None]
+            if self._envelope
+            else []
+        )
+        sources = self._app.transport.get([each.job for each in inputs]) if inputs else []
+        for dependency, source in zip(inputs, sources, strict=True):
+            if source is None or source.result is None:
+                continue
+            result, into = self._loaded(source.result), dependency.into
+            yield from self._removed("result", _parsed(result), source.task)
+            value = [_parsed(result)] if dependency.collect else _parsed(result)
+            if isinstance(into, int):
+                given = self._arguments()["args"]
+                padded = [*(given if isinstance(given, list) else ()), *[None] * into]
+                yield from self._removed("args", [*padded[:into], value])
+            else:
+                yield from self._removed("kwargs", {into: value})
+
+    def _loaded(self, result: Payload) -> Payload:
+        if result.codec == OFFLOADED and self._app.offload is not None:
+            with suppress(TaskmqError):
+                return self._app.offload.fetch_result(result)
+        return result
+
+    @cached_property
+    def _secrets(self) -> Secrets:
+        if self._hook is None:
+            return Secrets(())
+        removed = set(self._removed_from_inputs())
+        for name, value in self._arguments().items():
+            removed |= self._removed(name, value)
+        return Secrets(removed - {NOT_JSON})
+
+    def _filtered(self, field: str, value: Any, task: str | None = None) -> Any:
         try:
-            return value if self._hook is None else self._hook(self._job.task, field, value)
+            return value if self._hook is None else self._hook(task or self._job.task, field, value)
         except Exception as error:  # its message may quote the secret
             logger.warning("The redaction hook raised %s for %s", type(error).__name__, field)
             return HOOK_FAILED

@@ -11,14 +11,19 @@ import msgspec
 from taskmq import App, Call, ConfigError, Result, Task
 from taskmq.admin.diagnosis import diagnose
 from taskmq.admin.jobs import situation_of
+from taskmq.admin.redaction import Redaction, load_hook
+from taskmq.codec import Payload
 from taskmq.envelope import Envelope
-from taskmq.errors import ResultTimeout, UnknownTask
+from taskmq.errors import RemoteError, ResultTimeout, UnknownTask
 from taskmq.execution.executor import Executor
+from taskmq.records import JobRecord
+from taskmq.states import JobState
 from taskmq.support.text import printable
 from taskmq.transport import Ack, DeadLetter, Defer, Delivery, RetryLater, Settlement
 
 from .app_loading import open_app
 from .exits import CommandFailed, Exit
+from .job import redaction_of
 from .offloaded import shown_result
 from .output import Printer
 from .values import parse_instant, parse_json, payload_text
@@ -32,14 +37,15 @@ def call(arguments: argparse.Namespace) -> int:
     """Submit the job, or run it in this process with ``--local``."""
     app = open_app(arguments)
     request = _request(app, arguments)
+    redaction = _redaction(app, request)
     if arguments.local:
-        return _run_locally(app, app.seal(request, app.clock.now()).envelope)
+        return _run_locally(app, redaction, app.seal(request, app.clock.now()).envelope)
     result = request.submit()
     if not result.created:
         sys.stderr.write(f"taskmq: {result.id} already has that key; no new job was stored\n")
     if arguments.wait or arguments.timeout is not None:
         sys.stderr.write(f"taskmq: job {result.id}\n")
-        return _wait_for(app, result, arguments.timeout)
+        return _wait_for(app, redaction, result, arguments.timeout)
     Printer().line(result.id)
     return Exit.OK
 
@@ -71,21 +77,50 @@ def _find(app: App, name: str) -> Task[..., Any]:
         raise UnknownTask(f"{error} (the app has: {known}{more})") from None
 
 
-def _wait_for(app: App, result: Result[Any], timeout: float | None) -> int:
+def _wait_for(app: App, redaction: Redaction, result: Result[Any], timeout: float | None) -> int:
     try:
         value = result.get(timeout)
+    except RemoteError as error:
+        message = redaction.text("error", error.message)
+        trace = redaction.text("traceback", error.traceback)
+        raise RemoteError(error.type, message, trace, error.reason) from None
     except ResultTimeout as error:
         record = result.record
         situation = situation_of(app.transport, record, app.clock.now()) if record else None
-        why = f": {diagnose(record, situation)[0].text}" if situation else ""
-        raise CommandFailed(f"{error}{why}", Exit.TIMEOUT) from error
+        readable = record and redaction_of(app, record).with_errors()
+        why = f": {diagnose(readable, situation)[0].text}" if situation else ""
+        raise CommandFailed(redaction.without_secrets(f"{error}{why}"), Exit.TIMEOUT) from error
     record = result.record
     kept = record.result if record else None
-    Printer().line(payload_text(shown_result(app, kept)) if kept else repr(value))
+    Printer().line(_result_text(app, redaction, kept) if kept else repr(value))
     return Exit.OK
 
 
-def _run_locally(app: App, envelope: Envelope) -> int:
+def _redaction(app: App, request: Call[Any]) -> Redaction:
+    """Redacts with the arguments of the command, because a success deletes the stored ones."""
+    arguments = {"args": list(request.args), "kwargs": dict(request.kwargs)}
+    job = JobRecord(
+        id="",
+        task=request.task.name,
+        queue="",
+        state=JobState.UNKNOWN,
+        priority=0,
+        attempt=1,
+        deliveries=0,
+        reclaims=0,
+        max_deliveries=0,
+        enqueued_at=0,
+        visible_at=0,
+        envelope=b"",
+    )
+    return Redaction(app, load_hook(app.config), job, arguments=arguments)
+
+
+def _result_text(app: App, redaction: Redaction, result: Payload) -> str:
+    return payload_text(redaction.result(shown_result(app, result)))
+
+
+def _run_locally(app: App, redaction: Redaction, envelope: Envelope) -> int:
     """Run the job through the executor, as a worker would, without storing it."""
     delivery = Delivery(
         job_id=envelope.id,
@@ -102,15 +137,15 @@ def _run_locally(app: App, envelope: Envelope) -> int:
     settlement = Executor(app, worker="taskmq call --local").execute(delivery).settlement
     if isinstance(settlement, Ack):
         kept = settlement.result
-        Printer().line(payload_text(shown_result(app, kept)) if kept else "null")
+        Printer().line(_result_text(app, redaction, kept) if kept else "null")
         return Exit.OK
-    raise CommandFailed(_describe_settlement(settlement))
+    raise CommandFailed(_describe_settlement(settlement, redaction))
 
 
-def _describe_settlement(settlement: Settlement) -> str:
+def _describe_settlement(settlement: Settlement, redaction: Redaction) -> str:
     """Describe the settlement that a worker would have stored, with the traceback."""
     if isinstance(settlement, (DeadLetter, RetryLater)):
-        sys.stderr.write(printable(settlement.failure.traceback))
+        sys.stderr.write(printable(redaction.text("traceback", settlement.failure.traceback)))
     if isinstance(settlement, RetryLater):
         return f"attempt 1 failed; a worker would try again in {settlement.delay:.1f} s"
     if isinstance(settlement, DeadLetter):

@@ -27,7 +27,7 @@ MAX_RAW_BYTES = 200
 
 def redaction_of(app: App, job: JobRecord) -> Redaction:
     """Applies `Config.redact` to a job. Raises `ConfigError`."""
-    return Redaction(app, load_hook(app.config.redact), job)
+    return Redaction(app, load_hook(app.config), job)
 
 
 def show_facts(stored: JobRecord, printer: Printer, app: App) -> None:
@@ -115,7 +115,7 @@ def progress_of(app: App, job: JobRecord) -> Progress | None:
         found = app.result(job.id).progress
     except MessageError:
         return None
-    if found is None or app.config.redact is None:
+    if found is None or load_hook(app.config) is None:
         return found
     meta = msgspec.json.decode(app.codecs.encode(found.meta).data)
     return msgspec.structs.replace(found, meta=redaction_of(app, job).value("progress", meta))

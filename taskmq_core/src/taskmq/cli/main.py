@@ -9,6 +9,7 @@ import traceback
 from collections.abc import Sequence
 
 from taskmq import App, Config
+from taskmq.support.environment import variable_value
 
 from .exits import Exit, exit_for, one_line
 from .parser import build_parser
@@ -37,7 +38,7 @@ def main(argv: Sequence[str] | None = None, *, app: App | None = None) -> int:
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return Exit.PIPE
     except Exception as error:
-        if os.environ.get("TASKMQ_DEBUG") or (arguments and arguments.traceback):
+        if variable_value(os.environ, "TASKMQ_DEBUG") or (arguments and arguments.traceback):
             traceback.print_exc()
         sys.stderr.write(f"taskmq: error: {one_line(error)}\n")
         return exit_for(error)

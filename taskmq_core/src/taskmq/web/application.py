@@ -79,7 +79,7 @@ def create_app(
     policy = AccessPolicy(password, authenticate, allowed_hosts, read_only)
     sampler = Sampler(engine)
     endpoints = Endpoints(
-        Context(engine, sampler, JobData(engine, redact or load_hook(engine.config.redact)))
+        Context(engine, sampler, JobData(engine, redact or load_hook(engine.config)))
     )
 
     @asynccontextmanager

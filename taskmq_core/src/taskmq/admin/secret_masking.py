@@ -1,0 +1,63 @@
+"""Mask known secrets in text, also where they were quoted or cut short."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Iterator
+
+__all__ = ["MASK", "Secrets"]
+
+MASK = "***"
+ESCAPES = re.compile(r"""\\+(?!['"\\])|\\*(?=['"])""")
+MIN_SECRET_LENGTH = 3
+"""Shorter values occur in any text by chance."""
+MIN_PART_LENGTH = 12
+"""Stores and libraries truncate error messages, so each end of a long secret is masked too."""
+
+
+class Secrets:
+    """A set of secret texts. It is false if it is empty."""
+
+    def __init__(self, texts: Iterable[str]) -> None:
+        forms = {
+            form
+            for text in texts
+            if len(text.strip("\\")) >= MIN_SECRET_LENGTH
+            for form in (text, repr(text)[1:-1], json.dumps(text)[1:-1])
+        }
+        self._forms = sorted(forms, key=len, reverse=True)
+        # Each round of quoting multiplies the backslashes.
+        patterns = (r"\\*".join(map(re.escape, ESCAPES.split(form))) for form in self._forms)
+        self._pattern = re.compile("|".join(patterns) or "(?!)")
+
+    def __bool__(self) -> bool:
+        return bool(self._forms)
+
+    def __contains__(self, text: str) -> bool:
+        return text in self._forms
+
+    def mask(self, text: str) -> str:
+        """``text`` with `MASK` in place of each secret."""
+        text = _mask_prefixes(self._pattern.sub(MASK, text), self._forms)
+        return _mask_prefixes(text[::-1], (form[::-1] for form in self._forms))[::-1]
+
+
+def _mask_prefixes(text: str, secrets: Iterable[str]) -> str:
+    parts, position = [], 0
+    for start, end in sorted(span for secret in secrets for span in _prefixes(secret, text)):
+        if start >= position:
+            parts += [text[position:start], MASK]
+        position = max(position, end)
+    return "".join(parts) + text[position:]
+
+
+def _prefixes(secret: str, text: str) -> Iterator[tuple[int, int]]:
+    """Where ``text`` repeats the start of a long secret."""
+    start = text.find(secret[:MIN_PART_LENGTH]) if len(secret) > MIN_PART_LENGTH else -1
+    while start >= 0:
+        found = text[start : start + len(secret)]
+        differences = (n for n, character in enumerate(found) if character != secret[n])
+        end = start + next(differences, len(found))
+        yield start, end
+        start = text.find(secret[:MIN_PART_LENGTH], end)
