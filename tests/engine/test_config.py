@@ -180,3 +180,8 @@ def test_quotes_and_letter_case_of_variables_do_not_matter():
     )
     assert (config.transport, config.concurrency) == ("sqlite:///Jobs.db", 8)
     assert (config.log_format, config.pool, config.default_queue) == ("json", "plugin:Mine", "Mail")
+
+
+@pytest.mark.parametrize(("given", "zone"), [("utc", "UTC"), ("europe/PARIS", "Europe/Paris")])
+def test_the_letter_case_of_a_time_zone_variable_does_not_matter(given, zone):
+    assert Config.from_env({"TASKMQ_TIMEZONE": given}).timezone == zone

@@ -397,11 +397,26 @@ def _in_base_units(label: str, name: str, value: object) -> object:
         raise ConfigError(f"{label} must be {example}, got {value!r}") from None
 
 
+def _zone_name(text: str) -> str:
+    """The name of a time zone in the letter case of the database, if it has that zone."""
+    if text.upper() == "UTC":
+        return "UTC"
+    import zoneinfo  # imported lazily, as in `_zone`
+
+    try:
+        return zoneinfo.ZoneInfo(text).key
+    except (zoneinfo.ZoneInfoNotFoundError, ValueError, OSError):
+        names = zoneinfo.available_timezones()
+        return next((name for name in names if name.lower() == text.lower()), text)
+
+
 def _parse(variable: str, name: str, text: str, hint: str) -> Any:
     """A value from the text of an environment variable, by the field's annotation."""
     if name in CHOICES:
         kind, colon, plugin = text.partition(":")
         text = kind.lower() + colon + plugin
+    if name == "timezone":
+        return _zone_name(text)
     if hint in ("int | None", "float | None") and text.strip().lower() == "none":
         return None
     try:

@@ -236,3 +236,9 @@ def test_throughput_comes_from_heartbeats():
         sampler.sample()
         clock.advance(10)
     assert [point.throughput for point in sampler.points(0)] == [None, 5, 20]
+
+
+def test_a_password_of_two_quotes_counts_as_unset(monkeypatch, capsys):
+    monkeypatch.setenv("TASKMQ_WEB_PASSWORD", '""')
+    assert main(["web", "--transport", "memory://", "--allowed-hosts", "jobs.example"]) == 2
+    assert "needs authentication" in capsys.readouterr().err

@@ -18,6 +18,7 @@ from taskmq.errors import MessageError, TransportError
 from taskmq.hooks import MOST_HELD
 from taskmq.pools.green import LIBRARIES, is_patched
 from taskmq.records import Dropped
+from taskmq.support.environment import variable_value
 from taskmq.transport import Ack, DeadLetter, Delegate, Delivery, Nack, RetryLater, Settlement
 from taskmq.worker import Worker, WorkerHook, WorkerReport
 from taskmq_celery.execution.received_job import ANNOUNCED_HEADER, ReceivedJob
@@ -196,7 +197,8 @@ class EngineWorker:
             pool=pool,
             **({} if prefetch is None else {"prefetch": prefetch}),
             **timing,
-            metrics=os.environ.get("TASKMQ_METRICS") or celery_app.conf.get("taskmq_metrics"),
+            metrics=variable_value(os.environ, "TASKMQ_METRICS")
+            or celery_app.conf.get("taskmq_metrics"),
             **plan.settings,
         )
         self.has_stopped = False

@@ -7,6 +7,7 @@ import os
 from typing import Any
 
 from taskmq import Config, ConfigError
+from taskmq.support.environment import variable_value
 from taskmq_celery.wire.mode import broker_kind, first_url
 
 from .broker_urls import UnsupportedBroker, broker_url
@@ -80,7 +81,7 @@ def native_config(conf: Any) -> Config:
     """The engine's configuration for an app's settings. Raises `ConfigError`."""
     return Config(
         transport=_transport_url(conf),
-        outbox=os.environ.get("TASKMQ_OUTBOX") or None,
+        outbox=variable_value(os.environ, "TASKMQ_OUTBOX"),
         default_queue=conf.task_default_queue,
         concurrency=slots(conf.worker_concurrency),
         store_results=is_wanted(conf.result_backend),

@@ -10,6 +10,7 @@ import os
 from typing import Any
 
 from taskmq import ConfigError
+from taskmq.support.environment import variable_value
 
 __all__ = ["check_interval", "idle_interval", "lease_settings", "polling_interval"]
 
@@ -48,7 +49,8 @@ def lease_settings(conf: Any) -> dict[str, float]:
     ``TASKMQ_LEASE`` overrides the transport option ``lease``. A live worker renews its leases, so
     this does not limit a task's run time. Celery's ``visibility_timeout`` does, and so is not used.
     Raises `taskmq.ConfigError`."""
-    text = os.environ.get("TASKMQ_LEASE") or (conf.broker_transport_options or {}).get("lease")
+    options = conf.broker_transport_options or {}
+    text = variable_value(os.environ, "TASKMQ_LEASE") or options.get("lease")
     if text is None:
         return {}
     try:

@@ -13,6 +13,7 @@ from importlib.util import find_spec
 from typing import Any
 
 from taskmq import ConfigError, logs
+from taskmq.support.environment import variable_value
 
 from .app_loading import explain_import, open_store
 from .exits import Exit
@@ -37,7 +38,8 @@ def serve(arguments: argparse.Namespace) -> int:
     from taskmq.web.access import is_loopback
     from taskmq.web.demo import running_demo
 
-    password = os.environ.get(PASSWORD) or None
+    # Quotes may be part of a password, but two quotes alone are an empty value.
+    password = os.environ[PASSWORD] if variable_value(os.environ, PASSWORD) else None
     if password is None and (arguments.allowed_hosts or not is_loopback(arguments.host)):
         raise ConfigError(f"serving beyond loopback needs authentication: set {PASSWORD}")
     if arguments.demo and (arguments.app or arguments.transport):
