@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from tests import services
+from tests.loggers import loggers_kept
 
 from celery._bridge.engine import engine_for
 from celery.contrib.testing.worker import start_worker
@@ -84,6 +85,7 @@ def shim_with_worker(broker: str, backend: str, folder: Path) -> Iterator[ShimWi
     app.conf.broker_transport_options = {"confirm_publish": True}
     side = ShimWithWorker(app, log)
     with contextlib.ExitStack() as stack:
+        stack.enter_context(loggers_kept())
         stack.callback(app.close)
         task_prerun.connect(side.count_run)
         stack.callback(task_prerun.disconnect, side.count_run)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import logging
 import os
 import queue
 import re
@@ -14,11 +13,11 @@ import textwrap
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.loggers import loggers_kept
 from tests.waiting import PATIENCE
 
 from celery import Celery
@@ -54,18 +53,6 @@ def app() -> Iterator[Celery]:
 def memory_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
     """Apps of one process share what is in memory: not those of two tests."""
     monkeypatch.setattr(engine, "_memory_stores", {})
-
-
-@contextmanager
-def loggers_kept() -> Iterator[None]:
-    """A worker configures the loggers of its process."""
-    loggers = [logging.getLogger(name) for name in (None, "celery.task", "taskmq")]
-    before = [(one.level, one.propagate, list(one.handlers)) for one in loggers]
-    yield
-    for one, (level, propagate, handlers) in zip(loggers, before, strict=True):
-        one.setLevel(level)
-        one.propagate = propagate
-        one.handlers[:] = handlers
 
 
 @pytest.fixture(autouse=True)
