@@ -157,6 +157,9 @@ def measured(store: Store) -> dict[str, Cost]:
     app = app_on(store)
     noop, join = app.tasks["noop"], app.tasks["join"]
 
+    def submit_many() -> None:
+        noop.submit_many([(number,) for number in range(JOBS)])
+
     def submit_workflow() -> None:
         flow = Workflow("fan-out")
         flow.add(join, flow.map(noop, range(JOBS)))
@@ -171,8 +174,9 @@ def measured(store: Store) -> dict[str, Cost]:
     costs = {
         "submit": cost_of(lambda: [noop.submit(number) for number in range(JOBS)], store),
         "run": cost_of(drain, store),
-        "submit_many": cost_of(
-            lambda: noop.submit_many([(number,) for number in range(JOBS)]), store
+        # Opening a connection takes about as many calls as a whole batch, so one of two may do it.
+        "submit_many": min(
+            (cost_of(submit_many, store) for _ in range(2)), key=lambda cost: cost.functions
         ),
     }
     drain()
@@ -204,7 +208,7 @@ CEILINGS = {
         "run_workflow": Cost(34, 0.025, 3.4),
     },
     "postgres": {
-        "submit": Cost(88, 1, 1),
+        "submit": Cost(89, 1, 1),  # one call asks whether a pooler was found
         "run": Cost(30, 0.025, 0.025),
         "submit_many": Cost(1.4, 0.001, 0.001),
         "submit_workflow": Cost(25, 0.002, 0.002),

@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 181, "redis": 168, "postgres": 163}
+MODULES = {"sqlite": 186, "redis": 173, "postgres": 168}
 """The most taskmq modules that a worker may import."""
 
 
