@@ -13,7 +13,7 @@ from .model import Kind
 from .problems import Refused
 from .rule import AnyRule
 
-__all__ = ["Candidate", "Filter", "find_files", "is_git_tree"]
+__all__ = ["Candidate", "Filter", "find_files", "is_git_tree", "read"]
 
 SKIPPED = frozenset(
     {
@@ -60,6 +60,14 @@ def find_files(root: Path, paths: Sequence[Path], exclude: Iterable[str] = ()) -
     for name in sorted(found):
         if not any(_matches(name, each) for each in patterns):
             yield name
+
+
+def read(path: Path) -> bytes:
+    """The content of a file; empty if it cannot be read, which the rewriting reports."""
+    try:
+        return path.read_bytes()
+    except OSError:
+        return b""
 
 
 def _relative(root: Path, path: Path) -> str:

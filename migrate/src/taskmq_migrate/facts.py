@@ -7,7 +7,7 @@ from its path: ``src.proj.tasks.add`` for ``add`` in ``src/proj/tasks.py``. Impo
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
 
@@ -45,7 +45,9 @@ BROKERS = {
     **dict.fromkeys(("amqp", "amqps", "pyamqp", "librabbitmq"), "amqp"),
 }
 FOREIGN = frozenset({"__future__", "celery", "datetime", "django", "kombu", "logging", "os", "sys"})
-MAX_REEXPORTS = 12  # how many re-exports are followed
+QUEUE_PACKAGES = ("billiard", "celery", "kombu", "taskmq")
+LIBRARIES = FOREIGN | {"billiard", "builtins", "flask", "functools", "pytest", "taskmq", "typing"}
+"""Packages whose names the rules know. A file in a subfolder never stands in for one of them."""
 
 
 @dataclass(frozen=True)
@@ -111,20 +113,34 @@ class ModuleFacts:
     """Everything bound at the top level."""
     tracks_started: bool = False
     """Whether the file may turn ``task_track_started`` on."""
+    default_bases: tuple[str, ...] = ()
+    """Classes that the file makes an app's default task class; empty text for an unknown one."""
+    default_members: frozenset[str] = frozenset()
+    """The members of such a class if a function defines it."""
     depth: int = 1
     """The minimum number of parts in its import name: one more for each enclosing package."""
+
+
+Place = tuple[ModuleFacts, str, str]
+"""A module, a name in that module, and further attributes."""
 
 
 class Facts:
     """The facts of all modules. Immutable once built, and sent to every process."""
 
-    def __init__(self, modules: Iterable[ModuleFacts] = ()) -> None:
+    def __init__(self, modules: Iterable[ModuleFacts] = (), *, skips_tests: bool = False) -> None:
+        """With ``skips_tests``, files are parsed without the tests that no rule can match."""
+        self.skips_tests = skips_tests
         self.modules: dict[str, ModuleFacts] = {each.path: each for each in modules}
         self._canonical: dict[tuple[str, str], str] = {}
+        self._places: dict[tuple[str, str], Place | None] = {}
+        self._makers: dict[tuple[str, str], bool] = {}
+        self._offers: dict[str, frozenset[str]] = {}
+        self._tasks: dict[tuple[str, str], bool] = {}
 
     def __getstate__(self) -> dict[str, object]:
         """Pickle the facts without the caches."""
-        return {**self.__dict__, "_canonical": {}}
+        return {**self.__dict__, "_canonical": {}, "_places": {}, "_makers": {}, "_tasks": {}}
 
     @cached_property
     def _by_last(self) -> dict[str, list[ModuleFacts]]:
@@ -136,14 +152,16 @@ class Facts:
     def module(self, name: str, near: str = "") -> ModuleFacts | None:
         """The module of the project that a dotted name means, seen from the file ``near``.
 
-        ``celery`` is never the module ``shop/celery.py`` of a package ``shop``. Where several paths
-        end that way, the one that shares most folders with ``near`` is taken.
+        ``celery`` is never the module ``shop/celery.py``. Where several paths end with the name,
+        the one that shares most folders with ``near`` is taken.
         """
         suffix, parts = f".{name}", name.count(".") + 1
+        is_library = name.partition(".")[0] in LIBRARIES
         found = [
             each
             for each in self._by_last.get(name.rpartition(".")[2], [])
-            if each.module == name or (each.module.endswith(suffix) and parts >= each.depth)
+            if each.module == name
+            or (not is_library and each.module.endswith(suffix) and parts >= each.depth)
         ]
         if not found:
             return None
@@ -154,35 +172,39 @@ class Facts:
         key = (name, near)
         found = self._canonical.get(key)
         if found is None:
-            found = self._canonical[key] = self._follow(name, near, MAX_REEXPORTS)
+            found = self._canonical[key] = self._follow(name, near, set())
         return found
 
     def defined_as(self, name: str, near: str = "") -> str:
         """Where a name is bound to a value: through imports of the project, not through aliases."""
-        return self._follow(name, near, MAX_REEXPORTS, aliases=False)
+        return self._follow(name, near, set(), aliases=False)
 
-    def _follow(self, name: str, near: str, steps: int, *, aliases: bool = True) -> str:
-        if not steps:
-            return name
-        found = self._locate(name, near)
+    def _follow(
+        self, name: str, near: str, seen: set[tuple[str, str]], *, aliases: bool = True
+    ) -> str:
+        """Each binding is visited once, so import cycles end."""
+        found = self.locate(name, near)
         if found is None:
             return name
         module, inner, rest = found
+        if (module.path, inner) in seen:
+            return name
+        seen.add((module.path, inner))
         targets = module.bindings.get(inner, ())
         if aliases:
             targets += module.aliases.get(inner, ())
         if len(targets) == 1:
-            return self._follow(targets[0] + rest, module.path, steps - 1, aliases=aliases)
+            return self._follow(targets[0] + rest, module.path, seen, aliases=aliases)
         if targets:
             # An import with a fallback: prefer the imported name to the local definition.
-            foreign = [each for each in targets if self._locate(each, module.path) is None]
+            foreign = [each for each in targets if self.locate(each, module.path) is None]
             if len(foreign) >= 1:
                 return foreign[0] + rest
             return name
         if inner not in module.names:
             for star in module.stars:
                 starred = f"{star}.{inner}{rest}"
-                followed = self._follow(starred, module.path, steps - 1, aliases=aliases)
+                followed = self._follow(starred, module.path, seen, aliases=aliases)
                 if followed != starred or self._defines(star, inner, module.path):
                     return followed
         return f"{module.module}.{inner}{rest}"
@@ -191,8 +213,13 @@ class Facts:
         module = self.module(module_name, near)
         return module is not None and inner in module.names
 
-    def _locate(self, name: str, near: str) -> tuple[ModuleFacts, str, str] | None:
+    def locate(self, name: str, near: str) -> Place | None:
         """Split a full name into its module, the name in that module, and further attributes."""
+        if (name, near) not in self._places:
+            self._places[name, near] = self._split(name, near)
+        return self._places[name, near]
+
+    def _split(self, name: str, near: str) -> Place | None:
         parts = name.split(".")
         for length in range(len(parts) - 1, 0, -1):
             module = self.module(".".join(parts[:length]), near)
@@ -205,29 +232,40 @@ class Facts:
 
     def is_app(self, name: str, near: str = "") -> bool:
         """Whether a name is a Celery app."""
-        return self._is_app(self.canonical(name, near), near, MAX_REEXPORTS)
-
-    def _is_app(self, name: str, near: str, steps: int) -> bool:
+        name = self.canonical(name, near)
         if name in APP_OBJECTS:
             return True
-        found = self._locate(name, near)
-        if found is None or found[2] or not steps:
+        found = self.locate(name, near)
+        if found is None or found[2]:
             return False
         module, inner, _ = found
-        callables = module.results.get(inner, ())
-        return any(self.makes_app(each, module.path, steps - 1) for each in callables)
+        return any(self.makes_app(each, module.path) for each in module.results.get(inner, ()))
 
-    def makes_app(self, name: str, near: str = "", steps: int = MAX_REEXPORTS) -> bool:
+    def makes_app(self, name: str, near: str = "") -> bool:
         """Whether calling a name gives a Celery app: the class, a subclass, a factory."""
-        name = self.canonical(name, near)
-        if name in APP_CLASSES:
-            return True
-        found = self._locate(name, near)
-        if found is None or found[2] or not steps:
-            return False
-        module, inner, _ = found
-        makers = module.classes.get(inner, ()) + module.factories.get(inner, ())
-        return any(self.makes_app(each, module.path, steps - 1) for each in makers)
+        if (name, near) not in self._makers:
+            makers = self._reachable(name, near, _bases_and_results)
+            self._makers[name, near] = any(each in APP_CLASSES for each, _ in makers)
+        return self._makers[name, near]
+
+    def _reachable(
+        self, name: str, near: str, edges: Callable[[ModuleFacts, str], Iterable[str]]
+    ) -> Iterator[tuple[str, str]]:
+        """A name and all that ``edges`` lead to, each once, with the file that mentions it."""
+        stack, seen = [(name, near)], {(name, near)}
+        while stack:
+            name, near = stack.pop()
+            name = self.canonical(name, near)
+            yield name, near
+            found = self.locate(name, near)
+            if found is not None and not found[2]:
+                fresh = {(each, found[0].path) for each in edges(found[0], found[1])} - seen
+                seen |= fresh
+                stack += sorted(fresh)
+
+    def lineage(self, name: str, near: str = "") -> Iterator[tuple[str, str]]:
+        """A class and all its bases, each with the file that mentions it."""
+        return self._reachable(name, near, lambda module, inner: module.classes.get(inner, ()))
 
     def is_task_decorator(self, name: str, near: str = "") -> bool:
         """Whether decorating with a name makes a task: ``shared_task``, ``app.task``."""
@@ -242,8 +280,12 @@ class Facts:
 
         Native ones count too, so that a second run recognizes converted code.
         """
-        name = self.canonical(name, near)
-        found = self._locate(name, near)
+        if (name, near) not in self._tasks:
+            self._tasks[name, near] = self._is_task(self.canonical(name, near), near)
+        return self._tasks[name, near]
+
+    def _is_task(self, name: str, near: str) -> bool:
+        found = self.locate(name, near)
         if found is None or found[2]:
             return False
         module, inner, _ = found
@@ -267,51 +309,63 @@ class Facts:
             return False
         if owner.endswith(".engine") and self.is_app(owner.removesuffix(".engine"), near):
             return True
-        found = self._locate(owner, near) if owner != "taskmq" else None
+        found = self.locate(owner, near) if owner != "taskmq" else None
         return owner == "taskmq" or (
             found is not None and "taskmq.App" in found[0].results.get(found[1], ())
         )
 
     def is_task_class(self, name: str, near: str = "") -> bool:
         """Whether a name is ``celery.Task``, ``app.Task`` or a class derived from one."""
-        return self._descends(name, near, self.is_base_of_tasks)
+        return any(self.is_base_of_tasks(*each) for each in self.lineage(name, near))
 
     def is_base_of_tasks(self, name: str, near: str = "") -> bool:
         """Whether a name is ``celery.Task`` or ``app.Task`` itself."""
         owner, _, last = name.rpartition(".")
         return name in TASK_CLASSES or (last == "Task" and bool(owner) and self.is_app(owner, near))
 
-    def members(self, name: str, near: str = "", steps: int = MAX_REEXPORTS) -> frozenset[str]:
+    def members(self, name: str, near: str = "") -> frozenset[str]:
         """The members of a project class, including inherited ones."""
-        found = self._locate(self.canonical(name, near), near)
-        if found is None or found[2] or not steps:
-            return frozenset()
-        module, inner, _ = found
-        own = module.attributes.get(inner, ()) + module.methods.get(inner, ())
-        bases = module.classes.get(inner, ())
-        return frozenset(own).union(*(self.members(each, module.path, steps - 1) for each in bases))
+        members: set[str] = set()
+        for each in self.lineage(name, near):
+            found = self.locate(*each)
+            if found is not None and not found[2]:
+                module, inner, _ = found
+                members.update(module.attributes.get(inner, ()), module.methods.get(inner, ()))
+        return frozenset(members)
 
     def derives_from(self, name: str, wanted: Collection[str], near: str = "") -> bool:
         """Whether a name is one of these classes, or derives from one, as far as can be seen."""
-        return self._descends(name, near, lambda each, _: each in wanted)
+        return any(each in wanted for each, _ in self.lineage(name, near))
 
-    def _descends(
-        self,
-        name: str,
-        near: str,
-        predicate: Callable[[str, str], bool],
-        steps: int = MAX_REEXPORTS,
-    ) -> bool:
-        """Whether the predicate holds for a name or any of its base classes."""
-        name = self.canonical(name, near)
-        if predicate(name, near):
-            return True
-        found = self._locate(name, near)
-        if found is None or found[2] or not steps:
+    def offers(self, module: ModuleFacts) -> frozenset[str]:
+        """A module's names for apps, tasks, task classes and Celery's own objects."""
+        if module.path not in self._offers:
+            tests = (self.is_app, self.makes_app, self.is_task, self.is_task_class)
+            self._offers[module.path] = frozenset(
+                name
+                for name in module.names
+                for full in [self.canonical(f"{module.module}.{name}", module.path)]
+                if full.partition(".")[0] in QUEUE_PACKAGES
+                or self.is_task_decorator(full, module.path)
+                or any(test(full, module.path) for test in tests)
+            )
+        return self._offers[module.path]
+
+    def is_watched(self, path: str, name: str) -> bool:
+        """Whether a file's global name may lead to something that a module `offers`."""
+        module = self.modules.get(path)
+        if module is None:
             return False
-        module, inner, _ = found
-        bases = module.classes.get(inner, ())
-        return any(self._descends(each, module.path, predicate, steps - 1) for each in bases)
+        if name not in module.names or name in self.offers(module):  # A rule may have added it.
+            return True
+        targets = module.bindings.get(name, ())
+        return any(each.rpartition(".")[2] in self._offering_packages for each in targets)
+
+    @cached_property
+    def _offering_packages(self) -> frozenset[str]:
+        """Each part of the name of each module that offers something."""
+        modules = [each for each in self.modules.values() if self.offers(each)]
+        return frozenset(part for each in modules for part in each.module.split("."))
 
     def app_path(self, spec: str) -> str | None:
         """``module:name`` of the app that ``celery -A`` takes for a text; None if it is not seen.
@@ -442,6 +496,10 @@ class Facts:
                     paths.add(found.path)
                     queue.append(found.path)
         return frozenset(paths)
+
+
+def _bases_and_results(module: ModuleFacts, name: str) -> tuple[str, ...]:
+    return module.classes.get(name, ()) + module.factories.get(name, ())
 
 
 def _shared(one: str, other: str) -> int:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from collections.abc import Iterable
 
 import libcst as cst
@@ -11,7 +12,7 @@ from .brokers import brokers_in_text, brokers_of
 from .facts import DJANGO_APP, ConfigSource, ModuleFacts
 from .names import dotted, literal_text
 from .pythonfile import PythonFile
-from .settingfacts import key_of, setting_facts
+from .settingfacts import key_of, named_values, setting_facts
 
 __all__ = ["gather", "gather_text"]
 
@@ -45,12 +46,16 @@ class _Gatherer:
         self.attributes: dict[str, tuple[str, ...]] = {}
         self.methods: dict[str, tuple[str, ...]] = {}
         self.names: set[str] = set()
+        self.returns: dict[cst.FunctionDef | None, list[cst.Return]] = defaultdict(list)
+        for node in file.nodes(cst.Return):
+            self.returns[file.enclosing(node, cst.FunctionDef)].append(node)
 
     def facts(self) -> ModuleFacts:
         for statement in _flat(self.file.module.body):
             self._statement(statement)
         for name in set(self._configured()) & self.results.keys():
             self.results[name] += (APP,)
+        default_bases, default_members = self._default_task_classes()
         return ModuleFacts(
             path=self.file.path,
             module=self.file.resolver.module,
@@ -70,7 +75,25 @@ class _Gatherer:
             brokers=frozenset(brokers_of(self.file)),
             names=frozenset(self.names),
             tracks_started=TRACKS_STARTED.search(self.file.text) is not None,
+            default_bases=tuple(default_bases),
+            default_members=frozenset(default_members),
         )
+
+    def _default_task_classes(self) -> tuple[list[str], list[str]]:
+        """The classes in ``task_cls=`` and ``app.Task = ...``, and the members of local ones."""
+        classes: list[str] = []
+        members: list[str] = []
+        for node, name, value in named_values(self.file):
+            if name != "task_cls" and not (name == "Task" and isinstance(node, cst.Attribute)):
+                continue
+            bound = self.file.resolver.assignments(value) if isinstance(value, cst.Name) else []
+            local = [each.node for each in bound if each.scope.kind == "function"]
+            if local and isinstance(local[0], cst.ClassDef):
+                members += [*_bound(local[0]), *_methods(local[0])]
+                classes += [name for each in local[0].bases for name in self._full(each.value)]
+            else:
+                classes += self._full(value) or [(literal_text(value) or "").replace(":", ".")]
+        return classes, members
 
     def _absolute_imports(self) -> Iterable[str]:
         for node in self.file.nodes(cst.ImportFrom):
@@ -91,7 +114,7 @@ class _Gatherer:
             self.decorated[node.name.value] = tuple(
                 name for each in decorators for name in self._full(each)
             )
-            self.factories[node.name.value] = self._returned(node)
+            self.factories[node.name.value] = tuple(dict.fromkeys(self._returned(node)))
         elif isinstance(node, cst.ClassDef):
             self.names.add(node.name.value)
             self.classes[node.name.value] = tuple(
@@ -149,9 +172,7 @@ class _Gatherer:
         found: list[str] = []
         if function.returns is not None:
             found += self._full(function.returns.annotation)
-        for node in self.file.nodes(cst.Return):
-            if self.file.enclosing(node, cst.FunctionDef) is not function or node.value is None:
-                continue
+        for node in self.returns[function]:
             value: cst.BaseExpression | None = node.value
             if isinstance(value, cst.Name):
                 value, _ = self.file.bound_to(value)

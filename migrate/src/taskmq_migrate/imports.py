@@ -139,18 +139,9 @@ def _unused(
 
 def _references(file: PythonFile, assignment: Assignment) -> set[Span]:
     spans = {file.span(each) for each in assignment.references}
-    if re.search(rf"\b{re.escape(assignment.name)}\b", _annotations(file)):
+    if re.search(rf"\b{re.escape(assignment.name)}\b", file.string_annotations):
         spans.add(Span(-1, -1))  # in a string annotation: never released
     return spans
-
-
-def _annotations(file: PythonFile) -> str:
-    """String annotations, whose names also count as references."""
-    return " ".join(
-        each.value
-        for each in file.nodes(cst.SimpleString)
-        if file.enclosing(each, cst.Annotation) is not None
-    )
 
 
 def _exported(file: PythonFile) -> set[str]:

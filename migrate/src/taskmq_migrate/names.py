@@ -12,7 +12,7 @@ from .scopes import Assignment, Scope
 __all__ = ["Names", "dotted", "literal_text", "module_of", "root_name"]
 
 LOCAL = "<local>"
-Known = dict[tuple[int, str], frozenset[str]]
+NONE: frozenset[str] = frozenset()
 
 
 def module_of(path: str) -> tuple[str, str]:
@@ -36,9 +36,9 @@ def dotted(node: cst.CSTNode | None) -> str:
 
 def root_name(node: cst.CSTNode) -> cst.Name | None:
     """The leftmost name of a chain of attributes."""
-    while isinstance(node, cst.Attribute):
+    while type(node) is cst.Attribute:
         node = node.value
-    return node if isinstance(node, cst.Name) else None
+    return node if type(node) is cst.Name else None
 
 
 def literal_text(node: cst.CSTNode | None) -> str | None:
@@ -66,8 +66,9 @@ class Names:
         self._parents = parents
         self._stars = stars
         self._facts = facts
-        self._raw: Known = {}
-        self._canonical: Known = {}
+        self._raw: dict[cst.CSTNode, frozenset[str]] = {}
+        self._by_text: dict[tuple[Scope | None, str], frozenset[str]] = {}
+        self._canonical: dict[frozenset[str], frozenset[str]] = {}
 
     def scope(self, node: cst.CSTNode) -> Scope | None:
         return self._scopes.get(node)
@@ -79,25 +80,28 @@ class Names:
 
     def raw(self, node: cst.CSTNode) -> frozenset[str]:
         """Full names, as this file's imports say: re-exports of other files not followed."""
-        return self._named(node, self._raw)
+        found = self._raw.get(node)
+        if found is None:
+            root = root_name(node)
+            rest = "" if root is None or root is node else dotted(node)[len(root.value) :]
+            found = self._raw[node] = NONE if root is None else self._in_scope(root, rest)
+        return found
 
     def canonical(self, node: cst.CSTNode) -> frozenset[str]:
         """Full names, re-exports and aliases of the whole project followed."""
-        return self._named(node, self._canonical)
-
-    def _named(self, node: cst.CSTNode, known: Known) -> frozenset[str]:
-        """Cached, because the same text resolves the same way throughout a scope."""
-        root = root_name(node)
-        if root is None:
-            return frozenset()
-        text = dotted(node)
-        key = (id(self.scope(root)), text)
-        found = known.get(key)
+        raw = self._raw.get(node) or self.raw(node)
+        found = self._canonical.get(raw)
         if found is None:
-            found = self._resolved(root, text[len(root.value) :])
-            if known is self._canonical:
-                found = frozenset(self._facts.canonical(each, self.path) for each in found)
-            known[key] = found
+            found = frozenset(self._facts.canonical(each, self.path) for each in raw)
+            self._canonical[raw] = found
+        return found
+
+    def _in_scope(self, root: cst.Name, rest: str) -> frozenset[str]:
+        """Cached, because the same text resolves the same way throughout a scope."""
+        key = (self.scope(root), root.value + rest)
+        found = self._by_text.get(key)
+        if found is None:
+            found = self._by_text[key] = self._resolved(root, rest)
         return found
 
     def _resolved(self, root: cst.Name, rest: str) -> frozenset[str]:

@@ -97,7 +97,7 @@ def run(plan: Run, progress: Progress = silent) -> Result:
         facts = Facts()
         if not plan.clean_markers:
             facts, more = gather_facts(plan.root, python, files.other, spread, progress)
-            facts = Facts([*facts.modules.values(), *files.brokers])
+            facts = Facts([*facts.modules.values(), *files.brokers], skips_tests=plan.needs_plan)
             files.relevant += [(name, Kind.PYTHON) for name in more]
         files.relevant.sort()
         ids = tuple(each.id for each in plan.rules)

@@ -4,78 +4,30 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, TypeVar
 
 import libcst as cst
-from libcst import metadata
-from libcst.metadata.span_provider import SpanProvidingCodegenState, byte_length_in_utf8
 
 from .document import Document
 from .facts import Facts
 from .model import Action, Edit, Kind, NewImport, Safety, Site, Span
 from .names import Names, dotted, root_name
-from .problems import Unreadable
+from .pruning import unrelated_tests
 from .scopes import Scope, Tree
+from .syntax import Gaps, Syntax
 
 __all__ = ["PythonFile"]
 
 N = TypeVar("N", bound=cst.CSTNode)
-KEPT_CHARACTERS = 1_500_000
+KEPT_CHARACTERS = 4_000_000
 """A syntax tree takes about 130 times the memory of its text."""
 FORM_FEEDS = re.compile(r"(?m)(?:^|(?<=\r))\f+")
 Where = cst.CSTNode | Span
 SUBMITS = frozenset({"apply_async", "delay", "submit"})
 
 
-class _Positions(metadata.ByteSpanPositionProvider):
-    """Records each node's position during the walk that regenerates the text.
-
-    LibCST's metadata wrapper needs three walks for the same result.
-    """
-
-    def walk(self, module: cst.Module) -> str:
-        state = SpanProvidingCodegenState(
-            default_indent=module.default_indent,
-            default_newline=module.default_newline,
-            get_length=byte_length_in_utf8,
-            provider=self,
-        )
-        module._codegen(state)
-        return "".join(state.tokens)
-
-    @property
-    def found(self) -> Mapping[cst.CSTNode, Any]:
-        return self._computed
-
-
-class _Syntax:
-    """The parse of one text. It does not depend on the file's path or on the project."""
-
-    def __init__(self, text: str) -> None:
-        self._text = text
-        try:
-            self.module = cst.parse_module(text)
-        except cst.ParserSyntaxError as error:
-            lines = text.splitlines()
-            shown = lines[error.raw_line - 1].strip()[:60] if error.raw_line <= len(lines) else ""
-            raise Unreadable(f"line {error.raw_line} is not valid Python: {shown}") from None
-        except RecursionError:
-            raise Unreadable("is nested too deeply to be parsed") from None
-
-    @cached_property
-    def tree(self) -> Tree:
-        return Tree(self.module)
-
-    @cached_property
-    def places(self) -> Mapping[cst.CSTNode, Any]:
-        places = _Positions()
-        if places.walk(self.module) != self._text:
-            raise Unreadable("the parser cannot reproduce it exactly")
-        return places.found
-
-
-_KEPT: dict[str, _Syntax] = {}
+_KEPT: dict[str, Syntax] = {}
 
 
 class PythonFile(Document):
@@ -83,11 +35,14 @@ class PythonFile(Document):
 
     def __init__(self, path: str, text: str, facts: Facts) -> None:
         super().__init__(path, Kind.PYTHON, text, facts)
+        is_watched = partial(facts.is_watched, path)
+        self._skipped = unrelated_tests(text, is_watched) if facts.skips_tests else []
         # The parser drops form feeds at the start of a line, so it gets the text without them.
-        self._dropped = [each.span() for each in FORM_FEEDS.finditer(text)]
-        parsed = FORM_FEEDS.sub("", text) if self._dropped else text
+        feeds = [Span(*each.span()) for each in FORM_FEEDS.finditer(text)] if "\f" in text else []
+        self._gaps = Gaps([*self._skipped, *feeds])
+        parsed = self._gaps.removed_from(text)
         self._parsed = parsed
-        self._syntax = _KEPT.get(parsed) or _Syntax(parsed)
+        self._syntax = _KEPT.get(parsed) or Syntax(parsed)
         self.module = self._syntax.module
 
     def keep_syntax(self) -> None:
@@ -132,29 +87,10 @@ class PythonFile(Document):
     def _places(self) -> Mapping[cst.CSTNode, Any]:
         return self._syntax.places
 
-    @cached_property
-    def _characters(self) -> list[int] | None:
-        """For each byte of the parsed text, the character it belongs to; None if it is ASCII."""
-        if self._parsed.isascii():
-            return None
-        found: list[int] = []
-        for number, character in enumerate(self._parsed):
-            found += [number] * len(character.encode())
-        found.append(len(self._parsed))
-        return found
-
-    def _offset(self, byte: int) -> int:
-        offset = self._characters[byte] if self._characters is not None else byte
-        for start, end in self._dropped:
-            if start > offset:
-                break
-            offset += end - start
-        return offset
-
     def span(self, node: cst.CSTNode) -> Span:
         """Where a node is, without the whitespace around it (parentheses of its own excluded)."""
         place = self._places[node]
-        return Span(self._offset(place.start), self._offset(place.start + place.length))
+        return self._gaps.original(place.start, place.start + place.length)
 
     def lines_of(self, line: cst.SimpleStatementLine) -> Span:
         """The lines of a statement from the start of the first to the start of the next one."""
@@ -195,7 +131,7 @@ class PythonFile(Document):
 
     @cached_property
     def _statements(self) -> list[tuple[int, int]]:
-        found = []
+        found = [(each.start, each.end - 1) for each in self._skipped]
         blocks: list[cst.IndentedBlock | cst.Module] = [self.module]
         blocks += self.nodes(cst.IndentedBlock)
         for block in blocks:
@@ -206,6 +142,12 @@ class PythonFile(Document):
                     start = self.span(each.decorators[0]).start
                 found.append((start, span.end))
         return found
+
+    @cached_property
+    def string_annotations(self) -> str:
+        """The text of the quoted annotations, whose names also count as references."""
+        strings = self.nodes(cst.SimpleString) if self.nodes(cst.Annotation) else []
+        return " ".join(each.value for each in strings if self.enclosing(each, cst.Annotation))
 
     def comments(self) -> list[Span]:
         return self._comments
@@ -252,7 +194,7 @@ class PythonFile(Document):
         too, or shadowed, does not.
         """
         found = self.names(node)
-        if found.isdisjoint(wanted):
+        if not found or found.isdisjoint(wanted):
             return False
         root = root_name(node)
         return found <= set(wanted) or (root is not None and self.resolver.are_alternatives(root))

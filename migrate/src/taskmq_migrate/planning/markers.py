@@ -15,6 +15,8 @@ from taskmq_migrate.model import Status
 
 __all__ = ["line_map", "relocate", "with_markers"]
 
+EXACT_LINES = 500
+
 
 def relocate(findings: Sequence[Finding], source: Document, target: Document) -> list[Finding]:
     """The findings of ``source``, with the lines of ``target`` that correspond to theirs."""
@@ -27,7 +29,8 @@ def relocate(findings: Sequence[Finding], source: Document, target: Document) ->
 def line_map(source: Document, target: Document) -> Callable[[int], int]:
     """A function from a line number of ``source`` to the corresponding one of ``target``."""
     old, new = ([file.source(line) for line in file.lines()] for file in (source, target))
-    blocks = SequenceMatcher(None, old, new, autojunk=False).get_opcodes()
+    # Without autojunk, the time grows with the square of the number of repeated lines.
+    blocks = SequenceMatcher(None, old, new, autojunk=len(old) > EXACT_LINES).get_opcodes()
 
     def move(number: int) -> int:
         index = min(number, len(old)) - 1

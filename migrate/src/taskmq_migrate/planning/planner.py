@@ -9,13 +9,14 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
+from taskmq_migrate.discovery import read
 from taskmq_migrate.engine import Finding, Outcome, open_document, settle
 from taskmq_migrate.facts import Facts
 from taskmq_migrate.model import Kind, Stage, Status, Target
 from taskmq_migrate.problems import Unreadable
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.registry import select
-from taskmq_migrate.scanning import Progress, Spread, read
+from taskmq_migrate.scanning import Progress, Spread
 from taskmq_migrate.textcoding import decode
 
 from .decisions import Decisions, decide
@@ -182,6 +183,7 @@ def _survey(
         file = settle(original, updates, unsafe, lambda *_: True).file
         if not isinstance(file, PythonFile):
             return Survey(path)
+        file.keep_syntax()
         for_tasks = [each for each in rules if each.stage_of() is Stage.TASK]
         return survey(file, for_tasks, selected, names, unsafe).by_lines_of(original, file)
     except Unreadable:  # The trial reports it.

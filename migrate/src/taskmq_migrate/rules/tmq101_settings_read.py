@@ -29,7 +29,7 @@ class SettingsRead(PythonRule):
     id = "TMQ101"
     title = "reads of app.conf become reads of app.config"
     targets = frozenset({Target.NATIVE})
-    words = ("elery", "conf", "timezone", "import_default_modules")
+    words = ("elery", "import_default_modules")
     page = Page(
         why="A native app keeps its settings in app.config, under taskmq's names. app.schedules "
         "lists its schedules, and app.load() imports its task modules.",

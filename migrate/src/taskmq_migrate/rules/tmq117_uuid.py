@@ -25,8 +25,7 @@ class Uuid(PythonRule):
     id = "TMQ117"
     title = "celery.uuid() becomes str(uuid.uuid4())"
     targets = frozenset({Target.NATIVE})
-    words = ("uuid", "gen_unique_id")
-    strict_words = True
+    words = ("elery",)
     page = Page(
         why="celery.uuid() returns a random UUID as a string, which the standard library also "
         "provides. A job submitted without an id gets a time-sortable id from the engine.",

@@ -24,7 +24,7 @@ class States(PythonRule):
     id = "TMQ141"
     title = "constants of celery.states come from taskmq.compat"
     targets = frozenset({Target.NATIVE})
-    words = ("elery", "states")
+    words = ("elery",)
     page = Page(
         why="A program may have stored Celery's state names, or send them to clients, so they keep "
         "their values. compat.celery_result(handle).state uses the same names (TMQ142).",

@@ -24,7 +24,7 @@ class ErrorsOfJobs(PythonRule):
     id = "TMQ171"
     title = "a test that expects a job's exception asks for its result"
     targets = frozenset({Target.NATIVE})
-    words = ("elery", "taskmq", "pytest.raises", "assertRaises")
+    words = ("elery", "taskmq", ".delay(", "apply_async", "AsyncResult")
     page = Page(
         why="With task_eager_propagates, Celery's delay() raises the task's exception. A native "
         "submit never does; compat.celery_result(handle).get() raises it.",

@@ -29,8 +29,7 @@ class Signals(PythonRule):
     id = "TMQ180"
     title = "handlers of worker lifecycle signals become hooks"
     targets = frozenset({Target.NATIVE})
-    words = ("signals",)
-    strict_words = True
+    words = ("elery",)
     page = Page(
         why="A WorkerHook, registered with app.add_hook(), has a method for each lifecycle event "
         "of a worker and its child processes. The rule keeps the handler and calls it from a "
