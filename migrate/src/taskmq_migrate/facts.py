@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field
 from functools import cached_property
 
-__all__ = ["ConfigSource", "Facts", "ModuleFacts", "SettingFact"]
+__all__ = ["UNKNOWN", "ConfigSource", "Facts", "ModuleFacts", "SettingFact"]
 
 APP_CLASSES = frozenset({"celery.Celery", "celery.app.Celery", "celery.app.base.Celery"})
 DJANGO_APP = "taskmq.integrations.django.DjangoApp"
@@ -45,6 +45,7 @@ BROKERS = {
     **dict.fromkeys(("amqp", "amqps", "pyamqp", "librabbitmq"), "amqp"),
 }
 FOREIGN = frozenset({"__future__", "celery", "datetime", "django", "kombu", "logging", "os", "sys"})
+UNKNOWN = "<unknown>"
 QUEUE_PACKAGES = ("billiard", "celery", "kombu", "taskmq")
 LIBRARIES = FOREIGN | {"billiard", "builtins", "flask", "functools", "pytest", "taskmq", "typing"}
 """Packages whose names the rules know. A file in a subfolder never stands in for one of them."""
@@ -117,6 +118,8 @@ class ModuleFacts:
     """Classes that the file makes an app's default task class; empty text for an unknown one."""
     default_members: frozenset[str] = frozenset()
     """The members of such a class if a function defines it."""
+    worker_apps: frozenset[str] = frozenset()
+    """The values of ``-A`` in the file's worker commands."""
     depth: int = 1
     """The minimum number of parts in its import name: one more for each enclosing package."""
 
@@ -433,6 +436,31 @@ class Facts:
         if module.depth > 1:
             return ".".join(module.module.split(".")[-module.depth :])
         return module.module.removeprefix("src.")
+
+    @cached_property
+    def worker_apps(self) -> frozenset[str]:
+        """The full names of the apps that the project's command lines start a worker for."""
+        paths = {self.app_path(spec) for each in self.modules.values() for spec in each.worker_apps}
+        return frozenset(self.canonical(each.replace(":", ".")) for each in paths if each)
+
+    @cached_property
+    def default_task_members(self) -> frozenset[str]:
+        """What the apps' default task classes define. It includes `UNKNOWN` if one of them, or a
+        base, is not in the project."""
+        members: set[str] = set()
+        for module in self.modules.values():
+            members |= module.default_members
+            for base in module.default_bases:
+                members |= self.members(base, module.path)
+                if not all(self._is_known_class(*each) for each in self.lineage(base, module.path)):
+                    members.add(UNKNOWN)
+        return frozenset(members)
+
+    def _is_known_class(self, name: str, near: str) -> bool:
+        found = self.locate(name, near)
+        is_own = found is not None and found[1] in found[0].classes
+        is_library = name.startswith(("celery.", "builtins.", "abc.", "typing."))
+        return is_own or is_library or self.is_base_of_tasks(name, near)
 
     @cached_property
     def tracks_started(self) -> bool:

@@ -27,6 +27,7 @@ DIRECTIVES = (
     "# type:",
 )
 """Comments that are directives to a tool about their line."""
+SIDE_EFFECTS = "  # noqa: F401 (imported for its side effects)"
 
 
 def change_imports(
@@ -49,6 +50,9 @@ def change_imports(
         if len(aliases) < len(names):
             accept(_without(file, names, aliases))
             continue
+        if (edit := _for_side_effects(file, statement)) is not None:
+            accept((edit,))
+            continue
         if not placed and _is_top(file, statement):
             # The new imports take the place of the old one.
             text = file.newline.join(_statements(missing))
@@ -58,6 +62,30 @@ def change_imports(
         accept((_removed(file, statement),))
     if not placed:
         accept(_added(file, missing, {id(each) for each, _ in gone}))
+
+
+def _for_side_effects(file: PythonFile, statement: cst.Import | cst.ImportFrom) -> Edit | None:
+    """Keep the last import of a project's module: running it may create or configure the app."""
+    if isinstance(statement, cst.Import):
+        modules = [each.evaluated_name for each in statement.names]
+    else:
+        modules = [file.resolver.imported_module(statement)]
+    is_own = any(file.facts.module(each, file.path) for each in modules)
+    is_imported_again = any(
+        each is not statement
+        and _is_top(file, each)
+        and file.resolver.imported_module(each) in modules
+        for each in file.nodes(cst.ImportFrom)
+    )
+    if not is_own or is_imported_again:
+        return None
+    line, span = file.parent(statement), file.span(statement)
+    ends_line = isinstance(line, cst.SimpleStatementLine) and line.body[-1] is statement
+    note = SIDE_EFFECTS if ends_line else ""
+    is_absolute = isinstance(statement, cst.ImportFrom) and not statement.relative
+    if is_absolute and modules[0].partition(".")[0] not in file.global_scope:
+        return file.replace(span, f"import {modules[0]}{note}")
+    return file.insert(span.end, note)
 
 
 def is_unused(file: PythonFile, statement: cst.ImportFrom, alias: cst.ImportAlias) -> bool:

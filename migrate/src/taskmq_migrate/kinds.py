@@ -7,7 +7,7 @@ from pathlib import PurePosixPath
 
 from .model import Kind
 
-__all__ = ["kind_of"]
+__all__ = ["is_test_file", "kind_of"]
 
 REQUIREMENTS = re.compile(
     r"(?i)(^|[-_.])(requirements?|constraints?|deps|dependencies)([-_.].*)?\.(txt|in|pip)$"
@@ -37,6 +37,15 @@ BY_NAME = {
     "GNUmakefile": Kind.MAKEFILE,
     ".env": Kind.ENV,
 }
+
+TEST_FILE = re.compile(
+    r"(?:^|/)(?:(?:unit|\w+_)?tests?/|(?:tests?|test_\w+)\.py$|conftest\.py$|\w+_tests?\.py$)"
+)
+
+
+def is_test_file(path: str) -> bool:
+    """Whether a file belongs to a test suite, judging by its path."""
+    return path.endswith(".py") and TEST_FILE.search(path) is not None
 
 
 def kind_of(path: str, first_line: bytes = b"") -> Kind | None:

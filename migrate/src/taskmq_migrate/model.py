@@ -138,6 +138,7 @@ class Site:
     safety: Safety | None = None  # set if the site is less safe than its rule
     stage: Stage | None = None  # set if it differs from the rule's stage
     task: str = ""  # the full name of the task that a site of `Stage.CALL` calls
+    notice: str = ""  # a difference that the conversion makes, for the summary of the run
 
     def marked(self, why: str) -> Site:
         """The same site, left as it is with a marker."""

@@ -79,8 +79,8 @@ class _Files:
 
     relevant: list[tuple[str, Kind]] = field(default_factory=list)
     other: list[str] = field(default_factory=list)
-    brokers: list[ModuleFacts] = field(default_factory=list)
-    """The brokers that the non-Python files mention."""
+    text_facts: list[ModuleFacts] = field(default_factory=list)
+    """The facts of the files that are not Python."""
 
 
 def run(plan: Run, progress: Progress = silent) -> Result:
@@ -97,7 +97,7 @@ def run(plan: Run, progress: Progress = silent) -> Result:
         facts = Facts()
         if not plan.clean_markers:
             facts, more = gather_facts(plan.root, python, files.other, spread, progress)
-            facts = Facts([*facts.modules.values(), *files.brokers], skips_tests=plan.needs_plan)
+            facts = Facts([*facts.modules.values(), *files.text_facts], skips_tests=plan.needs_plan)
             files.relevant += [(name, Kind.PYTHON) for name in more]
         files.relevant.sort()
         ids = tuple(each.id for each in plan.rules)
@@ -137,7 +137,7 @@ def _sort_out(
             continue
         result.seen += name in selected
         if kind is not Kind.PYTHON and (shown := gather_text(name, raw.decode(errors="replace"))):
-            files.brokers.append(shown)
+            files.text_facts.append(shown)
         if (b"taskmq-migrate TMQ" in raw) if plan.clean_markers else words.wants(kind, raw):
             files.relevant.append((name, kind))
         elif kind is Kind.PYTHON:

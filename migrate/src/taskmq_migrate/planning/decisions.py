@@ -3,32 +3,42 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import chain
 
 from taskmq_migrate.engine import Finding
-from taskmq_migrate.facts import Facts
+from taskmq_migrate.facts import UNKNOWN, Facts
 from taskmq_migrate.model import Status
 from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
 
 from .hints import Hints
+from .nesting import nested_patch
 from .plan import PlannedTask, TaskState
-from .survey import CALLED, PASSED, Definition, Survey, Use
+from .survey import Definition, Survey
+from .uses import CALLED, PASSED, Use
 
-__all__ = ["Decisions", "decide"]
+__all__ = ["STAYS", "Decisions", "decide"]
 
 RULE = "TMQ122"
 NATIVE = frozenset({"delay", "name", "__name__", "__doc__", "submit", "call", "adelay"})
 """Attributes that a native task has in every app."""
 FORWARDED = frozenset(
-    {"apply_async", "apply", "s", "si", "signature", "subtask", "map", "starmap", "chunks", "run"}
+    {"apply_async", "apply", "s", "si", "subtask", "map", "starmap", "chunks", "run"}
     | {"AsyncResult", "backend", "delay_on_commit", "apply_async_on_commit", "update_state"}
     | {"push_request", "pop_request", "request_stack", "max_retries", "default_retry_delay"}
 )
 """Attributes that a native task takes from Celery while the app is a Celery app."""
-SENDING = frozenset({"apply_async", "s", "si", "signature", "delay_on_commit"})
+SENDING = frozenset({"apply_async", "s", "si", "delay_on_commit"})
 """Attributes that, like ``delay``, always need an app of the host project."""
 DIRECT = frozenset({CALLED, "run"})
+CHANGES_CALLS = frozenset({"apply_async", "delay", "typing", UNKNOWN})
+"""With one of these in the default task class, a call may have other arguments than its task."""
+STAYS = "this stays a Celery task: "
+SEVERAL_APPS = (
+    "the project has several Celery apps, and no worker command names this task's app. Only "
+    "Celery tasks are shared between apps: keep one app, or use @shared_task"
+)
 RETRY_SETTINGS = frozenset({"max_retries", "default_retry_delay"})
 
 
@@ -37,34 +47,42 @@ class Decisions:
     """``blockers`` are the uses that prevent the last step and that no rule can see in one file."""
 
     tasks: list[PlannedTask] = field(default_factory=list)
-    mocked: set[str] = field(default_factory=set)
-    """Tasks whose calls must stay as they are, because a test looks at them."""
+    kept_calls: set[str] = field(default_factory=set)
+    """Tasks whose calls stay as they are, because a test or a base class looks at them."""
     blockers: list[Finding] = field(default_factory=list)
 
 
-def decide(surveys: Sequence[Survey], hints: Hints, facts: Facts) -> Decisions:
-    """Join the surveys of all files."""
+def decide(
+    surveys: Sequence[Survey], hints: Hints, facts: Facts, read: Callable[[str], bytes]
+) -> Decisions:
+    """Join the surveys of all files. ``read`` returns the content of a file."""
     uses: dict[str, list[Use]] = defaultdict(list)
     for each in surveys:
         for use in each.uses:
             uses[use.task].append(use)
     has_last_step = any(each.has_project_app for each in surveys)
     has_app = has_last_step or any(each.has_global_app for each in surveys)
+    has_several_apps = sum(len(each.apps) for each in surveys if each.has_project_app) > 1
+    keeps_calls = "apply_async" in hints.class_mocks or CHANGES_CALLS & facts.default_task_members
     decisions = Decisions()
     for each in surveys:
         for task in each.definitions:
             own = [*uses[task.name], *_mocks(task, hints)]
             state, reason = task.state, task.reason
             if state in (TaskState.READY, TaskState.WITH_APP):
-                reasons = [*_project_reasons(task, hints, facts, has_app)]
-                reasons += _use_reasons(task, own, has_app, hints)
-                if reasons:
-                    state, reason = TaskState.BLOCKED, reasons[0]
-                    message = f"this stays a Celery task: {reason}"
-                    decisions.blockers.append(_marker(each.path, task.line, message))
+                reasons = chain(
+                    _project_reasons(task, hints, facts, has_app),
+                    _use_reasons(task, own, has_app, hints),
+                    _patch_reasons(own, read),
+                )
+                if has_several_apps and task.app and task.app not in facts.worker_apps:
+                    state, reason = TaskState.BLOCKED, SEVERAL_APPS  # The apps get the markers.
+                elif first := next(reasons, ""):
+                    state, reason = TaskState.BLOCKED, first
+                    decisions.blockers.append(_marker(each.path, task.line, STAYS + reason))
             decisions.tasks.append(PlannedTask(each.path, task.line, task.name, state, reason))
-            if any(use.replaced for use in own) or "apply_async" in hints.class_mocks:
-                decisions.mocked.add(task.name)
+            if keeps_calls or any(use.replaced for use in own):
+                decisions.kept_calls.add(task.name)
             if has_last_step:
                 decisions.blockers += _last_step_blockers(task, own)
     return decisions
@@ -90,13 +108,15 @@ def _project_reasons(task: Definition, hints: Hints, facts: Facts, has_app: bool
         yield "a test patches Task.retry, which a native task does not call in the same way"
     if task.uses_request and "request" in hints.class_mocks:
         yield "a test patches Task.request, which a native task does not read in the same way"
-    if task.retries and hints.default_base and _has_retry_options(facts):
-        yield "the app's default task class may have retry options; move them to the task"
+    if task.retries and (options := RETRY_OPTIONS & facts.default_task_members):
+        yield f"the app's default task class sets {min(options)}; move that to the tasks"
 
 
-def _has_retry_options(facts: Facts) -> bool:
-    classes = (names for module in facts.modules.values() for names in module.attributes.values())
-    return any(not RETRY_OPTIONS.isdisjoint(names) for names in classes)
+def _patch_reasons(uses: Sequence[Use], read: Callable[[str], bytes]) -> Iterator[str]:
+    for name in sorted(FORWARDED):
+        patches = [each for each in uses if each.replaced and each.attribute == name]
+        if (inner := nested_patch(patches, read)) is not None:
+            yield f"{inner.path} may patch its {name} inside another such patch; keep one of them"
 
 
 def _use_reasons(
@@ -133,6 +153,8 @@ def _last_step_blockers(task: Definition, uses: Sequence[Use]) -> Iterator[Findi
             message = f"{short} may be mocked here, and its callers will use other methods"
         elif not use.replaced and name == PASSED:
             message = f"{short} is passed on as a value; pass {short}.delay or {short}.name"
+        elif use.is_indirect and name in FORWARDED - DIRECT:
+            message = f"{short} is passed to code that uses its {name}, which needs Celery"
         elif name in DIRECT and task.uses_request:
             message = (
                 f"{short} uses its request, and a native task that is called directly has none"

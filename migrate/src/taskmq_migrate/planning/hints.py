@@ -10,7 +10,6 @@ __all__ = ["Hints", "Mock", "find_hints"]
 
 DOTTED_STRING = re.compile(rb"""["']([\w.]+)["']""")
 EARLY_ACK = re.compile(rb"""(?i)(?:task|celery)_acks_late["']?\]?\s*[=:](?!=)\s*(?!\s|True)""")
-DEFAULT_BASE = re.compile(rb"\btask_cls\b|\.Task\s*=[^=]")
 CUSTOM_NAMES = re.compile(rb"def gen_task_name\b")
 CLASS_MOCK = re.compile(rb"""\bTask(?:\.(\w+)["']|,\s*["'](\w+)["'])""")
 LOOK_BEHIND_BYTES = 200
@@ -36,7 +35,6 @@ class Hints:
     """Attributes of ``celery.Task`` itself that are patched."""
     early_ack: str = ""
     """The file that may switch ``task_acks_late`` off for all tasks."""
-    default_base: bool = False
     custom_names: str = ""
     """The file that overrides how tasks are named."""
 
@@ -48,7 +46,6 @@ def find_hints(files: Iterable[tuple[str, bytes]], names: frozenset[str]) -> Hin
         if (b"cks_late" in raw or b"CKS_LATE" in raw) and EARLY_ACK.search(raw):
             hints.early_ack = path
         if b"elery" in raw:
-            hints.default_base |= DEFAULT_BASE.search(raw) is not None
             hints.custom_names = path if CUSTOM_NAMES.search(raw) else hints.custom_names
         if b"patch" in raw:
             _find_mocks(path, raw, names, hints)

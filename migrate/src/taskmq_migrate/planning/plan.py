@@ -23,7 +23,8 @@ class TaskState(str, enum.Enum):
 
 @dataclass(frozen=True, order=True)
 class PlannedTask:
-    """One task. ``name`` is the full name of its function; ``reason`` says why it is not ready."""
+    """One task. ``name`` is the full name of its function; ``reason`` says why it is not ready,
+    or what converting it changes."""
 
     path: str
     line: int

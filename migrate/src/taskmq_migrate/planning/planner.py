@@ -12,18 +12,22 @@ from typing import TypeVar
 from taskmq_migrate.discovery import read
 from taskmq_migrate.engine import Finding, Outcome, open_document, settle
 from taskmq_migrate.facts import Facts
+from taskmq_migrate.kinds import is_test_file
 from taskmq_migrate.model import Kind, Stage, Status, Target
 from taskmq_migrate.problems import Unreadable
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.registry import select
+from taskmq_migrate.related import module_index
 from taskmq_migrate.scanning import Progress, Spread
 from taskmq_migrate.textcoding import decode
 
 from .decisions import Decisions, decide
 from .hints import find_hints
+from .notasks import refuse_without_tasks
 from .plan import Plan, TaskState
 from .survey import Survey, survey
 from .trial import Allowed, Trial, try_file
+from .uses import Callees
 
 __all__ = ["Planner", "has_native_app"]
 
@@ -65,6 +69,8 @@ class Planner:
         """
         python = [name for name, kind in files if kind is Kind.PYTHON]
         surveys, decisions = self._decide(python, other)
+        if not decisions.tasks:
+            refuse_without_tasks(self.root, self.facts, python)
         apps = [(each.path, line) for each in surveys for line in each.apps]
         home = next((each for each in surveys if each.has_project_app), None)
         app = None if home is None else home.path
@@ -104,8 +110,12 @@ class Planner:
                 each for name, each in trials.items() if name in selected or each.final.after
             ]
             return plan, [(each.before, each.final) for each in changed]
+        # Tests keep working with the Celery app, so they get markers once all else is done.
+        marks_tests = is_due and all(is_test_file(each.path) for each in blockers)
         return plan, [
-            (each.before, each.partial) for name, each in trials.items() if name in selected
+            (each.before, each.quiet if is_test_file(name) and not marks_tests else each.partial)
+            for name, each in trials.items()
+            if name in selected
         ]
 
     def _decide(self, python: list[str], other: Sequence[str]) -> tuple[list[Survey], Decisions]:
@@ -116,11 +126,14 @@ class Planner:
             for name in module.names
             if facts.is_task(f"{module.module}.{name}", module.path)
         )
-        work = partial(_survey, self.root, facts, frozenset(self.rules), names, self.unsafe)
+        callees = Callees(self.root, facts, module_index(self.root, other))
+        rules = frozenset(self.rules)
+        work = partial(_survey, self.root, facts, callees, rules, names, self.unsafe)
         surveys = self._map("planning", work, python)
         stems = {task.name.split(".")[-2] for each in surveys for task in each.definitions}
         texts = ((name, read(self.root / name)) for name in sorted({*python, *other}))
-        return surveys, decide(surveys, find_hints(texts, names | stems), facts)
+        hints = find_hints(texts, names | stems)
+        return surveys, decide(surveys, hints, facts, lambda name: read(self.root / name))
 
     def _allowed(self, decisions: Decisions, selected: set[str]) -> Allowed:
         tasks = {
@@ -134,11 +147,11 @@ class Planner:
             unsafe=self.unsafe,
             paths=frozenset(selected),
             tasks=frozenset(tasks),
-            calls=frozenset((tasks | native) - decisions.mocked),
+            calls=frozenset((tasks | native) - decisions.kept_calls),
         )
 
     def _app_blockers(self, apps: list[tuple[str, int]]) -> list[Finding]:
-        message = "the project creates several Celery apps; convert them by hand, or keep one"
+        message = "the project creates several Celery apps; keep one, and import it everywhere"
         several = apps if len(apps) > 1 else []
         return [Finding(path, line, 1, APP_RULE, message, Status.MARKED) for path, line in several]
 
@@ -168,6 +181,7 @@ class Planner:
 def _survey(
     root: Path,
     facts: Facts,
+    callees: Callees,
     selected: frozenset[str],
     names: frozenset[str],
     unsafe: bool,
@@ -185,7 +199,7 @@ def _survey(
             return Survey(path)
         file.keep_syntax()
         for_tasks = [each for each in rules if each.stage_of() is Stage.TASK]
-        return survey(file, for_tasks, selected, names, unsafe).by_lines_of(original, file)
+        return survey(file, for_tasks, selected, names, unsafe, callees).by_lines_of(original, file)
     except Unreadable:  # The trial reports it.
         return Survey(path)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 import libcst as cst
@@ -11,20 +11,18 @@ import libcst as cst
 from taskmq_migrate.document import Document
 from taskmq_migrate.engine import drops_directive, is_unsafe
 from taskmq_migrate.model import Action, Site, Span, Stage
-from taskmq_migrate.names import dotted, literal_text
-from taskmq_migrate.native.bodies import is_task_function, task_named, uses_of_self
+from taskmq_migrate.names import dotted
+from taskmq_migrate.native.bodies import is_task_function, uses_of_self
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import AnyRule
 
 from .markers import line_map
 from .plan import TaskState
+from .uses import Callees, Use, uses_in
 
-__all__ = ["CALLED", "PASSED", "Definition", "Survey", "Use", "extent", "survey"]
+__all__ = ["Definition", "Survey", "extent", "survey"]
 
-CALLED, PASSED = "()", ""
-"""`Use.attribute` of a direct call, and of a task that is used as a value."""
 SAMPLE = re.compile(r"(?:^|[/_])(?:conftest|test|example|demo|docs?/|sandbox)")
-PATCHERS = ("patch.object", "setattr", "spy")
 
 
 @dataclass(frozen=True)
@@ -37,17 +35,8 @@ class Definition:
     reason: str
     uses_request: bool
     retries: bool
-
-
-@dataclass(frozen=True)
-class Use:
-    """One reference to a task. ``replaced``: the attribute is assigned to or mocked."""
-
-    task: str
-    path: str
-    line: int
-    attribute: str
-    replaced: bool = False
+    app: str
+    """The full name of the app in ``@app.task``; empty for a shared task."""
 
 
 @dataclass(frozen=True)
@@ -86,6 +75,7 @@ def survey(
     selected: frozenset[str],
     names: frozenset[str],
     unsafe: bool,
+    callees: Callees,
 ) -> Survey:
     """``rules`` are those that convert a task, ``selected`` the ids of the rules of this run, and
     ``names`` the names under which modules offer tasks."""
@@ -109,6 +99,7 @@ def survey(
                 reason=reason,
                 uses_request=bool(own & {"request", "retry", "update_state"}),
                 retries="retry" in own or "retr" in options.partition("def ")[0],
+                app=_app_of(file, function),
             )
         )
     apps = [
@@ -119,7 +110,7 @@ def survey(
     return Survey(
         file.path,
         tuple(definitions),
-        tuple(_uses(file, names)),
+        tuple(uses_in(file, names, callees)),
         tuple(file.position(file.span(call).start)[0] for call in apps),
         any(file.enclosing(call, cst.FunctionDef) is None for call in apps),
     )
@@ -128,6 +119,14 @@ def survey(
 def extent(file: PythonFile, function: cst.FunctionDef) -> Span:
     """A decorated function, with its decorators."""
     return Span(file.span(function.decorators[0]).start, file.span(function.body).end)
+
+
+def _app_of(file: PythonFile, function: cst.FunctionDef) -> str:
+    maker = function.decorators[0].decorator
+    maker = maker.func if isinstance(maker, cst.Call) else maker
+    if not isinstance(maker, cst.Attribute) or not file.is_app(maker.value):
+        return ""
+    return min(file.names(maker.value), default="")
 
 
 def _state(
@@ -155,41 +154,7 @@ def _state(
     for rule, site in sites:
         if site.span.start < body and site.action is Action.CONVERT:
             is_ready = rule.stage_of(site) is Stage.TASK
-            return (TaskState.READY, "") if is_ready else (TaskState.WITH_APP, site.message)
+            return (
+                (TaskState.READY, site.notice) if is_ready else (TaskState.WITH_APP, site.message)
+            )
     return TaskState.BLOCKED, "its decorator is not one that can be converted"
-
-
-def _uses(file: PythonFile, names: frozenset[str]) -> Iterator[Use]:
-    local = {dotted(each.name) for each in file.nodes(cst.AsName)}
-    candidates = [
-        each for each in file.nodes(cst.Name) if each.value in names or each.value in local
-    ]
-    for name in candidates:
-        parent = file.parent(name)
-        node = parent if isinstance(parent, cst.Attribute) and parent.attr is name else name
-        if _is_reference(file, node) and (task := task_named(file, node)) is not None:
-            line = file.position(file.span(node).start)[0]
-            yield Use(task, file.path, line, *_how(file, node))
-
-
-def _is_reference(file: PythonFile, node: cst.CSTNode) -> bool:
-    parent = file.parent(node)
-    if isinstance(parent, cst.FunctionDef | cst.Param) and parent.name is node:
-        return False
-    if isinstance(parent, cst.Arg) and parent.keyword is node:
-        return False
-    return not any(isinstance(each, cst.Import | cst.ImportFrom) for each in file.ancestors(node))
-
-
-def _how(file: PythonFile, node: cst.CSTNode) -> tuple[str, bool]:
-    parent = file.parent(node)
-    if isinstance(parent, cst.Attribute):
-        return parent.attr.value, isinstance(file.parent(parent), cst.AssignTarget)
-    if isinstance(parent, cst.Call):
-        return CALLED, False
-    call = file.parent(parent) if isinstance(parent, cst.Arg) else None
-    if isinstance(call, cst.Call) and dotted(call.func).endswith(PATCHERS) and len(call.args) > 1:
-        attribute = literal_text(call.args[1].value)
-        if call.args[0] is parent and attribute:
-            return attribute, True
-    return PASSED, False

@@ -19,6 +19,7 @@ from taskmq_migrate.registry import select
 from taskmq_migrate.rule import AnyRule
 from taskmq_migrate.textcoding import decode
 
+from .decisions import STAYS
 from .markers import relocate, with_markers
 from .survey import extent
 
@@ -54,10 +55,12 @@ class Allowed:
 
 @dataclass(frozen=True)
 class Trial:
-    """One file in both versions: ``partial`` without the last step, ``final`` with it."""
+    """The versions of a file: ``partial`` without the last step, ``final`` with it."""
 
     before: bytes
     partial: Outcome
+    quiet: Outcome
+    """``partial`` without the markers that only concern the last step."""
     final: Outcome
     blockers: list[Finding] = field(default_factory=list)
     """What the last step would leave behind, by the lines of the file as it is now."""
@@ -83,7 +86,7 @@ def _failed(path: str, raw: bytes, error: str) -> Trial:
     outcome = Outcome(path, error=error)
     is_relevant = not raw or b"elery" in raw or b"apply_async" in raw
     blocker = Finding(path, 1, 1, "TMQ190", f"{error}; fix or exclude it", Status.REPORTED)
-    return Trial(raw, outcome, outcome, [blocker] if is_relevant else [])
+    return Trial(raw, outcome, outcome, outcome, [blocker] if is_relevant else [])
 
 
 def _try(
@@ -112,6 +115,9 @@ def _try(
         *relocate(left, final.file, partial.file),
         *relocate(known, original, partial.file),
     ]
+    updates = {each.id for each in rules if each.stage_of() is Stage.ANY}
+    urgent = [each for each in remaining if each.rule in updates or each.message.startswith(STAYS)]
+    quiet = coding.encode(with_markers(partial.file, urgent))
     marked = coding.encode(with_markers(partial.file, remaining))
     finished = coding.encode(with_markers(final.file, left))
     if not left and b"taskmq-migrate TMQ" in finished:  # The markers of earlier steps.
@@ -120,6 +126,7 @@ def _try(
     return Trial(
         raw,
         _outcome(path, raw, marked, [*partial.converted, *remaining]),
+        _outcome(path, raw, quiet, [*partial.converted, *urgent]),
         _outcome(path, raw, finished, [*converted, *left]),
         [*relocate(blocking, final.file, original), *known],
         bool(final.converted),

@@ -4,15 +4,20 @@ from __future__ import annotations
 
 import dataclasses
 import json
-from itertools import groupby
+from collections import Counter, defaultdict
 
 from rich.console import Console
 from rich.text import Text
 
+from taskmq_migrate.engine import Finding
+from taskmq_migrate.kinds import is_test_file
 from taskmq_migrate.model import Status
-from taskmq_migrate.planning.plan import Plan, TaskState
+from taskmq_migrate.planning.decisions import STAYS
+from taskmq_migrate.planning.plan import Plan, PlannedTask, TaskState
 
 __all__ = ["plan_as_json", "print_plan", "summary_of"]
+
+PLACES_SHOWN = 3
 
 
 def plan_as_json(plan: Plan | None) -> str:
@@ -23,12 +28,21 @@ def plan_as_json(plan: Plan | None) -> str:
 
 
 def summary_of(plan: Plan) -> str:
-    """One line for the end of a report."""
+    """The last lines of a report."""
+    return "\n".join([*_notices(plan), _last_step(plan)])
+
+
+def _last_step(plan: Plan) -> str:
     if plan.finished:
         return "This includes the last step: the app, its settings and the command lines."
     if plan.app is None:
         return "The project has no app of its own, so code that needs a Celery app stays."
     return "The app stays a Celery app for now. `taskmq-migrate plan` shows what is left."
+
+
+def _notices(plan: Plan) -> list[str]:
+    reasons = Counter(each.reason for each in plan.tasks if each.state is TaskState.READY)
+    return [f"Note for {_count(n, 'task')}: {text}." for text, n in reasons.items() if text]
 
 
 def print_plan(console: Console, plan: Plan | None) -> None:
@@ -43,35 +57,76 @@ def print_plan(console: Console, plan: Plan | None) -> None:
         return
     counts = ", ".join(f"{plan.count(state)} {state.value}" for state in TaskState)
     say(f"Tasks: {len(plan.tasks)} ({counts})", "bold")
-    if plan.steps:
-        say()
-        say("Convert in this order, with `taskmq-migrate apply --to native FILE`:", "bold")
-    for number, path in enumerate(plan.steps, 1):
-        ready = sum(each.path == path and each.state is TaskState.READY for each in plan.tasks)
-        say(
-            f"  {number}. {path} ({ready} task{'s' * (ready != 1)})"
-            if ready
-            else f"  {number}. {path}"
-        )
     blocked = [each for each in plan.tasks if each.state is TaskState.BLOCKED]
-    if blocked:
-        say()
-        say("Tasks that stay Celery tasks:", "bold")
-    for task in blocked:
-        say(f"  {task.path}:{task.line}: {task.name.rpartition('.')[2]}: {task.reason}")
-    say()
+    steps = [_step(plan, number, path) for number, path in enumerate(plan.steps, 1)]
+    sections = [
+        ("These changes unblock tasks:", _task_groups(blocked)),
+        ("Convert in this order, with `taskmq-migrate apply --to native FILE`:", steps),
+        ("Converting changes this:", [f"  {each}" for each in _notices(plan)]),
+        *_last_step_sections(plan, blocked),
+    ]
+    for title, lines in sections:
+        if lines:
+            say()
+            say(title, "bold")
+        for line in lines:
+            say(line)
+
+
+def _step(plan: Plan, number: int, path: str) -> str:
+    ready = sum(each.path == path and each.state is TaskState.READY for each in plan.tasks)
+    return f"  {number}. {path}" + (f" ({_count(ready, 'task')})" if ready else "")
+
+
+def _last_step_sections(plan: Plan, blocked: list[PlannedTask]) -> list[tuple[str, list[str]]]:
+    if plan.finished:
+        title = f"Last step: convert {plan.app}. It changes these files together:"
+        return [(title, [f"  {path}" for path in plan.last_step])]
+    explained = {
+        (each.path, text) for each in blocked for text in (each.reason, STAYS + each.reason)
+    }
+    others = [each for each in plan.blockers if (each.path, each.message) not in explained]
+    code = _finding_groups([each for each in others if not is_test_file(each.path)])
+    tests = _finding_groups([each for each in others if is_test_file(each.path)])
     if plan.app is None:
-        say("No last step: the project has no app of its own. Still using Celery:", "bold")
-    elif plan.finished:
-        say(f"Last step: convert {plan.app}. It changes these files together:", "bold")
-        for path in plan.last_step:
-            say(f"  {path}")
-    else:
-        say(f"The last step ({plan.app}) waits for:", "bold")
-        if blocked:
-            say("  the tasks above")
-    for path, findings in groupby(plan.blockers, lambda each: each.path):
-        say(f"  {path}")
-        for each in findings:
-            flag = " (converted with --unsafe)" if each.status is Status.UNSAFE else ""
-            say(f"    {each.line}: {each.rule} {each.message}{flag}")
+        title = "No last step: the project has no app of its own. Still using Celery:"
+        return [(title, [*code, *tests] or ["  nothing else"])]
+    code = ["  the blocked tasks above", *code] if blocked else code
+    title = f"The last step ({plan.app}) waits for:"
+    if not code:
+        return [(title, tests)]
+    return [(title, code), ("After that, in tests, which keep working until then:", tests)]
+
+
+def _task_groups(tasks: list[PlannedTask]) -> list[str]:
+    places = [
+        (each.reason, f"{each.name.rpartition('.')[2]} ({each.path}:{each.line})") for each in tasks
+    ]
+    return _groups(places, "task")
+
+
+def _finding_groups(findings: list[Finding]) -> list[str]:
+    flags = {Status.UNSAFE: " (converted with --unsafe)"}
+    places = [
+        (f"{each.rule} {each.message}{flags.get(each.status, '')}", f"{each.path}:{each.line}")
+        for each in findings
+    ]
+    return _groups(places, "place")
+
+
+def _groups(places: list[tuple[str, str]], noun: str) -> list[str]:
+    """Two lines for each text, the most frequent first: the text, and its first places."""
+    by_text: dict[str, list[str]] = defaultdict(list)
+    for text, place in places:
+        by_text[text].append(place)
+    lines = []
+    for text, found in sorted(by_text.items(), key=lambda each: -len(each[1])):
+        rest = len(found) - PLACES_SHOWN
+        more = f" and {rest} more (see --json)" if rest > 0 else ""
+        lines += [f"  {_count(len(found), noun)}: {text}"]
+        lines += [f"      {', '.join(found[:PLACES_SHOWN])}{more}"]
+    return lines
+
+
+def _count(number: int, noun: str) -> str:
+    return f"{number} {noun}{'s' * (number != 1)}"
