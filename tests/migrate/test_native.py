@@ -4,7 +4,7 @@ import textwrap
 from types import ModuleType
 
 import pytest
-from tests.migrate.tools import migrate
+from tests.migrate.tools import migrate, one_line
 
 from taskmq import App, JobState
 from taskmq.testing import isolated, worker_for
@@ -57,7 +57,7 @@ def markers(text: str) -> list[str]:
 )
 def test_retry_policies(options: str, policy: str) -> None:
     text = native(f"{SHARED}@shared_task({options})\ndef f(): ...\n")
-    assert f"@task(retry=Retry({policy}))" in text
+    assert f"@task(retry=Retry({policy}))" in one_line(text)
 
 
 @pytest.mark.parametrize(
@@ -91,7 +91,7 @@ def test_a_task_that_only_asks_for_retries_gets_celerys_policy_for_them() -> Non
     )
     assert (
         '@task(bind=True, retry=Retry(max_attempts=4, backoff="fixed", base=180, jitter=False, '
-        "retry_on=()))" in text
+        "retry_on=()))" in one_line(text)
     )
     assert "    raise self.request.retry(delay=x)\n" in text
 
@@ -397,9 +397,10 @@ def test_comments_in_what_is_replaced_go_above_the_statement() -> None:
     )
     run = migrate({"tasks.py": before}, to="native", only=("TMQ110", "TMQ120"))
     assert run.text == (
-        "from taskmq import Retry, task\n\n\nif A:\n    # two tries\n    # safe\n"
-        '    @task(retry=Retry(max_attempts=2, backoff="fixed", base=180, '
-        "jitter=False, retry_on=()))\n"
+        "from taskmq import Retry, task\n\n\nif A:\n    # safe\n"
+        "    @task(\n        # two tries\n        retry=Retry(\n            max_attempts=2,\n"
+        '            backoff="fixed",\n            base=180,\n            jitter=False,\n'
+        "            retry_on=(),\n        ),\n    )\n"
         "    def work(): ...\n\n\ndef go():\n    if A:\n"
         "        # soon\n        # one\n        send.submit(1)  # done\n\n\n"
         "@task\ndef send(x): ...\n"

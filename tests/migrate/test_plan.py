@@ -4,7 +4,7 @@ import json
 
 import pytest
 from click.testing import CliRunner
-from tests.migrate.tools import migrate
+from tests.migrate.tools import migrate, one_line
 
 from taskmq_migrate.cli.main import cli
 from taskmq_migrate.planning.plan import TaskState
@@ -60,7 +60,10 @@ def test_the_app_takes_the_command_lines_with_it():
 
 
 def test_a_task_of_the_app_goes_through_its_engine():
-    files = {**PROJECT, "jobs.py": "from main import app\n\n\n@app.task\ndef send(to: str): ...\n"}
+    files = {
+        **PROJECT,
+        "jobs.py": "from main import app\n\n\n@app.task\ndef send(to: bytes): ...\n",
+    }
     first = convert(files, "jobs.py").files
     assert "@app.engine.task(convert=False)\n" in first["jobs.py"]
     assert "@app.task(convert=False)\n" in convert(first).files["jobs.py"]
@@ -172,7 +175,7 @@ def test_options_in_a_constant_dict_and_a_constant_limit_are_followed():
     jobs = JOBS.replace("bind=True", "**MAIL").replace("countdown=1", "max_retries=LIMIT")
     head = 'LIMIT = 7\nALL = {"bind": True}\nMAIL = {**ALL, "queue": "mail"}\n'
     text = convert({**PROJECT, "jobs.py": head + jobs}, "jobs.py").files["jobs.py"]
-    assert '@task(bind=True, queue="mail", retry=Retry(max_attempts=LIMIT + 1, ' in text
+    assert '@task(bind=True, queue="mail", retry=Retry(max_attempts=LIMIT + 1, ' in one_line(text)
     assert "raise self.request.retry()" in text
     changing = convert({**PROJECT, "jobs.py": f"{head}MAIL.update(other)\n{jobs}"}, "jobs.py")
     assert "@shared_task(**MAIL)" in changing.files["jobs.py"]

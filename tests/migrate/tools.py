@@ -1,6 +1,7 @@
 """Runs the codemod on files that a test writes down, and what came of them."""
 
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -64,6 +65,11 @@ def migrate(
 def shim(text: str, path: str = "tasks.py", **options: object) -> str:
     """One file, moved to the shim."""
     return migrate({path: text}, **options).text  # type: ignore[arg-type]  # passed on
+
+
+def one_line(text: str) -> str:
+    """The text with each wrapped argument list on one line."""
+    return re.sub(r",\n +", ", ", re.sub(r"(?<=\()\n +|,\n *(?=\))", "", text))
 
 
 @contextmanager

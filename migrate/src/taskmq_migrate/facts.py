@@ -170,6 +170,15 @@ class Facts:
             return None
         return max(found, key=lambda each: (_shared(each.path, near), each.module == name))
 
+    def is_own_package(self, name: str) -> bool:
+        """Whether a top-level module or package is the project's, not a dependency."""
+        return name not in LIBRARIES and name in self._roots
+
+    @cached_property
+    def _roots(self) -> frozenset[str]:
+        names = [(each.module.split("."), each.depth) for each in self.modules.values()]
+        return frozenset(root for parts, depth in names for root in (parts[0], parts[-depth:][0]))
+
     def canonical(self, name: str, near: str = "") -> str:
         """Resolve a name through the project's re-exports and aliases."""
         key = (name, near)

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 import libcst as cst
 
+from .importorder import ImportBlock, name_order, statement_order
 from .model import Edit, NewImport, Span
 from .names import dotted
 from .pythonfile import PythonFile
@@ -40,28 +41,41 @@ def change_imports(
 
     ``accept`` applies a group of edits atomically, or refuses it if it conflicts with others.
     """
-    missing = sorted({each for each in wanted if not _is_there(file, each)})
+    missing = sorted(
+        {each for each in wanted if not _is_there(file, each)},
+        key=lambda each: (
+            statement_order(file, each.module, each.name),
+            name_order(each.name),
+            each,
+        ),
+    )
     gone = _unused(file, set(released))
-    placed = not missing
+    removed: list[cst.Import | cst.ImportFrom] = []
     for statement, aliases in gone:
         names = statement.names
         if isinstance(names, cst.ImportStar):
             continue
         if len(aliases) < len(names):
             accept(_without(file, names, aliases))
-            continue
-        if (edit := _for_side_effects(file, statement)) is not None:
+        elif (edit := _for_side_effects(file, statement)) is not None:
             accept((edit,))
-            continue
-        if not placed and _is_top(file, statement):
-            # The new imports take the place of the old one.
-            text = file.newline.join(_statements(missing))
-            placed = accept((file.swap(statement, text),))
-            if placed:
-                continue
+        else:
+            removed.append(statement)
+    changing = [statement for statement, _ in gone]
+    lines = _statements([each for each in missing if not _join(file, each, changing, accept)])
+    block = ImportBlock(file, removed)
+    if block.kept:
+        accept(tuple(block.insertions(lines)))
+        accept(tuple(block.spare_blank_lines(lines)))
+    elif (
+        lines and block.statements and accept((file.swap(block.statements[0], block.text(lines)),))
+    ):
+        removed.remove(block.statements[0])
+        accept(tuple(block.spare_blank_lines([])))
+    elif lines:
+        accept((_first_imports(file, block.text(lines) + file.newline),))
+    for statement in removed:
         accept((_removed(file, statement),))
-    if not placed:
-        accept(_added(file, missing, {id(each) for each, _ in gone}))
 
 
 def _for_side_effects(file: PythonFile, statement: cst.Import | cst.ImportFrom) -> Edit | None:
@@ -106,16 +120,16 @@ def without_aliases(
     return _without(file, names, aliases)
 
 
-def _statements(missing: Iterable[NewImport]) -> list[str]:
-    """Build import statements, merging those of the same module."""
-    lines: list[str] = []
+def _statements(missing: Iterable[NewImport]) -> list[tuple[NewImport, str]]:
+    """Build import statements, merging those of the same module. Each comes with its first name."""
+    lines: list[tuple[NewImport, str]] = []
     last = ""
     for each in missing:
         plain = bool(each.name) and not each.alias
         if plain and each.module == last:
-            lines[-1] += f", {each.name}"
+            lines[-1] = (lines[-1][0], f"{lines[-1][1]}, {each.name}")
         else:
-            lines.append(each.statement())
+            lines.append((each, each.statement()))
         last = each.module if plain else ""
     return lines
 
@@ -231,65 +245,36 @@ def _removed(file: PythonFile, statement: cst.Import | cst.ImportFrom) -> Edit:
     return Edit(start, following[0] if following else len(file.text), ())
 
 
-def _added(file: PythonFile, missing: list[NewImport], gone: set[int]) -> tuple[Edit, ...]:
-    """Adds imports: to a from-import of the same module, else below the imports at the top."""
-    edits: list[Edit] = []
-    lines = [each for each in missing if not _joined(file, each, gone, edits)]
-    if lines:
-        text = "".join(each + file.newline for each in _statements(lines))
-        edits.append(_insertion(file, text))
-    return tuple(edits)
-
-
-def _joined(file: PythonFile, wanted: NewImport, gone: set[int], edits: list[Edit]) -> bool:
-    for line in file.module.body:
-        for small in line.body if isinstance(line, cst.SimpleStatementLine) else ():
-            if (
-                not wanted.name
-                or not isinstance(small, cst.ImportFrom)
-                or isinstance(small.names, cst.ImportStar)
-                or id(small) in gone
-                or file.resolver.imported_module(small) != wanted.module
-            ):
-                continue
-            last = small.names[-1]
-            start = file.span(last).start
-            before = file.text[file.line_start(start) : start]
-            alias = f" as {wanted.alias}" if wanted.alias else ""
-            own_line = small.lpar is not None and not before.strip()
-            gap = file.newline + before if own_line else " "
-            edits.append(file.insert(_end(file, last), f",{gap}{wanted.name}{alias}"))
-            return True
+def _join(
+    file: PythonFile,
+    wanted: NewImport,
+    changing: Sequence[cst.CSTNode],
+    accept: Callable[[tuple[Edit, ...]], bool],
+) -> bool:
+    """Add a name to a from-import of the same module, if there is one."""
+    for small in file.nodes(cst.ImportFrom) if wanted.name else ():
+        if (
+            isinstance(small.names, cst.ImportStar)
+            or not _is_top(file, small)
+            or small in changing
+            or file.resolver.imported_module(small) != wanted.module
+        ):
+            continue
+        last = small.names[-1]
+        start = file.span(last).start
+        before = file.text[file.line_start(start) : start]
+        name = f"{wanted.name} as {wanted.alias}" if wanted.alias else wanted.name
+        gap = file.newline + before if small.lpar is not None and not before.strip() else " "
+        for each in small.names:
+            if name_order(each.evaluated_name) > name_order(wanted.name):
+                return accept((file.insert(file.span(each).start, f"{name},{gap}"),))
+        return accept((file.insert(_end(file, last), f",{gap}{name}"),))
     return False
 
 
-def _is_docstring(line: cst.SimpleStatementLine) -> bool:
-    first = line.body[0]
-    return isinstance(first, cst.Expr) and isinstance(
-        first.value, cst.SimpleString | cst.ConcatenatedString
-    )
-
-
-def _insertion(file: PythonFile, text: str) -> Edit:
-    """New import lines below the imports that the module starts with."""
-    last: cst.CSTNode | None = None
-    first_other: cst.CSTNode | None = None
-    for number, line in enumerate(file.module.body):
-        if isinstance(line, cst.SimpleStatementLine):
-            if any(isinstance(each, cst.Import | cst.ImportFrom) for each in line.body):
-                last = line
-                continue
-            if number == 0 and _is_docstring(line):
-                continue
-        first_other = line
-        break
-    if last is not None:
-        end = file.span(last).end
-        following = [each for each in file.line_starts if each > end]
-        if following:
-            return file.insert(following[0], text)
-        return file.insert(len(file.text), file.newline + text.removesuffix(file.newline))
-    if first_other is not None:
-        at = file.line_start(file.statement_start(file.span(first_other).start))
-        return file.insert(at, text + file.newline)
-    return file.insert(len(file.text), text)
+def _first_imports(file: PythonFile, text: str) -> Edit:
+    """Import lines for a module that does not start with any."""
+    body = file.module.body[file.module.get_docstring() is not None :]
+    if not body:
+        return file.insert(len(file.text), text)
+    return file.insert(file.statement_start(file.span(body[0]).start), text + file.newline)

@@ -39,8 +39,8 @@ class PeriodicTask(PythonRule):
                 "from celery.task import periodic_task\n"
                 "\n\n@periodic_task(run_every=crontab(minute=0), ignore_result=True)\n"
                 "def sweep():\n    return 1\n",
-                after="from celery.schedules import crontab\n"
-                "from celery import current_app, shared_task\n\n\n"
+                after="from celery import current_app, shared_task\n"
+                "from celery.schedules import crontab\n\n\n"
                 "@shared_task(ignore_result=True)\ndef sweep():\n    return 1\n\n\n"
                 "current_app.add_periodic_task(crontab(minute=0), sweep.s())\n",
             ),

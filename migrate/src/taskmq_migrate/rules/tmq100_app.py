@@ -44,7 +44,7 @@ class MakeApp(PythonRule):
                 'app = Celery("shop", broker="redis://db/0", backend="redis://db/1", '
                 'include=["shop.tasks"])\n'
                 'app.conf.update(task_serializer="json", result_expires=3600)\n',
-                after="import os\nfrom taskmq import App, Config\n\n"
+                after="import os\n\nfrom taskmq import App, Config\n\n"
                 "app = App(\n"
                 "    Config(\n"
                 '        transport=os.environ.get("CELERY_BROKER_URL") or "redis://db/0",\n'

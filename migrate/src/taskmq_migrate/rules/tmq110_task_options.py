@@ -7,10 +7,12 @@ from dataclasses import replace
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Parts, comma_separated, is_literal, number, operand
-from taskmq_migrate.model import Example, NewImport, Page, Site, Stage, Target
+from taskmq_migrate.arguments import Arguments, Parts, is_literal, number, operand
+from taskmq_migrate.model import Example, NewImport, Page, Safety, Site, Stage, Target
 from taskmq_migrate.names import literal_text
 from taskmq_migrate.native.bodies import is_engine_decorator, tasks_that_ask_for_retry
+from taskmq_migrate.native.conversion import needs_convert_false
+from taskmq_migrate.native.layout import Option, with_options
 from taskmq_migrate.native.priorities import priority_of
 from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
 from taskmq_migrate.native.retrying import ceiling_in_body, check_own_retries, policy_of
@@ -30,6 +32,10 @@ WHY_NOT = {
 }
 WITH_APP = DROPPED - {"task_track_started"} | {"base", "serializer"}
 """Options that keep a task a Celery task until the app is converted."""
+UNCOMPRESSED = (
+    "compression= is removed, because a native task has no such option. To compress messages, "
+    "set task_compression"
+)
 TRUE_BY_DEFAULT = ("acks_late", "acks_on_failure_or_timeout", "reject_on_worker_lost", "typing")
 """Options whose value ``True`` is how every native task behaves."""
 
@@ -43,8 +49,9 @@ class TaskOptions(PythonRule):
     page = Page(
         why="A native task has one Retry policy in place of eight options. While the app is a "
         "Celery app, @app.task becomes @app.engine.task, and callers keep Celery's methods. "
-        "convert=False keeps annotated arguments as they arrive, as Celery does.",
-        risk="None for what is converted. A task is converted as a whole or not at all.",
+        "convert=False is added where an annotation would change a value that Celery leaves alone.",
+        risk="A task is converted as a whole or not at all. compression= is removed; that needs "
+        "--unsafe unless the broker is Redis or RabbitMQ, which take large messages.",
         examples=(
             Example(
                 "tasks.py",
@@ -116,9 +123,9 @@ class TaskOptions(PythonRule):
         if is_celerys and (clashing := sorted(given.keys() & NATIVE)):
             raise Unclear(f"{clashing[0]}: Celery ignores this option, and a native task would not")
         options, imports = self._options(file, name, given, function, asks)
-        needs_flag = "convert" not in given and _has_native_checks(function)
+        needs_flag = "convert" not in given and needs_convert_false(file, function)
         if needs_flag:
-            options.append(("convert=False",))
+            options.append(Option(("convert=False",)))
         if (
             not is_celerys
             and not imports
@@ -133,15 +140,17 @@ class TaskOptions(PythonRule):
             maker, imports = (text,), imports + more
         elif file.keeps_celery_app and isinstance(name, cst.Attribute):
             maker = (file.whole(name.value), ".engine.task")
-        shown = ("(", *comma_separated(options), ")") if options else ()
+        shown = with_options(file, where, maker, options)
         late = sorted(given.keys() & WITH_APP)
         site = file.convert_at(
             where,
             f"its option {late[0]} needs the Celery app" if late else "a native task",
-            file.replace(file.span(where), *maker, *_as_text(file, where, shown)),
+            file.replace(file.span(where), *_as_text(file, where, shown)),
             imports=imports,
             released=(name,) if shared else (),
         )
+        if "compression" in given and not is_literal(given["compression"], "None"):
+            site = _without_compression(file, site)
         return replace(site, stage=Stage.APP) if late else site
 
     def _options(
@@ -151,22 +160,16 @@ class TaskOptions(PythonRule):
         given: dict[str, cst.BaseExpression],
         function: cst.FunctionDef,
         asks_for_retry: bool,
-    ) -> tuple[list[Parts], tuple[NewImport, ...]]:
+    ) -> tuple[list[Option], tuple[NewImport, ...]]:
         imports: tuple[NewImport, ...] = ()
-        found: list[Parts] = []
+        found: list[Option] = []
         for name, value in given.items():
             if name in (*RENAMED, "expires") and (
                 number(value) == 0 or isinstance(value, cst.Call)
             ):
                 raise Unclear(f"{name}: a native task needs a positive number of seconds")
-            if name in SAME or name in NATIVE or (name == "base" and is_known_base(file, value)):
-                found.append((f"{name}=", file.whole(value)))
-            elif name in RENAMED:
-                found.append((f"{RENAMED[name]}=", file.whole(value)))
-            elif name == "rate_limit" and "rate_scope" in given:
-                found.append(("rate_limit=", file.whole(value)))
-            elif name not in DROPPED and name not in RETRY_OPTIONS:
-                found += self._special(file, name, value)
+            groups = self._option(file, name, value, given)
+            found += [Option(each, frozenset({name})) for each in groups]
         policy = None
         if (ceiling := ceiling_in_body(file, function)) is not None:
             given = {**given, "max_retries": ceiling}
@@ -180,8 +183,25 @@ class TaskOptions(PythonRule):
             policy = policy_of(file, given, asks_for_retry)
         if policy is not None:
             text, imports = file.import_as("taskmq.Retry", at)
-            found.append((f"retry={text}(", *comma_separated(policy.parts), ")"))
+            found.append(Option((f"retry={text}",), RETRY_OPTIONS, policy.parts))
         return found, imports
+
+    def _option(
+        self,
+        file: PythonFile,
+        name: str,
+        value: cst.BaseExpression,
+        given: dict[str, cst.BaseExpression],
+    ) -> list[Parts]:
+        if name in SAME or name in NATIVE or (name == "base" and is_known_base(file, value)):
+            return [(f"{name}=", file.whole(value))]
+        if name in RENAMED:
+            return [(f"{RENAMED[name]}=", file.whole(value))]
+        if name == "rate_limit" and "rate_scope" in given:
+            return [("rate_limit=", file.whole(value))]
+        if name in DROPPED or name in RETRY_OPTIONS or name == "compression":
+            return []
+        return self._special(file, name, value)
 
     def _special(self, file: PythonFile, name: str, value: cst.BaseExpression) -> list[Parts]:
         if name in TRUE_BY_DEFAULT and is_literal(value, "True"):
@@ -200,6 +220,14 @@ class TaskOptions(PythonRule):
             return []
         why = WHY_NOT.get(name, "a native task has no such option, or not with this value")
         raise Unclear(f"{name}: {why}")
+
+
+def _without_compression(file: PythonFile, site: Site) -> Site:
+    """Only the size of the messages changes, which matters on brokers with a low limit."""
+    if file.facts.broker in ("redis", "amqp"):
+        return replace(site, notice=UNCOMPRESSED)
+    message = f"{UNCOMPRESSED}; check the broker's size limit"
+    return replace(site, message=message, notice=UNCOMPRESSED, safety=Safety.UNSAFE)
 
 
 def _as_text(file: PythonFile, where: cst.CSTNode, parts: Parts) -> Parts:
@@ -230,17 +258,6 @@ def _check_place(
         isinstance(name, cst.Attribute) and file.is_app(name.value)
     ):
         raise Unclear("write this decorator as @shared_task or @app.task")
-
-
-def _has_native_checks(function: cst.FunctionDef) -> bool:
-    """Whether a native task would convert or check arguments that Celery passes as they are."""
-    parameters = function.params
-    every = [*parameters.posonly_params, *parameters.params, *parameters.kwonly_params]
-    every += [
-        each for each in (parameters.star_arg, parameters.star_kwarg) if isinstance(each, cst.Param)
-    ]
-    returns = function.returns is not None and not is_literal(function.returns.annotation, "None")
-    return returns or len(function.decorators) > 1 or any(each.annotation for each in every)
 
 
 def _is_done(file: PythonFile, given: dict[str, cst.BaseExpression]) -> bool:

@@ -29,8 +29,9 @@ class OnCommit(PythonRule):
                 "views.py",
                 before="from shop.tasks import send\n\n\n"
                 "def order(request):\n    send.delay_on_commit(request.user.pk, copy=True)\n",
-                after="from shop.tasks import send\nfrom django.db.transaction import on_commit\n"
-                "from functools import partial\n\n\n"
+                after="from functools import partial\n\n"
+                "from django.db.transaction import on_commit\n\n"
+                "from shop.tasks import send\n\n\n"
                 "def order(request):\n"
                 "    on_commit(partial(send.delay, request.user.pk, copy=True))\n",
                 others={

@@ -77,7 +77,9 @@ class Canvases(PythonRule):
                 yield file.mark_at(method, f"{name}: {REQUEST}")
         for node in file.references():
             names = sorted(each for each in file.names(node) if _is_of_canvas(each))
-            if names and not (names[0] in KINDS and _is_called(file, node)):
+            if not names or file.enclosing(node, cst.Annotation) is not None:  # TMQ119
+                continue
+            if not (names[0] in KINDS and _is_called(file, node)):
                 yield file.mark_at(node, f"{names[0]}: see taskmq.workflow")
         for canvas in canvases_in(file):
             unknown = [link.use.node for link in canvas.links if link.consumer is None]

@@ -58,7 +58,7 @@ class ResultUses(PythonRule):
                 "views.py",
                 before="from shop.tasks import send\n\n\ndef start(to):\n    job = send.delay(to)\n"
                 '    return {"id": job.id, "ready": job.ready(), "state": job.state}\n',
-                after="from shop.tasks import send\nfrom taskmq import compat\n\n\n"
+                after="from taskmq import compat\n\nfrom shop.tasks import send\n\n\n"
                 "def start(to):\n    job = send.delay(to)\n"
                 '    return {"id": job.id, "ready": job.ready(), '
                 '"state": compat.celery_result(job).state}\n',

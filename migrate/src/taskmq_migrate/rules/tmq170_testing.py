@@ -48,8 +48,8 @@ class Testing(PythonRule):
                 "test_order.py",
                 before="from shop.tasks import order\n\n\n"
                 "def test_order():\n    assert order.apply((3,)).get() == 3\n",
-                after="from shop.tasks import order\nfrom shop.celery import app\n"
-                "from taskmq.testing import eager\n\n\n"
+                after="from taskmq.testing import eager\n\n"
+                "from shop.celery import app\nfrom shop.tasks import order\n\n\n"
                 "@eager(app)\n"
                 "def test_order():\n    assert order.apply_async((3,)).get() == 3\n",
                 others={

@@ -35,7 +35,7 @@ class ErrorsOfJobs(PythonRule):
                 before="import pytest\nfrom shop.tasks import send\n\n\n"
                 "def test_send():\n    with pytest.raises(ValueError):\n"
                 '        send.delay("nobody")\n',
-                after="import pytest\nfrom shop.tasks import send\nfrom taskmq import compat\n\n\n"
+                after="import pytest\nfrom taskmq import compat\nfrom shop.tasks import send\n\n\n"
                 "def test_send():\n    with pytest.raises(ValueError):\n"
                 '        compat.celery_result(send.delay("nobody")).get()\n',
                 others={"shop/tasks.py": TASKS},

@@ -10,8 +10,10 @@ import libcst as cst
 from taskmq_migrate.document import Document
 from taskmq_migrate.model import Example, Kind, Page, Safety, Site, Target
 from taskmq_migrate.names import dotted
+from taskmq_migrate.native.annotations import annotation_type
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import TextRule
+from taskmq_migrate.settingfacts import key_of
 
 __all__ = ["RULE"]
 
@@ -57,6 +59,9 @@ FOREIGN = re.compile(
     r"|[\w.]+\.(?:contrib|instrumentation|integrations)\.celery[\w.]*"
 )
 NOT_CODE = re.compile(r"celery|flower|.*\.(?:conf|db|ini|json|log|pid|py|service|sh|txt|ya?ml)")
+TAKES_TEXT = re.compile(
+    r"\w*[lL]ogger|assert(?:No)?Logs|(?:starts|ends)with|print|debug|info|warning|error|set_tag"
+)
 REQUIREMENT = re.compile(rf"""(?i)(?:^\s*|["'])({PACKAGES})(?=\s*(?:$|[\[=<>~!;@#"']))""")
 HOOK = "use a WorkerHook, added with app.add_hook(...)"
 TESTING = "use the worker, clock and fixtures of taskmq.testing"
@@ -184,6 +189,8 @@ def _left(
         while isinstance(parent := file.parent(node), cst.Attribute):
             node = parent
             names += file.resolver.raw(node)
+        if file.enclosing(node, cst.Annotation) is not None and annotation_type(file, node):
+            continue  # TMQ119
         is_plain = file.enclosing(node, cst.Annotation) is None and not isinstance(
             parent, cst.Assign
         )
@@ -195,8 +202,28 @@ def _left(
 def _strings(file: PythonFile) -> Iterator[Site]:
     for node in file.nodes(cst.SimpleString):
         text = node.raw_value
-        if FOREIGN.fullmatch(text) and not NOT_CODE.fullmatch(text) and _is_foreign(file, text):
+        is_name = FOREIGN.fullmatch(text) and not NOT_CODE.fullmatch(text)
+        if is_name and _is_foreign(file, text) and not _is_plain_text(file, node):
             yield file.mark_at(node, _message([text]))
+
+
+def _is_plain_text(file: PythonFile, node: cst.SimpleString) -> bool:
+    """Whether a string is a logger's name, a key or a value to compare with: nothing imports it."""
+    parent = file.parent(node)
+    if isinstance(parent, cst.DictElement) and parent.key is node:
+        return True
+    while isinstance(parent, cst.Element | cst.List | cst.Tuple | cst.Set):
+        parent = file.parent(parent)
+    if isinstance(parent, cst.Comparison | cst.ComparisonTarget | cst.Index | cst.Expr):
+        return True
+    if isinstance(parent, cst.For):
+        return "getLogger(" in file.code(parent)
+    if isinstance(parent, cst.Assign):
+        return "logger" in key_of(parent.targets[0].target).lower()
+    call = file.parent(parent) if isinstance(parent, cst.Arg) else None
+    if not isinstance(parent, cst.Arg) or not isinstance(call, cst.Call):
+        return False
+    return key_of(parent.keyword) == "logger" or bool(TAKES_TEXT.fullmatch(key_of(call.func)))
 
 
 def _is_elsewhere(name: str) -> bool:
