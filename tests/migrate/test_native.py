@@ -406,3 +406,9 @@ def test_comments_in_what_is_replaced_go_above_the_statement() -> None:
         "@task\ndef send(x): ...\n"
     )
     assert migrate(run.files, to="native", only=("TMQ110", "TMQ120")).files == run.files
+
+
+def test_a_constant_of_the_module_can_be_the_backoff() -> None:
+    options = "autoretry_for=(OSError,), retry_backoff=WAIT"
+    assert "base=WAIT" in native(f"{SHARED}WAIT = 30\n@shared_task({options})\ndef f(): ...\n")
+    assert "TODO" in native(f"{SHARED}WAIT = 0\n@shared_task({options})\ndef f(): ...\n")

@@ -93,6 +93,7 @@ def test_only_the_default_task_class_has_a_say_in_retries(base, is_converted):
         ("functools.partial(send, 1)", True),
         ("for each in (send, send):\n        each.delay(1)", True),
         ("assert calls[0] == send", True),
+        ("Mock(wraps=send)", True),
         ("describe(send)", False),
         ("start(*calls, send)", False),
         ("unknown(send)", False),

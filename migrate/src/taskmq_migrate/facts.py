@@ -118,6 +118,8 @@ class ModuleFacts:
     """Classes that the file makes an app's default task class; empty text for an unknown one."""
     default_members: frozenset[str] = frozenset()
     """The members of such a class if a function defines it."""
+    sends: frozenset[tuple[str, str]] = frozenset()
+    """Names that may be tasks, each with a native method that submits it; see `sends_in`."""
     worker_apps: frozenset[str] = frozenset()
     """The values of ``-A`` in the file's worker commands."""
     depth: int = 1
@@ -445,6 +447,16 @@ class Facts:
         if module.depth > 1:
             return ".".join(module.module.split(".")[-module.depth :])
         return module.module.removeprefix("src.")
+
+    @cached_property
+    def send_methods(self) -> dict[str, str]:
+        """The tasks that all callers submit with the same native method, and that method."""
+        found: dict[str, set[str]] = {}
+        for module in self.modules.values():
+            for name, method in module.sends:
+                if self.is_task(name, module.path):
+                    found.setdefault(self.canonical(name, module.path), set()).add(method)
+        return {task: min(each) for task, each in found.items() if each in ({"delay"}, {"submit"})}
 
     @cached_property
     def worker_apps(self) -> frozenset[str]:

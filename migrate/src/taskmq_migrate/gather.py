@@ -11,6 +11,7 @@ import libcst as cst
 from .brokers import brokers_in_text, brokers_of
 from .facts import DJANGO_APP, ConfigSource, ModuleFacts
 from .names import dotted, literal_text
+from .native.sending import sends_in
 from .pythonfile import PythonFile
 from .settingfacts import key_of, named_values, setting_facts
 
@@ -81,6 +82,7 @@ class _Gatherer:
             brokers=frozenset(brokers_of(self.file)),
             names=frozenset(self.names),
             tracks_started=TRACKS_STARTED.search(self.file.text) is not None,
+            sends=frozenset(sends_in(self.file)),
             default_bases=tuple(default_bases),
             default_members=frozenset(default_members),
         )

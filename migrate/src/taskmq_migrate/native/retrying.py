@@ -142,8 +142,9 @@ def _exponential(
     given: dict[str, cst.BaseExpression],
 ) -> None:
     if not is_literal(backoff, "True"):
-        if number(backoff) is None:
-            raise Unclear("retry_backoff must be True or a number literal")
+        constant, _ = file.bound_to(backoff)
+        if number(backoff) is None and (number(constant) or 0) < 1:
+            raise Unclear("retry_backoff must be True, a number, or a constant of this module")
         policy.add("base", file.whole(backoff))
     if "retry_backoff_max" in given:
         policy.add("max_delay", file.whole(given["retry_backoff_max"]))

@@ -50,6 +50,8 @@ class Decisions:
     kept_calls: set[str] = field(default_factory=set)
     """Tasks whose calls stay as they are, because a test or a base class looks at them."""
     blockers: list[Finding] = field(default_factory=list)
+    movable_patches: set[Finding] = field(default_factory=set)
+    """The blockers that TMQ172 converts or marks, if it is given the whole file."""
 
 
 def decide(
@@ -85,6 +87,7 @@ def decide(
                 decisions.kept_calls.add(task.name)
             if has_last_step:
                 decisions.blockers += _last_step_blockers(task, own)
+                decisions.movable_patches.update(_movable_patches(task, own, facts))
     return decisions
 
 
@@ -161,6 +164,13 @@ def _last_step_blockers(task: Definition, uses: Sequence[Use]) -> Iterator[Findi
             )
         if message:
             yield _marker(use.path, use.line, message)
+
+
+def _movable_patches(task: Definition, uses: Sequence[Use], facts: Facts) -> Iterator[Finding]:
+    has_unseen_callers = task.sends_itself or any(use.is_indirect for use in uses)
+    if task.name in facts.send_methods and not has_unseen_callers:
+        patches = [use for use in uses if use.replaced and use.attribute == "apply_async"]
+        yield from _last_step_blockers(task, patches)
 
 
 def _marker(path: str, line: int, message: str) -> Finding:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -85,7 +85,18 @@ class Planner:
 
         kinds = {each.path: Kind.PYTHON for each in known} | dict(files)
         wanted = {name: kind for name, kind in kinds.items() if is_due or name in selected}
-        trials = self._try(wanted, known, allowed)
+        tests = {name: kind for name, kind in wanted.items() if is_test_file(name)}
+        code = {name: kind for name, kind in wanted.items() if name not in tests}
+        trials = self._try(code, known, allowed)
+        # Tests keep working with the Celery app, so they change once all else is ready.
+        are_tests_due = is_due and not any(each.blockers for each in trials.values())
+        if are_tests_due and self._has_all_rules():
+            unmovable = [each for each in known if each not in decisions.movable_patches]
+            thorough = replace(self, facts=Facts(self.facts.modules.values()))
+            trials |= thorough._try(tests, unmovable, allowed)
+        else:
+            trials |= self._try(tests, known, allowed)
+        trials = dict(sorted(trials.items()))
         blockers = sorted({each for trial in trials.values() for each in trial.blockers})
         is_stuck = bool(blockers) or any(
             each.state is TaskState.BLOCKED for each in decisions.tasks
@@ -110,10 +121,8 @@ class Planner:
                 each for name, each in trials.items() if name in selected or each.final.after
             ]
             return plan, [(each.before, each.final) for each in changed]
-        # Tests keep working with the Celery app, so they get markers once all else is done.
-        marks_tests = is_due and all(is_test_file(each.path) for each in blockers)
         return plan, [
-            (each.before, each.quiet if is_test_file(name) and not marks_tests else each.partial)
+            (each.before, each.quiet if name in tests and not are_tests_due else each.partial)
             for name, each in trials.items()
             if name in selected
         ]

@@ -35,6 +35,7 @@ class Definition:
     reason: str
     uses_request: bool
     retries: bool
+    sends_itself: bool
     app: str
     """The full name of the app in ``@app.task``; empty for a shared task."""
 
@@ -99,6 +100,7 @@ def survey(
                 reason=reason,
                 uses_request=bool(own & {"request", "retry", "update_state"}),
                 retries="retry" in own or "retr" in options.partition("def ")[0],
+                sends_itself=bool(own & {"call", "delay", "submit"}),
                 app=_app_of(file, function),
             )
         )

@@ -155,13 +155,16 @@ def _indirect_uses(
 
 
 def _is_only_checked(file: PythonFile, node: cst.CSTNode) -> bool:
-    """Whether a value is only compared by a test, or told apart from a signature."""
+    """Whether a value is only compared or wrapped by a test, or told apart from a signature."""
     call = call_with(file, node)
     if call is None:
         is_compared = isinstance(file.parent(node), cst.Comparison | cst.ComparisonTarget)
         return is_compared and file.enclosing(node, cst.Assert) is not None
     if file.is_(call.func, "builtins.isinstance"):
         return file.is_(call.args[-1].value, *SIGNATURE)
+    argument = file.parent(node)
+    if isinstance(argument, cst.Arg) and dotted(argument.keyword) == "wraps":
+        return dotted(call.func).endswith(("patch", "Mock"))  # Its callers are seen anyway.
     method = call.func.attr.value if isinstance(call.func, cst.Attribute) else ""
     return method.startswith(("assert_called", "assert_any_call", "assertEqual", "assertIs"))
 

@@ -18,17 +18,13 @@ from taskmq_migrate.arguments import (
 from taskmq_migrate.model import Example, Page, Safety, Site, Stage, Target
 from taskmq_migrate.names import dotted
 from taskmq_migrate.native.bodies import task_named
-from taskmq_migrate.native.options import OF_SUBMIT, has_unknown_instant, options_of
+from taskmq_migrate.native.options import has_unknown_instant, options_of
+from taskmq_migrate.native.sending import PARAMETERS, fits_submit
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]
-
-PARAMETERS = ("args", "kwargs", "task_id", "producer", "link", "link_error", "shadow")
-TAKEN = frozenset(
-    {"queue", "eta", "expires", "timeout", "priority", "key", "headers", "connection"}
-)
 
 
 class ApplyAsync(PythonRule):
@@ -93,7 +89,7 @@ class ApplyAsync(PythonRule):
             options = options_of(file, given)
         except Unclear as problem:
             return file.mark_at(call, str(problem))
-        plain = options.keys() <= OF_SUBMIT and names is not None and not TAKEN & names
+        plain = fits_submit(options, names)
         owner = file.span(method.value)
         arguments = [*positional, *keywords]
         chosen: list[Parts] = [(f"{name}=", *value) for name, value in options.items()]

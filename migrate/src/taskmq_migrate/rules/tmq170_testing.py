@@ -10,7 +10,9 @@ from taskmq_migrate.arguments import Arguments
 from taskmq_migrate.model import Example, NewImport, Page, Safety, Site, Target
 from taskmq_migrate.names import literal_text
 from taskmq_migrate.native.canvas import is_canvas
+from taskmq_migrate.native.mocks import target_count
 from taskmq_migrate.native.signatures import is_signature
+from taskmq_migrate.native.sources import DJANGO
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 from taskmq_migrate.settingfacts import is_setting, key_of, named_values
@@ -40,7 +42,8 @@ class Testing(PythonRule):
     words = ("elery", "CELERY_", *sorted(FIXTURES))
     page = Page(
         why="A test that runs tasks with apply() is decorated with eager(app), which runs jobs "
-        "when they are submitted. Django's override_settings keeps working and is left alone. "
+        "when they are submitted. Django's override_settings keeps working and is left alone; "
+        "a patch of a setting becomes one. "
         "Other changes to Django's settings, and Celery's pytest fixtures, are marked.",
         risk="eager(app) also applies to the test's other jobs, so this needs --unsafe.",
         examples=(
@@ -145,7 +148,28 @@ def _changed_settings(file: PythonFile) -> Iterator[Site]:
             for each in call.args[:2]:
                 name = (literal_text(each.value) or "").rpartition(".")[2]
                 if _is_celery_setting(name):
-                    yield file.mark_at(call, f"{name}: {OVERRIDE}")
+                    yield _patched_setting(file, call, name)
+
+
+def _patched_setting(file: PythonFile, call: cst.Call, name: str) -> Site:
+    """``patch.object(settings, name, value)`` becomes ``override_settings(name=value)``."""
+    given, count, parent = Arguments.of(call), target_count(call), file.parent(call)
+    is_django = literal_text(call.args[0].value) == f"{DJANGO}.{name}" or file.is_(
+        call.args[0].value, DJANGO
+    )
+    is_scoped = (isinstance(parent, cst.WithItem) and parent.asname is None) or (
+        isinstance(parent, cst.Decorator) and isinstance(file.parent(parent), cst.FunctionDef)
+    )
+    is_plain = count and len(given.positional) == count + 1 and given.keywords.keys() <= {"create"}
+    current = f"CELERY_{OLD_TO_NEW[name].upper()}" if name in OLD_TO_NEW else name
+    if not (is_django and is_scoped and is_plain) or current != name:
+        return file.mark_at(call, f"{name}: {OVERRIDE}")
+    text, imports = file.import_as("django.test.override_settings", call)
+    edit = file.swap(call, f"{text}({name}=", given.positional[-1], ")")
+    released = (call.func, call.args[0].value)
+    return file.convert_at(
+        call, "an override", edit, imports=imports, released=released, safety=Safety.SAFE
+    )
 
 
 def _is_celery_setting(name: str) -> bool:

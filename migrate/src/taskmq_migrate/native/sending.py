@@ -1,0 +1,55 @@
+"""Find the native method through which each call of a task will submit its job."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+
+import libcst as cst
+
+from taskmq_migrate.arguments import Arguments, dict_items, is_literal
+from taskmq_migrate.problems import Unclear
+from taskmq_migrate.pythonfile import PythonFile
+
+from .options import OF_SUBMIT, options_of
+
+__all__ = ["PARAMETERS", "fits_submit", "sends_in"]
+
+PARAMETERS = ("args", "kwargs", "task_id", "producer", "link", "link_error", "shadow")
+"""The positional parameters of ``apply_async``."""
+TAKEN = OF_SUBMIT | {"key", "connection"}
+METHODS = {
+    "delay": "delay",
+    "delay_on_commit": "delay",
+    "submit": "submit",
+    **dict.fromkeys(("apply_async", "adelay", "asubmit", "call", "partial", "submit_many"), ""),
+    **dict.fromkeys(("apply", "chunks", "map", "s", "si", "signature", "starmap", "subtask"), ""),
+}
+
+
+def fits_submit(options: Collection[str], keywords: Collection[str] | None) -> bool:
+    """Whether ``submit`` takes these options beside the task's keywords, which may be unknown."""
+    return OF_SUBMIT.issuperset(options) and keywords is not None and TAKEN.isdisjoint(keywords)
+
+
+def sends_in(file: PythonFile) -> Iterator[tuple[str, str]]:
+    """Each name that may be a task, with ``delay``, ``submit``, or empty text for other ways."""
+    for node in file.nodes(cst.Attribute):
+        method = METHODS.get(node.attr.value)
+        if method is None or not (names := file.resolver.raw(node.value)):
+            continue
+        if node.attr.value == "apply_async" and _becomes_submit(file, file.parent(node)):
+            method = "submit"
+        yield from ((name, method) for name in names)
+
+
+def _becomes_submit(file: PythonFile, call: cst.CSTNode | None) -> bool:
+    given = Arguments.of(call).named(*PARAMETERS) if isinstance(call, cst.Call) else None
+    if given is None:
+        return False
+    given.pop("args", None)
+    kwargs = given.pop("kwargs", None)
+    keywords = {} if kwargs is None or is_literal(kwargs, "None") else dict_items(kwargs)
+    try:
+        return fits_submit(options_of(file, given), keywords)
+    except Unclear:
+        return False
