@@ -54,9 +54,9 @@ MARKED_TO_NATIVE = {
         "TMQ116": 2,
         "TMQ118": 1,
         "TMQ122": 15,
-        "TMQ130": 31,
+        "TMQ130": 20,
         "TMQ142": 1,
-        "TMQ190": 5,
+        "TMQ190": 1,
     },
     "tutorial": {"TMQ118": 1},
 }

@@ -49,6 +49,7 @@ def test_a_decorator_that_becomes_too_long_is_wrapped():
             "\nfrom . import a\n",
         ),
         (f"{SHARED}\nfrom shop import a\n", "from taskmq import task\n\nfrom shop import a\n"),
+        (f"import a\na.patch()\n{SHARED}", "import a\na.patch()\nfrom taskmq import task\n"),
         (f"{SHARED}from taskmq import App, uuid\n", "from taskmq import App, task, uuid\n"),
         (
             "import os\n\nfrom celery.utils.log import get_task_logger\n\nfrom . import a\n"

@@ -80,7 +80,7 @@ def test_a_settings_module_is_read_although_it_never_names_celery():
 )
 def test_only_unrelated_tests_are_skipped(body, is_skipped):
     text = f"from jobs import send\nALL = [send]\n\n\n@mark\ndef test_it():\n    {body}\n"
-    assert bool(unrelated_tests(text, "send".__eq__)) == is_skipped
+    assert bool(unrelated_tests(text, lambda name: name in ("send", "test_it"))) == is_skipped
 
 
 @pytest.mark.parametrize("newline", ["\n", "\r\n"])
@@ -99,3 +99,9 @@ def test_a_converted_test_is_still_read():
     files = {"shop/__init__.py": "", "shop/main.py": APP, "jobs.py": PROJECT["jobs.py"]}
     plan = convert({**files, "test_it.py": test}).result.plan
     assert [each.rule for each in plan.blockers] == ["TMQ142"]
+
+
+@pytest.mark.parametrize("path", ["jobs.py", "tests/test_jobs.py"])
+def test_a_task_that_is_named_like_a_test_is_found(path):
+    jobs = "from celery import shared_task\n\n\n@shared_task\ndef test_mail(): ...\n"
+    assert "@task\n" in convert({path: jobs}).files[path]

@@ -64,14 +64,15 @@ def change_imports(
     changing = [statement for statement, _ in gone]
     lines = _statements([each for each in missing if not _join(file, each, changing, accept)])
     block = ImportBlock(file, removed)
-    if block.kept:
+    # An import below other code may have to stay there, such as after `monkey.patch_all()`.
+    first = next((each for each in removed if _is_top(file, each)), None)
+    replaces = first is not None and (first not in block.statements or not block.kept)
+    if lines and first and replaces and accept((file.swap(first, block.text(lines)),)):
+        removed.remove(first)
+        accept(tuple(block.spare_blank_lines([])) if first in block.statements else ())
+    elif block.kept:
         accept(tuple(block.insertions(lines)))
         accept(tuple(block.spare_blank_lines(lines)))
-    elif (
-        lines and block.statements and accept((file.swap(block.statements[0], block.text(lines)),))
-    ):
-        removed.remove(block.statements[0])
-        accept(tuple(block.spare_blank_lines([])))
     elif lines:
         accept((_first_imports(file, block.text(lines) + file.newline),))
     for statement in removed:

@@ -107,7 +107,7 @@ def run(plan: Run, progress: Progress = silent) -> Result:
         else:
             work = partial(_rewrite, plan.root, facts, ids, plan.unsafe, plan.clean_markers)
             wanted, done = [each for each in files.relevant if each[0] in chosen], []
-            for number, each in enumerate(spread(work, wanted)):
+            for number, each in enumerate(spread(work, wanted), 1):
                 progress("rewriting", number, len(wanted))
                 done.append(each)
     for before, outcome in done:
@@ -125,7 +125,7 @@ def _sort_out(
 ) -> _Files:
     files = _Files()
     words = Filter(select(Target.NATIVE) if plan.needs_plan else plan.rules)
-    for number, name in enumerate(names):
+    for number, name in enumerate(names, 1):
         progress("reading", number, len(names))
         try:
             kind, raw = words.candidate(plan.root, name)

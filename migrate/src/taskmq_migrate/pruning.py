@@ -20,7 +20,7 @@ __all__ = ["unrelated_tests"]
 ANYWHERE = ("celery", "kombu", "billiard", "taskmq", "flower", "redbeat", "broker", "asyncresult")
 SETTING = re.compile(r"_(?:TASK|WORKER|RESULT|BEAT|SETTINGS)_[A-Z]")
 KEYWORDS = frozenset({"import", "global", "beat_schedule", "task_cls"})
-METHOD = re.compile(r"\.\s*(?:delay|apply_async|si?\b|config_from_|task\b|Task\b)")
+METHOD = re.compile(r"\.\s*(?:delay|apply_async|si?\b|config_from_|Task\b)|(?:@\w*|\.)task\b")
 DOTTED_STRING = re.compile(r"""(["'])\w+\.[\w.]+\1""")
 START = re.compile(r"\s*(?:@|def |async )")
 WORD = re.compile(r"\w+")
@@ -69,7 +69,7 @@ def _outline(text: str) -> tuple[list[Span], list[Span], set[str]]:
     names: set[str] = set()
     for node in module.body:
         if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
-            names.add(node.name)
+            names |= set() if node.name.startswith("test_") else {node.name}
             continue
         if not isinstance(node, ast.Import | ast.ImportFrom):
             others.append(span(node.lineno, node))

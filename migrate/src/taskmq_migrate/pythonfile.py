@@ -11,6 +11,7 @@ import libcst as cst
 
 from .document import Document
 from .facts import Facts
+from .kinds import is_test_file
 from .model import Action, Edit, Kind, NewImport, Safety, Site, Span
 from .names import Names, dotted, root_name
 from .pruning import unrelated_tests
@@ -36,7 +37,8 @@ class PythonFile(Document):
     def __init__(self, path: str, text: str, facts: Facts) -> None:
         super().__init__(path, Kind.PYTHON, text, facts)
         is_watched = partial(facts.is_watched, path)
-        self._skipped = unrelated_tests(text, is_watched) if facts.skips_tests else []
+        skips = facts.skips_tests and is_test_file(path)
+        self._skipped = unrelated_tests(text, is_watched) if skips else []
         # The parser drops form feeds at the start of a line, so it gets the text without them.
         feeds = [Span(*each.span()) for each in FORM_FEEDS.finditer(text)] if "\f" in text else []
         self._gaps = Gaps([*self._skipped, *feeds])

@@ -97,7 +97,7 @@ def gather_facts(
     unread = UnreadFiles(root, rest)
     wave, more = python, list[str]()
     while wave:
-        for number, found in enumerate(spread(partial(_gather, root), wave)):
+        for number, found in enumerate(spread(partial(_gather, root), wave), 1):
             progress("gathering facts", number, len(wave))
             if found is not None:
                 modules.append(found)

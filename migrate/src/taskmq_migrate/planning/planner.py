@@ -181,7 +181,7 @@ class Planner:
 
     def _map(self, what: str, work: Callable[[T], R], items: Sequence[T]) -> list[R]:
         results = []
-        for number, result in enumerate(self.spread(work, items)):
+        for number, result in enumerate(self.spread(work, items), 1):
             self.progress(what, number, len(items))
             results.append(result)
         return results
