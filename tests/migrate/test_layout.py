@@ -50,6 +50,7 @@ def test_a_decorator_that_becomes_too_long_is_wrapped():
         ),
         (f"{SHARED}\nfrom shop import a\n", "from taskmq import task\n\nfrom shop import a\n"),
         (f"import a\na.patch()\n{SHARED}", "import a\na.patch()\nfrom taskmq import task\n"),
+        (f"{SHARED}import yaml\n", "from taskmq import task\nimport yaml\n"),
         (f"{SHARED}from taskmq import App, uuid\n", "from taskmq import App, task, uuid\n"),
         (
             "import os\n\nfrom celery.utils.log import get_task_logger\n\nfrom . import a\n"
@@ -114,3 +115,20 @@ def test_compression_is_removed_only_if_the_broker_takes_large_messages(broker, 
 def test_only_names_that_are_imported_block_the_last_step(code, is_finished):
     run = convert({"main.py": APP, "jobs.py": SHARED + TASK, "other.py": f"{code}\n"})
     assert run.result.plan.finished == is_finished
+
+
+def test_a_file_with_one_name_per_import_gets_one_name_per_import():
+    head = f"from a import b\nfrom a import c\n{SHARED}"
+    text = native(f"{head}@shared_task(max_retries=1)\ndef send(): ...\n")
+    assert "from taskmq import Retry\nfrom taskmq import task\n" in text
+
+
+def test_a_marker_between_imports_follows_a_blank_line():
+    assert native("import a\nimport kombu\n").startswith("import a\n\n# TODO(taskmq-migrate")
+
+
+def test_a_module_that_is_named_like_the_app_is_not_the_app():
+    other = "from main import app\nfrom .app.conf.timezone import zone\n"
+    run = convert({"main.py": APP, "jobs.py": SHARED + TASK, "shop/other.py": other})
+    assert run.result.plan.finished
+    assert run.files["shop/other.py"] == other

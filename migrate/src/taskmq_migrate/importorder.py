@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 import sys
 from collections.abc import Collection, Iterator, Sequence
+from itertools import pairwise
 
 import libcst as cst
 
@@ -12,7 +13,7 @@ from .model import Edit, NewImport, Span
 from .names import dotted
 from .pythonfile import PythonFile
 
-__all__ = ["ImportBlock", "name_order", "statement_order"]
+__all__ = ["ImportBlock", "has_one_name_per_line", "name_order", "statement_order"]
 
 Statement = cst.Import | cst.ImportFrom
 Lines = Sequence[tuple[NewImport, str]]
@@ -47,6 +48,18 @@ def statement_order(file: PythonFile, module: str, name: str) -> Order:
     return section, bool(name), module.lower()
 
 
+def has_one_name_per_line(file: PythonFile) -> bool:
+    """Whether the file repeats ``from module import`` instead of listing several names."""
+    statements = [
+        each
+        for each in file.nodes(cst.ImportFrom)
+        if file.parent(file.statement(each)) is file.module
+    ]
+    modules = {file.resolver.imported_module(each) for each in statements}
+    lists = any(isinstance(each.names, Sequence) and each.names[1:] for each in statements)
+    return len(modules) < len(statements) and not lists
+
+
 class ImportBlock:
     """The imports that a module starts with. ``gone`` are about to be removed."""
 
@@ -76,7 +89,7 @@ class ImportBlock:
         for section, group in self._sections(lines).items():
             if peers := [each for each in orders if orders[each][0] is section]:
                 for order, text in group:
-                    earlier = [each for each in peers if orders[each] <= order]
+                    earlier = [each for each in peers if self._is_before(orders[each], order)]
                     yield self._insert(peers, earlier, text, "")
             else:
                 earlier = [each for each in self.kept if orders[each][0] < section]
@@ -97,6 +110,12 @@ class ImportBlock:
             if blank and paragraph is not paragraphs[0] and (is_first or not stays):
                 yield self._file.replace(blank)
             is_first &= not stays
+
+    def _is_before(self, one: Order, other: Order) -> bool:
+        """Some projects sort by module alone, so that ``import b`` follows ``from a import x``."""
+        pairs = pairwise(self._orders.values())
+        is_mixed = any(a[0] is b[0] and a[1] and not b[1] for a, b in pairs)
+        return one[2] <= other[2] if is_mixed else one <= other
 
     def _sections(self, lines: Lines) -> dict[Section, list[tuple[Order, str]]]:
         found: dict[Section, list[tuple[Order, str]]] = {}

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 import libcst as cst
 
-from .importorder import ImportBlock, name_order, statement_order
+from .importorder import ImportBlock, has_one_name_per_line, name_order, statement_order
 from .model import Edit, NewImport, Span
 from .names import dotted
 from .pythonfile import PythonFile
@@ -62,7 +62,19 @@ def change_imports(
         else:
             removed.append(statement)
     changing = [statement for statement, _ in gone]
-    lines = _statements([each for each in missing if not _join(file, each, changing, accept)])
+    if has_one_name_per_line(file):
+        lines = [(each, each.statement()) for each in missing]
+    else:
+        lines = _statements([each for each in missing if not _join(file, each, changing, accept)])
+    _replace_statements(file, removed, lines, accept)
+
+
+def _replace_statements(
+    file: PythonFile,
+    removed: list[cst.Import | cst.ImportFrom],
+    lines: list[tuple[NewImport, str]],
+    accept: Callable[[tuple[Edit, ...]], bool],
+) -> None:
     block = ImportBlock(file, removed)
     # An import below other code may have to stay there, such as after `monkey.patch_all()`.
     first = next((each for each in removed if _is_top(file, each)), None)

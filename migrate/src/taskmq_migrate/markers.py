@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
+import libcst as cst
+
 from .document import Document
 from .model import Edit, Kind, Span
 from .pythonfile import PythonFile
@@ -36,7 +38,18 @@ def marker_edit(file: Document, offset: int, rule: str, message: str) -> Edit:
     if file.kind is Kind.MAKEFILE:
         indent = ""  # in a Makefile, a comment after a tab would be passed to the shell
     text = f"{indent}# TODO(taskmq-migrate {rule}): {message}{file.newline}"
+    if isinstance(file, PythonFile) and _follows_import(file, start):
+        text = file.newline + text  # as Black, Ruff and isort require
     return file.insert(start, text)
+
+
+def _follows_import(file: PythonFile, start: int) -> bool:
+    """Whether an import ends on the line above, and another begins at ``start``."""
+    imports: list[cst.CSTNode] = [*file.nodes(cst.Import), *file.nodes(cst.ImportFrom)]
+    lines = [file.span(file.statement(each)) for each in imports]
+    above = file.line_start(max(start - 1, 0))
+    is_import = any(file.line_start(each.start) == start for each in lines)
+    return is_import and any(above < each.end <= start for each in lines)
 
 
 def markers(file: Document) -> list[tuple[str, Span]]:

@@ -178,7 +178,9 @@ class Tree:
         if kind in BINDING:
             self._bind(node, scope)
         for child in self._children(node):
-            self._visit(child, scope)
+            # In `from app.conf import x`, the name `app` is no variable.
+            if type(node) is not cst.ImportFrom or child is not node.module:
+                self._visit(child, scope)
 
     def _bind(self, node: cst.CSTNode, scope: Scope) -> None:
         if isinstance(node, cst.Import | cst.ImportFrom):
