@@ -9,7 +9,7 @@ from .document import Document
 from .editing import EditTree
 from .facts import Facts
 from .imports import DIRECTIVES, change_imports
-from .markers import clean, is_marked, marker_edit
+from .markers import clean, is_marked, marker_edits
 from .model import Action, Edit, Kind, NewImport, Safety, Site, Span, Status
 from .problems import Unreadable
 from .pythonfile import PythonFile
@@ -230,13 +230,15 @@ def _finish(settled: Settled) -> tuple[str, list[Finding]]:
     tree = EditTree(file.text)
     findings = list(settled.converted)
     marked: set[tuple[str, int]] = set()
+    missing: list[tuple[int, str, str]] = []
     for rule, site in settled.left:
         if site.action is Action.MARK:
             place = (rule.id, file.statement_start(site.span.start))
             if place not in marked and not is_marked(file, site.span.start, rule.id):
-                tree.add((marker_edit(file, site.span.start, rule.id, site.message),))
+                missing.append((site.span.start, rule.id, site.message))
             marked.add(place)
         findings.append(finding_of(file, rule, site))
+    tree.add(tuple(marker_edits(file, missing)))
     return tree.render(), findings
 
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
 
 import libcst as cst
 
@@ -11,7 +12,7 @@ from .document import Document
 from .model import Edit, Kind, Span
 from .pythonfile import PythonFile
 
-__all__ = ["clean", "is_marked", "marker_edit", "markers"]
+__all__ = ["clean", "is_marked", "marker_edits", "markers"]
 
 MARKER = re.compile(r"[ \t]*#[ \t]TODO\(taskmq-migrate (TMQ\d{3})\):")
 
@@ -30,17 +31,25 @@ def is_marked(file: Document, offset: int, rule: str) -> bool:
     return False
 
 
-def marker_edit(file: Document, offset: int, rule: str, message: str) -> Edit:
-    """Puts the marker of a rule on a line of its own, above a statement, indented like it."""
-    start = file.statement_start(offset)
+def marker_edits(file: Document, wanted: Iterable[tuple[int, str, str]]) -> Iterator[Edit]:
+    """Put markers above statements. Each is given as an offset, a rule and a message."""
+    by_start: dict[int, str] = defaultdict(str)
+    for offset, rule, message in wanted:
+        start = file.statement_start(offset)
+        by_start[start] += _marker_line(file, start, rule, message)
+    for start, text in by_start.items():
+        # Black, Ruff and isort require a blank line before a comment between imports.
+        has_gap = isinstance(file, PythonFile) and _follows_import(file, start)
+        yield file.insert(start, file.newline + text if has_gap else text)
+
+
+def _marker_line(file: Document, start: int, rule: str, message: str) -> str:
+    """A marker that is indented like the line at ``start``."""
     line = file.text[start:]
     indent = line[: len(line) - len(line.lstrip(" \t\f"))].replace("\f", "")
     if file.kind is Kind.MAKEFILE:
         indent = ""  # in a Makefile, a comment after a tab would be passed to the shell
-    text = f"{indent}# TODO(taskmq-migrate {rule}): {message}{file.newline}"
-    if isinstance(file, PythonFile) and _follows_import(file, start):
-        text = file.newline + text  # as Black, Ruff and isort require
-    return file.insert(start, text)
+    return f"{indent}# TODO(taskmq-migrate {rule}): {message}{file.newline}"
 
 
 def _follows_import(file: PythonFile, start: int) -> bool:

@@ -10,7 +10,7 @@ from difflib import SequenceMatcher
 from taskmq_migrate.document import Document
 from taskmq_migrate.editing import EditTree
 from taskmq_migrate.engine import Finding
-from taskmq_migrate.markers import is_marked, marker_edit
+from taskmq_migrate.markers import is_marked, marker_edits
 from taskmq_migrate.model import Status
 
 __all__ = ["line_map", "relocate", "with_markers"]
@@ -53,6 +53,7 @@ def with_markers(file: Document, findings: Iterable[Finding]) -> str:
     """The text with a marker for each marked finding, unless it has that marker already."""
     tree, placed = EditTree(file.text), set[tuple[str, int]]()
     wanted = Counter[str]()
+    missing: list[tuple[int, str, str]] = []
     for finding in sorted(findings):
         if finding.status is not Status.MARKED:
             continue
@@ -68,5 +69,6 @@ def with_markers(file: Document, findings: Iterable[Finding]) -> str:
         placed.add(place)
         wanted[text] += 1
         if not is_marked(file, offset, finding.rule) and file.text.count(text) < wanted[text]:
-            tree.add((marker_edit(file, offset, finding.rule, finding.message),))
+            missing.append((offset, finding.rule, finding.message))
+    tree.add(tuple(marker_edits(file, missing)))
     return tree.render()
