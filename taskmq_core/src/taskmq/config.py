@@ -106,15 +106,8 @@ CHOICES = (
     "require",
 )
 """The settings whose values are lower-case words."""
-
-
-class _UnnamedPool(str):
-    """Equal to ``"threads"``, but distinct from that pool named on purpose."""
-
-    __slots__ = ()
-
-
-DEFAULT_POOL = _UnnamedPool("threads")
+DEFAULT_POOL = "THREADS".lower()
+"""A new object, so that ``is`` tells the default from ``pool="threads"``."""
 
 
 def _only_known_fields(cls: type[T]) -> type[T]:
@@ -357,7 +350,7 @@ class Config:
 
     def with_pool_for(self, *, async_tasks: bool) -> Config:
         """This config with a pool that can run the app's tasks, unless it names a pool."""
-        if not isinstance(self.pool, _UnnamedPool):
+        if self.pool is not DEFAULT_POOL:
             return self
         return self.replace(pool="asyncio" if async_tasks else "threads")
 
