@@ -26,6 +26,7 @@ from taskmq.plugins import open_transport
 from taskmq.testing import FakeClock
 from taskmq.testing.wrapper import TransportWrapper
 from taskmq.transports.postgres import PostgresTransport
+from taskmq.transports.redis import receipts
 from taskmq.worker import Worker
 from taskmq.workflow import Workflow
 
@@ -174,10 +175,7 @@ def measured(store: Store) -> dict[str, Cost]:
     costs = {
         "submit": cost_of(lambda: [noop.submit(number) for number in range(JOBS)], store),
         "run": cost_of(drain, store),
-        # Opening a connection takes about as many calls as a whole batch, so one of two may do it.
-        "submit_many": min(
-            (cost_of(submit_many, store) for _ in range(2)), key=lambda cost: cost.functions
-        ),
+        "submit_many": cost_of(submit_many, store),
     }
     drain()
     costs["submit_workflow"] = cost_of(submit_workflow, store)
@@ -279,3 +277,12 @@ def test_finalizers_of_earlier_garbage_are_not_counted():
     for _ in range(100):
         Cycle()
     assert functions_of(allocate) == 1
+
+
+def test_an_unanswered_write_adds_no_cost_per_job_to_a_batch(redis: Store, monkeypatch) -> None:
+    noop = app_on(redis).tasks["noop"]
+    monkeypatch.setattr(receipts._state, "unanswered", {"an earlier write": None})
+    noop.submit_many([(0,), (1,)])
+    cost = cost_of(lambda: noop.submit_many([(number,) for number in range(JOBS)]), redis)
+    redis.transport.close()
+    assert cost.is_within(CEILINGS["redis"]["submit_many"])

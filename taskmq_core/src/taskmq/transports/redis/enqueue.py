@@ -56,7 +56,7 @@ def _send_once(
     """Job ids do not reveal every repeat: a job may have run and been deleted since."""
 
     def identify() -> tuple[str, int]:
-        return server.prefix, hash(tuple(each.envelope.id for each in sealed))
+        return server.prefix, hash(tuple([each.envelope.id for each in sealed]))
 
     def send(receipt: Receipt) -> Any:
         return server.send(command, *values, receipt=receipt)
