@@ -211,7 +211,10 @@ class PollingDriver(ChannelDriver):
             self.release([fetched])
 
     def postpone(self, fetched: Fetched, crashes: int) -> bool:
-        delay = {"DelaySeconds": 1} if crashes and not self.is_ordered(fetched.queue) else {}
+        # The delay outlasts a long poll. If this worker crashes, its open poll would still receive
+        # the copy, which would count as one more crash.
+        is_delayed = crashes and not self.is_ordered(fetched.queue)
+        delay = {"DelaySeconds": self.retry_delay + 1} if is_delayed else {}
         return self.replace(fetched, crashes, **delay)
 
     def replace(self, fetched: Fetched, crashes: int, **properties: Any) -> bool:
