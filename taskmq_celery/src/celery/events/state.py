@@ -447,7 +447,7 @@ class State:
                 index[key].update(known[each] for each in ids if each in known)
         for task in known.values():
             task.cluster_state = self
-            self._index_task(task)
+            self.__add_to_indexes(task)
         if taskheap is None:
             self.rebuild_taskheap()
 
@@ -502,7 +502,7 @@ class State:
                 self.task_count += 1
             task.event(type_, timestamp, received, fields)
             self._insert_event(task, fields.get("clock") or 0, timestamp or 0.0, origin)
-            self._index_task(task)
+            self.__add_to_indexes(task)
             return task, created
 
     def get_or_create_worker(self, hostname: str, **kwargs: Any) -> tuple[_Worker, bool]:
@@ -528,7 +528,7 @@ class State:
         max_events = self.max_tasks_in_memory * self.heap_multiplier
         del self._taskheap[:-max_events]
 
-    def _index_task(self, task: _Task) -> None:
+    def __add_to_indexes(self, task: _Task) -> None:
         """Index a task by its type, and link it to its parent and children."""
         if task.name:
             self._seen_types.add(task.name)
