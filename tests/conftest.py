@@ -23,6 +23,7 @@ from typing import NoReturn
 import hypothesis
 import pytest
 from tests.dealing import dealt
+from tests.loggers import loggers_kept
 from tests.real_celery import NoCelery, celery_folder
 from tests.services import MissingProgram, find_program
 
@@ -123,6 +124,19 @@ def _short_garbage_collections() -> None:
         warnings.simplefilter("ignore", ResourceWarning)
         gc.collect()
     gc.freeze()
+
+
+@pytest.fixture(autouse=True)
+def _loggers_kept_by_test() -> Generator[None]:
+    with loggers_kept():
+        yield
+
+
+@pytest.fixture(autouse=True, scope="module")
+def _loggers_kept_by_module() -> Generator[None]:
+    """Where all tests of a module share a worker."""
+    with loggers_kept():
+        yield
 
 
 @pytest.fixture(autouse=True)

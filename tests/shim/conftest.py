@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.loggers import loggers_kept
 from tests.waiting import PATIENCE
 
 from celery import Celery
@@ -53,19 +52,6 @@ def app() -> Iterator[Celery]:
 def memory_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
     """Apps of one process share what is in memory: not those of two tests."""
     monkeypatch.setattr(engine, "_memory_stores", {})
-
-
-@pytest.fixture(autouse=True)
-def logging_as_before() -> Iterator[None]:
-    with loggers_kept():
-        yield
-
-
-@pytest.fixture(autouse=True, scope="module")
-def logging_as_before_the_module() -> Iterator[None]:
-    """Where all tests of a module share a worker."""
-    with loggers_kept():
-        yield
 
 
 class Program:

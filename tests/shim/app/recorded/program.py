@@ -125,7 +125,10 @@ def run() -> None:
     look("later", show.apply_async(countdown=0.05, time_limit=30))
     good = look("chain", chain(add.s(1, 1), add.s(3), show.s()).apply_async())
     results.append([good.parent.get(timeout=5), good.parent.parent.get(timeout=5)])
-    bad = look("broken chain", chain(add.s(1, 1), boom.s(), add.s(3)).apply_async())
+    broken = chain(add.s(1, 1), boom.s(), add.s(3)).apply_async()
+    # `get` would raise at the failure of its parent, which is stored just before its own.
+    app.AsyncResult(broken.id).get(timeout=30, propagate=False)
+    bad = look("broken chain", broken)
     results.append([bad.parent.state, bad.parent.parent.state])
     look("wrong arguments", app.send_task("d.add", (1, 2, 3)))
     linked = add.s(100).set(task_id="linked")
