@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import logging
 import threading
 from collections.abc import Iterator
 from types import SimpleNamespace
@@ -12,18 +11,6 @@ import pytest
 from tests import services
 from tests.shim.control.working import NAME, make_app, worker_of
 from tests.waiting import PATIENCE
-
-
-@pytest.fixture(autouse=True)
-def logging_as_before() -> Iterator[None]:
-    """A worker configures the loggers of its process."""
-    loggers = [logging.getLogger(name) for name in (None, "celery.task", "taskmq")]
-    before = [(one.level, one.propagate, list(one.handlers)) for one in loggers]
-    yield
-    for one, (level, propagate, handlers) in zip(loggers, before, strict=True):
-        one.setLevel(level)
-        one.propagate = propagate
-        one.handlers[:] = handlers
 
 
 @pytest.fixture(scope="module")

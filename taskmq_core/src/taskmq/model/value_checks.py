@@ -23,7 +23,7 @@ from .argument_conversion import BUILT_IN, PLAIN, Parameters, conversion_of, con
 from .standard_types import is_scalar_type, plain_scalar
 from .type_adapters import TypeAdapters
 
-__all__ = ["ArgumentCheck", "ValueCheck", "argument_check", "result_check"]
+__all__ = ["ArgumentCheck", "ValueCheck", "accepts_json", "argument_check", "result_check"]
 
 JSON_TYPES = (*PLAIN, list, dict)
 UNRESOLVED_ADVICE = (
@@ -138,7 +138,7 @@ def _is_inexact(written: Any, conversion: Any, adapters: TypeAdapters) -> bool:
         if (adapter := adapters.find(part)) is not None:
             if adapter.is_checked:
                 return True
-        elif _is_unknown_to_msgspec(part) and (conversion is not None or not _accepts_json(part)):
+        elif _is_unknown_to_msgspec(part) and (conversion is not None or not accepts_json(part)):
             return True
     return False
 
@@ -151,7 +151,7 @@ def _is_unknown_to_msgspec(kind: type) -> bool:
     return kind is not object and isinstance(described, msgspec.inspect.CustomType)
 
 
-def _accepts_json(kind: type) -> bool:
+def accepts_json(kind: type) -> bool:
     """Whether a decoded JSON value can be an instance, as for ``Iterable`` or ``Number``."""
     try:
         return any(issubclass(each, kind) for each in JSON_TYPES)

@@ -18,7 +18,7 @@ from .patched_producer import is_patched
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ("app_hook", "is_observed", "publish_hook", "task_hooks")
+__all__ = ("has_router_function", "is_observed", "publish_hook", "task_hooks")
 
 OUR_FILES = routes.__file__.removesuffix("routes.py")
 """The folder of `celery.app`, where the methods that an application may replace are defined."""
@@ -44,7 +44,7 @@ def publish_hook(app: Celery, signatures: Iterable[Signature]) -> str | None:
     if hook := app_hook(app):
         return hook
     hooks = task_hooks(app)
-    if not hooks and not any(signal.receivers for signal in SIGNALS):
+    if not hooks and not _has_receivers():
         return None
     for name in _task_names(signatures):
         if name is None:
@@ -56,7 +56,7 @@ def publish_hook(app: Celery, signatures: Iterable[Signature]) -> str | None:
 
 def app_hook(app: Celery) -> str | None:
     """Describe a hook that applies to every task."""
-    amqp, router = app.amqp, app.amqp.router
+    amqp = app.amqp
     for setting in ("taskmq_stepwise", "task_inherit_parent_priority"):
         if app.conf.get(setting):
             return f"{setting} is set"
@@ -66,16 +66,28 @@ def app_hook(app: Celery) -> str | None:
         return "the app overrides send_task"
     if not (amqp.makes_usual_messages and amqp.sends_usual_messages):
         return "the app overrides app.amqp"
-    if type(router) is not Router or any(type(route) is not MapRoute for route in router.routes):
+    if has_router_function(app):
         return "task_routes has a router function"
     # The built-in tasks stand for the tasks that only the workers have registered.
     return _signal_hook(None) or _override(app._tasks.get(CHORD), "the app's task class")
 
 
+def has_router_function(app: Celery) -> bool:
+    """Whether code, and not only a table, chooses the routes."""
+    router = app.amqp.router
+    return type(router) is not Router or any(type(route) is not MapRoute for route in router.routes)
+
+
 def task_hooks(app: Celery) -> dict[str, str]:
     """Describe the hook of each registered task that has one."""
-    hooks = ((name, _override(task, name)) for name, task in list(app._tasks.items()))
-    return {name: found for name, hook in hooks if (found := hook or _signal_hook(name))}
+    hooks = {name: _override(task, name) for name, task in list(app._tasks.items())}
+    if _has_receivers():
+        hooks = {name: hook or _signal_hook(name) for name, hook in hooks.items()}
+    return {name: hook for name, hook in hooks.items() if hook}
+
+
+def _has_receivers() -> bool:
+    return any(signal.receivers for signal in SIGNALS)
 
 
 def _signal_hook(sender: str | None) -> str | None:

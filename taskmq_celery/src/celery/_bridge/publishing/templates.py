@@ -14,8 +14,8 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from celery._bridge.engine import engine_for
-from celery.app.routes import MapRoute, Router
 
+from .hooks import has_router_function
 from .route import Form, in_messages
 
 if TYPE_CHECKING:
@@ -93,8 +93,7 @@ def can_have_template(app: Celery, options: Mapping[str, Any], form: Form) -> bo
         return False
     if options["eta"] is not None or isinstance(options["expires"], str):
         return False  # a point in time, possibly in the app's zone
-    router = app.amqp.router
-    if type(router) is not Router or any(type(route) is not MapRoute for route in router.routes):
+    if has_router_function(app):
         return False
     return app.amqp.makes_usual_messages and not app.conf.task_send_sent_event
 

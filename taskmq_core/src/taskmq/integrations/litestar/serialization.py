@@ -15,6 +15,7 @@ from litestar.serialization import default_deserializer, default_serializer
 from taskmq import App, ConfigError, Task
 from taskmq.codec import TypeAdapter
 from taskmq.model.argument_conversion import needs_conversion
+from taskmq.model.value_checks import accepts_json
 from taskmq.support.annotations import Unresolved, hints_of
 
 __all__ = ["Serialization"]
@@ -109,7 +110,7 @@ class Serialization:
         return next(filter(None, map(self._problem_of_class, kinds)), None)
 
     def _problem_of_class(self, kind: type) -> str | None:
-        if self._is_exempt(kind) or _accepts_json(kind):
+        if self._is_exempt(kind) or accepts_json(kind):
             return None
         if self._codecs.adapters.find(kind) not in (None, self.adapter):
             return None
@@ -134,14 +135,6 @@ def _unresolved(reason: str) -> str:
         f"has an annotation that cannot be evaluated ({reason}): import the name at module "
         "level, or add it to signature_namespace"
     )
-
-
-def _accepts_json(kind: type) -> bool:
-    """Whether a decoded JSON value can be an instance, as for ``object`` or ``Iterable``."""
-    try:
-        return any(issubclass(each, kind) for each in JSON_TYPES)
-    except TypeError:  # a protocol that cannot be checked
-        return False
 
 
 def _classes(hint: Any) -> Iterator[type]:
