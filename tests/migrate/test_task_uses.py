@@ -5,8 +5,9 @@ from click.testing import CliRunner
 from tests.migrate.test_plan import APP, CALLER, JOBS, PROJECT, convert
 
 import taskmq
+from celery._bridge.native.celery_methods import CeleryMethods
 from taskmq_migrate.cli.main import cli
-from taskmq_migrate.planning.decisions import DIRECT, FORWARDED
+from taskmq_migrate.planning.decisions import FORWARDED
 from taskmq_migrate.planning.uses import SIGNATURE_ONLY
 from taskmq_migrate.problems import Refused
 
@@ -20,20 +21,13 @@ def is_native(run):
 
 
 def test_no_forwarded_attribute_is_hidden_by_a_native_one():
-    assert not (FORWARDED - DIRECT | SIGNATURE_ONLY) & {*dir(taskmq.Task)}
+    hidden = {*dir(taskmq.Task)} - {*vars(CeleryMethods)}
+    assert not (FORWARDED | SIGNATURE_ONLY) & hidden
 
 
-@pytest.mark.parametrize(
-    ("commands", "is_converted"),
-    [
-        ("", False),
-        ("w: celery -A sending worker\nb: celery -A main beat\n", False),
-        ("w: celery --app=main:app worker\n", True),
-    ],
-)
-def test_with_two_apps_a_task_is_converted_only_if_its_app_has_a_worker(commands, is_converted):
-    run = convert({"main.py": APP, "sending.py": APP, "jobs.py": OF_APP, "Procfile": commands})
-    assert is_native(run) == is_converted
+def test_with_two_apps_a_task_of_one_of_them_is_converted():
+    run = convert({"main.py": APP, "sending.py": APP, "jobs.py": OF_APP})
+    assert is_native(run)
     assert "TODO" not in run.files["jobs.py"]
     assert "several Celery apps" in run.files["main.py"]
 
@@ -99,7 +93,7 @@ def test_only_the_default_task_class_has_a_say_in_retries(base, is_converted):
         ("unknown(send)", False),
         ("if calls is send:\n        pass", False),
         ("return send", False),
-        ("send.signature((1,))", False),
+        ("send.signature((1,))", True),
     ],
 )
 def test_a_task_that_is_passed_on_is_followed(use, is_converted):
@@ -119,21 +113,9 @@ def test_the_last_step_depends_on_what_the_receiver_uses(method, is_finished):
     assert convert({**PROJECT, "web.py": web}).result.plan.finished == is_finished
 
 
-@pytest.mark.parametrize(
-    ("tests", "is_converted"),
-    [
-        (f"@{PATCH}\ndef test_a(m): ...\n@{PATCH}\ndef test_b(m): ...\n", True),
-        (f"def test_a():\n    with {PATCH}:\n        a()\n    with {PATCH}:\n        b()\n", True),
-        (f"@{PATCH}\nclass TestIt:\n    @{PATCH}\n    def test_a(self, m, n): ...\n", False),
-        (f"@{PATCH}\ndef test_a(m):\n    with {PATCH}:\n        a()\n", False),
-        (
-            f"def quiet():\n    with {PATCH}:\n        yield\n@{PATCH}\ndef test_a(quiet): ...\n",
-            False,
-        ),
-    ],
-)
-def test_a_task_stays_if_its_patches_may_be_nested(tests, is_converted):
-    assert is_native(convert({**PROJECT, "test_it.py": tests})) == is_converted
+def test_a_task_with_nested_patches_is_converted():
+    tests = f"@{PATCH}\ndef test_a(m):\n    with {PATCH}:\n        a()\n"
+    assert is_native(convert({**PROJECT, "test_it.py": tests}))
 
 
 @pytest.mark.parametrize(("main", "is_marked"), [(KEPT_APP, False), (APP, True)])

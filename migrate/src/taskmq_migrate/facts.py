@@ -120,8 +120,6 @@ class ModuleFacts:
     """The members of such a class if a function defines it."""
     sends: frozenset[tuple[str, str]] = frozenset()
     """Names that may be tasks, each with a native method that submits it; see `sends_in`."""
-    worker_apps: frozenset[str] = frozenset()
-    """The values of ``-A`` in the file's worker commands."""
     depth: int = 1
     """The minimum number of parts in its import name: one more for each enclosing package."""
 
@@ -457,12 +455,6 @@ class Facts:
                 if self.is_task(name, module.path):
                     found.setdefault(self.canonical(name, module.path), set()).add(method)
         return {task: min(each) for task, each in found.items() if each in ({"delay"}, {"submit"})}
-
-    @cached_property
-    def worker_apps(self) -> frozenset[str]:
-        """The full names of the apps that the project's command lines start a worker for."""
-        paths = {self.app_path(spec) for each in self.modules.values() for spec in each.worker_apps}
-        return frozenset(self.canonical(each.replace(":", ".")) for each in paths if each)
 
     @cached_property
     def default_task_members(self) -> frozenset[str]:

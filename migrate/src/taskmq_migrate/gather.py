@@ -20,8 +20,6 @@ __all__ = ["gather", "gather_text"]
 APP = "celery.Celery"
 APP_ONLY_ATTRIBUTES = frozenset({"autodiscover_tasks", "config_from_object"})
 DJANGO_SETTINGS = ("django.conf:settings", "django.conf.settings")
-APP_OPTION = re.compile(r"""(?<![\w-])(?:-A|--app)[\s="',]+([\w.:]+)""")
-WORKER = re.compile(r"""[\s"']worker(?![^\s"'])""")
 TRACKS_STARTED = re.compile(r"(?im)^[^#\n]*(?:task|celery)_track_started\W*[=:](?!\s*False)")
 
 
@@ -31,14 +29,9 @@ def gather(file: PythonFile) -> ModuleFacts:
 
 
 def gather_text(path: str, text: str) -> ModuleFacts | None:
-    """The facts of a file that is not Python: its brokers and worker commands, if any."""
+    """The facts of a file that is not Python: its brokers, if any."""
     brokers = brokers_in_text(text)
-    lines = text.replace("\\\n", " ").splitlines() if "celery" in text else []
-    commands = [each for each in lines if WORKER.search(each) and not each.lstrip().startswith("#")]
-    apps = frozenset(spec for each in commands for spec in APP_OPTION.findall(each))
-    return (
-        ModuleFacts(path, "<text>", brokers=brokers, worker_apps=apps) if brokers or apps else None
-    )
+    return ModuleFacts(path, "<text>", brokers=brokers) if brokers else None
 
 
 class _Gatherer:

@@ -70,7 +70,7 @@ NONE_GIVEN = (None,) * 7
 SUBMIT_OPTIONS = ("queue", "eta", "expires", "timeout", "priority", "key", "headers", "connection")
 HOOKS = ("before_start", "on_success", "on_failure", "on_retry", "on_lost", "after_return")
 FROM_SIGNATURE = (
-    "signature",
+    "call_signature",
     "converter",
     "type_check",
     "result_check",
@@ -250,7 +250,7 @@ class Task(Generic[P, R]):
         """The position of each parameter that is named like an option of `submit`."""
         return {
             name: sys.maxsize if parameter.kind is parameter.KEYWORD_ONLY else position
-            for position, (name, parameter) in enumerate(self.signature.parameters.items())
+            for position, (name, parameter) in enumerate(self.call_signature.parameters.items())
             if name in SUBMIT_OPTIONS
             and parameter.kind in (parameter.POSITIONAL_OR_KEYWORD, parameter.KEYWORD_ONLY)
         }
@@ -357,8 +357,13 @@ class Task(Generic[P, R]):
         """The function whose signature and annotations describe the task's arguments."""
         return self.run
 
-    @cached_property
+    @property
     def signature(self) -> inspect.Signature:
+        """`call_signature`. In a Celery app, this name is Celery's ``signature()`` method."""
+        return self.call_signature
+
+    @cached_property
+    def call_signature(self) -> inspect.Signature:
         """The signature for callers: `declared_signature` without injected parameters."""
         if self.injection is None:
             return self.declared_signature
@@ -418,13 +423,13 @@ class Task(Generic[P, R]):
     @cached_property
     def flow(self) -> Rules | None:
         """The task's rate, concurrency and fairness rules, if any."""
-        return rules_of(self.name, self.policy, self.signature)
+        return rules_of(self.name, self.policy, self.call_signature)
 
     @cached_property
     def _arity(self) -> tuple[int, int] | None:
         """The (minimum, maximum) positional arguments, if the count alone validates a call."""
         minimum = maximum = 0
-        for parameter in self.signature.parameters.values():
+        for parameter in self.call_signature.parameters.values():
             if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD):
                 maximum += 1
                 minimum += parameter.default is parameter.empty
@@ -443,11 +448,11 @@ class Task(Generic[P, R]):
         if self.injection is not None:
             self.injection.check_not_passed(kwargs)
         try:
-            self.signature.bind(*args, **kwargs)
+            self.call_signature.bind(*args, **kwargs)
         except TypeError as error:
             injected = ", ".join(sorted(self.injection.names)) if self.injection else ""
             note = f" (injected in the worker: {injected})" if injected else ""
-            raise TypeError(f"{self.name}{self.signature}: {error}{note}") from None
+            raise TypeError(f"{self.name}{self.call_signature}: {error}{note}") from None
 
     def __repr__(self) -> str:
         return f"<task {self.name}>"

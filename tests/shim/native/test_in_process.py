@@ -164,3 +164,29 @@ def test_a_task_that_returns_a_coroutine_fails_with_advice(app):
     job = app.engine.task(name="forgot")(lambda: fetch()).delay()  # a sync task
     assert job.state == "FAILURE"
     assert "without running it" in str(job.result)
+
+
+def test_a_task_of_one_app_is_shared_with_the_others(app):
+    @app.engine.task(bind=True, name="shared.attempt")
+    def attempt(self):
+        return self.request.id, self.request.attempt
+
+    with Celery("worker", broker="memory://", set_as_current=False) as other:
+        assert other.tasks["shared.attempt"].apply(task_id="a", retries=2).get() == ("a", 3)
+
+
+@pytest.mark.parametrize("method", ["apply_async", "run", "signature", "delay"])
+def test_patches_of_one_method_can_be_nested(app, method):
+    @app.engine.task(name=f"nested.{method}")
+    def add(x, y):
+        return x + y
+
+    call = {"apply_async": lambda: add.delay(1, 2), "run": lambda: add(1, 2)}.get(
+        method, lambda: getattr(add, method)(1, 2)
+    )
+    with mock.patch.object(add, method) as outer:
+        with mock.patch.object(add, method) as inner:
+            call()
+        call()
+    assert (outer.call_count, inner.call_count) == (1, 1)
+    assert add.signature((1, 2)).delay().get() == add.delay(1, 2).get() == 3

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 
@@ -13,7 +13,6 @@ from taskmq_migrate.model import Status
 from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
 
 from .hints import Hints
-from .nesting import nested_patch
 from .plan import PlannedTask, TaskState
 from .survey import Definition, Survey
 from .uses import CALLED, PASSED, Use
@@ -25,6 +24,7 @@ NATIVE = frozenset({"delay", "name", "__name__", "__doc__", "submit", "call", "a
 """Attributes that a native task has in every app."""
 FORWARDED = frozenset(
     {"apply_async", "apply", "s", "si", "subtask", "map", "starmap", "chunks", "run"}
+    | {"signature"}
     | {"AsyncResult", "backend", "delay_on_commit", "apply_async_on_commit", "update_state"}
     | {"push_request", "pop_request", "request_stack", "max_retries", "default_retry_delay"}
 )
@@ -35,10 +35,6 @@ DIRECT = frozenset({CALLED, "run"})
 CHANGES_CALLS = frozenset({"apply_async", "delay", "typing", UNKNOWN})
 """With one of these in the default task class, a call may have other arguments than its task."""
 STAYS = "this stays a Celery task: "
-SEVERAL_APPS = (
-    "the project has several Celery apps, and no worker command names this task's app. Only "
-    "Celery tasks are shared between apps: keep one app, or use @shared_task"
-)
 RETRY_SETTINGS = frozenset({"max_retries", "default_retry_delay"})
 
 
@@ -54,17 +50,14 @@ class Decisions:
     """The blockers that TMQ172 converts or marks, if it is given the whole file."""
 
 
-def decide(
-    surveys: Sequence[Survey], hints: Hints, facts: Facts, read: Callable[[str], bytes]
-) -> Decisions:
-    """Join the surveys of all files. ``read`` returns the content of a file."""
+def decide(surveys: Sequence[Survey], hints: Hints, facts: Facts) -> Decisions:
+    """Join the surveys of all files."""
     uses: dict[str, list[Use]] = defaultdict(list)
     for each in surveys:
         for use in each.uses:
             uses[use.task].append(use)
     has_last_step = any(each.has_project_app for each in surveys)
     has_app = has_last_step or any(each.has_global_app for each in surveys)
-    has_several_apps = sum(len(each.apps) for each in surveys if each.has_project_app) > 1
     keeps_calls = "apply_async" in hints.class_mocks or CHANGES_CALLS & facts.default_task_members
     decisions = Decisions()
     for each in surveys:
@@ -75,11 +68,8 @@ def decide(
                 reasons = chain(
                     _project_reasons(task, hints, facts, has_app),
                     _use_reasons(task, own, has_app, hints),
-                    _patch_reasons(own, read),
                 )
-                if has_several_apps and task.app and task.app not in facts.worker_apps:
-                    state, reason = TaskState.BLOCKED, SEVERAL_APPS  # The apps get the markers.
-                elif first := next(reasons, ""):
+                if first := next(reasons, ""):
                     state, reason = TaskState.BLOCKED, first
                     decisions.blockers.append(_marker(each.path, task.line, STAYS + reason))
             decisions.tasks.append(PlannedTask(each.path, task.line, task.name, state, reason))
@@ -113,13 +103,6 @@ def _project_reasons(task: Definition, hints: Hints, facts: Facts, has_app: bool
         yield "a test patches Task.request, which a native task does not read in the same way"
     if task.retries and (options := RETRY_OPTIONS & facts.default_task_members):
         yield f"the app's default task class sets {min(options)}; move that to the tasks"
-
-
-def _patch_reasons(uses: Sequence[Use], read: Callable[[str], bytes]) -> Iterator[str]:
-    for name in sorted(FORWARDED):
-        patches = [each for each in uses if each.replaced and each.attribute == name]
-        if (inner := nested_patch(patches, read)) is not None:
-            yield f"{inner.path} may patch its {name} inside another such patch; keep one of them"
 
 
 def _use_reasons(

@@ -142,7 +142,7 @@ class Planner:
         stems = {task.name.split(".")[-2] for each in surveys for task in each.definitions}
         texts = ((name, read(self.root / name)) for name in sorted({*python, *other}))
         hints = find_hints(texts, names | stems)
-        return surveys, decide(surveys, hints, facts, lambda name: read(self.root / name))
+        return surveys, decide(surveys, hints, facts)
 
     def _allowed(self, decisions: Decisions, selected: set[str]) -> Allowed:
         tasks = {

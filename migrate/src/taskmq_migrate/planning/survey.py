@@ -36,8 +36,6 @@ class Definition:
     uses_request: bool
     retries: bool
     sends_itself: bool
-    app: str
-    """The full name of the app in ``@app.task``; empty for a shared task."""
 
 
 @dataclass(frozen=True)
@@ -101,7 +99,6 @@ def survey(
                 uses_request=bool(own & {"request", "retry", "update_state"}),
                 retries="retry" in own or "retr" in options.partition("def ")[0],
                 sends_itself=bool(own & {"call", "delay", "submit"}),
-                app=_app_of(file, function),
             )
         )
     apps = [
@@ -121,14 +118,6 @@ def survey(
 def extent(file: PythonFile, function: cst.FunctionDef) -> Span:
     """A decorated function, with its decorators."""
     return Span(file.span(function.decorators[0]).start, file.span(function.body).end)
-
-
-def _app_of(file: PythonFile, function: cst.FunctionDef) -> str:
-    maker = function.decorators[0].decorator
-    maker = maker.func if isinstance(maker, cst.Call) else maker
-    if not isinstance(maker, cst.Attribute) or not file.is_app(maker.value):
-        return ""
-    return min(file.names(maker.value), default="")
 
 
 def _state(

@@ -84,8 +84,8 @@ def _arguments(call: Call[Any]) -> Mapping[str, object]:
         args.insert(place, _PendingResult())
     kwargs |= {place: _PendingResult() for place in places if isinstance(place, str)}
     try:
-        bound = call.task.signature.bind_partial(*args, **kwargs)
+        bound = call.task.call_signature.bind_partial(*args, **kwargs)
     except TypeError as error:
-        raise ConfigError(f"{call.task.name}{call.task.signature}: {error}") from None
+        raise ConfigError(f"{call.task.name}{call.task.call_signature}: {error}") from None
     bound.apply_defaults()
     return {**bound.kwargs, **bound.arguments}

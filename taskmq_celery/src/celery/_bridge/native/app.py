@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from kombu.exceptions import OperationalError
@@ -11,6 +12,7 @@ from msgspec.structs import replace
 
 from celery._bridge.app import native_schedules
 from celery._bridge.engine import engine_for
+from celery._state import connect_on_app_finalize
 from celery.local import PromiseProxy
 from taskmq import App, Call, Config, ConfigError, Result, Task, Transport
 from taskmq.errors import TransportUnavailable
@@ -88,11 +90,13 @@ class EngineApp(App):
             super().add_sink(sink)
 
     def register(self, task: Any) -> Any:
+        """As with ``@app.task``, every Celery app that is finalized later can run the task too."""
         if self.tasks.find(getattr(task, "name", "")) is task:
             return task
         registered = super().register(task)
         add_celery_methods(registered)
         app = self.celery_app
+        connect_on_app_finalize(partial(register_counterpart, task=registered))
         if app.finalized:
             register_counterpart(app, registered)
         else:

@@ -27,6 +27,8 @@ class CeleryMethods(Task[..., Any]):
 
     _app: Any
     _native_class: type[Task[..., Any]]
+    _forwarded: frozenset[str] = frozenset()
+    """The attributes that were set on the counterpart through this task."""
 
     @property
     def app(self) -> App:
@@ -38,13 +40,20 @@ class CeleryMethods(Task[..., Any]):
     def request(self) -> TaskContext:
         """The context of the running job; outside of a job, an empty one, as in Celery."""
         counterpart, running = self._counterpart(), active_context.get()
-        if isinstance(running, CeleryContext) and running.celery_request is counterpart.request:
-            return running
+        if isinstance(running, CeleryContext) and running.task == self.name:
+            # The stack is empty if the worker runs the counterpart in another Celery app.
+            latest = counterpart.request_stack.top
+            if latest is None or latest is running.celery_request:
+                return running
         return CeleryContext(self.app, counterpart, None)
 
     @property
     def run(self) -> Any:
         return self._counterpart().run
+
+    @property
+    def signature(self) -> Any:
+        return self._counterpart().signature if self._is_hosted() else self.call_signature
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         return (self._counterpart() if self._is_hosted() else self)(*args, **kwargs)
@@ -74,18 +83,23 @@ class CeleryMethods(Task[..., Any]):
     def __setattr__(self, name: str, value: Any) -> None:
         if self._is_celerys(name):
             setattr(self._counterpart(), name, value)
+            # `mock.patch` restores an outer patch only if it finds that in the target's __dict__.
+            vars(self)[name] = value
+            self._forwarded |= {name}
         else:
             object.__setattr__(self, name, value)
 
     def __delattr__(self, name: str) -> None:
         if self._is_celerys(name):
             delattr(self._counterpart(), name)
+            vars(self).pop(name, None)
+            self._forwarded -= {name}
         else:
             object.__delattr__(self, name)
 
     def _is_celerys(self, name: str) -> bool:
         is_native = name.startswith("_") or name in vars(self) or hasattr(type(self), name)
-        return name == "run" or not is_native
+        return name in ("run", "signature") or name in self._forwarded or not is_native
 
     def _is_hosted(self) -> bool:
         """False if a native app, created after the task, includes its module."""
