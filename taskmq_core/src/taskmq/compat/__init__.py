@@ -2,6 +2,7 @@
 
 from .canvas import celery_chain, celery_options
 from .results import CeleryGroupResult, CeleryResult, celery_result
+from .schedules import celery_crontab, celery_schedules
 from .signals import SignalMiddleware, on_signal
 from .states import (
     ALL_STATES,
@@ -37,7 +38,9 @@ __all__ = [
     "CeleryResult",
     "SignalMiddleware",
     "celery_chain",
+    "celery_crontab",
     "celery_options",
     "celery_result",
+    "celery_schedules",
     "on_signal",
 ]

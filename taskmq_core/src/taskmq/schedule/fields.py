@@ -11,7 +11,7 @@ from functools import lru_cache
 from taskmq.errors import ConfigError
 from taskmq.support.validation import nearest
 
-__all__ = ["Fields", "parse"]
+__all__ = ["DAY", "HOUR", "MINUTE", "MONTH", "WEEKDAY", "Field", "Fields", "parse"]
 
 ALIASES = {
     "@yearly": "0 0 1 1 *",
@@ -33,20 +33,18 @@ def _numbered(names: str, first: int) -> dict[str, int]:
 
 
 @dataclass(frozen=True)
-class _Field:
+class Field:
     name: str
     first: int
     last: int
     names: Mapping[str, int]
 
 
-MINUTE = _Field("minute", 0, 59, {})
-HOUR = _Field("hour", 0, 23, {})
-DAY = _Field("day of month", 1, 31, {})
-MONTH = _Field(
-    "month", 1, 12, _numbered("jan feb mar apr may jun jul aug sep oct nov dec", first=1)
-)
-WEEKDAY = _Field("day of week", 0, 7, _numbered("sun mon tue wed thu fri sat", first=0))
+MINUTE = Field("minute", 0, 59, {})
+HOUR = Field("hour", 0, 23, {})
+DAY = Field("day of month", 1, 31, {})
+MONTH = Field("month", 1, 12, _numbered("jan feb mar apr may jun jul aug sep oct nov dec", first=1))
+WEEKDAY = Field("day of week", 0, 7, _numbered("sun mon tue wed thu fri sat", first=0))
 
 
 @dataclass(frozen=True)
@@ -174,11 +172,11 @@ def _fields(minute: str, hour: str, day: str, month: str, weekday: str) -> Field
     )
 
 
-def _numbers(field: _Field, text: str) -> set[int]:
+def _numbers(field: Field, text: str) -> set[int]:
     return {value for part in text.split(",") for value in _values(field, part)}
 
 
-def _items(field: _Field, text: str, plain: set[str]) -> Iterator[int | str]:
+def _items(field: Field, text: str, plain: set[str]) -> Iterator[int | str]:
     for part in text.split(","):
         if part in plain:
             yield part
@@ -186,7 +184,7 @@ def _items(field: _Field, text: str, plain: set[str]) -> Iterator[int | str]:
             yield from _values(field, part)
 
 
-def _values(field: _Field, part: str) -> range:
+def _values(field: Field, part: str) -> range:
     """Expand ``*``, ``a`` or ``a-b``, each with an optional step. ``a/n`` runs to the field's
     maximum."""
     span, slash, step = part.partition("/")
@@ -202,7 +200,7 @@ def _values(field: _Field, part: str) -> range:
     return range(first, last + 1, int(step))
 
 
-def _span(field: _Field, part: str, span: str) -> tuple[int, int]:
+def _span(field: Field, part: str, span: str) -> tuple[int, int]:
     if span == "*":
         return field.first, field.last
     start, dash, end = span.partition("-")
@@ -217,7 +215,7 @@ def _span(field: _Field, part: str, span: str) -> tuple[int, int]:
     return first, last
 
 
-def _value(field: _Field, part: str, text: str) -> int:
+def _value(field: Field, part: str, text: str) -> int:
     if text in field.names:
         return field.names[text]
     if not text.isdecimal():

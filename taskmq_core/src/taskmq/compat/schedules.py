@@ -1,0 +1,125 @@
+"""Turn Celery's crontab fields and beat entries into native schedules at run time."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from datetime import timedelta
+from typing import Any
+
+from taskmq.errors import ConfigError
+from taskmq.schedule import Schedule, cron, every
+from taskmq.schedule.fields import DAY, HOUR, MINUTE, MONTH, WEEKDAY, Field
+
+__all__ = ["celery_crontab", "celery_schedules"]
+
+Spec = str | int | Iterable[int]
+ITEM = re.compile(r"(?:\*|(?P<start>\w+)-(?P<end>\w+))(?:/(?P<step>0*[1-9]\d*))?|(?P<single>\w+)")
+ENTRY_KEYS = frozenset({"task", "schedule", "args", "kwargs", "options", "relative"})
+OPTIONS = {
+    "expires": "expires",
+    "headers": "headers",
+    "queue": "queue",
+    "soft_time_limit": "timeout",
+    "time_limit": "hard_timeout",
+}
+
+
+def celery_crontab(
+    minute: Spec = "*",
+    hour: Spec = "*",
+    day_of_week: Spec = "*",
+    day_of_month: Spec = "*",
+    month_of_year: Spec = "*",
+) -> str:
+    """The cron expression for the arguments of Celery's ``crontab``: both day fields must match,
+    and a range may wrap around. Raises `ConfigError`.
+
+    >>> celery_crontab(minute=0, hour="22-1")
+    '0 0,1,22,23 * * *'
+    """
+    day, weekday = _field(DAY, day_of_month), _field(WEEKDAY, day_of_week)
+    if not day.startswith("*") and not weekday.startswith("*"):
+        weekday = f"+{weekday}"
+    return " ".join(
+        (_field(MINUTE, minute), _field(HOUR, hour), day, _field(MONTH, month_of_year), weekday)
+    )
+
+
+def celery_schedules(entries: Mapping[str, Mapping[str, Any]]) -> list[Schedule]:
+    """The schedules for a ``beat_schedule`` dict. An entry's ``schedule`` is a number of seconds,
+    a ``timedelta`` or the result of `celery_crontab`. Raises `ConfigError`.
+
+    >>> app.schedule(*celery_schedules({"sweep": {"task": "shop.sweep", "schedule": 30}}))
+    """
+    return [_schedule(name, entry) for name, entry in entries.items()]
+
+
+def _schedule(name: str, entry: Mapping[str, Any]) -> Schedule:
+    if not {"task", "schedule"} <= entry.keys() <= ENTRY_KEYS:
+        raise ConfigError(
+            f"schedule {name!r}: an entry has task and schedule, and may have args, kwargs and "
+            f"options; got {', '.join(entry)}"
+        )
+    if entry.get("relative"):
+        raise ConfigError(f"schedule {name!r}: there are no relative intervals; use a crontab")
+    options = {
+        key: value for key, value in (entry.get("options") or {}).items() if value is not None
+    }
+    if unknown := options.keys() - OPTIONS.keys():
+        raise ConfigError(
+            f"schedule {name!r}: the option {min(unknown)} cannot be converted; define this "
+            "schedule with taskmq.schedule.cron or every"
+        )
+    fields: dict[str, Any] = {
+        "name": name,
+        "args": entry.get("args") or (),
+        "kwargs": entry.get("kwargs") or {},
+        "options": {OPTIONS[key]: value for key, value in options.items()},
+    }
+    when = entry["schedule"]
+    if isinstance(when, str):
+        return cron(entry["task"], when, **fields)
+    if isinstance(when, timedelta):
+        return every(entry["task"], seconds=when.total_seconds(), **fields)
+    if isinstance(when, int | float):
+        return every(entry["task"], seconds=when, **fields)
+    raise ConfigError(
+        f"schedule {name!r}: expected seconds, a timedelta or celery_crontab(...), got {when!r}"
+    )
+
+
+def _field(field: Field, spec: Spec) -> str:
+    allowed = range(field.first, 7 if field is WEEKDAY else field.last + 1)
+    if not isinstance(spec, str | int):
+        spec = ",".join(str(each) for each in spec)
+    text = "".join(str(spec).lower().split())
+    values = {value for item in text.split(",") for value in _values(field, allowed, item)}
+    # A leading star tells the scheduler to follow the clock through a daylight saving change.
+    if re.fullmatch(r"\*(/\d+)?", text) and len(values) > 1:
+        return text
+    return ",".join(str(each) for each in sorted(values))
+
+
+def _values(field: Field, allowed: range, item: str) -> list[int]:
+    def number(text: str) -> int:
+        value = int(text) if text.isdecimal() else field.names.get(text[:3])
+        if value is None or value not in allowed:
+            raise invalid
+        return value
+
+    invalid = ConfigError(
+        f"crontab: {item!r} in {field.name} is not valid; use *, a number from {allowed[0]} to "
+        f"{allowed[-1]}, a range or a list"
+    )
+    found = ITEM.fullmatch(item)
+    if found is None:
+        raise invalid
+    if found["single"]:
+        return [number(item)]
+    values = list(allowed)
+    if found["start"]:
+        start, end = number(found["start"]), number(found["end"])
+        count = (end - start) % len(allowed) + 1
+        values = (values * 2)[start - field.first :][:count]
+    return values[:: int(found["step"] or 1)]
