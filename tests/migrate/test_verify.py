@@ -174,3 +174,12 @@ def test_the_last_native_step_is_kept_or_reverted_as_a_whole(call, command, code
     texts = [(call.folder / name).read_text() for name in ("main.py", "Procfile")]
     assert ["import Celery" in texts[0], "celery -A" in texts[1]] == [bool(code)] * 2
     assert call.errors.startswith("kept jobs.py")
+
+
+def test_random_schedule_times_are_drawn_alike_in_both_versions(call, broker):
+    draws = "import random\ndef seconds():\n    return random.randint(1, 10**6)\n"
+    call.write("shop.py", draws + CELERY.format(broker=broker).replace(": 30,", ": seconds(),"))
+    commit(call)
+    native = NATIVE.format(broker=broker).replace("=30", "=seconds()")
+    call.write("shop.py", draws + "random.random()\n" + native)
+    assert call("verify") == 0, (call.output, call.errors)

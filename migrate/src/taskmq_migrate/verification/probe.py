@@ -13,7 +13,9 @@ import importlib
 import inspect
 import json
 import os
+import random
 import sys
+from collections import Counter
 from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
@@ -313,6 +315,25 @@ def in_tree(path: str, tree: Path) -> bool:
     return found.is_relative_to(tree) and not is_library
 
 
+def fix_random_values() -> None:
+    """Projects spread their schedules with random times. Each function gets a sequence of its
+    own, so both versions draw the same values, in whatever order their modules run."""
+    draws = random.Random()  # not for secrets
+
+    def seeded(draw: Callable[..., object]) -> Callable[..., object]:
+        def call(*args: object, **kwargs: object) -> object:
+            place = sys._getframe(1).f_code
+            counts[place] += 1
+            draws.seed(counts[place])
+            return draw(*args, **kwargs)
+
+        return call
+
+    counts: Counter[CodeType] = Counter()
+    for draw in (draws.choice, draws.randint, draws.random, draws.randrange, draws.uniform):
+        setattr(random, draw.__name__, seeded(draw))
+
+
 def main() -> None:
     request = json.loads(sys.argv[1])
     tree, working_tree = Path(request["tree"]), Path(request["working_tree"])
@@ -326,6 +347,7 @@ def main() -> None:
     ]
     sys.path[:] = [*request["import_roots"], *inherited]
     del sys.argv[1:]
+    fix_random_values()
     app = find_app(request["app"])
     describe = describe_native if has_base(app, "taskmq.", "App") else describe_celery
     snapshot = describe(app, datetime.fromisoformat(request["now"]))
