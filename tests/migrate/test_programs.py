@@ -34,8 +34,8 @@ WORKERS = {
     "celery -A shop status": "taskmq -A shop:application status",
 }
 LEFT = (
-    "celery -A shop worker --pidfile=/run/w.pid",
-    "celery -A shop worker -P gevent",
+    "celery -A shop worker --logfile=/run/w.log",
+    "celery -A shop worker -P mine:Pool",
     "celery -A shop worker --loglevel=loud",
     "celery -A shop beat -S django",
     "celery -A shop inspect ping",
@@ -83,10 +83,30 @@ def test_a_command_that_stays(command: str) -> None:
     assert line == command
 
 
-@pytest.mark.parametrize("command", ["celery -A other worker", "celery -A shop worker -l $LEVEL"])
-def test_what_is_not_seen_waits_for_unsafe(command: str) -> None:
+@pytest.mark.parametrize(
+    ("command", "ending"),
+    [
+        ("celery -A other beat", "-A other beat"),
+        ("celery -A shop worker -P gevent", " -P threads"),
+        ("celery -A shop beat --pidfile /run/beat.pid", "application beat"),
+    ],
+)
+def test_a_command_that_may_change_waits_for_unsafe(command: str, ending: str) -> None:
     assert moved(command) == command
     assert moved(command, unsafe=True).startswith("taskmq -A ")
+    assert moved(command, unsafe=True).endswith(ending)
+
+
+@pytest.mark.parametrize("rest", ["2>/dev/null", "> out.log 2>&1", "--log-level $LEVEL"])
+def test_redirections_and_variables_stay(rest: str) -> None:
+    command = f"celery -A shop beat --pidfile= {rest.replace('log-level', 'loglevel')}"
+    assert moved(command) == f"taskmq -A shop:application beat {rest}"
+
+
+@pytest.mark.parametrize(("given", "level"), [("INFO", "info"), ("Warn", "warning")])
+def test_the_engine_takes_a_log_level_as_celery_spells_it(given: str, level: str) -> None:
+    for program in ("worker", "beat"):
+        assert build_parser().parse_args([program, "--log-level", given]).log_level == level
 
 
 def test_every_form_of_file() -> None:

@@ -26,6 +26,8 @@ LEVELS = {
     "warn": "warning",
 }
 POOLS = {"prefork": "processes", "processes": "processes", "threads": "threads", "solo": "solo"}
+GREEN_POOLS = frozenset({"eventlet", "gevent"})
+REDIRECTION = re.compile(r"\d*[<>]")
 LONG = {
     "-A": "--app",
     "-B": "--beat",
@@ -98,7 +100,6 @@ WHY_NOT = {
     "--exclude-queues": "list the queues to serve with -Q",
     "--include": "list the modules in the app's include=",
     "--logfile": "taskmq logs to stderr; redirect that",
-    "--pidfile": "taskmq writes no pid file; remove the option",
     "--purge": "run `taskmq purge --queue QUEUE` before the worker",
     "--scheduler": "taskmq has its own scheduler; move the entries to app.schedule(...)",
     "--soft-time-limit": "set task_soft_time_limit in the app's settings instead",
@@ -110,7 +111,7 @@ COMMANDS = {
     "call": "use `taskmq call TASK`",
     "control": "use `taskmq pause`, `taskmq resume` or `taskmq revoke`",
     "events": "use worker --events, or app.add_sink(...)",
-    "flower": "Flower needs Celery's events; use `taskmq status`",
+    "flower": "Flower needs Celery's events; run the dashboard with `taskmq web`",
     "inspect": "use `taskmq status`, or `taskmq health --socket PATH` for probes",
     "multi": "start each `taskmq worker` with a service manager",
     "purge": "use `taskmq purge --queue QUEUE`",
@@ -123,8 +124,8 @@ class Rewriting:
     """Edits for one command, word by word."""
 
     edits: list[Edit] = field(default_factory=list)
-    guessed: bool = False
-    """Whether a value that cannot be read was assumed to be the usual one."""
+    assumption: str = ""
+    """Why the new command may behave differently, which makes the conversion unsafe."""
 
 
 @dataclass(frozen=True)
@@ -168,7 +169,7 @@ def _worker_defaults(facts: Facts, given: set[str], made: Rewriting) -> list[str
         if len(queues) < 2 and isinstance(queue, str) and re.fullmatch(r"[\w.-]+", queue):
             words += ["-Q", queue]
         else:
-            made.guessed = True  # It will serve every queue that the app knows.
+            made.assumption = "the default queue is computed, so it will serve every queue"
     return words
 
 
@@ -192,6 +193,9 @@ def _options(command: Command, celery: int, place: int) -> Iterator[_Option]:
         text = words[position].value
         if position == place:
             position += 1
+            continue
+        if not command.listed and REDIRECTION.match(text):
+            position += 2 if text.endswith((">", "<")) else 1
             continue
         if text == "--" or not text.startswith("-"):
             raise Unclear(f"{text}: move this to the app's settings")
@@ -218,7 +222,9 @@ def _options(command: Command, celery: int, place: int) -> Iterator[_Option]:
 def _option(
     file: Document, command: Command, program: str, option: _Option, made: Rewriting
 ) -> None:
-    if option.name in DROPPED.get(program, ()):
+    if option.name == "--pidfile" and option.value:
+        made.assumption = "taskmq writes no pid file"
+    if option.name in DROPPED.get(program, ()) or option.name == "--pidfile":
         for each in range(option.first, option.last + 1):
             _drop(file, command, each, made)
         return
@@ -226,9 +232,9 @@ def _option(
     if option.name == "--app":
         value = _app(file.facts, value, made)
     elif option.name == "--loglevel":
-        value = _level(value, made)
+        value = _level(value)
     elif option.name == "--pool":
-        name, value = "--pool", _pool(value)
+        name, value = "--pool", _pool(value, made)
     elif option.name == "--hostname":
         name, value = "--name", value.partition("@")[0]
         if "%" in value or not value:
@@ -257,14 +263,13 @@ def _option(
 def _app(facts: Facts, value: str, made: Rewriting) -> str:
     found = facts.app_path(value)
     if found is None:
-        made.guessed = True
+        made.assumption = f"{value} is not an app of this repository"
         return value
     return found
 
 
-def _level(value: str, made: Rewriting) -> str:
+def _level(value: str) -> str:
     if "$" in value or "{" in value:
-        made.guessed = True
         return value
     level = LEVELS.get(value.lower())
     if level is None:
@@ -272,7 +277,10 @@ def _level(value: str, made: Rewriting) -> str:
     return level
 
 
-def _pool(value: str) -> str:
+def _pool(value: str, made: Rewriting) -> str:
+    if value in GREEN_POOLS:
+        made.assumption = f"{value} becomes threads, and nothing is monkey-patched"
+        return "threads"
     if value not in POOLS:
         raise Unclear(f"--pool: {value} has no counterpart; pools are {', '.join(POOLS)}, asyncio")
     return POOLS[value]

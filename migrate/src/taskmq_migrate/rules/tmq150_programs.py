@@ -27,9 +27,9 @@ class Programs(TextRule):
         why="Native workers are started with the taskmq command. The rule adds --no-scheduler "
         "and -Q to keep Celery's defaults: no scheduler without -B, and only the default "
         "queue without -Q. It removes the options for gossip, events and prefetching.",
-        risk="The conversion needs --unsafe if the app is not found in this repository, or if the "
-        "log level or the default queue is computed. Pid files, log files, users and time limits "
-        "are marked.",
+        risk="The conversion needs --unsafe if the app is not found in this repository, if the "
+        "default queue is computed, if a pid file is dropped, or if a gevent or eventlet pool "
+        "becomes threads. Log files, users and time limits are marked.",
         examples=(
             Example(
                 "Procfile",
@@ -80,11 +80,12 @@ class Programs(TextRule):
             except Unclear as problem:
                 yield file.mark(span, str(problem))
                 continue
+            message = f"taskmq {command.words[place].value}"
             yield file.convert(
                 span,
-                f"taskmq {command.words[place].value}",
+                f"{message}: {made.assumption}" if made.assumption else message,
                 *made.edits,
-                safety=Safety.UNSAFE if made.guessed else None,
+                safety=Safety.UNSAFE if made.assumption else None,
             )
 
 

@@ -98,6 +98,7 @@ def _worker_arguments(parser: argparse.ArgumentParser, *, log_level: str) -> Non
     )
     parser.add_argument(
         "--log-level",
+        type=_log_level,
         choices=LEVELS,
         default=log_level,
         metavar="LEVEL",
@@ -151,6 +152,7 @@ def _beat_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--state", help=argparse.SUPPRESS)  # refused with an explanation
     parser.add_argument(
         "--log-level",
+        type=_log_level,
         choices=LEVELS,
         default="info",
         metavar="LEVEL",
@@ -199,3 +201,8 @@ def _health_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="SECONDS",
         help="time to wait for a reply (default: 1)",
     )
+
+
+def _log_level(text: str) -> str:
+    """Accept the names that `logging` accepts, in any case."""
+    return {"warn": "warning", "fatal": "critical"}.get(text.lower(), text.lower())
