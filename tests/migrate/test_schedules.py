@@ -1,7 +1,11 @@
 """Schedules on the way to the engine's: time zones, and what is computed."""
 
+from textwrap import indent
+
 import pytest
 from tests.migrate.tools import migrate
+
+from taskmq.schedule import cron
 
 HEAD = """from celery import Celery
 from celery.schedules import crontab
@@ -34,12 +38,12 @@ def set_up(sender, **kwargs):
         ("timedelta(minutes=2)", "every(check.name, seconds=120)"),
         (
             "crontab(hour=at // 60, minute=at % 60)",
-            'cron(check.name, f"{at % 60} {at // 60} * * *", tz=sender.config.timezone)',
+            "cron(check.name, celery_crontab(hour=at // 60, minute=at % 60), "
+            "tz=sender.config.timezone)",
         ),
         ("at", ""),
         ("interval()", ""),
-        ("crontab(minute=at)", ""),
-        ("crontab(minute=at // 'x'.y)", ""),
+        ("crontab(minute=at, nowfun=now)", ""),
     ],
 )
 def test_when_a_task_runs(when: str, after: str) -> None:
@@ -64,3 +68,54 @@ def test_a_crontab_keeps_its_meaning(fields, line):
     before = f"{HEAD}    sender.add_periodic_task(crontab({fields}), check.s())\n"
     text = migrate({"shop.py": before}, to="native", only=("TMQ161",)).text
     assert f"cron(check.name, {line}, tz=sender.config.timezone)" in text
+
+
+def test_a_call_with_one_argument_per_line_keeps_that_layout():
+    call = "sender.add_periodic_task(\n    crontab(\n        hour=at,\n    ),\n    check.s(),\n)\n"
+    text = migrate({"shop.py": HEAD + indent(call, "    ")}, to="native", only=("TMQ161",)).text
+    expected = """sender.schedule(
+    cron(
+        check.name,
+        celery_crontab(
+            hour=at,
+        ),
+        tz=sender.config.timezone,
+    )
+)
+"""
+    assert indent(expected, "    ") in text
+
+
+ENTRY = '{"task": "t", "schedule": crontab(hour=HOUR, minute=0)}'
+COMPUTED = {
+    "function": f'def entries():\n    return {{"a": {ENTRY}}}\nCELERY_BEAT_SCHEDULE = entries()',
+    "comprehension": f'CELERY_BEAT_SCHEDULE = {{name: {ENTRY} for name in "a"}}',
+    "condition": f'CELERY_BEAT_SCHEDULE = {{}}\nif HOUR:\n    CELERY_BEAT_SCHEDULE["a"] = {ENTRY}',
+    "update": f"CELERY_BEAT_SCHEDULE = {{}}\nCELERY_BEAT_SCHEDULE.update(a={ENTRY})  # why\nX = 1",
+    "field": f'CELERY_BEAT_SCHEDULE = {{"a": {ENTRY}}}',
+}
+
+
+@pytest.mark.parametrize("kind", COMPUTED)
+def test_computed_entries_become_the_same_schedules(kind):
+    before = f"from celery.schedules import crontab\n\nHOUR = 7\n{COMPUTED[kind]}"
+    run = migrate({"settings.py": before}, to="native", only=("TMQ160",))
+    assert "from celery" not in run.text
+    assert "TODO" not in run.text
+    assert migrate(run.files, to="native", only=("TMQ160",)).files == run.files
+    settings = {}
+    exec(run.text, settings)  # noqa: S102  # written by the test
+    assert settings["CELERY_BEAT_SCHEDULE"] == [cron("t", "0 7 * * *", name="a")]
+
+
+@pytest.mark.parametrize(
+    "code",
+    [
+        "from base import *\nCELERY_BEAT_SCHEDULE = {**CELERY_BEAT_SCHEDULE, **more()}\n",
+        "CELERY_BEAT_SCHEDULE = {}\ndef add(name, it):\n    CELERY_BEAT_SCHEDULE[name] = it\n",
+    ],
+)
+def test_entries_that_other_code_still_treats_as_a_dict_are_marked(code):
+    text = migrate({"settings.py": code}, to="native", only=("TMQ160",)).text
+    assert "TMQ160" in text
+    assert "celery_schedules" not in text

@@ -76,7 +76,7 @@ class Schedules:
             if not is_literal(fields[key], "None")
         ]
         self.calls.append(f"{function}({', '.join(arguments)})")
-        self.imports += imports
+        self.imports += [*imports, *rule.imports]
         self.released += rule.released
 
 

@@ -8,11 +8,12 @@ from dataclasses import dataclass
 import libcst as cst
 
 from taskmq_migrate.arguments import Arguments, Part, number
+from taskmq_migrate.model import NewImport, Span
 from taskmq_migrate.names import literal_text
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 
-__all__ = ["Rule", "rule_of"]
+__all__ = ["CRONTAB", "Rule", "computed_crontab", "rule_of"]
 
 CRONTAB = ("celery.schedules.crontab",)
 SCHEDULE = ("celery.schedules.schedule",)
@@ -36,6 +37,7 @@ class Rule:
     function: str
     when: tuple[Part, ...]
     released: tuple[cst.CSTNode, ...] = ()
+    imports: tuple[NewImport, ...] = ()
 
     def arguments(self, file: PythonFile, zone: str) -> str:
         """The timing arguments. ``zone`` is the code that reads the app's time zone."""
@@ -50,7 +52,8 @@ def rule_of(file: PythonFile, node: cst.BaseExpression) -> Rule:
     if not isinstance(node, cst.Call):
         raise Unclear("write the schedule as a number, a timedelta(...) or a crontab(...)")
     if file.is_(node.func, *CRONTAB):
-        return Rule("cron", (_cron_line(file, node),), (node.func,))
+        line = _cron_line(node)
+        return computed_crontab(file, node) if line is None else Rule("cron", (line,), (node.func,))
     if file.is_(node.func, "datetime.timedelta"):
         seconds = _seconds(node)
         if seconds is None:
@@ -60,46 +63,46 @@ def rule_of(file: PythonFile, node: cst.BaseExpression) -> Rule:
         given = Arguments.of(node).named("run_every", "relative")
         if given is not None and given.keys() == {"run_every"}:
             inner = rule_of(file, given["run_every"])
-            return Rule(inner.function, inner.when, (node.func, *inner.released))
+            return Rule(inner.function, inner.when, (node.func, *inner.released), inner.imports)
     raise Unclear("taskmq has cron and interval schedules; use one of them")
 
 
-def _cron_line(file: PythonFile, call: cst.Call) -> str:
+def computed_crontab(file: PythonFile, call: cst.Call) -> Rule:
+    """The same arguments, given to the function that builds a cron line at run time."""
+    if len(call.args) > len(PARAMETERS) or any(
+        each.keyword is not None and each.keyword.value not in PARAMETERS for each in call.args
+    ):
+        raise Unclear("give the crontab only its five fields")
+    function, imports = file.import_as("taskmq.compat.celery_crontab", call)
+    arguments = Span(file.span(call.func).end, file.span(call).end)
+    return Rule("cron", (function, arguments), (call.func,), imports)
+
+
+def _cron_line(call: cst.Call) -> str | None:
+    """None unless every field is a literal."""
     given = Arguments.of(call).named(*PARAMETERS)
     if given is None or not given.keys() <= set(PARAMETERS):
-        raise Unclear("give the crontab only its five fields")
-    computed = [each for each in FIELDS if _is_computed(given.get(each))]
-    fields = [
-        "{" + file.code(given[each]) + "}" if each in computed else _field(each, given.get(each))
-        for each in FIELDS
-    ]
+        return None
+    fields = [_field(each, given.get(each)) for each in FIELDS]
     both = ', days="and"' if "*" not in (fields[2], fields[4]) else ""
-    return f'{"f" if computed else ""}"{" ".join(fields)}"{both}'
-
-
-def _is_computed(node: cst.CSTNode | None) -> bool:
-    """Whether a field is a number that is computed, by ``//`` or ``%`` of names and numbers."""
-    if not isinstance(node, cst.BinaryOperation) or node.lpar:
-        return False
-    return isinstance(node.operator, cst.FloorDivide | cst.Modulo) and all(
-        isinstance(each, cst.Name | cst.Integer) for each in (node.left, node.right)
-    )
+    return f'"{" ".join(fields)}"{both}' if all(fields) else None
 
 
 def _field(name: str, node: cst.BaseExpression | None) -> str:
+    """Empty if the field is computed."""
     if node is None:
         return "*"
     value = number(node)
     if value is not None:
         return str(int(value))
     text = literal_text(node)
-    if text is not None and text.strip():
+    if text is not None:
         return ",".join(_part(name, each) for each in "".join(text.lower().split()).split(","))
     if isinstance(node, cst.List | cst.Tuple | cst.Set):
         members = [_field(name, each.value) for each in node.elements]
-        if members and "*" not in members:
+        if all(members) and "*" not in members:
             return ",".join(members)
-    raise Unclear(f"write the crontab's {name} as a literal")
+    return ""
 
 
 def _part(field: str, text: str) -> str:

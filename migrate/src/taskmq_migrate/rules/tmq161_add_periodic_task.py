@@ -187,8 +187,13 @@ class _Schedule:
             raise Unclear("its options")
         rule = rule_of(file, given["schedule"])
         function, imports = file.import_as(f"taskmq.schedule.{rule.function}", call)
-        when = rule.arguments(file, f"{file.code(app)}.config.timezone")
+        indent = _indent(file, call)
+        when = rule.arguments(file, "")
+        if indent:
+            when = when.replace(file.newline, file.newline + file.module.default_indent)
         arguments: list[Parts] = [(file.whole(method.value), ".name"), (when,)]
+        if rule.function == "cron":
+            arguments.append((f"tz={file.code(app)}.config.timezone",))
         arguments += _arguments(file, made, given)
         if "name" in given and not is_literal(given["name"], "None"):
             arguments.append(("name=", file.whole(given["name"])))
@@ -198,9 +203,25 @@ class _Schedule:
             arguments.append((f"name={file.code(signature)!r}",))
         if "queue" in given:
             arguments.append(('options={"queue": ', file.whole(given["queue"]), "}"))
-        text = (f"{function}(", *comma_separated(arguments), ")")
+        text = _call(file, function, arguments, indent)
         edit = file.replace(file.span(call), file.whole(app), ".schedule(", *text, ")")
-        return cls(edit, imports, rule.released)
+        return cls(edit, (*imports, *rule.imports), rule.released)
+
+
+def _indent(file: PythonFile, call: cst.Call) -> str:
+    """The indentation of the call's first argument, if that starts a line."""
+    start = file.span(call.args[0]).start
+    before = file.text[file.line_start(start) : start]
+    return "" if before.strip() else before
+
+
+def _call(file: PythonFile, function: str, arguments: list[Parts], indent: str) -> Parts:
+    """A call on one line, or with one argument per line if ``indent`` is given."""
+    if not indent:
+        return (f"{function}(", *comma_separated(arguments), ")")
+    line, step = file.newline + indent, file.module.default_indent
+    inner = [part for each in arguments for part in (line + step, *each, ",")]
+    return (f"{line}{function}(", *inner, f"{line})", line.removesuffix(step))
 
 
 def _arguments(
