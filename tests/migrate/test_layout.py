@@ -90,12 +90,25 @@ def test_convert_is_switched_off_below_a_decorator_that_may_add_arguments(decora
     assert ("convert=False" in text) == is_needed
 
 
-@pytest.mark.parametrize(("broker", "is_converted"), [("redis", True), ("sqs", False)])
-def test_compression_is_removed_only_if_the_broker_takes_large_messages(broker, is_converted):
-    jobs = f"{SHARED}@shared_task(compression='zlib')\ndef send(): ...\n"
-    run = convert({"main.py": APP.replace("redis", broker), "jobs.py": jobs}, "jobs.py")
-    assert ("@task\n" in run.files["jobs.py"]) == is_converted
-    assert ("1 task: compression= is removed" in summary_of(run.result.plan)) == is_converted
+@pytest.mark.parametrize(
+    ("given", "expected"),
+    [
+        ("'zlib'", "@task(compression='zlib')"),
+        ("'xz'", '@task(compression="lzma")'),
+        ("'zstd'", "@shared_task(compression='zstd')"),
+    ],
+)
+def test_compression_is_kept(given, expected):
+    jobs = f"{SHARED}@shared_task(compression={given})\ndef send(): ...\n"
+    run = convert({"main.py": APP.replace("redis", "sqs"), "jobs.py": jobs}, "jobs.py")
+    assert expected in run.files["jobs.py"]
+
+
+def test_the_summary_names_an_option_that_is_removed():
+    jobs = f"{SHARED}@shared_task(trail=False)\ndef send(): ...\n"
+    run = convert({"main.py": APP, "jobs.py": jobs}, "jobs.py")
+    assert "@task\n" in run.files["jobs.py"]
+    assert "1 task: trail= is removed" in summary_of(run.result.plan)
 
 
 @pytest.mark.parametrize(

@@ -99,6 +99,9 @@ class Envelope(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc
     fair: Fair | None = None
     dedup: str | None = None
     dedup_ttl: float = DAY
+    compression: str | None = None
+    """How `seal` compresses the arguments. `load` expands them, so they are never compressed
+    here."""
     trace: dict[str, str] = {}
     headers: dict[str, Any] = {}
     enqueued_at: float = 0.0
@@ -134,6 +137,7 @@ _decode = msgspec.json.Decoder(Envelope).decode
 _decode_version = msgspec.json.Decoder(_Version).decode
 _decode_text = msgspec.json.Decoder(str).decode
 _decode_references = msgspec.json.Decoder(list[Reference]).decode
+_decode_pair = msgspec.json.Decoder(tuple[msgspec.Raw, msgspec.Raw]).decode
 _decode_any = msgspec.json.Decoder().decode
 _encode_sorted = msgspec.json.Encoder(order="deterministic").encode
 
@@ -150,23 +154,25 @@ def seal(
     ``headers`` are not valid JSON or a string is not valid Unicode.
     """
     try:
-        data = _encode(envelope)
+        data = _encode(envelope if envelope.compression is None else _compressed(envelope))
         if envelope.headers:
             refuse_non_finite(envelope.headers)
-    except (TypeError, ValueError, OverflowError, RecursionError) as error:
+    except (ImportError, TypeError, ValueError, OverflowError, RecursionError) as error:
         raise EncodeError(f"cannot encode a job of {envelope.task!r}: {error}") from None
     if len(data) > limit + BYTES_PER_DEPENDENCY * len(envelope.after):
         raise MessageTooLarge(
             f"job of task {envelope.task!r} is {len(data):,} bytes, over the limit of {limit:,} "
             "(max_message_bytes); pass a reference to the data instead of the data"
         )
-    return Sealed(envelope, data, capacity, pattern)
+    return Sealed(envelope, data, capacity, pattern if envelope.compression is None else None)
 
 
 def seal_alike(
     envelopes: Sequence[Envelope], limit: int, pattern: Envelope, capacity: Capacity | None
 ) -> list[Sealed]:
     """`seal` envelopes that share a pattern, in one encoder call."""
+    if pattern.compression is not None:
+        return [seal(each, limit, capacity) for each in envelopes]
     try:
         lines = _encode_lines(envelopes).split(b"\n")[:-1]
         if pattern.headers:
@@ -224,7 +230,33 @@ def load(data: bytes) -> Envelope:
         raise MalformedEnvelope(f"not a version {VERSION} envelope: {error}") from None
     if envelope.v != VERSION:
         raise UnsupportedVersion(f"envelope version {envelope.v}; this worker reads {VERSION}")
-    return envelope
+    return envelope if envelope.compression is None else _expanded(envelope)
+
+
+def _compressed(envelope: Envelope) -> Envelope:
+    """With both kinds of arguments compressed into ``args``, if that makes them smaller."""
+    from .model.compression import MAX_EXPANDED_BYTES, compress
+
+    plain = _encode((envelope.args, envelope.kwargs))
+    if envelope.compression is None or len(plain) > MAX_EXPANDED_BYTES:
+        return envelope
+    packed = embed(compress(envelope.compression, plain), is_json=False)
+    if len(memoryview(packed)) + len(b"null") >= len(plain):
+        return envelope
+    return msgspec.structs.replace(envelope, args=packed, kwargs=NOT_KEPT)
+
+
+def _expanded(envelope: Envelope) -> Envelope:
+    from .model.compression import decompress
+
+    if envelope.compression is None or envelope.kwargs != NOT_KEPT or not has_arguments(envelope):
+        return envelope
+    try:
+        packed = extract(envelope.args, envelope.codec, is_json=False).data
+        args, kwargs = _decode_pair(decompress(envelope.compression, packed))
+    except (msgspec.DecodeError, ValueError, RecursionError) as error:
+        raise MalformedEnvelope(f"cannot decompress the arguments: {error}") from None
+    return msgspec.structs.replace(envelope, args=args, kwargs=kwargs)
 
 
 Limits = tuple[float | None, float | None]

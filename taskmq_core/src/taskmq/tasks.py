@@ -109,6 +109,7 @@ class Task(Generic[P, R]):
     store_result: ClassVar[bool | None] = None
     result_ttl: ClassVar[float | None] = None
     codec: ClassVar[str | None] = None
+    compression: ClassVar[str | None] = None
     shares_context: ClassVar[bool] = False
     """Whether context variables that a job sets remain for later jobs in the same thread."""
     rate_limit: ClassVar[str | Rate | None] = None

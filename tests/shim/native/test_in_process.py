@@ -1,10 +1,14 @@
 """Native tasks of a Celery app, called directly, eagerly and through mocks."""
 
+import base64
+import bz2
 import dataclasses
 import datetime
+import json
 from unittest import mock
 
 import pytest
+import redis
 
 import taskmq
 from celery import Celery, _state
@@ -190,3 +194,17 @@ def test_patches_of_one_method_can_be_nested(app, method):
         call()
     assert (outer.call_count, inner.call_count) == (1, 1)
     assert add.signature((1, 2)).delay().get() == add.delay(1, 2).get() == 3
+
+
+def test_compression_applies_to_celerys_messages(redis_url):
+    with Celery("z", broker=redis_url, set_as_current=False) as app:
+
+        @app.engine.task(compression="bzip2", name="compressed.echo")
+        def echo(text): ...
+
+        echo.delay("a")
+        echo.submit("a")
+    with redis.Redis.from_url(redis_url) as client:
+        messages = [json.loads(each) for each in client.lrange("celery", 0, -1)]
+    assert [each["headers"]["compression"] for each in messages] == ["application/x-bz2"] * 2
+    assert json.loads(bz2.decompress(base64.b64decode(messages[0]["body"])))[0] == ["a"]

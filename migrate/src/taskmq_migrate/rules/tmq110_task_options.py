@@ -8,7 +8,7 @@ from dataclasses import replace
 import libcst as cst
 
 from taskmq_migrate.arguments import Arguments, Parts, is_literal, number, operand
-from taskmq_migrate.model import Example, NewImport, Page, Safety, Site, Stage, Target
+from taskmq_migrate.model import Example, NewImport, Page, Site, Stage, Target
 from taskmq_migrate.names import literal_text
 from taskmq_migrate.native.bodies import is_engine_decorator, tasks_that_ask_for_retry
 from taskmq_migrate.native.conversion import needs_convert_false
@@ -26,16 +26,16 @@ __all__ = ["RULE"]
 
 WHY_NOT = {
     "base": "this class cannot be converted; a native task's base derives from taskmq.Task",
+    "compression": 'write "zlib", "gzip", "bzip2" or "lzma"; a native task has no other method',
     "exchange": "native tasks have no exchanges; use queue=",
     "routing_key": "native tasks have no routing keys; use queue=",
     "pydantic": "annotate the parameters; a native task converts arguments to their annotations",
 }
-WITH_APP = DROPPED - {"task_track_started"} | {"base", "serializer"}
+WITH_APP = DROPPED - {"task_track_started", "trail"} | {"base", "serializer"}
 """Options that keep a task a Celery task until the app is converted."""
-UNCOMPRESSED = (
-    "compression= is removed, because a native task has no such option. To compress messages, "
-    "set task_compression"
-)
+COMPRESSIONS = ("zlib", "gzip", "bzip2", "lzma")
+COMPRESSION_ALIASES = {"bzip": "bzip2", "xz": "lzma"}
+TRAIL = "trail= is removed; until the last step, a stored result lists the jobs that it started"
 TRUE_BY_DEFAULT = ("acks_late", "acks_on_failure_or_timeout", "reject_on_worker_lost", "typing")
 """Options whose value ``True`` is how every native task behaves."""
 
@@ -50,8 +50,7 @@ class TaskOptions(PythonRule):
         why="A native task has one Retry policy in place of eight options. While the app is a "
         "Celery app, @app.task becomes @app.engine.task, and callers keep Celery's methods. "
         "convert=False is added where an annotation would change a value that Celery leaves alone.",
-        risk="A task is converted as a whole or not at all. compression= is removed; that needs "
-        "--unsafe unless the broker is Redis or RabbitMQ, which take large messages.",
+        risk="A task is converted as a whole or not at all.",
         examples=(
             Example(
                 "tasks.py",
@@ -149,8 +148,8 @@ class TaskOptions(PythonRule):
             imports=imports,
             released=(name,) if shared else (),
         )
-        if "compression" in given and not is_literal(given["compression"], "None"):
-            site = _without_compression(file, site)
+        if "trail" in given and not is_literal(given["trail"], "True"):
+            site = replace(site, notice=TRAIL)
         return replace(site, stage=Stage.APP) if late else site
 
     def _options(
@@ -199,7 +198,7 @@ class TaskOptions(PythonRule):
             return [(f"{RENAMED[name]}=", file.whole(value))]
         if name == "rate_limit" and "rate_scope" in given:
             return [("rate_limit=", file.whole(value))]
-        if name in DROPPED or name in RETRY_OPTIONS or name == "compression":
+        if name in DROPPED or name in RETRY_OPTIONS:
             return []
         return self._special(file, name, value)
 
@@ -216,18 +215,18 @@ class TaskOptions(PythonRule):
             return [("rate_limit=", file.whole(value)), ('rate_scope="worker"',)]
         if name == "priority":
             return [("priority=", *priority_of(file, value))]
+        if name == "compression" and (alias := COMPRESSION_ALIASES.get(literal_text(value) or "")):
+            return [(f'compression="{alias}"',)]
+        if name == "compression" and _is_native_compression(value):
+            return [("compression=", file.whole(value))]
         if name == "serializer" and literal_text(value) == "json":
             return []
         why = WHY_NOT.get(name, "a native task has no such option, or not with this value")
         raise Unclear(f"{name}: {why}")
 
 
-def _without_compression(file: PythonFile, site: Site) -> Site:
-    """Only the size of the messages changes, which matters on brokers with a low limit."""
-    if file.facts.broker in ("redis", "amqp"):
-        return replace(site, notice=UNCOMPRESSED)
-    message = f"{UNCOMPRESSED}; check the broker's size limit"
-    return replace(site, message=message, notice=UNCOMPRESSED, safety=Safety.UNSAFE)
+def _is_native_compression(value: cst.BaseExpression) -> bool:
+    return literal_text(value) in COMPRESSIONS or is_literal(value, "None")
 
 
 def _as_text(file: PythonFile, where: cst.CSTNode, parts: Parts) -> Parts:
@@ -268,7 +267,9 @@ def _is_done(file: PythonFile, given: dict[str, cst.BaseExpression]) -> bool:
         return False
     if "base" in given and not is_known_base(file, given["base"]):
         return False
-    return given.keys() <= SAME | NATIVE | {"base", "priority", "rate_limit"}
+    if "compression" in given and not _is_native_compression(given["compression"]):
+        return False
+    return given.keys() <= SAME | NATIVE | {"base", "compression", "priority", "rate_limit"}
 
 
 RULE = TaskOptions()

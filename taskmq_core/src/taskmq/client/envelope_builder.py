@@ -205,6 +205,7 @@ class EnvelopeBuilder:
             fair=fair,
             dedup=dedup,
             dedup_ttl=DAY if dedup is None else self._dedup_ttl(call),
+            compression=policy.compression,
             trace=dict(options.trace) if options.trace else {},
             headers=dict(options.headers) if options.headers else {},
         )

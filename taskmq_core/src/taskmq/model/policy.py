@@ -34,7 +34,8 @@ class TaskPolicy:
     ``queue`` and ``store_result`` default to the app's configuration. ``timeout`` is a cooperative
     deadline in seconds; the processes pool interrupts the task at it, and kills its process at
     ``hard_timeout``. ``max_deliveries`` is how many lost workers make a job a dead letter.
-    ``retry="default"`` means ``Retry()``.
+    ``retry="default"`` means ``Retry()``. ``compression`` (``"zlib"``, ``"gzip"``, ``"bzip2"`` or
+    ``"lzma"``) compresses the stored arguments.
 
     ``rate_limit`` (``"100/m"`` or a `Rate`) limits starts and ``concurrency_limit`` limits running
     jobs, across all workers, per task or per key. With ``rate_scope="worker"`` each worker enforces
@@ -61,6 +62,7 @@ class TaskPolicy:
     store_result: bool | None = None
     result_ttl: float | None = None
     codec: str | None = None
+    compression: str | None = None
     rate_limit: str | Rate | None = None
     rate_scope: RateScope = "fleet"
     rate_key: str | None = None
@@ -102,6 +104,7 @@ _CHECKS: dict[str, Check] = {
     "store_result": optional(boolean),
     "result_ttl": optional(not_negative),
     "codec": optional(name_of),
+    "compression": optional(one_of("zlib", "gzip", "bzip2", "lzma")),
     "rate_limit": optional(check_rate),
     "rate_scope": one_of(*get_args(RateScope)),
     "rate_key": optional(check_template),

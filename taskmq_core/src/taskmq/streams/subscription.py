@@ -22,6 +22,7 @@ __all__ = ["Subscription", "check_options", "payload_type", "start_id"]
 
 POSITIONS = {"earliest": "0-0", "latest": "$"}
 NEEDS_A_JOB = (
+    "compression",
     "concurrency_key",
     "concurrency_limit",
     "fair_key",
