@@ -183,3 +183,15 @@ def test_random_schedule_times_are_drawn_alike_in_both_versions(call, broker):
     native = NATIVE.format(broker=broker).replace("=30", "=seconds()")
     call.write("shop.py", draws + "random.random()\n" + native)
     assert call("verify") == 0, (call.output, call.errors)
+
+
+def test_a_difference_that_many_tasks_share_is_printed_once(call, broker):
+    tasks = "".join(f"@app.task\ndef t{n}(): ...\n" for n in range(6))
+    before = CELERY.format(broker=broker) + tasks
+    call.write("shop.py", before)
+    commit(call)
+    call.write("shop.py", before.replace("acks_late=True", "acks_late=False").replace("t5", "t6"))
+    assert call("verify") == 1
+    assert call.output.count(b"ack:") == 1
+    assert b"6 tasks (--json names them)" in call.output
+    assert b"task shop.t5\n  removed" in call.output

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import shutil
 import tempfile
+from collections import Counter
 from dataclasses import asdict
 from datetime import datetime, timezone
 from itertools import groupby
@@ -22,6 +23,7 @@ from taskmq_migrate.verification.trees import old_tree, working_tree
 __all__ = ["verify"]
 
 SAME, DIFFERENT, IMPORT_FAILED = 0, 1, 2
+LISTED = 5
 
 
 @click.command()
@@ -99,10 +101,19 @@ def _interpreter(name: str) -> str:
 
 
 def _print(differences: list[Difference]) -> None:
+    """A change that many tasks share is printed once, so that it does not hide the others."""
+    counts = Counter((each.kind, _change(each)) for each in differences if each.field != "exists")
+    shared = {key: count for key, count in counts.items() if count > LISTED}
+    for (kind, change), count in shared.items():
+        click.echo(f"{count} {kind}s (--json names them)\n  {change}")
+    differences = [each for each in differences if (each.kind, _change(each)) not in shared]
     for title, group in groupby(differences, key=lambda each: f"{each.kind} {each.name}"):
         click.echo(title if title.isprintable() else ascii(title))
         for each in group:
-            if each.field == "exists":
-                click.echo("  added" if each.after else "  removed")
-            else:
-                click.echo(f"  {each.field}: {json.dumps(each.before)} -> {json.dumps(each.after)}")
+            click.echo(f"  {_change(each)}")
+
+
+def _change(difference: Difference) -> str:
+    if difference.field == "exists":
+        return "added" if difference.after else "removed"
+    return f"{difference.field}: {json.dumps(difference.before)} -> {json.dumps(difference.after)}"
