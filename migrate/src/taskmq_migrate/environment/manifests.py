@@ -24,6 +24,8 @@ PIN = re.compile(
     rf"(?m)^(?P<before>[^#\r\n]*?\b{SHIM}(?:\[[^\]\n]*\])?){re.escape(SHIM_VERSIONS)}"
     r"(?P<after>[^\r\n]*)"
 )
+TABLE_AFTER_ENTRY = re.compile(r"(?m)^(\[tool\.uv\.sources\]\r?\ncelery = .*\n)(?=\[)")
+"""tomlkit leaves no blank line after a table that it adds between two others."""
 
 
 @dataclass(frozen=True)
@@ -94,7 +96,7 @@ def _in_toml(root: Path, name: str, text: str, source: Source) -> Sourced:
     elif lists and not uses_poetry and isinstance(source, WheelSource):
         links = shlex.quote(source.folder_from(name))
         advice = f"install with `uv sync`, or with `pip install --find-links {links} .`"
-    after = tomlkit.dumps(data)
+    after = TABLE_AFTER_ENTRY.sub(r"\1\n", tomlkit.dumps(data))
     if "\n" not in text.replace("\r\n", ""):
         after = re.sub(r"\r?\n", _newline(text), after)
     return Sourced(after, advice)
