@@ -55,14 +55,14 @@ def test_fields_of_entries_that_are_added_later_join_them() -> None:
     )
 
 
-def test_entries_that_are_changed_under_a_condition_are_marked() -> None:
+def test_entries_that_are_changed_under_a_condition_are_converted_at_run_time() -> None:
     settings = (
         'beat_schedule = {"a": {"task": "shop.a", "schedule": 5}}\n'
         'if debug:\n    beat_schedule["a"]["args"] = (1,)\n'
     )
     app = 'from celery import Celery\n\napp = Celery("shop", config_source="shop.config")\n'
     made = migrate({"shop/config.py": settings, "shop/app.py": app}, to="native", unsafe=True).files
-    assert "TMQ160): the beat schedule becomes a list" in made["shop/config.py"]
+    assert made["shop/config.py"].endswith("beat_schedule = celery_schedules(beat_schedule)\n")
 
 
 def test_what_is_required_brings_the_engine() -> None:

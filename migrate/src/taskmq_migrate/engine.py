@@ -9,10 +9,11 @@ from .document import Document
 from .editing import EditTree
 from .facts import Facts
 from .imports import DIRECTIVES, change_imports
-from .markers import clean, is_marked, marker_edits
+from .markers import clean, is_ignored, is_marked, marker_edits
 from .model import Action, Edit, Kind, NewImport, Safety, Site, Span, Status
 from .problems import Unreadable
 from .pythonfile import PythonFile
+from .quotes import match_quotes
 from .rule import AnyRule
 from .textcoding import decode
 from .tomlfile import TomlFile
@@ -127,9 +128,12 @@ def settle(
         file.keeps_celery_app = gate is not None
         step = _round(file, fitting, unsafe, gate)
         if not step.tree:
-            return Settled(file, converted, _without_fallbacks(file, step.left))
+            left = _without_fallbacks(file, step.left)
+            return Settled(file, converted, [each for each in left if not _ignores(file, *each)])
         converted += step.converted
         text = step.tree.render()
+        if file.kind is Kind.PYTHON:
+            text = match_quotes(file.text, text)
         names = ", ".join(sorted({each.rule for each in step.converted}))
         try:
             file = open_document(file.path, file.kind, text, file.facts)
@@ -137,6 +141,10 @@ def settle(
             raise Unreadable(f"{names} would break it ({problem}): please report this") from None
     names = ", ".join(sorted({each.rule for each in step.converted}))
     raise Unreadable(f"{names} kept changing the file without converging: please report this")
+
+
+def _ignores(file: Document, rule: AnyRule, site: Site) -> bool:
+    return is_ignored(file, file.position(site.span.start)[0], rule.id)
 
 
 def _without_fallbacks(

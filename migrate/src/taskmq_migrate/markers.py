@@ -12,9 +12,24 @@ from .document import Document
 from .model import Edit, Kind, Span
 from .pythonfile import PythonFile
 
-__all__ = ["clean", "is_marked", "marker_edits", "markers"]
+__all__ = ["clean", "is_ignored", "is_marked", "marker_edits", "markers"]
 
 MARKER = re.compile(r"[ \t]*#[ \t]TODO\(taskmq-migrate (TMQ\d{3})\):")
+IGNORE = re.compile(r"#\s*taskmq-migrate:\s*ignore\[([^\]\n]*)\]")
+
+
+def is_ignored(file: Document, line: int, rule: str) -> bool:
+    """Whether ``# taskmq-migrate: ignore[RULE]`` is on a line, or alone above it or its
+    statement."""
+    if "taskmq-migrate:" not in file.text:
+        return False
+    lines = [file.source(each) for each in file.lines()]
+    index = min(line, len(lines)) - 1
+    indent = len(lines[index]) - len(lines[index].lstrip())
+    first = file.position(file.statement_start(file.line_starts[index] + indent))[0] - 1
+    above = [lines[each - 1].lstrip() for each in (index, first) if each > 0]
+    comments = [IGNORE.search(lines[index]), *map(IGNORE.match, above)]
+    return any(each and rule in re.split(r"[\s,]+", each[1]) for each in comments)
 
 
 def is_marked(file: Document, offset: int, rule: str) -> bool:

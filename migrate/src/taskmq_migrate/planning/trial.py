@@ -12,6 +12,7 @@ import libcst as cst
 from taskmq_migrate.document import Document
 from taskmq_migrate.engine import Finding, Outcome, finding_of, open_document, settle, unmark
 from taskmq_migrate.facts import Facts
+from taskmq_migrate.markers import is_ignored
 from taskmq_migrate.model import Kind, Site, Stage, Status, Target
 from taskmq_migrate.problems import Unreadable
 from taskmq_migrate.pythonfile import PythonFile
@@ -96,6 +97,7 @@ def _try(
     early = [each for each in rules if each.stage_of() < Stage.APP and path in allowed.paths]
     text, coding = decode(raw, kind)
     original = open_document(path, kind, text, facts)
+    known = [each for each in known if not is_ignored(original, each.line, each.rule)]
     partial = settle(original, early, allowed.unsafe, allowed)
     settled = {each.id for each in early if each.stage_of() is Stage.ANY}
     settled -= {rule.id for rule, _ in partial.left}
