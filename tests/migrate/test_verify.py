@@ -9,6 +9,9 @@ import sys
 import pytest
 from tests.migrate.test_commands import NEW, OLD, Call
 
+from taskmq_migrate.verification.apps import locate_app
+from taskmq_migrate.verification.trees import working_tree
+
 CELERY = """
 from celery import Celery
 from celery.schedules import crontab
@@ -195,3 +198,9 @@ def test_a_difference_that_many_tasks_share_is_printed_once(call, broker):
     assert call.output.count(b"ack:") == 1
     assert b"6 tasks (--json names them)" in call.output
     assert b"task shop.t5\n  removed" in call.output
+
+
+def test_a_converted_django_app_is_detected_without_a_worker_command(tmp_path):
+    text = "from taskmq.integrations.django import DjangoApp\n\napp = DjangoApp(config)\n"
+    (tmp_path / "jobs.py").write_text(text)
+    assert locate_app(working_tree(tmp_path), None).name == "jobs"
