@@ -119,7 +119,7 @@ def test_other_files_show_the_broker(text, schemes):
 @pytest.mark.parametrize(
     "lines",
     [
-        "app.control.purge()",
+        "app.control.shutdown()",
         "app.unheard_of",
         "instrument(app)",
         "def f():\n    app.conf.timezone = 'UTC'",

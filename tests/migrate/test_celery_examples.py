@@ -46,7 +46,7 @@ MARKED_TO_NATIVE = {
     "next-steps": {"TMQ118": 1},
     "periodic-tasks": {"TMQ118": 1},
     "pydantic": {"TMQ110": 1},
-    "quorum-queues": {"TMQ100": 1, "TMQ101": 1, "TMQ118": 4, "TMQ190": 1},
+    "quorum-queues": {"TMQ100": 1, "TMQ101": 1, "TMQ118": 2, "TMQ125": 1, "TMQ190": 1},
     "resultgraph": {"TMQ122": 1, "TMQ140": 1, "TMQ142": 2, "TMQ190": 2},
     "security": {"TMQ100": 1, "TMQ118": 2},
     "stamping": {

@@ -39,26 +39,92 @@ def project(call, tests=TESTS):
 def test_a_converted_patch_catches_the_converted_call(call, tmp_path):
     run = convert(project(call))
     assert run.result.plan.finished
-    for name, text in run.files.items():
-        (tmp_path / name).write_text(text)
+    passes(run.files, tmp_path)
+
+
+def passes(files, folder):
+    for name, text in files.items():
+        (folder / name).write_text(text)
     command = [sys.executable, "-m", "unittest", "test_web"]
-    done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     assert "Ran 1 test" in done.stderr
+
+
+READS = """import unittest
+from unittest.mock import patch
+
+import web
+
+
+class Orders(unittest.TestCase):
+    def test_sends(self):
+        with patch("web.send.apply_async") as sent, patch("web.log"):
+            web.order()
+        CHECK
+        with patch("web.log") as sent, patch("web.send.apply_async"):
+            web.order()
+        assert sent.call_args[0][0] == "sent"
+"""
+OPTIONS = 'send.apply_async(args=[1], countdown=5, queue="q")'
+KEYWORDS = """given = sent.call_args[1]
+        assert (given["args"][0], given["queue"], given["countdown"]) == (1, "q", 5)
+        assert sent.call_args.kwargs["args"] == [1]"""
+
+
+@pytest.mark.parametrize(
+    ("call", "check"),
+    [
+        (OPTIONS, KEYWORDS),
+        (f"send.delay(0); {OPTIONS}", KEYWORDS),
+        (OPTIONS, 'sent.assert_called_once_with(args=[1], countdown=5, queue="q")'),
+        ("send.delay(1)", "sent.assert_called_once_with((1,), {})"),
+        ("send.delay(1)", "assert [c[0][0] for c in sent.call_args_list] == [(1,)]"),
+        ("send.delay(1); send.apply_async((2,)); send.s(3).delay()", "assert sent.call_count == 3"),
+        (
+            'send.apply_async(kwargs={"to": 1}, task_id="a")',
+            'assert sent.call_args.kwargs["kwargs"] == {"to": 1}',
+        ),
+    ],
+)
+def test_assertions_on_arguments_hold_before_and_after(call, check, tmp_path):
+    files = project(call, READS.replace("CHECK", check))
+    passes(files, tmp_path)
+    run = convert(files)
+    assert run.result.plan.finished
+    passes(run.files, tmp_path)
+    assert convert(run.files).files == run.files
+
+
+@pytest.mark.parametrize("method", ["apply", "apply_async"])
+def test_a_patch_that_raises_is_converted(method, tmp_path):
+    tests = TESTS.replace(TARGET, f'"web.send.{method}", side_effect=OSError("down")')
+    tests = tests.replace("web.order()", "self.assertRaises(OSError, web.order)")
+    run = convert(
+        project(f"send.{method}((1,))", tests.replace('called_once_with("sent")', "not_called()"))
+    )
+    assert run.result.plan.finished
+    passes(run.files, tmp_path)
+
+
+def test_a_patch_in_a_module_with_the_name_of_its_task_blocks_nothing():
+    files = project("send.delay(1)", 'from unittest.mock import patch\n\npatch("send.os.getpid")\n')
+    files["send.py"] = "import os\n" + files.pop("jobs.py")
+    files["web.py"] = files["web.py"].replace("from jobs", "from send")
+    assert convert(files).result.plan.finished
 
 
 @pytest.mark.parametrize(
     ("call", "tests"),
     [
-        ("send.delay(1)", TESTS.replace("sent.assert_called_once()", "sent.call_args[0]")),
+        ("send.delay(1)", TESTS.replace("sent.assert_called_once()", "see(sent.call_args)")),
         ("send.delay(1)", TESTS.replace(TARGET, f"{TARGET}, side_effect=print")),
         ("send.delay(1)", TESTS.replace("web.send.", "elsewhere.send.")),
         (
             "send.delay(1)",
             f"def test_it():\n    with patch({TARGET}) as sent:\n        see(sent)\n",
         ),
-        ("send.delay(1); send.apply_async((2,))", TESTS),
-        ("send.apply_async((1,), task_id='a')", TESTS),
+        ("(send.s(1) | send.s()).delay()", TESTS),
     ],
 )
 def test_any_other_patch_is_marked_and_keeps_the_app(call, tests):

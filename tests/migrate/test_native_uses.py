@@ -32,9 +32,9 @@ def test_a_setting_under_a_condition_is_marked() -> None:
     assert made.messages() == ["TMQ100 marked"]
 
 
-def test_apply_outside_of_tests_is_marked() -> None:
+def test_apply_outside_of_tests_runs_in_the_same_thread() -> None:
     text = native("view.py", "from shop.tasks import add\n\n\ndef view():\n    add.apply((1, 2))\n")
-    assert "TMQ170): apply: call the task directly" in text
+    assert "compat.celery_apply(add.call(1, 2))" in text
 
 
 def test_fields_of_entries_that_are_added_later_join_them() -> None:

@@ -36,6 +36,9 @@ def test_the_polling_view():
         "rs = []\nrs.append(e.delay())\nout = [r.status for r in rs] == ['SUCCESS']",
         "from celery import states\nout = e.delay().state.lower() == states.SUCCESS.lower()",
         "def f():\n    r = e.delay()\n    r = r.get()\n    return r\nout = f() == []",
+        "def f():\n    return e.delay(1)\nout = f().ready() and f().result == [1]",
+        "from celery import group\ndef f():\n    return group(e.s(1), e.s(2)).delay()\n"
+        "out = f().ready() and [r.result for r in f().results] == f().get()",
         "def f(task):\n    return task.delay().state\nout = f(e) == 'SUCCESS'",
         "def on_commit(f): ...\non_commit(lambda: e.delay())\nout = True",
         "g = (bad.s() | e.s()).delay()\nout = type(g.result) is KeyError and g.failed()",
@@ -48,10 +51,10 @@ def test_uses_that_keep_their_value(code):
 @pytest.mark.parametrize(
     "line",
     [
-        "return e.delay()",
-        "return x.delay()",
+        "keep(e.delay())",
+        "keep(x.delay())",
         "return [e.delay() for _ in x]",
-        "return e.s(1).delay()",
+        "keep(e.s(1).delay())",
         "x.job = e.delay()",
         "x(e.delay())",
         "x.append(app.AsyncResult(x))",
@@ -61,7 +64,7 @@ def test_uses_that_keep_their_value(code):
         "e.delay().parent",
         "e.delay().revoke(signal='KILL')",
         "e.delay().get(on_message=x)",
-        "r = None\n    if x:\n        r = e.delay()\n    return r",
+        "r = None\n    if x:\n        r = e.delay()\n    keep(r)",
     ],
 )
 def test_other_uses_are_marked(line):

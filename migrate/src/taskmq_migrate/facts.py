@@ -131,8 +131,16 @@ Place = tuple[ModuleFacts, str, str]
 class Facts:
     """The facts of all modules. Immutable once built, and sent to every process."""
 
-    def __init__(self, modules: Iterable[ModuleFacts] = (), *, skips_tests: bool = False) -> None:
-        """With ``skips_tests``, files are parsed without the tests that no rule can match."""
+    def __init__(
+        self,
+        modules: Iterable[ModuleFacts] = (),
+        *,
+        skips_tests: bool = False,
+        sent_indirectly: Iterable[str] = (),
+    ) -> None:
+        """With ``skips_tests``, files are parsed without the tests that no rule can match.
+        ``sent_indirectly`` are the tasks with callers that `send_methods` does not see."""
+        self.sent_indirectly = frozenset(sent_indirectly)
         self.skips_tests = skips_tests
         self.modules: dict[str, ModuleFacts] = {each.path: each for each in modules}
         self._canonical: dict[tuple[str, str], str] = {}
@@ -447,14 +455,14 @@ class Facts:
         return module.module.removeprefix("src.")
 
     @cached_property
-    def send_methods(self) -> dict[str, str]:
-        """The tasks that all callers submit with the same native method, and that method."""
+    def send_methods(self) -> dict[str, set[str]]:
+        """The native methods through which each task's visible callers will submit it."""
         found: dict[str, set[str]] = {}
         for module in self.modules.values():
             for name, method in module.sends:
                 if self.is_task(name, module.path):
                     found.setdefault(self.canonical(name, module.path), set()).add(method)
-        return {task: min(each) for task, each in found.items() if each in ({"delay"}, {"submit"})}
+        return found
 
     @cached_property
     def default_task_members(self) -> frozenset[str]:

@@ -104,7 +104,7 @@ class Call(msgspec.Struct, Generic[R], frozen=True):
 
     def submit(self, *, connection: object | None = None) -> Result[R]:
         """Store the job; see `taskmq.Task.submit`."""
-        return self.task.app.submit(self, connection=connection)
+        return self.task.submit_call(self, connection=connection)
 
     async def asubmit(self, *, connection: object | None = None) -> Result[R]:
         """`submit` for asyncio callers; see `taskmq.Task.asubmit`."""

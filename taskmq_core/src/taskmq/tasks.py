@@ -181,7 +181,7 @@ class Task(Generic[P, R]):
 
         >>> send.delay("a@b.com").get(timeout=10)
         """
-        return self.app.submit(self.call(*args, **kwargs))
+        return self.submit_call(self.call(*args, **kwargs))
 
     async def adelay(self, *args: P.args, **kwargs: P.kwargs) -> Result[R]:
         """`delay` for asyncio callers, through a thread."""
@@ -234,7 +234,12 @@ class Task(Generic[P, R]):
                 key=key,
                 headers=headers,
             )
-        return self.app.submit(Call(self, args, kwargs, options), connection=connection)
+        return self.submit_call(Call(self, args, kwargs, options), connection=connection)
+
+    def submit_call(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
+        """Store a call of this task. `delay`, `submit` and `Call.submit` all go through this
+        method, so one patch of it in a test catches all three."""
+        return (self._app or self.app).submit(call, connection=connection)  # one call fewer
 
     def _warn_of_collisions(self, args: Sequence[Any], options: Sequence[Any]) -> None:
         for name, value in zip(SUBMIT_OPTIONS, options, strict=True):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 
 import libcst as cst
@@ -9,15 +10,13 @@ import libcst as cst
 from taskmq_migrate.arguments import Arguments
 from taskmq_migrate.names import dotted
 from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.settingfacts import key_of
 
-from .flows import Use, uses_of, uses_of_variable
+from .flows import Use, method_call, uses_of, uses_of_variable
 
-__all__ = ["is_only_counted", "target_count"]
+__all__ = ["ignores_arguments", "mock_uses", "target_count"]
 
-COUNTS = frozenset(
-    {"assert_called", "assert_called_once", "assert_not_called", "call_count", "called"}
-    | {"reset_mock"}
-)
+EXCEPTION = re.compile(r"\w*(?:Error|Exception|Timeout)")
 
 
 def target_count(call: cst.CSTNode) -> int:
@@ -26,27 +25,85 @@ def target_count(call: cst.CSTNode) -> int:
     return 1 if name.endswith(".patch") else 2 if name.endswith(".patch.object") else 0
 
 
-def is_only_counted(file: PythonFile, patch: cst.Call) -> bool:
-    """Whether nothing looks at the arguments of the calls that a patch receives."""
-    given = Arguments.of(patch)
-    is_plain = len(given.positional) == target_count(patch) and not given.keywords
-    uses = _uses(file, patch) if is_plain and not given.open else None
-    return uses is not None and all(
-        isinstance(parent := file.parent(each.node), cst.Attribute) and parent.attr.value in COUNTS
-        for each in uses
+def mock_uses(file: PythonFile, patch: cst.Call) -> list[Use] | None:
+    """The uses of a patch's mock. None if they cannot be found, or if the patch installs a function
+    that reads its arguments."""
+    given, count = Arguments.of(patch), target_count(patch)
+    if key_of(patch.func) == "setattr":
+        count = max(1, len(given.positional) - 1)
+    options = dict(given.keywords)
+    new = options.pop("new", given.positional[count] if len(given.positional) > count else None)
+    if not count or given.open or not _are_plain_options(file, options):
+        return None
+    if new is None:
+        return _uses(file, patch)
+    made = file.bound_to(new)[0] or new
+    if not isinstance(made, cst.Call) or not key_of(made.func).endswith("Mock"):
+        return [] if ignores_arguments(file, new) else None
+    if not _are_plain_options(file, Arguments.of(made).keywords):
+        return None
+    if made is new:
+        return _uses(file, patch) if isinstance(file.parent(patch), cst.WithItem) else []
+    return [each for each in uses_of(file, made) if each.node is not new]
+
+
+def ignores_arguments(file: PythonFile, effect: cst.BaseExpression) -> bool:
+    """Whether a replacement or a ``side_effect`` is an exception, or a function that accepts any
+    arguments and reads none."""
+    if EXCEPTION.fullmatch(key_of(effect.func if isinstance(effect, cst.Call) else effect)):
+        return True
+    function: cst.CSTNode | None = effect
+    if isinstance(effect, cst.Name) and len(found := file.resolver.assignments(effect)) == 1:
+        function = found[0].node
+    if not isinstance(function, cst.Lambda | cst.FunctionDef):
+        return False
+    parameters = function.params
+    stars = [each for each in (parameters.star_arg, parameters.star_kwarg) if each is not None]
+    names = [each.name.value for each in stars if isinstance(each, cst.Param)]
+    if len(names) < 2 or parameters.params or parameters.kwonly_params:
+        return False
+    return not re.search(rf"\b(?:{'|'.join(names)})\b", file.code(function.body))
+
+
+def _are_plain_options(file: PythonFile, options: dict[str, cst.BaseExpression]) -> bool:
+    return all(
+        ignores_arguments(file, value) if name == "side_effect" else name == "return_value"
+        for name, value in options.items()
     )
 
 
+def _until_rebound(file: PythonFile, name: cst.Name) -> list[Use]:
+    """The uses of a ``with`` target before the next binding of the same name."""
+    start = file.span(name).start
+    bindings = [each.node for each in file.resolver.assignments(name) if each.node is not None]
+    later = [at for each in bindings if (at := file.span(each).start) > start]
+    end = min(later, default=len(file.text))
+    uses = uses_of_variable(file, name)
+    return [each for each in uses if start < file.span(each.node).start < end]
+
+
+def _started(file: PythonFile, patch: cst.Call) -> list[Use] | None:
+    """The uses of what ``patcher.start()`` returns."""
+    found: list[Use] = []
+    for use in uses_of(file, patch):
+        name, call = method_call(file, use.node) or (key_of(file.parent(use.node)), None)
+        if name == "start" and call is not None:
+            found += uses_of(file, call)
+        elif name != "stop":
+            return None
+    return found
+
+
 def _uses(file: PythonFile, patch: cst.Call) -> list[Use] | None:
-    """The uses of the mock; None if they cannot be found."""
     parent = file.parent(patch)
     if isinstance(parent, cst.WithItem):
         if parent.asname is None:
             return []
         name = parent.asname.name
-        return uses_of_variable(file, name) if isinstance(name, cst.Name) else None
+        return _until_rebound(file, name) if isinstance(name, cst.Name) else None
     if not isinstance(parent, cst.Decorator):
-        return uses_of(file, patch) if dotted(patch.func).startswith("mocker.") else None
+        is_started = dotted(patch.func).startswith("mocker.")
+        return uses_of(file, patch) if is_started else _started(file, patch)
     owner = file.parent(parent)
     if not isinstance(owner, cst.FunctionDef | cst.ClassDef):
         return None

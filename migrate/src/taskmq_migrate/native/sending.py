@@ -10,19 +10,23 @@ from taskmq_migrate.arguments import Arguments, dict_items, is_literal
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 
+from .flows import method_call
 from .options import OF_SUBMIT, options_of
 
-__all__ = ["PARAMETERS", "fits_submit", "sends_in"]
+__all__ = ["ANY_CALL", "PARAMETERS", "fits_submit", "sends_in"]
 
 PARAMETERS = ("args", "kwargs", "task_id", "producer", "link", "link_error", "shadow")
 """The positional parameters of ``apply_async``."""
 TAKEN = OF_SUBMIT | {"key", "connection"}
+ANY_CALL = "submit_call"
+"""The native method that ``delay``, ``submit`` and ``call(…).submit()`` all go through."""
 METHODS = {
     "delay": "delay",
     "delay_on_commit": "delay",
     "submit": "submit",
-    **dict.fromkeys(("apply_async", "adelay", "asubmit", "call", "partial", "submit_many"), ""),
-    **dict.fromkeys(("apply", "chunks", "map", "s", "si", "signature", "starmap", "subtask"), ""),
+    **dict.fromkeys(("apply_async", "apply_async_on_commit"), ANY_CALL),
+    **dict.fromkeys(("adelay", "asubmit", "call", "partial", "submit_many"), ""),
+    **dict.fromkeys(("chunks", "map", "s", "si", "signature", "starmap", "subtask"), ""),
 }
 
 
@@ -32,14 +36,24 @@ def fits_submit(options: Collection[str], keywords: Collection[str] | None) -> b
 
 
 def sends_in(file: PythonFile) -> Iterator[tuple[str, str]]:
-    """Each name that may be a task, with ``delay``, ``submit``, or empty text for other ways."""
+    """Each name that may be a task, with its method; empty text for a batch or a canvas."""
     for node in file.nodes(cst.Attribute):
         method = METHODS.get(node.attr.value)
         if method is None or not (names := file.resolver.raw(node.value)):
             continue
         if node.attr.value == "apply_async" and _becomes_submit(file, file.parent(node)):
             method = "submit"
+        elif not method and isinstance(call := file.parent(node), cst.Call):
+            method = ANY_CALL if _is_sent_alone(file, call) else ""
         yield from ((name, method) for name in names)
+
+
+def _is_sent_alone(file: PythonFile, request: cst.Call) -> bool:
+    """Whether a signature or a call is submitted, or run, right where it is made."""
+    name, call = method_call(file, request) or ("", None)
+    if call is not None and name in ("options", "set"):
+        return _is_sent_alone(file, call)
+    return name in ("apply", "apply_async", "delay", "submit")
 
 
 def _becomes_submit(file: PythonFile, call: cst.CSTNode | None) -> bool:

@@ -49,15 +49,22 @@ POOLS = {"prefork": '"processes"', "threads": '"threads"', "solo": '"solo"'}
 HARMLESS = frozenset(
     {
         # Connection handling, which each store does itself.
+        "broker_channel_error_retry",
         "broker_connection_max_retries",
         "broker_connection_retry",
         "broker_connection_retry_on_startup",
         "broker_connection_timeout",
         "broker_heartbeat",
         "broker_pool_limit",
+        "redis_backend_health_check_interval",
         "redis_max_connections",
+        "redis_retry_on_timeout",
+        "redis_socket_connect_timeout",
         "redis_socket_keepalive",
         "redis_socket_timeout",
+        "result_backend_always_retry",
+        "result_backend_max_retries",
+        "result_backend_thread_safe",
         "task_publish_retry",
         "task_publish_retry_policy",
         "worker_cancel_long_running_tasks_on_connection_loss",

@@ -48,6 +48,8 @@ class Decisions:
     blockers: list[Finding] = field(default_factory=list)
     movable_patches: set[Finding] = field(default_factory=set)
     """The blockers that TMQ172 converts or marks, if it is given the whole file."""
+    sent_indirectly: set[str] = field(default_factory=set)
+    """Tasks that submit themselves, or that are used through a variable or parameter."""
 
 
 def decide(surveys: Sequence[Survey], hints: Hints, facts: Facts) -> Decisions:
@@ -75,6 +77,8 @@ def decide(surveys: Sequence[Survey], hints: Hints, facts: Facts) -> Decisions:
             decisions.tasks.append(PlannedTask(each.path, task.line, task.name, state, reason))
             if keeps_calls or any(use.replaced for use in own):
                 decisions.kept_calls.add(task.name)
+            if task.sends_itself or any(use.is_indirect for use in own):
+                decisions.sent_indirectly.add(task.name)
             if has_last_step:
                 decisions.blockers += _last_step_blockers(task, own)
                 decisions.movable_patches.update(_movable_patches(task, own, facts))
@@ -83,10 +87,12 @@ def decide(surveys: Sequence[Survey], hints: Hints, facts: Facts) -> Decisions:
 
 def _mocks(task: Definition, hints: Hints) -> Iterator[Use]:
     *_, module, function = ("", *task.name.split("."))
+    home = "." + task.name.rpartition(".")[0]
     for mock in hints.mocks.get(function, ()):
-        yield Use(task.name, mock.path, mock.line, mock.attribute, replaced=True)
-    for mock in hints.mocks.get(module, ()) if module != function else ():
-        if not mock.attribute:
+        if not home.endswith(f".{mock.owner}"):  # The module may share the task's name.
+            yield Use(task.name, mock.path, mock.line, mock.attribute, replaced=True)
+    for mock in hints.mocks.get(module, ()):
+        if not mock.attribute and (module != function or home.endswith(f".{mock.owner}")):
             yield Use(task.name, mock.path, mock.line, PASSED, replaced=True)
 
 
@@ -150,10 +156,12 @@ def _last_step_blockers(task: Definition, uses: Sequence[Use]) -> Iterator[Findi
 
 
 def _movable_patches(task: Definition, uses: Sequence[Use], facts: Facts) -> Iterator[Finding]:
-    has_unseen_callers = task.sends_itself or any(use.is_indirect for use in uses)
-    if task.name in facts.send_methods and not has_unseen_callers:
-        patches = [use for use in uses if use.replaced and use.attribute == "apply_async"]
-        yield from _last_step_blockers(task, patches)
+    is_in_canvas = "" in facts.send_methods.get(task.name, ()) or any(
+        use.is_indirect and use.attribute in ("s", "si", "signature", "subtask") for use in uses
+    )
+    movable = ("apply",) if is_in_canvas else ("apply", "apply_async")
+    patches = [use for use in uses if use.replaced and use.attribute in movable]
+    yield from _last_step_blockers(task, [use for use in patches if not use.is_indirect])
 
 
 def _marker(path: str, line: int, message: str) -> Finding:

@@ -23,6 +23,8 @@ class Mock:
     path: str
     line: int
     attribute: str
+    owner: str = ""
+    """The text before the attribute."""
 
 
 @dataclass
@@ -63,7 +65,8 @@ def _find_mocks(path: str, raw: bytes, names: frozenset[str], hints: Hints) -> N
         line = raw.count(b"\n", 0, match.start()) + 1
         index = max(at for at, part in enumerate(parts) if part in names)
         attribute = parts[index + 1] if index + 1 < len(parts) else ""
-        hints.mocks.setdefault(parts[index], []).append(Mock(path, line, attribute))
+        owner = ".".join(parts[: index + 1])
+        hints.mocks.setdefault(parts[index], []).append(Mock(path, line, attribute, owner))
 
 
 def _is_in_patch_call(before: bytes) -> bool:

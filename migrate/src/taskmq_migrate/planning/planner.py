@@ -34,6 +34,7 @@ __all__ = ["Planner", "has_native_app"]
 T = TypeVar("T")
 R = TypeVar("R")
 APP_RULE = "TMQ100"
+PATCH_WAITS = "the last step converts this patch, or marks it if it cannot"
 APP_WAITS = "the app is converted last, once nothing needs Celery: see `taskmq-migrate plan`"
 
 
@@ -90,12 +91,14 @@ class Planner:
         trials = self._try(code, known, allowed)
         # Tests keep working with the Celery app, so they change once all else is ready.
         are_tests_due = is_due and not any(each.blockers for each in trials.values())
+        unmovable = [each for each in known if each not in decisions.movable_patches]
         if are_tests_due and self._has_all_rules():
-            unmovable = [each for each in known if each not in decisions.movable_patches]
-            thorough = replace(self, facts=Facts(self.facts.modules.values()))
+            facts = Facts(self.facts.modules.values(), sent_indirectly=decisions.sent_indirectly)
+            thorough = replace(self, facts=facts)
             trials |= thorough._try(tests, unmovable, allowed)
         else:
-            trials |= self._try(tests, known, allowed)
+            movable = [replace(each, message=PATCH_WAITS) for each in decisions.movable_patches]
+            trials |= self._try(tests, [*unmovable, *sorted(movable)], allowed)
         trials = dict(sorted(trials.items()))
         blockers = sorted({each for trial in trials.values() for each in trial.blockers})
         is_stuck = bool(blockers) or any(

@@ -15,6 +15,8 @@ from taskmq_migrate.rule import PythonRule
 __all__ = ["MOVED", "RULE"]
 
 MOVED = {
+    "kombu.exceptions.OperationalError": "taskmq.errors.TransportError",
+    "celery.exceptions.OperationalError": "taskmq.errors.TransportError",
     "celery.exceptions.SoftTimeLimitExceeded": "taskmq.errors.SoftTimeLimit",
     "billiard.exceptions.SoftTimeLimitExceeded": "taskmq.errors.SoftTimeLimit",
     "celery.exceptions.TimeLimitExceeded": "taskmq.errors.HardTimeLimit",
@@ -30,7 +32,7 @@ class Exceptions(PythonRule):
     id = "TMQ114"
     title = "exceptions of celery.exceptions become those of taskmq.errors"
     targets = frozenset({Target.NATIVE})
-    words = ("celery.exceptions", "billiard.exceptions")
+    words = ("celery.exceptions", "billiard.exceptions", "kombu.exceptions")
     page = Page(
         why="taskmq has equivalent exceptions. Reject becomes RejectJob, which dead-letters the "
         "job.",

@@ -16,6 +16,8 @@ from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 from taskmq_migrate.settingfacts import key_of
 
+from .tmq126_broker import CONNECTIONS
+
 __all__ = ["RULE"]
 
 OTHER_RULES = frozenset(
@@ -23,11 +25,13 @@ OTHER_RULES = frozenset(
         "AsyncResult",
         "add_periodic_task",
         "conf",
+        "control",
         "current_task",
         "on_after_configure",
         "on_after_finalize",
         "task",
         "timezone",
+        *CONNECTIONS,
     }
 )
 NATIVE = frozenset(
@@ -36,21 +40,27 @@ NATIVE = frozenset(
         "add_middleware",
         "add_sink",
         "call",
+        "check_connection",
         "close",
         "config",
         "dead_letters",
         "load",
         "pause",
+        "purge",
+        "queue_length",
+        "queues",
         "register",
         "register_codec",
         "result",
         "resume",
         "revoke",
+        "revoke_jobs",
         "schedule",
         "schedules",
         "submit",
         "submit_many",
         "transport",
+        "workers",
     }
 )
 SETUP = frozenset(
@@ -64,9 +74,9 @@ WHY_NOT = {
     "GroupResult": "keep the id of the workflow run instead",
     "backend": "read results with app.result(id)",
     "config_from_envvar": "load the module by its name, with config_from_object",
-    "control": "use app.result(id).revoke(), app.pause(queue) or `taskmq status`",
     "events": "use app.add_sink(...)",
     "loader": "use App(include=[...]) and app.load()",
+    "pool": "use app.queue_length(queue), app.purge(queue) or app.revoke(task=..., queue=...)",
     "signature": "use app.call(name, ...)",
     "start": "start the worker with the taskmq command",
     "steps": "use a WorkerHook, added with app.add_hook(...)",

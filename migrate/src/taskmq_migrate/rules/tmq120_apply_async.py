@@ -18,6 +18,7 @@ from taskmq_migrate.arguments import (
 from taskmq_migrate.model import Example, Page, Safety, Site, Stage, Target
 from taskmq_migrate.names import dotted
 from taskmq_migrate.native.bodies import task_named
+from taskmq_migrate.native.flows import call_with
 from taskmq_migrate.native.options import has_unknown_instant, options_of
 from taskmq_migrate.native.sending import PARAMETERS, fits_submit
 from taskmq_migrate.problems import Unclear
@@ -76,6 +77,8 @@ class ApplyAsync(PythonRule):
                 and file.is_task(method.value)
             ):
                 yield self._site(file, call, method)
+            elif (deferred := _after_commit(file, call)) is not None:
+                yield deferred
 
     def _site(self, file: PythonFile, call: cst.Call, method: cst.Attribute) -> Site:
         given = Arguments.of(call).named(*PARAMETERS)
@@ -109,6 +112,36 @@ class ApplyAsync(PythonRule):
         )
         stage = Stage.CALL if _needs_only_id(file, call) else Stage.APP
         return replace(site, stage=stage, task=task_named(file, method.value) or "")
+
+
+def _after_commit(file: PythonFile, call: cst.Call) -> Site | None:
+    """``on_commit(partial(task.apply_async, …))`` becomes ``on_commit(task.call(…).submit)``."""
+    method = call.args[0].value if call.args else None
+    if not isinstance(method, cst.Attribute) or method.attr.value != "apply_async":
+        return None
+    taker = call_with(file, call)
+    if taker is None or not dotted(taker.func).endswith("on_commit"):
+        return None
+    given = Arguments.of(call).named("method", *PARAMETERS)
+    if not given or not file.is_(call.func, "functools.partial") or not file.is_task(method.value):
+        return None
+    del given["method"]
+    arguments = spread(file, given.pop("args", None))
+    arguments += spread_keywords(file, given.pop("kwargs", None))[0]
+    try:
+        chosen = [(f"{name}=", *value) for name, value in options_of(file, given).items()]
+    except Unclear as problem:
+        return file.mark_at(call, str(problem))
+    options = (".options(", *comma_separated(chosen), ")") if chosen else ()
+    parts = (file.span(method.value), ".call(", *comma_separated(arguments), ")", *options)
+    site = file.convert_at(
+        call,
+        "a native call",
+        file.replace(file.span(call), *parts, ".submit"),
+        released=(call.func,),
+        safety=Safety.UNSAFE if has_unknown_instant(file, given) else None,
+    )
+    return replace(site, stage=Stage.APP)
 
 
 def _needs_only_id(file: PythonFile, call: cst.Call) -> bool:

@@ -64,7 +64,12 @@ class Results(PythonRule):
                     yield file.mark_at(node, f"{HANDLE}: {problem}")
         for text in file.nodes(cst.SimpleString):
             is_name = (literal_text(text) or "").rpartition(".")[2] == "AsyncResult"
-            if is_name and call_with(file, text) is not None:
+            if not is_name or call_with(file, text) is None:
+                continue
+            if file.facts.is_app(text.raw_value.rpartition(".")[0], file.path):
+                edit = file.swap(text, "result".join(text.value.rsplit("AsyncResult", 1)))
+                yield file.convert_at(text, "a patch of app.result", edit)
+            else:
                 yield file.mark_at(text, f"{HANDLE}: patch that instead")
 
     def _site(self, file: PythonFile, node: cst.BaseExpression, is_class: bool) -> Site:

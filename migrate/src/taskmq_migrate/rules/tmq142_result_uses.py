@@ -10,6 +10,7 @@ import libcst as cst
 from taskmq_migrate.arguments import Arguments
 from taskmq_migrate.model import Example, Page, Site, Target
 from taskmq_migrate.names import dotted, literal_text
+from taskmq_migrate.native.bodies import is_task_function
 from taskmq_migrate.native.flows import Use, call_with, uses_of
 from taskmq_migrate.native.handles import handles_in
 from taskmq_migrate.native.references import compat_at
@@ -50,9 +51,11 @@ class ResultUses(PythonRule):
         why="id, ready(), successful(), failed(), revoke() and forget() are the same on a native "
         "handle. compat.celery_result(handle) gives the others as Celery does: its state names, "
         "custom states, and the task's own exception from get(). The rule follows a handle through "
-        "the variables, lists and loops of one file; any other use is marked.",
+        "the variables, lists and loops of one file, and wraps one that a function returns. Any "
+        "other use is marked.",
         risk="A plain get() stays at module level and in tests if nothing there catches its "
-        "exception. It raises RemoteError for a failed job.",
+        "exception. It raises RemoteError for a failed job. A returned handle has no parent, "
+        "children or date_done.",
         examples=(
             Example(
                 "views.py",
@@ -67,9 +70,9 @@ class ResultUses(PythonRule):
             Example(
                 "helpers.py",
                 before="from shop.tasks import send\n\n\n"
-                "def start(to):\n    return send.delay(to)\n",
+                "def start(to):\n    remember(send.delay(to))\n",
                 after="from shop.tasks import send\n\n\ndef start(to):\n"
-                f"    # TODO(taskmq-migrate TMQ142): {ESCAPES}\n    return send.delay(to)\n",
+                f"    # TODO(taskmq-migrate TMQ142): {ESCAPES}\n    remember(send.delay(to))\n",
                 others={"shop/tasks.py": TASKS},
             ),
         ),
@@ -91,6 +94,8 @@ class ResultUses(PythonRule):
                 waiting += uses_of(file, parent, 1)
             elif isinstance(parent, cst.Attribute):
                 yield from self._attribute(file, parent)
+            elif _is_returned_to_caller(file, node):
+                yield _wrapped(file, node, "a handle as in Celery", file.facts.tracks_started)
             elif not _is_same(file, use):
                 yield file.mark_at(node, ESCAPES)
 
@@ -108,16 +113,26 @@ class ResultUses(PythonRule):
             arguments is None or _fits(arguments, 3, "timeout", "propagate", "interval")
         )
         if (name in VIEWED or is_wait) and not isinstance(call, cst.AssignTarget):
-            compat, imports = compat_at(file, node)
             reads_state = name in ("state", "status") and file.facts.tracks_started
-            end = ", track_started=True)" if reads_state else ")"
-            handle = file.whole(node.value)
-            edit = file.replace(handle, f"{compat}.celery_result(", handle, end)
-            yield file.convert_at(node, f"{name} as in Celery", edit, imports=imports)
+            yield _wrapped(file, node.value, f"{name} as in Celery", reads_state)
         else:
             yield file.mark_at(
                 node, f"{name}: {HINTS.get(name, 'a taskmq.Result has no such use')}"
             )
+
+
+def _wrapped(file: PythonFile, node: cst.BaseExpression, message: str, started: bool) -> Site:
+    compat, imports = compat_at(file, node)
+    handle, end = file.whole(node), ", track_started=True)" if started else ")"
+    edit = file.replace(handle, f"{compat}.celery_result(", handle, end)
+    return file.convert_at(node, message, edit, imports=imports)
+
+
+def _is_returned_to_caller(file: PythonFile, node: cst.CSTNode) -> bool:
+    """Whether a function returns the handle. A task would have to serialize it."""
+    function = file.enclosing(node, cst.FunctionDef)
+    is_returned = isinstance(file.parent(node), cst.Return)
+    return is_returned and function is not None and not is_task_function(file, function)
 
 
 def _fits(arguments: Arguments, positional: int, *keywords: str) -> bool:

@@ -1,4 +1,4 @@
-"""Tests: jobs that run at once, and the fixtures of ``celery.contrib.pytest``."""
+"""Tests: changed settings, and the fixtures of ``celery.contrib.pytest``."""
 
 from __future__ import annotations
 
@@ -7,11 +7,9 @@ from collections.abc import Iterator
 import libcst as cst
 
 from taskmq_migrate.arguments import Arguments
-from taskmq_migrate.model import Example, NewImport, Page, Safety, Site, Target
+from taskmq_migrate.model import Example, Page, Site, Target
 from taskmq_migrate.names import literal_text
-from taskmq_migrate.native.canvas import is_canvas
 from taskmq_migrate.native.mocks import target_count
-from taskmq_migrate.native.signatures import is_signature
 from taskmq_migrate.native.sources import DJANGO
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
@@ -20,8 +18,6 @@ from taskmq_migrate.settingnames import OLD_TO_NEW
 
 __all__ = ["RULE"]
 
-EAGERLY = "taskmq.testing.eager"
-APPLY = "apply: call the task directly, or submit it inside `with taskmq.testing.eager(app):`"
 OVERRIDE = "the app does not notice this change; use django.test.override_settings"
 WORKER = "use the taskmq_worker fixture, and call its run_until_idle()"
 FIXTURES = {
@@ -36,32 +32,15 @@ FIXTURES = {
 
 class Testing(PythonRule):
     id = "TMQ170"
-    title = "tests that run tasks inline use taskmq.testing.eager"
-    safety = Safety.UNSAFE
+    title = "tests' patches of settings become overrides, and Celery's fixtures are marked"
     targets = frozenset({Target.NATIVE})
     words = ("elery", "CELERY_", *sorted(FIXTURES))
     page = Page(
-        why="A test that runs tasks with apply() is decorated with eager(app), which runs jobs "
-        "when they are submitted. Django's override_settings keeps working and is left alone; "
-        "a patch of a setting becomes one. "
-        "Other changes to Django's settings, and Celery's pytest fixtures, are marked.",
-        risk="eager(app) also applies to the test's other jobs, so this needs --unsafe.",
+        why="Django's override_settings keeps working and is left alone; a patch of a setting "
+        "becomes one. Other changes to Django's settings, and Celery's pytest fixtures, are "
+        "marked.",
+        risk="None.",
         examples=(
-            Example(
-                "test_order.py",
-                before="from shop.tasks import order\n\n\n"
-                "def test_order():\n    assert order.apply((3,)).get() == 3\n",
-                after="from taskmq.testing import eager\n\n"
-                "from shop.celery import app\nfrom shop.tasks import order\n\n\n"
-                "@eager(app)\n"
-                "def test_order():\n    assert order.apply_async((3,)).get() == 3\n",
-                others={
-                    "shop/__init__.py": "",
-                    "shop/celery.py": 'from celery import Celery\n\napp = Celery("shop")\n',
-                    "shop/tasks.py": "from celery import shared_task\n\n\n"
-                    "@shared_task\ndef order(number):\n    return number\n",
-                },
-            ),
             Example(
                 "test_worker.py",
                 before="def test_add(celery_worker):\n    assert add.delay(1, 2).get() == 3\n",
@@ -75,7 +54,6 @@ class Testing(PythonRule):
     def sites(self, file: PythonFile) -> Iterator[Site]:
         if any(each.how == "django" for each in file.facts.configuration):
             yield from _changed_settings(file)
-        yield from self._applied(file)
         for function in file.nodes(cst.FunctionDef):
             if function.name.value in FIXTURES and function.decorators:
                 yield self._fixture(file, function.name)
@@ -86,50 +64,6 @@ class Testing(PythonRule):
 
     def _fixture(self, file: PythonFile, name: cst.Name) -> Site:
         return file.mark_at(name, f"{name.value}: {FIXTURES[name.value]}")
-
-    def _applied(self, file: PythonFile) -> Iterator[Site]:
-        """``apply()``: in a test the jobs of the whole function run at once."""
-        tests: dict[cst.FunctionDef, list[cst.Attribute]] = {}
-        for node in file.nodes(cst.Attribute):
-            call = file.parent(node)
-            if (
-                node.attr.value != "apply"
-                or not isinstance(call, cst.Call)
-                or call.func is not node
-            ):
-                continue
-            if not (
-                file.is_task(node.value)
-                or is_signature(file, node.value)
-                or is_canvas(file, node.value)
-            ):
-                continue
-            test = file.enclosing(call, cst.FunctionDef)
-            known = Arguments.of(call).named("args", "kwargs")
-            if (
-                test is None
-                or not test.name.value.startswith("test")
-                or test.asynchronous is not None
-                or known is None
-                or file.facts.only_app is None
-            ):
-                yield file.mark_at(call, APPLY)
-            else:
-                tests.setdefault(test, []).append(node)
-        for test, nodes in tests.items():
-            yield self._at_once(file, test, nodes)
-
-    def _at_once(self, file: PythonFile, test: cst.FunctionDef, nodes: list[cst.Attribute]) -> Site:
-        edits = [file.swap(each.attr, "apply_async") for each in nodes]
-        imports: tuple[NewImport, ...] = ()
-        if not any(file.is_(_callee(each), EAGERLY) for each in test.decorators):
-            name, imports = file.import_as(EAGERLY, test)
-            app, more = file.import_as(str(file.facts.app_import_name(file.path)), test)
-            first = file.span(test.decorators[0] if test.decorators else test).start
-            indent = file.text[file.line_start(first) : first]
-            edits.append(file.insert(first, f"@{name}({app}){file.newline}{indent}"))
-            imports += more
-        return file.convert_at(nodes[0], "jobs run at once", *edits, imports=imports)
 
 
 def _changed_settings(file: PythonFile) -> Iterator[Site]:
@@ -167,19 +101,12 @@ def _patched_setting(file: PythonFile, call: cst.Call, name: str) -> Site:
     text, imports = file.import_as("django.test.override_settings", call)
     edit = file.swap(call, f"{text}({name}=", given.positional[-1], ")")
     released = (call.func, call.args[0].value)
-    return file.convert_at(
-        call, "an override", edit, imports=imports, released=released, safety=Safety.SAFE
-    )
+    return file.convert_at(call, "an override", edit, imports=imports, released=released)
 
 
 def _is_celery_setting(name: str) -> bool:
     bare = name.removeprefix("CELERY_").lower()
     return name.startswith("CELERY") and (name in OLD_TO_NEW or is_setting(bare))
-
-
-def _callee(decorator: cst.Decorator) -> cst.BaseExpression:
-    called = decorator.decorator
-    return called.func if isinstance(called, cst.Call) else called
 
 
 RULE = Testing()

@@ -8,26 +8,31 @@ import libcst as cst
 
 from taskmq_migrate.model import Example, Page, Site, Target
 from taskmq_migrate.native.bodies import task_named
-from taskmq_migrate.native.flows import call_with
-from taskmq_migrate.native.mocks import is_only_counted
+from taskmq_migrate.native.flows import Use, call_with
+from taskmq_migrate.native.mockcalls import edits_for
+from taskmq_migrate.native.mocks import mock_uses
+from taskmq_migrate.native.sending import ANY_CALL
+from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]
 
 METHOD = "apply_async"
+APPLY = "taskmq.compat.celery_apply"
 
 
 class Mocks(PythonRule):
     id = "TMQ172"
-    title = "patches of apply_async move to delay or submit"
+    title = "patches of apply_async and apply move with the calls that they catch"
     targets = frozenset({Target.NATIVE})
-    words = ("elery", METHOD)
+    words = ("elery", METHOD, 'apply"', "apply'")
     page = Page(
         why="A native task has no apply_async. If all callers of a task use delay, or all use "
-        "submit, the last step patches that method instead. A test that looks at the arguments of "
-        "the mock is marked, because the native methods take them in another form.",
-        risk="None for what is converted.",
+        "submit, the last step patches that method instead, and otherwise submit_call, which all "
+        "single submissions go through. Assertions on the arguments are rewritten. A replacement "
+        "function that reads its arguments is marked.",
+        risk="A converted patch of apply catches every task's celery_apply.",
         examples=(
             Example(
                 "test_order.py",
@@ -44,26 +49,63 @@ class Mocks(PythonRule):
     )
 
     def sites(self, file: PythonFile) -> Iterator[Site]:
-        methods = file.facts.send_methods
-        for node in file.nodes(cst.SimpleString) if methods else ():
+        for node in file.nodes(cst.SimpleString):
             path, _, attribute = node.raw_value.rpartition(".")
-            if attribute != METHOD:
+            if attribute not in (METHOD, "apply"):
                 continue
             call = call_with(file, node)
-            task = file.facts.canonical(path, file.path)
+            task = file.facts.canonical(path, file.path) if path else ""
             if not path and call is not None:
                 task = task_named(file, call.args[0].value) or ""
-            if task in methods and call is not None and is_only_counted(file, call):
-                text = methods[task].join(node.value.rsplit(METHOD, 1))
-                yield file.convert_at(node, f"a patch of {methods[task]}", file.swap(node, text))
-            elif method := methods.get(task) or _by_short_name(methods, path):
-                yield file.mark_at(node, f"patch {method} instead, and adapt the mock's arguments")
+            is_known = bool(task) and file.facts.is_task(task, file.path)
+            if not is_known and not _ends_in_task(file, path):
+                continue
+            uses = mock_uses(file, call) if call is not None and is_known else None
+            try:
+                if attribute == METHOD:
+                    yield from _sending(file, node, task, uses)
+                else:
+                    yield _applying(file, node, uses if path else None)
+            except Unclear as problem:
+                yield file.mark_at(node, str(problem))
 
 
-def _by_short_name(methods: dict[str, str], path: str) -> str:
-    """For a target that cannot be resolved, but ends in the name of a task."""
-    end = f".{path.rpartition('.')[2]}"
-    return next((method for task, method in methods.items() if task.endswith(end)), "")
+def _sending(
+    file: PythonFile, target: cst.SimpleString, task: str, uses: list[Use] | None
+) -> Iterator[Site]:
+    methods = file.facts.send_methods.get(task, set())
+    if "" in methods:
+        return  # The planner marks it.
+    is_uniform = len(methods) == 1 and task not in file.facts.sent_indirectly
+    method = min(methods) if is_uniform else ANY_CALL
+    try:
+        if uses is None:
+            raise Unclear("adapt the replacement to its arguments")
+        edits = edits_for(file, uses, method)
+    except Unclear as problem:
+        raise Unclear(f"patch {method} instead, and {problem}") from None
+    edit = file.swap(target, method.join(target.value.rsplit(METHOD, 1)))
+    yield file.convert_at(target, f"a patch of {method}", edit, *edits)
+
+
+def _applying(file: PythonFile, target: cst.SimpleString, uses: list[Use] | None) -> Site:
+    try:
+        if uses is None:
+            raise Unclear("adapt the replacement to its arguments")
+        edits = edits_for(file, uses, ANY_CALL)  # Both take a Call.
+    except Unclear as problem:
+        raise Unclear(f"patch {APPLY} instead, and {problem}") from None
+    edit = file.swap(target, target.value.replace(target.raw_value, APPLY))
+    return file.convert_at(target, "a patch of celery_apply", edit, *edits)
+
+
+def _ends_in_task(file: PythonFile, path: str) -> bool:
+    """For a target that cannot be resolved: whether it ends in the name of a task."""
+    name = path.rpartition(".")[2]
+    return any(
+        name in module.names and file.facts.is_task(f"{module.module}.{name}", module.path)
+        for module in file.facts.modules.values()
+    )
 
 
 RULE = Mocks()

@@ -39,6 +39,7 @@ ELSEWHERE = (
     "celery.utils.log.get_task_logger",
     "celery.utils.uuid",
     "celery.uuid",
+    "kombu.exceptions.OperationalError",
 )
 # Exceptions for which TMQ114 has no replacement.
 LEFT = frozenset(
@@ -82,17 +83,18 @@ HINTS = (
     ("celery.contrib.abortable", "use result.revoke() and current_task().check_cancelled()"),
     ("celery.contrib.pytest", TESTING),
     ("celery.contrib.testing", TESTING),
-    ("celery.app.control", "use app.pause, app.revoke and `taskmq status`"),
+    ("celery.app.control", "use app.revoke_jobs, app.purge and compat.CeleryInspect"),
     ("celery.events", "use app.add_sink(...)"),
     ("celery.bootsteps", HOOK),
     ("celery.worker", HOOK),
     ("celery.beat", "use app.schedule(...)"),
     ("celery.backends", "read results with app.result(id)"),
     ("celery.utils", "use the standard library"),
+    ("kombu.Connection", "use app.check_connection() and app.queue_length(queue)"),
     ("billiard", "use multiprocessing"),
     ("django_celery_beat", "move its schedules to app.schedule(...), then remove it"),
     ("django_celery_results", "read results with app.result(id), then remove it"),
-    ("flower", "use `taskmq status`, then remove it"),
+    ("flower", "run the dashboard with `taskmq web`, then remove it"),
 )
 
 
@@ -121,14 +123,14 @@ class NoCounterpart(TextRule):
             Example(
                 "requirements.txt",
                 before="flower>=2\n",
-                after="# TODO(taskmq-migrate TMQ190): flower: use `taskmq status`, then remove it\n"
-                "flower>=2\n",
+                after="# TODO(taskmq-migrate TMQ190): flower: run the dashboard with `taskmq web`, "
+                "then remove it\nflower>=2\n",
             ),
             Example(
                 "pyproject.toml",
                 before='[project]\ndependencies = ["flower"]\n',
-                after="[project]\n# TODO(taskmq-migrate TMQ190): flower: use `taskmq status`, then "
-                'remove it\ndependencies = ["flower"]\n',
+                after="[project]\n# TODO(taskmq-migrate TMQ190): flower: run the dashboard with "
+                '`taskmq web`, then remove it\ndependencies = ["flower"]\n',
             ),
         ),
     )

@@ -1,18 +1,23 @@
-"""The methods of an app that pause queues and revoke jobs."""
+"""The methods of an app that inspect, pause and purge queues, and revoke jobs."""
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
+from taskmq.clock import Clock
 from taskmq.errors import ConfigError
-from taskmq.records import JobFilter, JobRecord, PausedQueue
+from taskmq.records import JobFilter, JobRecord, PausedQueue, WorkerRecord
 from taskmq.transport import Transport
 
-from .control import author, note, revoke_where, whoami
+from .control import BATCH, author, note, revoke_where, whoami
 
 __all__ = ["QueueOperations"]
 
 
 class QueueOperations:
     """Base class of `taskmq.App`: the operations that need only its store."""
+
+    clock: Clock
 
     @property
     def transport(self) -> Transport:
@@ -23,6 +28,31 @@ class QueueOperations:
     def job_store(self) -> Transport:
         """The store, including jobs that are still in the outbox."""
         return self.transport
+
+    def check_connection(self) -> None:
+        """Make one request to the store. Raises `TransportError` if it fails."""
+        self.transport.paused()
+
+    def workers(self) -> list[WorkerRecord]:
+        """List the live workers by name. One that was killed is listed until it has missed three
+        heartbeats, and for at least 30 seconds."""
+        now = self.clock.now()
+        return [each for each in self.transport.workers() if not each.is_stale(now)]
+
+    def queue_length(self, queue: str) -> int:
+        """Count the jobs of a queue that are due and have not started."""
+        return sum(each.ready + each.held for each in self.transport.stats([queue]))
+
+    def purge(self, *queues: str) -> int:
+        """Delete the due and delayed jobs of these queues, and return the count. Running jobs
+        continue; the dependents of a deleted job are skipped.
+
+        >>> app.purge(*app.queues())
+        12
+        """
+        if not queues:
+            raise ConfigError("no queue given: to purge all, call app.purge(*app.queues())")
+        return sum(self.transport.purge(queue) for queue in queues)
 
     def pause(self, queue: str, *, reason: str = "") -> bool:
         """Stop workers from reserving jobs from a queue. Return false if it is already paused.
@@ -60,13 +90,28 @@ class QueueOperations:
         Jobs that have not started never will; their dependents are skipped and not counted. Running
         jobs are asked to stop, or with ``terminate`` killed if the pool can do so. Each batch is
         atomic, but the whole call is not. ``by`` records who asked (default ``user@host``). Raises
-        `ConfigError` without a filter. For one job, use `Result.revoke`.
+        `ConfigError` without a filter. To revoke by id, use `revoke_jobs`.
 
         >>> app.revoke(task="shop.send", queue="email")
         1204
         """
         wanted = JobFilter(task=task, queue=queue, key=key, workflow=workflow)
         return revoke_where(self.job_store, wanted, terminate=terminate, by=author(by))
+
+    def revoke_jobs(self, ids: object, *, terminate: bool = False, by: str | None = None) -> int:
+        """Like `revoke`, for one job id or an iterable of them. An id is a string or a UUID.
+        ``None``, unknown ids and finished jobs are ignored.
+
+        >>> app.revoke_jobs(order.job_ids, terminate=True)
+        2
+        """
+        given = ids if isinstance(ids, Iterable) and not isinstance(ids, str | bytes) else [ids]
+        wanted = [each.decode() if isinstance(each, bytes) else str(each) for each in given if each]
+        wanted, name = list(dict.fromkeys(wanted)), author(by)
+        return sum(
+            sum(self.job_store.revoke(wanted[start : start + BATCH], terminate=terminate, by=name))
+            for start in range(0, len(wanted), BATCH)
+        )
 
     def revoked(
         self,

@@ -1,6 +1,8 @@
 """Celery's behaviour for code that ``taskmq-migrate`` has converted. It does not need Celery."""
 
 from .canvas import celery_chain, celery_options
+from .control import CeleryInspect, celery_ping
+from .inline import InlineResult, celery_apply
 from .results import CeleryGroupResult, CeleryResult, celery_result
 from .schedules import celery_crontab, celery_schedules
 from .signals import SignalMiddleware, on_signal
@@ -35,11 +37,15 @@ __all__ = [
     "SUCCESS",
     "UNREADY_STATES",
     "CeleryGroupResult",
+    "CeleryInspect",
     "CeleryResult",
+    "InlineResult",
     "SignalMiddleware",
+    "celery_apply",
     "celery_chain",
     "celery_crontab",
     "celery_options",
+    "celery_ping",
     "celery_result",
     "celery_schedules",
     "on_signal",

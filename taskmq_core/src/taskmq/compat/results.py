@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from typing import Any
+from collections.abc import Iterator
+from typing import Any, Generic, TypeVar
 
 from taskmq.errors import JobRevoked, JobSkipped, ResultError, ResultTimeout, UnknownJob
 from taskmq.records import JobRecord
@@ -15,6 +16,8 @@ from .exceptions import rebuild
 from .states import NAMES, PENDING, RETRY, STARTED
 
 __all__ = ["CeleryGroupResult", "CeleryResult", "celery_result"]
+
+H = TypeVar("H", bound=Result[Any] | GroupResult)
 
 
 def celery_result(handle: Any, *, track_started: bool = False) -> Any:
@@ -29,16 +32,45 @@ def celery_result(handle: Any, *, track_started: bool = False) -> Any:
     return CeleryGroupResult(handle) if isinstance(handle, GroupResult) else handle
 
 
-class CeleryResult:
+class _View(Generic[H]):
+    """What a handle has under the same names in both libraries."""
+
+    def __init__(self, handle: H) -> None:
+        self._handle: H = handle
+
+    def __str__(self) -> str:
+        return self.id
+
+    @property
+    def id(self) -> str:
+        return self._handle.id
+
+    def ready(self) -> bool:
+        return self._handle.ready()
+
+    def successful(self) -> bool:
+        return self._handle.successful()
+
+    def failed(self) -> bool:
+        return self._handle.failed()
+
+    def revoke(self, *, terminate: bool = False) -> None:
+        self._handle.revoke(terminate=terminate)
+
+
+class CeleryResult(_View[Result[Any]]):
     """A view of a `Result`. Every read asks the store."""
 
     def __init__(self, handle: Result[Any], *, track_started: bool = False) -> None:
-        self._handle = handle
+        super().__init__(handle)
         self._track_started = track_started
 
     @property
     def task_id(self) -> str:
-        return self._handle.id
+        return self.id
+
+    def forget(self) -> None:
+        self._handle.forget()
 
     @property
     def state(self) -> str:
@@ -121,11 +153,21 @@ class CeleryResult:
             return original
 
 
-class CeleryGroupResult:
+class CeleryGroupResult(_View[GroupResult]):
     """A view of a `GroupResult`."""
 
-    def __init__(self, handle: GroupResult) -> None:
-        self._handle = handle
+    def __iter__(self) -> Iterator[CeleryResult]:
+        return map(CeleryResult, self._handle)
+
+    def __len__(self) -> int:
+        return len(self._handle)
+
+    @property
+    def results(self) -> list[CeleryResult]:
+        return list(self)
+
+    def completed_count(self) -> int:
+        return self._handle.completed_count()
 
     def get(
         self, timeout: float | None = None, propagate: bool = True, interval: float = 0.5

@@ -1,0 +1,116 @@
+"""Rewrite what a test reads from a mock of ``apply_async``, for the method that replaces it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import libcst as cst
+
+from taskmq_migrate.arguments import Arguments, comma_separated, number, spread, spread_keywords
+from taskmq_migrate.model import Edit
+from taskmq_migrate.names import literal_text
+from taskmq_migrate.problems import Unclear
+from taskmq_migrate.pythonfile import PythonFile
+
+from .flows import Use, uses_of
+from .mocks import ignores_arguments
+from .options import options_of
+from .sending import ANY_CALL, PARAMETERS
+
+__all__ = ["edits_for"]
+
+COUNTS = frozenset(
+    {"assert_called", "assert_called_once", "assert_not_called", "call_count", "called"}
+    | {"reset_mock", "return_value"}
+)
+ASSERTIONS = frozenset({"assert_any_call", "assert_called_once_with", "assert_called_with"})
+SAME_OPTIONS = {"countdown": "eta", "eta": "eta", "expires": "expires", "queue": "queue"}
+ADAPT = "adapt this test's use of the mock's arguments"
+
+
+def edits_for(file: PythonFile, uses: list[Use], method: str) -> list[Edit]:
+    """The edits that the uses of a mock need when it replaces ``method``. Raises `Unclear`."""
+    edits: list[Edit] = []
+    for node, depth in uses:
+        attribute = file.parent(node)
+        if depth or not isinstance(attribute, cst.Attribute):
+            raise Unclear(ADAPT)
+        name, around = attribute.attr.value, file.parent(attribute)
+        if name in ("call_args", "call_args_list"):
+            for record in uses_of(file, attribute, int(name == "call_args_list")):
+                edits += _recorded_call(file, record, method)
+        elif name in ASSERTIONS and isinstance(around, cst.Call) and method != ANY_CALL:
+            edits.append(_assertion(file, around, method))
+        elif name == "side_effect" and (assignment := file.enclosing(attribute, cst.Assign)):
+            if not ignores_arguments(file, assignment.value):
+                raise Unclear(ADAPT)
+        elif name not in COUNTS:
+            raise Unclear(ADAPT)
+    return edits
+
+
+def _assertion(file: PythonFile, call: cst.Call, method: str) -> Edit:
+    given = Arguments.of(call).named(*PARAMETERS)
+    if given is None:
+        raise Unclear(ADAPT)
+    arguments = spread(file, given.pop("args", None))
+    arguments += spread_keywords(file, given.pop("kwargs", None))[0]
+    options = [(f"{name}=", *value) for name, value in options_of(file, given).items()]
+    if options and method == "delay":
+        raise Unclear(ADAPT)
+    parts = comma_separated([*arguments, *options])
+    return file.replace(file.span(call), file.span(call.func), "(", *parts, ")")
+
+
+def _recorded_call(file: PythonFile, record: Use, method: str) -> Iterator[Edit]:
+    """``record[1]["args"]`` becomes ``record.args``, or ``record[0][0].args`` for `ANY_CALL`."""
+    half, key = _item(file, record)
+    if key not in (0, 1, "args", "kwargs") or (isinstance(half, cst.Subscript) and key == "args"):
+        raise Unclear(ADAPT)
+    yield _swap_item(file, half, ".args[0]" if method == ANY_CALL else "")
+    for use in uses_of(file, half):
+        value, name = _item(file, use)
+        if not isinstance(value, cst.Subscript):
+            raise Unclear(ADAPT)
+        if name in (0, "args"):
+            yield from _positional(file, value)
+        elif name in (1, "kwargs"):
+            is_one_item = isinstance(file.parent(value), cst.Subscript)
+            if method == "submit" and not is_one_item:  # Its keywords include the options.
+                raise Unclear(ADAPT)
+            yield _swap_item(file, value, ".kwargs")
+        elif isinstance(name, str) and name in SAME_OPTIONS and method != "delay":
+            option = SAME_OPTIONS[name]
+            text = f".with_.{option}" if method == ANY_CALL else f'.kwargs["{option}"]'
+            yield _swap_item(file, value, text)
+        else:
+            raise Unclear(ADAPT)
+
+
+def _positional(file: PythonFile, value: cst.Subscript) -> Iterator[Edit]:
+    """The native arguments are always a tuple, and Celery's may be a list."""
+    yield _swap_item(file, value, ".args")
+    around = file.parent(value)
+    compared: list[cst.BaseExpression] = []
+    if isinstance(around, cst.Comparison):
+        compared = [each.comparator for each in around.comparisons]
+    elif isinstance(around, cst.Arg) and isinstance(call := file.parent(around), cst.Call):
+        compared = [each.value for each in call.args]
+    if any(isinstance(each, cst.List) for each in compared):
+        yield file.replace(file.span(value), "list(", file.span(value), ")")
+
+
+def _item(file: PythonFile, use: Use) -> tuple[cst.Attribute | cst.Subscript, object]:
+    """The expression that reads an attribute or an item of a value, and its name or key."""
+    around = file.parent(use.node)
+    if not use.depth and isinstance(around, cst.Attribute):
+        return around, around.attr.value
+    if not use.depth and isinstance(around, cst.Subscript):
+        index = around.slice[0].slice
+        if isinstance(index, cst.Index):
+            return around, literal_text(index.value) or number(index.value)
+    raise Unclear(ADAPT)
+
+
+def _swap_item(file: PythonFile, node: cst.Attribute | cst.Subscript, text: str) -> Edit:
+    return file.replace(file.span(node), file.whole(node.value), text)

@@ -1,0 +1,118 @@
+"""Describe workers and their jobs in the format of Celery's ``app.control``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from datetime import datetime, timezone
+from typing import TYPE_CHECKING, Any
+
+from taskmq.envelope import load
+from taskmq.errors import MessageError
+from taskmq.records import JobFilter, JobRecord, WorkerRecord
+from taskmq.states import JobState
+
+if TYPE_CHECKING:
+    from taskmq.app import App
+
+__all__ = ["CeleryInspect", "celery_ping"]
+
+MAX_JOBS = 1_000_000
+Replies = dict[str, Any] | None
+
+
+def celery_ping(
+    app: App, destination: str | Iterable[str] | None = None
+) -> list[dict[str, dict[str, str]]]:
+    """One reply for each live worker, like ``app.control.ping()``.
+
+    >>> celery_ping(app)
+    [{'web-1': {'ok': 'pong'}}]
+    """
+    replies = CeleryInspect(app, destination).ping() or {}
+    return [{name: reply} for name, reply in replies.items()]
+
+
+class CeleryInspect:
+    """Like ``app.control.inspect()``, but it reads the store and does not wait for workers.
+
+    Each method returns a dict by worker name, or ``None`` without a live worker (`App.workers`).
+    ``destination`` selects workers by name. Raises `TransportError`.
+    """
+
+    def __init__(self, app: App, destination: str | Iterable[str] | None = None) -> None:
+        self._app = app
+        self._names = {destination} if isinstance(destination, str) else set(destination or ())
+
+    def ping(self) -> Replies:
+        return {each.id: {"ok": "pong"} for each in self._workers()} or None
+
+    def registered(self) -> Replies:
+        return {each.id: sorted(each.tasks) for each in self._workers()} or None
+
+    def active_queues(self) -> Replies:
+        return {
+            each.id: [{"name": queue, "routing_key": queue} for queue in each.queues]
+            for each in self._workers()
+        } or None
+
+    def stats(self) -> Replies:
+        """Each worker's ``pid``, ``uptime``, ``pool`` and ``total``. Workers do not count jobs by
+        task, so ``total`` has one entry, ``"*"``."""
+        now = self._app.clock.now()
+        return {
+            each.id: {
+                "pid": each.pid,
+                "uptime": round(now - each.started_at),
+                "pool": {"implementation": each.pool, "max-concurrency": each.concurrency},
+                "total": {"*": each.processed},
+            }
+            for each in self._workers()
+        } or None
+
+    def active(self) -> Replies:
+        """The jobs that each worker holds, including the few that it has prefetched."""
+        held = self.reserved()
+        if held is not None:
+            running = JobFilter(states=(JobState.RUNNING,), limit=MAX_JOBS)
+            for job in self._app.transport.find(running):
+                if job.worker is not None and job.worker in held:
+                    held[job.worker].append(self._describe(job))
+        return held
+
+    def reserved(self) -> Replies:
+        """Empty lists: the store does not tell prefetched jobs from running ones."""
+        return {each.id: [] for each in self._workers()} or None
+
+    def scheduled(self) -> Replies:
+        """The delayed jobs, each under the first worker of its queue."""
+        workers, now = self._workers(), self._app.clock.now()
+        found: dict[str, list[dict[str, Any]]] = {each.id: [] for each in workers}
+        owners = {queue: each.id for each in reversed(workers) for queue in each.queues}
+        for stats in self._app.transport.stats(list(owners)):
+            states = (JobState.QUEUED, JobState.RETRYING)
+            wanted = JobFilter(states=states, queue=stats.queue, limit=MAX_JOBS)
+            for job in self._app.transport.find(wanted) if stats.delayed else ():
+                if job.visible_at > now:
+                    eta = datetime.fromtimestamp(job.visible_at, timezone.utc).isoformat()
+                    entry = {"eta": eta, "priority": job.priority, "request": self._describe(job)}
+                    found[owners[job.queue]].append(entry)
+        return found or None
+
+    def _workers(self) -> list[WorkerRecord]:
+        return [each for each in self._app.workers() if not self._names or each.id in self._names]
+
+    def _describe(self, job: JobRecord) -> dict[str, Any]:
+        try:
+            args, kwargs = self._app.arguments_of(load(job.envelope))
+        except MessageError:  # This process may lack the job's codec.
+            args, kwargs = [], {}
+        return {
+            "id": job.id,
+            "name": job.task,
+            "type": job.task,
+            "args": args,
+            "kwargs": kwargs,
+            "hostname": job.worker,
+            "time_start": job.started_at,
+            "delivery_info": {"routing_key": job.queue, "priority": job.priority},
+        }

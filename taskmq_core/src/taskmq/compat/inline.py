@@ -1,0 +1,109 @@
+"""Run one call in the current thread, like Celery's ``Task.apply``."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from taskmq.app import App
+from taskmq.call import Call
+from taskmq.config import Config
+from taskmq.errors import JobRevoked
+from taskmq.middleware import Middleware, Run
+from taskmq.states import JobState
+
+from .states import FAILURE, SUCCESS
+
+__all__ = ["InlineResult", "celery_apply"]
+
+
+@dataclass(frozen=True)
+class InlineResult:
+    """The outcome of `celery_apply`. ``result`` is the return value or the exception."""
+
+    id: str
+    state: str
+    result: Any
+    traceback: str | None = None
+
+    @property
+    def task_id(self) -> str:
+        return self.id
+
+    @property
+    def status(self) -> str:
+        return self.state
+
+    @property
+    def info(self) -> Any:
+        return self.result
+
+    def ready(self) -> bool:
+        return True
+
+    def successful(self) -> bool:
+        return self.state == SUCCESS
+
+    def failed(self) -> bool:
+        return self.state == FAILURE
+
+    def get(self, timeout: float | None = None, propagate: bool = True) -> Any:
+        """Return the value, or raise the task's exception. It never waits."""
+        if propagate and self.failed():
+            raise self.result
+        return self.result
+
+
+def celery_apply(call: Call[Any], *, throw: bool | None = None) -> InlineResult:
+    """Run a call now, with its context, hooks, middleware and retries, and without delays.
+
+    The app's store is not used, and arguments and result are not serialized. Jobs that the task
+    submits go to the app as usual. With ``throw`` (default: ``Config.eager_propagates``), a failure
+    raises the task's exception.
+
+    >>> celery_apply(add.call(1, 2)).get()
+    3
+    """
+    app, last = call.task.app, _LastRun()
+    config = Config(eager=True, default_queue=app.config.default_queue, id_format="uuid")
+    with App(config, middleware=(last, *app.middleware), clock=app.clock) as private:
+        private.tasks.add(call.task)
+        private.add_codec(_References())
+        local = call.options(codec=_References.name, store_result=False)
+        (job,) = private.transport.enqueue([private.seal(local, private.clock.now())])
+        private.run_eagerly(job.job_id)
+        (record,) = private.transport.get([job.job_id])
+    if record is not None and record.state is JobState.SUCCEEDED:
+        return InlineResult(job.job_id, SUCCESS, last.result)
+    failure = record.failure if record else None
+    error = last.error or JobRevoked(failure.message if failure else "the job did not run")
+    if app.config.eager_propagates if throw is None else throw:
+        raise error
+    return InlineResult(job.job_id, FAILURE, error, failure.traceback if failure else None)
+
+
+class _LastRun(Middleware):
+    """Keeps the value or the exception of the last attempt."""
+
+    result: Any = None
+    error: BaseException | None = None
+
+    def after_run(self, run: Run, state: JobState) -> None:
+        self.result, self.error = run.result, run.error
+
+
+class _References:
+    """A codec for one process: it keeps each value and writes only its index."""
+
+    name = "references"
+    is_json = True
+
+    def __init__(self) -> None:
+        self._values: list[Any] = []
+
+    def encode(self, value: Any) -> bytes:
+        self._values.append(value)
+        return b"%d" % (len(self._values) - 1)
+
+    def decode(self, data: bytes) -> Any:
+        return self._values[int(data)]
