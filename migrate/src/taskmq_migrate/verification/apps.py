@@ -19,7 +19,8 @@ IN_COMMAND = re.compile(
     r"""(?m)^[^#\n]*\b(?:celery|taskmq)\b.*?[\s"'](?:-A|--app)[\s="',]+([A-Za-z_][\w.:]*)"""
 )
 CREATES_APP = re.compile(
-    r"(?m)^[ \t]*\w+(?:\s*:\s*[\w.]+)?\s*=\s*(?:(?:celery\.)?Celery|taskmq\.App|(?P<bare>(?:Django)?App))\("
+    r"(?m)^[ \t]*\w+(?:\s*:\s*[\w.]+)?\s*=\s*"
+    r"(?:(?:celery\.)?Celery|taskmq\.App|(?P<bare>(?:Django)?App))\("
 )
 TEST_FILE = re.compile(r"(^|/)(tests?/|test_|conftest\.py)")
 
