@@ -56,6 +56,7 @@ if TYPE_CHECKING:
     from .outbox import Outbox
     from .payloads import Offload, PayloadStore
     from .schedule import Schedule
+    from .schedule.source import ScheduleSource
     from .spool import Spool
 
 __all__ = ["App", "task"]
@@ -112,6 +113,8 @@ class App(QueueOperations, PoolSettings):
         self.emitter = Emitter()
         self.schedules: list[Schedule] = []
         """The schedules defined in code; see `schedule`."""
+        self.schedule_sources: list[ScheduleSource] = []
+        """Schedules that are kept elsewhere, such as in Django's database."""
         self.hooks: list[WorkerHook] = []
         """Hooks for every worker of this app. They are called before the worker's own hook."""
         self.dead_letters = DeadLetterBox(self)

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from taskmq.app import App
     from taskmq.tasks import Task
 
-__all__ = ["INCLUDED", "announce", "find_app", "set_adopter", "unowned"]
+__all__ = ["INCLUDED", "adopter", "announce", "find_app", "set_adopter", "unowned"]
 
 INCLUDED: WeakValueDictionary[str, App] = WeakValueDictionary()
 """The first app that named each module in ``include=``."""
@@ -41,6 +41,11 @@ def unowned() -> list[Task[..., Any]]:
     """The app-less tasks that no app has registered or named in ``include=``, oldest first."""
     tasks = list(_tasks.values())
     return [task for task in tasks if not task.has_app and _module_of(task) not in INCLUDED]
+
+
+def adopter() -> App | None:
+    """The app that takes app-less tasks, if there is one."""
+    return _adopter
 
 
 def set_adopter(app: App) -> None:

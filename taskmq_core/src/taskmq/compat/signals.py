@@ -15,7 +15,7 @@ from taskmq.support.validation import one_of
 
 from .states import NAMES
 
-__all__ = ["SignalMiddleware", "on_signal"]
+__all__ = ["SignalMiddleware", "arguments_repr", "on_signal"]
 
 logger = logging.getLogger("taskmq.middleware")
 
@@ -30,6 +30,16 @@ UNAVAILABLE = {
     "task_retry": ("einfo",),
 }
 """The signals, and their arguments that have no native value. These are passed as ``None``."""
+REPR_LENGTH = 1024
+
+
+def arguments_repr(arguments: object) -> str:
+    """A job's positional or keyword arguments as text for people, of limited length."""
+    try:
+        text = repr(arguments)
+    except Exception as error:  # a broken __repr__ must not fail the job
+        text = f"<repr() raised {type(error).__name__}>"
+    return text if len(text) <= REPR_LENGTH else f"{text[:REPR_LENGTH]}..."
 
 
 def on_signal(app: App, signal: str, *, sender: object = None) -> Callable[[Handler], Handler]:
@@ -65,11 +75,11 @@ class SignalMiddleware(Middleware):
         if not self.handlers["before_task_publish"]:
             return None
         job_id = call.id or call.with_.id or self._app.new_id()
-        added = self._publish("before_task_publish", call.task.name, job_id, *self._route(call))
+        added = self._publish("before_task_publish", call, job_id)
         return call.options(id=job_id, headers=added or None)
 
     def after_submit(self, call: Call[Any], job_id: str) -> None:
-        self._publish("after_task_publish", call.task.name, job_id, *self._route(call))
+        self._publish("after_task_publish", call, job_id)
 
     def before_run(self, run: Run) -> None:
         self._send("task_prerun", run, task=run.task, **_job_of(run))
@@ -82,25 +92,31 @@ class SignalMiddleware(Middleware):
             traceback = error.__traceback__ if error else None
             self._send("task_failure", run, exception=error, traceback=traceback, **_job_of(run))
         elif state is JobState.RETRYING:
+            call = Call(run.task, tuple(run.args), run.kwargs)
+            call = call.options(queue=context.queue, headers=context.headers)
             for signal in ("before_task_publish", "after_task_publish"):
-                self._publish(signal, context.task, context.id, context.queue, context.headers)
+                self._publish(signal, call, context.id)
             self._send("task_retry", run, request=context, reason=error)
         if not run.killed:
             outcome = {"retval": run.result if error is None else error}
             name = NAMES.get(state, "IGNORED")
             self._send("task_postrun", run, task=run.task, state=name, **outcome, **_job_of(run))
 
-    def _route(self, call: Call[Any]) -> tuple[str, Mapping[str, Any]]:
-        queue = call.with_.queue or call.task.policy.queue or self._app.config.default_queue
-        return queue, call.with_.headers or {}
-
-    def _publish(
-        self, signal: str, task: str, job_id: str, queue: str, headers: Mapping[str, Any]
-    ) -> dict[str, Any]:
+    def _publish(self, signal: str, call: Call[Any], job_id: str) -> dict[str, Any]:
         """Returns the job's headers as the handlers left them."""
-        shown = {"id": job_id, "task": task, **headers}
+        if not self.handlers[signal]:
+            return {}
+        task, headers = call.task.name, call.with_.headers or {}
+        queue = call.with_.queue or call.task.policy.queue or self._app.config.default_queue
+        protocol = {
+            "id": job_id,
+            "task": task,
+            "argsrepr": arguments_repr(call.args),
+            "kwargsrepr": arguments_repr(dict(call.kwargs)),
+        }
+        shown = {**protocol, **headers}
         self._call(signal, task, task, {"headers": shown, "routing_key": queue})
-        return {k: v for k, v in shown.items() if k in headers or k not in ("id", "task")}
+        return {k: v for k, v in shown.items() if k in headers or k not in protocol}
 
     def _send(self, signal: str, run: Run, /, **arguments: Any) -> None:
         self._call(signal, run.task.name, run.task, arguments)

@@ -32,7 +32,9 @@ class Leadership:
     is harmless, because runs have idempotency keys.
     """
 
-    def __init__(self, leases: NamedLeases, clock: Clock) -> None:
+    def __init__(self, leases: NamedLeases, clock: Clock, name: str = NAME) -> None:
+        self._name = name
+        self._scope = "" if name == NAME else f" ({name})"
         self.owner = f"{socket.gethostname()}:{os.getpid()}:{new_id()}"
         self._leases = leases
         self._clock = clock
@@ -49,13 +51,13 @@ class Leadership:
             return True
         asked = self._clock.monotonic(), self._clock.now()
         led = self.is_trusted
-        if not self._leases.acquire(NAME, self.owner, TTL):
+        if not self._leases.acquire(self._name, self.owner, TTL):
             if self._since is not None:
-                logger.warning("lost leadership to another scheduler")
+                logger.warning("lost leadership to another scheduler%s", self._scope)
             self._since = None
             return False
         if not led:
-            logger.info("this scheduler is the leader")
+            logger.info("this scheduler is the leader%s", self._scope)
         self._since = asked
         return self.is_trusted
 
@@ -65,7 +67,7 @@ class Leadership:
             return
         self._since = None
         try:
-            self._leases.surrender(NAME, self.owner)
+            self._leases.surrender(self._name, self.owner)
         except TransportError as error:
             logger.warning("cannot release the leader lease; it will expire: %s", error)
 

@@ -6,6 +6,7 @@ import logging
 import threading
 import time
 from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from taskmq.app import App
 from taskmq.errors import SchemaMismatch, StoreCorrupt, TransportError
@@ -16,6 +17,9 @@ from .leader import RENEW, Leadership
 from .publish import publish, restore
 from .storage import SCHEDULES, ScheduleRecord, ScheduleStore
 from .tick import Tick
+
+if TYPE_CHECKING:
+    from .sources import SourcePoller
 
 __all__ = ["Scheduler"]
 
@@ -43,7 +47,8 @@ class Scheduler:
     At startup it stores the app's schedules (`App.schedule`), leader or not, so the last process to
     start wins. Schedules that ``program`` used to define and no longer does are deleted; with an
     empty ``program`` none are. ``others`` are further schedules, by the program that defines them.
-    With ``poll``, schedules are also reloaded at that interval in seconds.
+    With ``poll``, schedules are also reloaded at that interval in seconds. `run` and `run_once`
+    also poll the app's ``schedule_sources``.
     """
 
     def __init__(
@@ -107,6 +112,9 @@ class Scheduler:
     def run(self) -> None:
         """Run until `stop`. Raises `StoreCorrupt` and `SchemaMismatch`; other store errors are
         retried."""
+        pollers = self._pollers()
+        for poller in pollers:
+            poller.start()
         try:
             while not self._stopping:
                 if self._listener is not None:
@@ -115,6 +123,8 @@ class Scheduler:
                 self._wait(min(wait, self._poll or wait))
         finally:
             self._lead.release()
+            for poller in pollers:
+                poller.stop()
             listener, self._listener = self._listener, None
             if listener is not None:
                 listener.close()
@@ -124,11 +134,21 @@ class Scheduler:
         the leader. Raises `TransportError`."""
         try:
             self._step()
+            for poller in self._pollers():
+                poller.run_once()
             if self._records and not self._lead.is_trusted:
                 logger.info("another scheduler is the leader: nothing to do")
             return self._lead.is_trusted
         finally:
             self._lead.release()
+
+    def _pollers(self) -> list[SourcePoller]:
+        self.app.load()
+        if not self.app.schedule_sources:
+            return []
+        from .sources import SourcePoller  # imported lazily: most workers have no source
+
+        return [SourcePoller(self.app, source) for source in self.app.schedule_sources]
 
     def _wait(self, seconds: float) -> None:
         if self._stopping:

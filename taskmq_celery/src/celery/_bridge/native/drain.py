@@ -23,11 +23,14 @@ class CeleryJobs:
     def __init__(self, app: App) -> None:
         self._app = app
         config = app.config
+        # taskmq.integrations.django.results writes those rows, for Celery's messages too.
+        backend = config.celery_result_backend
+        backend = None if backend == "django-db" else backend
         self._celery = celery = Celery(set_as_current=False, fixups=[])
         celery.conf.update(
             broker_read_url=config.transport,
             broker_write_url=config.transport,
-            result_backend=config.celery_result_backend,
+            result_backend=backend,
             result_expires=config.result_ttl,
             task_default_queue=config.default_queue,
             task_ignore_result=not config.store_results,

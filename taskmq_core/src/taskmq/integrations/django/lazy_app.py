@@ -25,6 +25,7 @@ from taskmq.result import Result
 from taskmq.schedule import Schedule
 from taskmq.transport import known_capabilities
 
+from .extension import ExtensionConfig
 from .transactions import after_commit, can_store_jobs, open_transactions
 
 __all__ = ["DjangoApp"]
@@ -83,6 +84,7 @@ class DjangoApp(App):
         self.is_atomic = atomic
         self._routes: Router | None = None
         self._reading = threading.RLock()
+        self._is_extended = False
         for name in CONFIGURED:
             delattr(self, name)
 
@@ -115,6 +117,15 @@ class DjangoApp(App):
             self.close()
             vars(self).pop("store_name", None)
             self._configure(config)
+
+    def load(self) -> None:
+        super().load()
+        with self._reading:
+            if apps.ready and not self._is_extended:
+                self._is_extended = True
+                for each in apps.get_app_configs():
+                    if isinstance(each, ExtensionConfig):
+                        each.attach(self)
 
     def _set_up(self) -> None:
         if not apps.ready and (settings.configured or "DJANGO_SETTINGS_MODULE" in os.environ):

@@ -9,11 +9,12 @@ from collections.abc import Mapping
 from django.conf import settings
 
 from taskmq import ConfigError
+from taskmq.client.adoption import adopter
 from taskmq.integrations.app_settings import AppSettings, read_settings
 
 from .lazy_app import DjangoApp
 
-__all__ = ["app_path", "get_app", "project_settings"]
+__all__ = ["active_app", "app_path", "get_app", "project_settings"]
 
 WHERE = "settings.TASKMQ"
 ENTRY_POINT = "taskmq.integrations.django.entry_point:app"
@@ -34,6 +35,12 @@ def get_app() -> DjangoApp:
     if not isinstance(found, DjangoApp):
         raise ConfigError(f"{WHERE}: APP must name a DjangoApp, but {path!r} is {found!r}")
     return found
+
+
+def active_app() -> DjangoApp:
+    """Return the project's app, also if no setting names it. Raises `ConfigError`."""
+    found = adopter()
+    return found if isinstance(found, DjangoApp) else get_app()
 
 
 def app_path() -> str:

@@ -1,0 +1,1 @@
+"""Schedules that are edited in Django's admin, in the tables of django-celery-beat."""

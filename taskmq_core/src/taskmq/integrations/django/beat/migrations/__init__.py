@@ -1,0 +1,1 @@
+"""Migrations for the tables of django-celery-beat."""

@@ -1,0 +1,67 @@
+"""When a `PeriodicTask` is due, and the call that it submits."""
+
+from __future__ import annotations
+
+from datetime import datetime, timedelta, timezone
+from typing import Any
+
+from django.conf import settings
+
+from taskmq import App, ConfigError
+from taskmq.call import Call
+from taskmq.schedule import Cron
+from taskmq.scheduler import SCHEDULE
+
+from .models import NO_SOLAR, PeriodicTask
+
+__all__ = ["call_of", "in_utc", "next_run"]
+
+MAX_PRIORITY = 9
+
+
+def in_utc(instant: datetime) -> datetime:
+    """Without ``USE_TZ``, times are naive, in the zone that Django gives the process."""
+    return instant.astimezone(timezone.utc)
+
+
+def next_run(row: PeriodicTask, app_timezone: str) -> datetime | None:
+    """The first due time after the row's last run, which may be in the past. Raises
+    `ConfigError`."""
+    previous = in_utc(row.last_run_at or row.date_changed)
+    start = in_utc(row.start_time) if row.start_time else None
+    if row.last_run_at and start and start <= previous:
+        start = None
+    if row.interval:
+        duration: timedelta = row.interval.duration()
+        return start or previous + duration
+    if row.crontab:
+        rule: Cron = row.crontab.rule()
+        if not getattr(settings, "DJANGO_CELERY_BEAT_TZ_AWARE", True):
+            rule = Cron(rule.expression, app_timezone)
+        return rule.next_after(start - start.resolution if start else previous)
+    if row.clocked:
+        instant = in_utc(row.clocked.clocked_time)
+        return max(instant, start or instant)
+    raise ConfigError(NO_SOLAR if row.solar else "it has no interval, crontab or clock time")
+
+
+def call_of(app: App, row: PeriodicTask) -> Call[Any]:
+    """The call for one run. Its task may belong to another program. Raises `ConfigError`."""
+    if row.exchange and row.routing_key and not row.queue:
+        raise ConfigError("taskmq has no exchanges; set its queue")
+    args, kwargs = row.decoded("args"), row.decoded("kwargs")
+    call = app.call(row.task, *args, **kwargs)
+    try:
+        call.task.check(tuple(args), kwargs)
+    except TypeError as error:
+        raise ConfigError(f"the arguments do not fit: {error}") from None
+    priority = row.priority
+    if priority is not None:
+        sign = 1 if app.config.transport.startswith(("amqp", "pyamqp")) else -1
+        priority = sign * min(priority, MAX_PRIORITY)
+    return call.options(
+        queue=row.queue or None,
+        priority=priority,
+        expires=in_utc(row.expires) if row.expires else row.expire_seconds or None,
+        headers={**row.decoded("headers"), SCHEDULE: row.name, "periodic_task_name": row.name},
+    )

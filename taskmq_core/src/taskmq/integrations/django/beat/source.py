@@ -1,0 +1,115 @@
+"""Enqueue the due runs of `PeriodicTask` rows."""
+
+from __future__ import annotations
+
+import logging
+from contextlib import suppress
+from datetime import datetime, timezone
+
+from django.conf import settings
+from django.db import Error, connections, reset_queries, router
+from django.db.models import F
+
+from taskmq import App
+from taskmq.errors import IdempotencyConflict, QueueFull, TransportError, UnknownSchedule
+from taskmq.scheduler import DUE_AT, Schedules
+from taskmq.scheduler.template import KEY_TTL
+
+from .models import PeriodicTask
+from .runs import call_of, in_utc, next_run
+
+__all__ = ["PeriodicTaskSource"]
+
+logger = logging.getLogger("taskmq.scheduler")
+
+POLL_INTERVAL = 2.0
+"""The longest time in seconds until an edit takes effect."""
+CELERY_CLEANUP = "celery.backend_cleanup"
+"""Celery adds a row for this task. Results expire without it."""
+PAUSED_BY = "its disabled periodic task in Django"
+
+
+class PeriodicTaskSource:
+    """The rows hold all state. A run is enqueued before it is recorded, so a crash loses none, and
+    its idempotency key comes from the unchanged row, so a repetition adds none."""
+
+    name = "django-periodic-tasks"
+
+    def __init__(self, app: App) -> None:
+        self._app = app
+        self._problems: dict[str, str] = {}
+
+    def poll(self, now: float) -> float:
+        reset_queries()  # With DEBUG, Django keeps their text.
+        try:
+            due_at = self._enqueue_due(datetime.fromtimestamp(now, timezone.utc))
+        except Error:
+            self.close()  # The next poll reconnects.
+            raise
+        return min([now + POLL_INTERVAL, *due_at]) - self._app.clock.now()
+
+    def close(self) -> None:
+        connections.close_all()
+
+    def _enqueue_due(self, now: datetime) -> list[float]:
+        """Return the times of the next runs."""
+        # A replica may not have the last run yet.
+        rows = PeriodicTask.objects.using(router.db_for_write(PeriodicTask))
+        in_code = [schedule.name for schedule in self._app.schedules]
+        disabled = {row.name for row in rows.filter(name__in=in_code, enabled=False)}
+        self._pause_disabled(in_code, disabled)
+        upcoming, problems = [], {}
+        for row in rows.enabled().exclude(name__in=in_code).exclude(task=CELERY_CLEANUP):
+            try:
+                if due := self._process(row, now):
+                    upcoming.append(due.timestamp())
+            except Exception as error:  # also those of routers and middleware
+                if isinstance(error, Error | TransportError) and not isinstance(error, QueueFull):
+                    raise
+                problems[row.name] = str(error)
+                if self._problems.get(row.name) != str(error):
+                    logger.error("periodic task %r cannot run: %s", row.name, error)
+        self._problems = problems
+        return upcoming
+
+    def _process(self, row: PeriodicTask, now: datetime) -> datetime | None:
+        """Enqueue the row's run if it is due, and return the time of its next one."""
+        unchanged = PeriodicTask.objects.filter(pk=row.pk, last_run_at=row.last_run_at)
+        has_expired = row.expires is not None and in_utc(row.expires) <= now
+        if has_expired or (row.one_off and row.total_run_count):
+            _disable(row)
+            return None
+        due = next_run(row, self._app.config.timezone)
+        if due is None or due > now:
+            return due
+        key = f"periodic-task:{row.pk}:{(row.last_run_at or row.date_changed).isoformat()}"
+        call = call_of(self._app, row).with_headers({DUE_AT: due.timestamp()})
+        with suppress(IdempotencyConflict):  # It was enqueued before its arguments were edited.
+            job = call.options(key=key, key_ttl=KEY_TTL).submit()
+            logger.info("periodic task %r: job %s is the run of %s", row.name, job.id, due)
+        if row.one_off or row.clocked:
+            _disable(row)
+            return None
+        row.last_run_at = now if settings.USE_TZ else now.astimezone().replace(tzinfo=None)
+        unchanged.update(last_run_at=row.last_run_at, total_run_count=F("total_run_count") + 1)
+        return next_run(row, self._app.config.timezone)
+
+    def _pause_disabled(self, names: list[str], disabled: set[str]) -> None:
+        """django-celery-beat copied the schedules in code to rows. The code defines such a
+        schedule, and its row only switches it on and off."""
+        schedules = Schedules(self._app)
+        for info in schedules.all(names) if names else ():
+            with suppress(UnknownSchedule):
+                if info.entry is None:
+                    continue
+                if info.name in disabled and info.entry.paused_at is None:
+                    schedules.pause(info.name, by=PAUSED_BY)
+                elif info.name not in disabled and info.entry.paused_by == PAUSED_BY:
+                    schedules.resume(info.name)
+
+
+def _disable(row: PeriodicTask) -> None:
+    """Disable a row, unless it was edited meanwhile. A one-off task can then be enabled again."""
+    PeriodicTask.objects.filter(pk=row.pk, date_changed=row.date_changed).update(
+        enabled=False, last_run_at=None, total_run_count=0 if row.one_off else row.total_run_count
+    )

@@ -1,0 +1,1 @@
+"""A row for each job's outcome, in the tables of django-celery-results."""

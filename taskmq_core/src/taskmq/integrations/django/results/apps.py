@@ -1,0 +1,25 @@
+"""The entry for ``INSTALLED_APPS``."""
+
+from __future__ import annotations
+
+from taskmq import App
+from taskmq.integrations.django import extension
+
+__all__ = ["TaskResultsConfig"]
+
+
+class TaskResultsConfig(extension.ExtensionConfig):
+    """It has django-celery-results' label, so tables, permissions and admin URLs stay the same."""
+
+    name = "taskmq.integrations.django.results"
+    label = "django_celery_results"
+    verbose_name = "Task results"
+
+    def attach(self, app: App) -> None:
+        # Models cannot be imported before Django's setup.
+        from .recorder import ResultExpiry, ResultRecorder
+
+        recorder = ResultRecorder(app)
+        app.add_middleware(recorder)
+        app.add_hook(recorder)
+        app.schedule_sources.append(ResultExpiry(app))
