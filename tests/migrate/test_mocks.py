@@ -146,3 +146,34 @@ def test_a_patched_eager_setting_becomes_an_override(target):
     text = migrate(files, to="native", only=("TMQ170",)).files["test_it.py"]
     assert "from django.test import override_settings\n" in text
     assert "@override_settings(CELERY_TASK_ALWAYS_EAGER=True)\n" in text
+
+
+@pytest.mark.parametrize(
+    "switch",
+    [
+        "app.conf.task_always_eager = True; app.conf['task_eager_propagates'] = True",
+        "app.conf.update(task_always_eager=True, task_eager_propagates=True)",
+        "current_app.conf.update({'task_always_eager': True, 'task_eager_propagates': True})",
+    ],
+)
+def test_an_eager_switch_in_a_test_keeps_working(switch, tmp_path):
+    tests = f"""import unittest
+
+{"from celery import current_app" if "current_app" in switch else ""}
+from jobs import send
+from main import app
+
+
+class Orders(unittest.TestCase):
+    def test_sends(self):
+        before = app.conf.task_always_eager
+        {switch}
+        assert send.delay(1).successful()
+        app.conf.task_always_eager = before
+        assert not app.conf.task_always_eager
+"""
+    files = project("send.delay(1)", tests)
+    passes(files, tmp_path)
+    run = convert(files)
+    assert run.result.plan.finished, run.result.plan.blockers
+    passes(run.files, tmp_path)

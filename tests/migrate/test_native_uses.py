@@ -18,7 +18,7 @@ def test_a_pool_is_compared_with_its_own_name() -> None:
 
 
 def test_a_setting_that_is_changed_later_is_marked() -> None:
-    text = native("conftest.py", "from shop.app import app\n\napp.conf.task_always_eager = True\n")
+    text = native("view.py", "from shop.app import app\n\napp.conf.task_always_eager = True\n")
     assert "TODO(taskmq-migrate TMQ101): a Config cannot be changed; in tests" in text
     assert "app.conf.task_always_eager = True" in text
 

@@ -20,6 +20,7 @@ from taskmq.testing import (
     WorkerCrashed,
     eager,
     isolated,
+    set_eager,
     worker_for,
 )
 from taskmq.transports.memory import MemoryTransport
@@ -308,3 +309,16 @@ def test_an_app_can_be_made_eager_temporarily(production: App, tmp_path: Path) -
         assert production.tasks["work"].submit(eta=60).get(timeout=0) == "done"
     assert list(tmp_path.iterdir()) == []
     assert production.tasks["work"].delay().state == "QUEUED"
+
+
+def test_set_eager_switches_an_app_until_the_next_call() -> None:
+    with App(Config(store_results=False)) as app:
+        divide = app.task(name="divide")(lambda number: 1 / number)
+        set_eager(app, True)
+        assert divide.delay(1).get(timeout=0) == 1
+        assert divide.delay(0).failed()
+        set_eager(app, propagates=True)
+        with pytest.raises(ZeroDivisionError):
+            divide.delay(0)
+        set_eager(app, False)
+        assert not divide.delay(0).ready()

@@ -18,7 +18,7 @@ __all__ = ["Reading", "is_made_here", "reading_of"]
 
 NO_SETTING = "Config has no such setting; keep the value in a variable of your own"
 NOT_LATER = "a Config cannot be changed; set this where the app is created"
-EAGERLY = "a Config cannot be changed; in tests, use `with taskmq.testing.eager(app):`"
+EAGERLY = "a Config cannot be changed; in tests, use taskmq.testing.set_eager(app, True)"
 COLLECTIONS = ("builtins.list", "builtins.set", "builtins.sorted", "builtins.tuple")
 METHODS = frozenset(
     {"add_defaults", "changes", "clear", "copy", "defaults", "finalize", "find_option", "humanize"}

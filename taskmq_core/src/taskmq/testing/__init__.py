@@ -15,7 +15,7 @@ from .faults import (
     RandomFaults,
 )
 from .transport_check import transport_conformance
-from .workers import WorkerDriver, eager, isolated, worker_for
+from .workers import WorkerDriver, eager, isolated, set_eager, worker_for
 from .wrapper import TransportWrapper
 
 __all__ = [
@@ -34,6 +34,7 @@ __all__ = [
     "eager",
     "freeze_time",
     "isolated",
+    "set_eager",
     "transport_conformance",
     "worker_for",
 ]

@@ -35,7 +35,7 @@ from .clock import FakeClock, fake_clock_of
 from .crash import CrashingTransport, CrashPoints, WorkerCrashed
 from .faults import FaultyTransport, Plan
 
-__all__ = ["CrashAt", "WorkerDriver", "eager", "isolated", "worker_for"]
+__all__ = ["CrashAt", "WorkerDriver", "eager", "isolated", "set_eager", "worker_for"]
 
 CrashAt = Mapping["str | Task[..., Any]", "int | Collection[int]"]
 """The delivery numbers that crash the worker, by task: ``{"flaky": 2}``, ``{flaky: (1, 2)}``."""
@@ -229,6 +229,27 @@ def eager(app: App) -> Iterator[App]:
             yield app
     finally:
         app.clock, app._eager = clock, runner
+
+
+def set_eager(app: App, enabled: bool | None = None, *, propagates: bool | None = None) -> None:
+    """Change ``Config.eager`` or ``eager_propagates`` until the next call, for a test's setup.
+
+    Unlike `eager`, a job that a task submits runs at once. A change closes the app's store.
+
+    >>> set_eager(app, True, propagates=True)
+    """
+    config = app.config
+    if enabled:
+        config = config.replace(eager=True, eager_nested=True, store_results=True)
+    elif enabled is not None:
+        config = config.replace(eager=False)
+    if propagates is not None:
+        config = config.replace(eager_propagates=bool(propagates))
+    if config != app.config:
+        given = app.offload.store if app.offload and not config.payload_store else None
+        app.close()
+        vars(app).pop("store_name", None)
+        app._configure(config, given)
 
 
 @contextmanager

@@ -102,6 +102,7 @@ class DjangoApp(App):
         self._read_routes()
         self.schedules = []
         self.schedule(*schedules, default_tz=config.timezone)
+        self._from_settings = config
         self._configure(config)
         setting_changed.connect(self._on_setting_changed)
 
@@ -113,7 +114,8 @@ class DjangoApp(App):
     def _on_setting_changed(self, **_: object) -> None:
         self._read_routes()
         config = self._read_config()
-        if config != self.config:
+        if config != self._from_settings:  # Other changes leave `testing.set_eager` in effect.
+            self._from_settings = config
             self.close()
             vars(self).pop("store_name", None)
             self._configure(config)
