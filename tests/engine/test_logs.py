@@ -9,8 +9,9 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from tests.waiting import PATIENCE
 
-from taskmq import logs
+from taskmq import App, JobState, logs
 from taskmq.events import (
     Event,
     JobDeferred,
@@ -24,6 +25,7 @@ from taskmq.events import (
     WorkerStopped,
 )
 from taskmq.logs import JsonFormatter, LogSink, PrettyFormatter
+from taskmq.worker import Worker
 
 pytestmark = pytest.mark.unit
 
@@ -212,3 +214,20 @@ def test_configure_leaves_a_program_its_own_handlers() -> None:
         logs.configure("debug", stream=other)
         logging.getLogger("taskmq.worker").debug("ready")
     assert (own.getvalue(), other.getvalue()) == ("ready\n", "")
+
+
+@pytest.mark.parametrize(("error", "level"), [(KeyError, "INFO"), (OSError, "ERROR")])
+def test_an_expected_error_is_not_logged_as_an_error(caplog, error, level):
+    app = App()
+    app.add_sink(LogSink())
+
+    @app.task(throws=[LookupError])
+    def fail():
+        raise error
+
+    result = fail.delay()
+    with caplog.at_level("INFO", "taskmq.jobs"):
+        Worker(app).run_until_idle(PATIENCE)
+    (record,) = [each for each in caplog.records if each.name == "taskmq.jobs"]
+    assert (record.levelname, bool(record.exc_info)) == (level, level == "ERROR")
+    assert result.state is JobState.FAILED

@@ -354,10 +354,10 @@ def test_whether_a_task_is_running(before: str, after: str) -> None:
         assert "TODO(taskmq-migrate TMQ112): taskmq.current_task is a function" in text
 
 
-def test_called_directly_is_marked() -> None:
+def test_a_field_without_a_counterpart_is_marked() -> None:
     before = (
         "from celery import shared_task\n\n\n@shared_task(bind=True)\ndef work(self):\n"
-        "    return not self.request.called_directly\n"
+        "    return not self.request.root_id\n"
     )
     text = migrate({"tasks.py": before}, to="native", only=("TMQ112",)).text
     assert markers(text) == ["112"]

@@ -72,7 +72,7 @@ def test_a_task_of_the_app_goes_through_its_engine():
 @pytest.mark.parametrize(
     ("use", "reason"),
     [
-        ("from jobs import send\nregistry = [send]\n", "passes it on as a value"),
+        ("from jobs import send\nregister([send])\n", "passes it on as a value"),
         ("import jobs\njobs.send.request.retries = 3\n", "uses its attribute request"),
         ("from jobs import send as s\ns.app.conf\n", "uses its attribute app"),
         ('from mock import patch\npatch("jobs.send.retry")\n', "replaces its attribute retry"),

@@ -134,12 +134,12 @@ def test_a_task_knows_the_members_of_its_base() -> None:
         "shop/base.py": base + "\n    def told(self):\n        return self.backend\n",
         "shop/tasks.py": "from celery import shared_task\nfrom shop.base import Mine\n\n\n"
         "@shared_task(base=Mine, bind=True)\ndef work(self):\n"
-        "    return self.bulk, self.told(), self.other\n",
+        "    return self.bulk, self.told(), self.own_state, self.trail\n",
     }
     run = migrate(files, to="native", only=("TMQ112",))
     assert "# TODO(taskmq-migrate TMQ112): backend" in run.files["shop/base.py"]
     assert run.files["shop/tasks.py"].count("TODO") == 1
-    assert "# TODO(taskmq-migrate TMQ112): other" in run.files["shop/tasks.py"]
+    assert "# TODO(taskmq-migrate TMQ112): trail" in run.files["shop/tasks.py"]
 
 
 def test_what_was_converted_runs_on_the_engine() -> None:

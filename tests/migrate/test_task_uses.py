@@ -4,9 +4,11 @@ import pytest
 from click.testing import CliRunner
 from tests.migrate.test_plan import APP, CALLER, JOBS, PROJECT, convert
 
+import celery
 import taskmq
 from celery._bridge.native.celery_methods import CeleryMethods
 from taskmq_migrate.cli.main import cli
+from taskmq_migrate.native.taskattributes import OF_CELERY, OF_NATIVE
 from taskmq_migrate.planning.decisions import FORWARDED
 from taskmq_migrate.planning.uses import SIGNATURE_ONLY
 from taskmq_migrate.problems import Refused
@@ -89,10 +91,14 @@ def test_only_the_default_task_class_has_a_say_in_retries(base, is_converted):
         ("assert calls[0] == send", True),
         ("Mock(wraps=send)", True),
         ("describe(send)", False),
+        ("functools.partial(relay, 1, work=send)", True),
         ("start(*calls, send)", False),
         ("unknown(send)", False),
-        ("if calls is send:\n        pass", False),
-        ("return send", False),
+        ("if calls in [send]:\n        pass", True),
+        ("return send", True),
+        ("calls.kinds = {'a': (send, {})}", True),
+        ("unknown({'a': [send]})", False),
+        ("patch('jobs.send.delay', send)", True),
         ("send.signature((1,))", True),
     ],
 )
@@ -151,3 +157,106 @@ def test_a_project_without_tasks_is_refused(jobs, reason):
 
 def test_a_project_that_only_sends_tasks_is_converted():
     assert convert({"main.py": f'{APP}app.send_task("send")\n'}).result.plan.finished
+
+
+@pytest.mark.parametrize(
+    ("reader", "is_converted"),
+    [
+        ("def go(task):\n    task.apply_async()\n", True),
+        ("def go(task):\n    task.app.send_task('a')\n", False),
+        ("def go(each):\n    return isinstance(each, Task)\n", True),
+        ("import celery.signals\ndef seen(sender):\n    return sender in View.tasks\n", False),
+    ],
+)
+def test_a_stored_task_is_converted_unless_some_code_needs_celerys_object(reader, is_converted):
+    web = "from jobs import send\nclass View:\n    tasks = {'a': send}\n"
+    run = convert({**PROJECT, "web.py": web, "reader.py": reader})
+    assert is_native(run) == is_converted
+    assert not run.result.plan.finished
+
+
+@pytest.mark.parametrize(
+    ("helper", "is_converted", "is_finished"),
+    [
+        ("print(task.name, task.request.id)", True, True),
+        ("task.update_state(state='HALF', meta=n)", True, True),
+        ("task.backend.forget(n)", True, False),
+        ("print(task.request.retries)", False, False),
+        ("task.retry()", False, False),
+        ("unknown(task)", False, False),
+    ],
+)
+@pytest.mark.parametrize("call", ["report(self, 1)", "partial(report, self)(1)"])
+def test_self_is_followed_into_a_helper(call, helper, is_converted, is_finished):
+    jobs = (
+        "from functools import partial\nfrom celery import shared_task\n"
+        f"def report(task, n):\n    {helper}\n"
+        f"@shared_task(bind=True)\ndef send(self, to):\n    {call}\n"
+    )
+    run = convert({**PROJECT, "jobs.py": jobs})
+    assert (is_native(run), run.result.plan.finished) == (is_converted, is_finished)
+    assert "update_state" not in run.files["jobs.py"]
+
+
+def test_a_helper_in_another_file_that_reports_progress_blocks_only_the_last_step():
+    jobs = "from celery import shared_task\nfrom tools import report\n"
+    jobs += "@shared_task(bind=True)\ndef send(self, to):\n    report(self)\n"
+    tools = "from celery import states\ndef report(task):\n    task.update_state(state='HALF')\n"
+    run = convert({**PROJECT, "jobs.py": jobs, "tools.py": tools})
+    assert is_native(run)
+    assert "uses its update_state" in run.files["jobs.py"]
+
+
+@pytest.mark.parametrize(
+    ("decorator", "first", "expected"),
+    [
+        ("app.task", "pass", "return app.oid"),
+        ("shared_task", "pass", "return current_app.oid"),
+        ("app.task", "app = 1", "return self.app.oid"),
+    ],
+)
+def test_self_app_becomes_the_name_of_the_app(decorator, first, expected):
+    jobs = f"from celery import shared_task\nfrom main import app\n@{decorator}(bind=True)\n"
+    jobs += f"def send(self, to):\n    {first}\n    return self.app.oid\n"
+    run = convert({**PROJECT, "jobs.py": jobs})
+    assert expected in run.files["jobs.py"]
+    assert is_native(run) == ("self" not in expected)
+
+
+@pytest.mark.parametrize(
+    ("member", "body", "is_converted"),
+    [
+        ("def apply_async(self, *args, **options): ...", "pass", True),
+        ("def load(self): ...", "self.loaded = self.load()", True),
+        ("def _load(self): ...", "self._load()", False),
+        ("def check(self): ...", "self.check()", False),
+        ("max_retries = 9", "raise self.retry()", False),
+    ],
+)
+def test_a_task_is_converted_before_its_base(member, body, is_converted):
+    jobs = f"from celery import Task, shared_task\nclass Base(Task):\n    {member}\n"
+    jobs += f"@shared_task(base=Base, bind=True)\ndef send(self, to):\n    {body}\n"
+    run = convert({**PROJECT, "main.py": KEPT_APP, "jobs.py": jobs})
+    assert is_native(run) == is_converted
+    assert "class Base(Task)" in run.files["jobs.py"]
+    assert run.files["web.py"] == CALLER
+
+
+def test_a_base_that_turns_argument_checks_off_blocks_the_last_step():
+    jobs = "from celery import Task, shared_task\nclass Base(Task):\n    typing = False\n"
+    run = convert({**PROJECT, "jobs.py": f"{jobs}@shared_task(base=Base)\ndef send(): ...\n"})
+    assert not run.result.plan.finished
+    assert "TMQ116): typing" in run.files["jobs.py"]
+
+
+def test_the_attribute_names_of_both_task_classes_are_known():
+    assert {name for name in dir(celery.Task) if not name.startswith("_")} <= OF_CELERY
+    assert {name for name in dir(taskmq.Task) if not name.startswith("_")} <= OF_NATIVE
+
+
+@pytest.mark.parametrize(("test", "expected"), [("not ", "is not None:"), ("", "is None:")])
+def test_called_directly_becomes_a_check_of_the_id(test, expected):
+    jobs = JOBS.replace("self.request.retries < 2", f"{test}self.request.called_directly")
+    assert (
+        f"if self.request.id {expected}" in convert({**PROJECT, "jobs.py": jobs}).files["jobs.py"]
+    )

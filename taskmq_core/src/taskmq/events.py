@@ -81,6 +81,8 @@ class JobFailed(JobEvent, frozen=True, kw_only=True, tag="task.failed"):
     error: str
     will_retry: bool
     traceback: str = ""
+    expected: bool = False
+    """Whether the task's ``throws`` names the exception."""
 
 
 class JobRetrying(JobEvent, frozen=True, kw_only=True, tag="task.retrying"):

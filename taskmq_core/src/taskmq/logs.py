@@ -158,7 +158,7 @@ class LogSink:
     """An event sink that writes what happens to jobs into the log ``taskmq.jobs``.
 
     A success is an INFO, an attempt that will be repeated and a parked job a WARNING, a dead
-    letter an ERROR with the traceback.
+    letter an ERROR with the traceback. An error in the task's ``throws`` is an INFO.
     """
 
     def handle(self, events: Sequence[Event]) -> None:
@@ -179,7 +179,7 @@ def _job_record(event: Event, level: int, message: str, about: dict[str, Any]) -
     record = logger.makeRecord(
         logger.name, level, __file__, 0, "%s[%s] %s", arguments, None, extra=extra
     )
-    if isinstance(event, JobFailed):
+    if isinstance(event, JobFailed) and level > logging.INFO:
         from .support.remote_traceback import rebuild_exception  # a rare case, imported late
 
         error = rebuild_exception(event.error_type, event.error, event.traceback)
@@ -194,6 +194,8 @@ def describe_event(event: Event) -> tuple[int, str]:
         return logging.INFO, f"succeeded in {event.runtime:.3f} s"
     if isinstance(event, JobFailed):
         error = f"{event.error_type}: {event.error}" if event.error else event.error_type
+        if event.expected and not event.will_retry:
+            return logging.INFO, f"failed with an expected error: {error}"
         if event.will_retry:
             return logging.WARNING, f"failed, will run again: {error}"
         return logging.ERROR, f"failed permanently: {error}"

@@ -42,6 +42,8 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     traceback: str = ""
     args: tuple[str, ...] = ()
     """``repr`` of each of the exception's arguments."""
+    expected: bool = False
+    """Whether the task's ``throws`` names the exception."""
 
 
 class Loss(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -120,9 +120,12 @@ class Task(Generic[P, R]):
     fair_key: ClassVar[str | None] = None
     dedup: ClassVar[str | None] = None
     dedup_ttl: ClassVar[float | None] = None
+    throws: ClassVar[tuple[type[BaseException], ...]] = ()
     convert: ClassVar[bool] = True
     router: ClassVar[Router | None] = None
 
+    celery_base: type | None = None
+    """A Celery task class given as ``base=``. It wraps the task while a Celery app runs it."""
     injection: Injection | None = None
     """The task's injected parameters, if it has any; see `Middleware.injects`."""
 
@@ -326,6 +329,11 @@ class Task(Generic[P, R]):
         """Called by the app when the task is registered."""
         if not self.is_free_for(app):
             raise ConfigError(f"task {self.name!r} belongs to another app already")
+        if self.celery_base is not None:
+            raise ConfigError(
+                f"task {self.name!r}: base={self.celery_base.__name__} is a Celery class, which "
+                "needs a Celery app. Derive it from taskmq.Task"
+            )
         self.find_injected(app)
         self._app = app
         if self.policy.router is not None:

@@ -4,14 +4,16 @@ import base64
 import bz2
 import dataclasses
 import datetime
+import inspect
 import json
+import pickle
 from unittest import mock
 
 import pytest
 import redis
 
 import taskmq
-from celery import Celery, _state
+from celery import Celery, Task, _state
 from celery.exceptions import MaxRetriesExceededError
 from celery.result import EagerResult
 from taskmq import ConfigError, JobState, RemoteError, Retry
@@ -208,3 +210,54 @@ def test_compression_applies_to_celerys_messages(redis_url):
         messages = [json.loads(each) for each in client.lrange("celery", 0, -1)]
     assert [each["headers"]["compression"] for each in messages] == ["application/x-bz2"] * 2
     assert json.loads(bz2.decompress(base64.b64decode(messages[0]["body"])))[0] == ["a"]
+
+
+class ForUser(Task):
+    queue = "users"
+
+    def apply_async(self, args=None, kwargs=None, **options):
+        return super().apply_async(args, {**(kwargs or {}), "user_id": 7}, **options)
+
+    def __call__(self, *args, user_id=None, **kwargs):
+        self.user = user_id
+        return super().__call__(*args, **kwargs)
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+def test_a_celery_base_class_wraps_a_native_task(app, is_shared):
+    decorator = taskmq.task if is_shared else app.engine.task
+
+    @decorator(base=ForUser, bind=True, name=f"based.{is_shared}")
+    def move(self, point: Point, **extra):
+        return point.x, self.user, extra
+
+    assert move.delay(Point(1)).get() == move.submit(Point(1)).get() == (1, 7, {})
+    assert move(Point(2), user_id=8) == (2, 8, {})
+    assert isinstance(move, ForUser)
+    assert isinstance(move, taskmq.Task)
+    assert app.tasks[move.name].queue == "users"
+    assert list(inspect.signature(move.run).parameters) == ["point", "extra"]
+
+
+def test_a_native_app_refuses_a_celery_base_class():
+    with pytest.raises(ConfigError, match="base=ForUser is a Celery class"):
+        taskmq.App().task(base=ForUser)(lambda: None)
+
+
+def test_a_native_task_is_pickled_by_name(app):
+    @app.engine.task(name="pickled.add")
+    def add(x, y):
+        return x + y
+
+    assert pickle.loads(pickle.dumps(add))(1, 2) == 3  # noqa: S301  # our own bytes
+    assert add.__module__ == __name__
+
+
+def test_expected_errors_are_logged_as_celery_logs_them(app, caplog):
+    @app.engine.task(throws=(KeyError,), name="expected.fail")
+    def fail():
+        raise KeyError
+
+    with caplog.at_level("INFO"):
+        assert fail.delay().failed()
+    assert [each.levelname for each in caplog.records if "KeyError" in each.message] == ["INFO"]

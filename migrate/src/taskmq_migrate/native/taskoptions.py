@@ -12,7 +12,7 @@ from taskmq_migrate.pythonfile import PythonFile
 
 __all__ = ["DROPPED", "NATIVE", "RENAMED", "SAME", "decorator_options"]
 
-SAME = frozenset({"name", "bind", "queue", "expires"})
+SAME = frozenset({"name", "bind", "queue", "expires", "throws"})
 NATIVE = frozenset(
     {"ack", "convert", "hard_timeout", "rate_scope", "retry", "store_result", "timeout"}
     | {"max_deliveries"}
@@ -25,7 +25,6 @@ DROPPED = frozenset(
         "shared",
         "store_errors_even_if_ignored",
         "task_track_started",  # A setting; as an option it has no effect in Celery either.
-        "throws",
         "track_started",
         "trail",
     }

@@ -11,16 +11,17 @@ from taskmq_migrate.engine import Finding
 from taskmq_migrate.facts import UNKNOWN, Facts
 from taskmq_migrate.model import Status
 from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
+from taskmq_migrate.native.taskattributes import OF_NATIVE
 
 from .hints import Hints
 from .plan import PlannedTask, TaskState
 from .survey import Definition, Survey
-from .uses import CALLED, PASSED, Use
+from .uses import CALLED, PASSED, REQUEST_ID, STORED, Use
 
 __all__ = ["STAYS", "Decisions", "decide"]
 
 RULE = "TMQ122"
-NATIVE = frozenset({"delay", "name", "__name__", "__doc__", "submit", "call", "adelay"})
+NATIVE = frozenset({"delay", "name", "__name__", "__doc__", "submit", "call", "adelay", REQUEST_ID})
 """Attributes that a native task has in every app."""
 FORWARDED = frozenset(
     {"apply_async", "apply", "s", "si", "subtask", "map", "starmap", "chunks", "run"}
@@ -75,7 +76,7 @@ def decide(surveys: Sequence[Survey], hints: Hints, facts: Facts) -> Decisions:
                     state, reason = TaskState.BLOCKED, first
                     decisions.blockers.append(_marker(each.path, task.line, STAYS + reason))
             decisions.tasks.append(PlannedTask(each.path, task.line, task.name, state, reason))
-            if keeps_calls or any(use.replaced for use in own):
+            if keeps_calls or task.base_members is not None or any(use.replaced for use in own):
                 decisions.kept_calls.add(task.name)
             if task.sends_itself or any(use.is_indirect for use in own):
                 decisions.sent_indirectly.add(task.name)
@@ -115,12 +116,16 @@ def _use_reasons(
     task: Definition, uses: Sequence[Use], has_app: bool, hints: Hints
 ) -> Iterator[str]:
     """The uses that would fail if the task were native inside the Celery app."""
+    inherited = (task.base_members or frozenset()) - OF_NATIVE
+    known = NATIVE | FORWARDED | DIRECT | {STORED} | {n for n in inherited if not n.startswith("_")}
     for use in uses:
         name = use.attribute
         if name == PASSED:
             if not use.replaced:
                 yield f"{use.path} passes it on as a value, so its uses cannot be followed"
-        elif name not in NATIVE | FORWARDED | DIRECT or (use.replaced and name in RETRY_SETTINGS):
+        elif name == STORED and hints.inspects_tasks:
+            yield f"{use.path} stores it, and {hints.inspects_tasks} may need Celery's task object"
+        elif name not in known or (use.replaced and name in RETRY_SETTINGS):
             yield f"{use.path} {'replaces' if use.replaced else 'uses'} its attribute {name}"
         elif not has_app and _needs_default_app(task, use, hints):
             yield f"{use.path} needs a Celery app for it, and the project creates none"
@@ -143,7 +148,7 @@ def _last_step_blockers(task: Definition, uses: Sequence[Use]) -> Iterator[Findi
             message = f"{short}.{name} is replaced here; a native task has delay() and submit()"
         elif use.replaced and name == PASSED and is_sent_with_options:
             message = f"{short} may be mocked here, and its callers will use other methods"
-        elif not use.replaced and name == PASSED:
+        elif not use.replaced and name in (PASSED, STORED):
             message = f"{short} is passed on as a value; pass {short}.delay or {short}.name"
         elif use.is_indirect and name in FORWARDED - DIRECT:
             message = f"{short} is passed to code that uses its {name}, which needs Celery"

@@ -8,11 +8,14 @@ from dataclasses import dataclass, replace
 
 import libcst as cst
 
+from taskmq_migrate.arguments import Arguments
 from taskmq_migrate.document import Document
 from taskmq_migrate.engine import drops_directive, is_unsafe
 from taskmq_migrate.model import Action, Site, Span, Stage
 from taskmq_migrate.names import dotted
 from taskmq_migrate.native.bodies import is_task_function, uses_of_self
+from taskmq_migrate.native.helpers import self_as_value
+from taskmq_migrate.native.taskclasses import members_of
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import AnyRule
 
@@ -36,6 +39,8 @@ class Definition:
     uses_request: bool
     retries: bool
     sends_itself: bool
+    base_members: frozenset[str] | None
+    """What its ``base=`` class defines; None if it has no such option."""
 
 
 @dataclass(frozen=True)
@@ -83,6 +88,7 @@ def survey(
     if functions:
         sites = [(rule, site) for rule in rules for site in rule.sites(file)]  # type: ignore[arg-type]  # Python rules
     asked = [(owner, node.attr.value) for owner, node in uses_of_self(file)] if functions else []
+    passing = {owner for owner, _ in self_as_value(file)} if functions else set()
     definitions = []
     for function in functions:
         span = extent(file, function)
@@ -96,15 +102,18 @@ def survey(
                 line=file.position(span.start)[0],
                 state=state,
                 reason=reason,
-                uses_request=bool(own & {"request", "retry", "update_state"}),
+                uses_request=bool(own & {"request", "retry", "update_state"})
+                or function in passing,
                 retries="retry" in own or "retr" in options.partition("def ")[0],
                 sends_itself=bool(own & {"call", "delay", "submit"}),
+                base_members=members_of(file, function) if _has_base(function) else None,
             )
         )
     apps = [
         call
         for call in file.nodes(cst.Call)
-        if dotted(call.func).endswith("Celery") and file.makes_app(call.func)
+        for maker in [call.func.value if isinstance(call.func, cst.Subscript) else call.func]
+        if dotted(maker).endswith("Celery") and file.makes_app(maker)
     ]
     return Survey(
         file.path,
@@ -118,6 +127,11 @@ def survey(
 def extent(file: PythonFile, function: cst.FunctionDef) -> Span:
     """A decorated function, with its decorators."""
     return Span(file.span(function.decorators[0]).start, file.span(function.body).end)
+
+
+def _has_base(function: cst.FunctionDef) -> bool:
+    call = function.decorators[0].decorator
+    return isinstance(call, cst.Call) and "base" in Arguments.of(call).keywords
 
 
 def _state(

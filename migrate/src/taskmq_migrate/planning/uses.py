@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -15,14 +15,19 @@ from taskmq_migrate.names import dotted, literal_text
 from taskmq_migrate.native.bodies import task_named
 from taskmq_migrate.native.flows import Use as Flow
 from taskmq_migrate.native.flows import call_with, uses_of, uses_of_variable
+from taskmq_migrate.native.helpers import callee_of, helper_attributes, parameter_for, self_as_value
 from taskmq_migrate.problems import Unreadable
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.textcoding import decode
 
-__all__ = ["CALLED", "PASSED", "Callees", "Use", "uses_in"]
+__all__ = ["CALLED", "PASSED", "REQUEST_ID", "STORED", "Callees", "Use", "uses_in"]
 
 CALLED, PASSED = "()", ""
 """`Use.attribute` of a direct call, and of a use as a value that cannot be followed."""
+STORED = "[]"
+"""`Use.attribute` of a task that the project keeps in a container or attribute, or returns."""
+REQUEST_ID = "request.id"
+CONTAINERS = (cst.Element, cst.DictElement, cst.Dict, cst.List, cst.Set, cst.Tuple)
 PATCHERS = ("patch.object", "setattr", "spy")
 CALLERS = ("functools.partial", "django.db.transaction.on_commit")
 """Functions that only call their first argument."""
@@ -57,7 +62,8 @@ class Callees:
     def parameter(self, file: PythonFile, argument: cst.Arg) -> tuple[PythonFile, cst.Name] | None:
         """The parameter that receives an argument, if the call is to a project's function."""
         call = cst.ensure_type(file.parent(argument), cst.Call)
-        names = file.names(call.func)
+        callee, arguments = callee_of(file, call)
+        names = file.names(callee)
         module_name, _, name = min(names).rpartition(".") if len(names) == 1 else ("", "", "")
         module = self._facts.module(module_name, file.path)
         module = module or self._index.module(module_name, file.path)
@@ -70,7 +76,7 @@ class Callees:
             return None
         if len(definitions) != 1 or not isinstance(definitions[0], cst.FunctionDef):
             return None
-        found = _receiver(definitions[0].params, call, argument)
+        found = parameter_for(definitions[0], arguments, argument)
         return None if found is None else (home, found.name)
 
     def _open(self, path: str) -> PythonFile:
@@ -97,6 +103,12 @@ def uses_in(file: PythonFile, names: frozenset[str], callees: Callees) -> Iterat
             continue
         for attribute, replaced in sorted(_indirect_uses(file, node, callees)):
             yield Use(task, file.path, line, attribute, replaced, is_indirect=True)
+    for function, own in self_as_value(file):
+        task = f"{file.resolver.module}.{function.name.value}"
+        line = file.position(file.span(own).start)[0]
+        converted = [each for each in helper_attributes(file) if each.attr.value == "update_state"]
+        for attribute, replaced in sorted(_indirect_uses(file, own, callees, converted)):
+            yield Use(task, file.path, line, attribute, replaced, is_indirect=True)
 
 
 def _is_reference(file: PythonFile, node: cst.CSTNode) -> bool:
@@ -112,10 +124,18 @@ def _direct_use(file: PythonFile, node: cst.CSTNode) -> tuple[str, bool] | None:
     """The attribute, and whether it is replaced; None if the task is used as a value."""
     parent = file.parent(node)
     if isinstance(parent, cst.Attribute):
+        field = file.parent(parent)
+        is_read = isinstance(field, cst.Attribute) and not isinstance(
+            file.parent(field), cst.AssignTarget
+        )
+        if is_read and field is not None and file.code(field).endswith(f".{REQUEST_ID}"):
+            return REQUEST_ID, False
         return parent.attr.value, isinstance(file.parent(parent), cst.AssignTarget)
     if isinstance(parent, cst.Call):
         return CALLED, False
     call = call_with(file, node)
+    if call is not None and call.args[0] is not parent and _patches_with(call, parent):
+        return CALLED, False
     if call is None or call.args[0] is not parent:
         return None
     if file.is_(call.func, *CALLERS):
@@ -127,22 +147,33 @@ def _direct_use(file: PythonFile, node: cst.CSTNode) -> tuple[str, bool] | None:
     return (attribute, False) if attribute and is_read else None
 
 
+def _patches_with(call: cst.Call, argument: cst.CSTNode | None) -> bool:
+    """Whether a test puts the task in the place of ``delay``, so that it runs at once."""
+    *target, last = call.args
+    name = literal_text(target[-1].value) or ""
+    is_patch = dotted(call.func).endswith(("patch", *PATCHERS))
+    return is_patch and last is argument and name.rpartition(".")[2] == "delay"
+
+
 def _indirect_uses(
-    file: PythonFile, node: cst.BaseExpression, callees: Callees
+    file: PythonFile,
+    node: cst.BaseExpression,
+    callees: Callees,
+    converted: Sequence[cst.Attribute] = (),
 ) -> set[tuple[str, bool]]:
-    """What `_direct_use` says about each place that a value reaches."""
+    """What `_direct_use` says about each place that a value reaches, except for the attributes
+    that a rule converts."""
     parent = file.parent(node)
     is_global = file.enclosing(node, cst.FunctionDef) is None and not isinstance(parent, cst.Arg)
-    # A signal's sender is not the native task, so `sender is task` would change.
-    is_compared = isinstance(parent, cst.Comparison | cst.ComparisonTarget)
-    if is_global or (is_compared and file.enclosing(node, cst.Assert) is None):
-        return {(PASSED, False)}
-    found: set[tuple[str, bool]] = set()
+    # Any module can read a global variable or a class attribute.
+    found: set[tuple[str, bool]] = {(STORED, False)} if is_global else set()
+    if isinstance(parent, cst.Comparison) and not _is_only_checked(file, node):
+        return {(STORED if _stays_in_project(file, node) else PASSED, False)}
     waiting = [(file, each) for each in uses_of(file, node)]
     seen: set[Flow] = set()
     while waiting:
         file, flow = waiting.pop()
-        if flow in seen or _is_only_checked(file, flow.node):
+        if flow in seen or file.parent(flow.node) in converted or _is_only_checked(file, flow.node):
             continue
         seen.add(flow)
         if flow.depth == 0 and (direct := _direct_use(file, flow.node)) is not None:
@@ -150,8 +181,21 @@ def _indirect_uses(
         elif flow.depth == 0 and (onward := _through_call(file, flow.node, callees)) is not None:
             waiting += onward
         else:
-            found.add((PASSED, False))
+            found.add((STORED if _stays_in_project(file, flow.node) else PASSED, False))
     return {each for each in found if each[0] not in SIGNATURE_ONLY}
+
+
+def _stays_in_project(file: PythonFile, node: cst.CSTNode) -> bool:
+    """Whether a value, or a container around it, is stored, returned, compared or given to a method
+    of the same object."""
+    holder = next(each for each in file.ancestors(node) if not isinstance(each, CONTAINERS))
+    if isinstance(holder, cst.Arg) and isinstance(call := file.parent(holder), cst.Call):
+        receiver, _, method = dotted(call.func).rpartition(".")
+        return receiver in ("self", "cls") or method == "parametrize"
+    if isinstance(holder, cst.Comparison | cst.ComparisonTarget):
+        # A signal's sender is not the native task, so `sender is task` would change.
+        return "celery.signals" not in file.text and "import signals" not in file.text
+    return isinstance(holder, cst.Assign | cst.AnnAssign | cst.Return | cst.Param | cst.Subscript)
 
 
 def _is_only_checked(file: PythonFile, node: cst.CSTNode) -> bool:
@@ -179,14 +223,3 @@ def _through_call(
         return [(file, each) for each in uses_of(file, call)]
     found = callees.parameter(file, argument)
     return None if found is None else [(found[0], each) for each in uses_of_variable(*found)]
-
-
-def _receiver(parameters: cst.Parameters, call: cst.Call, argument: cst.Arg) -> cst.Param | None:
-    if argument.keyword is not None:
-        named = (*parameters.params, *parameters.kwonly_params)
-        return next((each for each in named if each.name.value == argument.keyword.value), None)
-    position = list(call.args).index(argument)
-    positional = (*parameters.posonly_params, *parameters.params)
-    if position >= len(positional) or any(each.star for each in call.args[: position + 1]):
-        return None
-    return positional[position]

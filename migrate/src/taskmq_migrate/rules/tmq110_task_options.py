@@ -10,13 +10,15 @@ import libcst as cst
 from taskmq_migrate.arguments import Arguments, Parts, is_literal, number, operand
 from taskmq_migrate.model import Example, NewImport, Page, Site, Stage, Target
 from taskmq_migrate.names import literal_text
-from taskmq_migrate.native.bodies import is_engine_decorator, tasks_that_ask_for_retry
+from taskmq_migrate.native.bodies import is_engine_decorator, tasks_that_ask_for_retry, uses_of_self
 from taskmq_migrate.native.conversion import needs_convert_false
 from taskmq_migrate.native.layout import Option, with_options
 from taskmq_migrate.native.priorities import priority_of
 from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
 from taskmq_migrate.native.retrying import ceiling_in_body, check_own_retries, policy_of
-from taskmq_migrate.native.taskclasses import is_known_base, policy_options
+from taskmq_migrate.native.taskattributes import OF_NATIVE
+from taskmq_migrate.native.taskclasses import is_known_base, members_of, policy_options
+from taskmq_migrate.native.taskhooks import HOOKS
 from taskmq_migrate.native.taskoptions import DROPPED, NATIVE, RENAMED, SAME, decorator_options
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
@@ -27,11 +29,12 @@ __all__ = ["RULE"]
 WHY_NOT = {
     "base": "this class cannot be converted; a native task's base derives from taskmq.Task",
     "compression": 'write "zlib", "gzip", "bzip2" or "lzma"; a native task has no other method',
+    **dict.fromkeys(HOOKS, "make this function a method of a Task subclass, and pass it as base="),
     "exchange": "native tasks have no exchanges; use queue=",
     "routing_key": "native tasks have no routing keys; use queue=",
     "pydantic": "annotate the parameters; a native task converts arguments to their annotations",
 }
-WITH_APP = DROPPED - {"task_track_started", "trail"} | {"base", "serializer"}
+WITH_APP = DROPPED - {"task_track_started", "trail"} | {"serializer"}
 """Options that keep a task a Celery task until the app is converted."""
 COMPRESSIONS = ("zlib", "gzip", "bzip2", "lzma")
 COMPRESSION_ALIASES = {"bzip": "bzip2", "xz": "lzma"}
@@ -49,6 +52,7 @@ class TaskOptions(PythonRule):
     page = Page(
         why="A native task has one Retry policy in place of eight options. While the app is a "
         "Celery app, @app.task becomes @app.engine.task, and callers keep Celery's methods. "
+        "A base= class stays a Celery class until the last step, and keeps wrapping the task. "
         "convert=False is added where an annotation would change a value that Celery leaves alone.",
         risk="A task is converted as a whole or not at all.",
         examples=(
@@ -141,6 +145,8 @@ class TaskOptions(PythonRule):
             maker = (file.whole(name.value), ".engine.task")
         shown = with_options(file, where, maker, options)
         late = sorted(given.keys() & WITH_APP)
+        if "base" in given and not _can_keep_base(file, function, given, asks):
+            late.append("base")
         site = file.convert_at(
             where,
             f"its option {late[0]} needs the Celery app" if late else "a native task",
@@ -223,6 +229,20 @@ class TaskOptions(PythonRule):
             return []
         why = WHY_NOT.get(name, "a native task has no such option, or not with this value")
         raise Unclear(f"{name}: {why}")
+
+
+def _can_keep_base(
+    file: PythonFile, function: cst.FunctionDef, given: dict[str, cst.BaseExpression], asks: bool
+) -> bool:
+    """Whether the task can be native while its base is still a Celery class."""
+    if policy_options(file, given["base"]) and (asks or given.keys() & RETRY_OPTIONS):
+        return False
+    used = {node.attr.value for owner, node in uses_of_self(file) if owner is function}
+    # The native task answers these itself, and does not ask the base.
+    hidden = {
+        each for each in used - {"name", "retry"} if each.startswith("_") or each in OF_NATIVE
+    }
+    return hidden.isdisjoint(members_of(file, function))
 
 
 def _is_native_compression(value: cst.BaseExpression) -> bool:

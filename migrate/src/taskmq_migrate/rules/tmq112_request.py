@@ -9,9 +9,12 @@ from dataclasses import replace
 import libcst as cst
 
 from taskmq_migrate.arguments import Arguments, Parts, comma_separated
-from taskmq_migrate.model import Example, Page, Site, Stage, Target
+from taskmq_migrate.model import Example, NewImport, Page, Site, Stage, Target
 from taskmq_migrate.names import dotted, literal_text
 from taskmq_migrate.native.bodies import bound_parameter, tasks_that_ask_for_retry, uses_of_self
+from taskmq_migrate.native.flows import call_with
+from taskmq_migrate.native.helpers import callee_of, helper_attributes, self_as_value
+from taskmq_migrate.native.taskattributes import OF_CELERY, OF_NATIVE
 from taskmq_migrate.native.taskclasses import members_of
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
@@ -42,7 +45,9 @@ NATIVE = frozenset(
         "worker",
     }
 )
-OF_TASK = frozenset({"__class__", "__name__", "call", "delay", "name", "policy", "retry", "submit"})
+OF_TASK = frozenset(
+    {"__class__", "__name__", "call", "delay", "name", "policy", "retry", "submit"} | {"throws"}
+)
 CELERY_STATES = frozenset(
     {"PENDING", "RECEIVED", "STARTED", "SUCCESS", "FAILURE", "RETRY", "REVOKED"}
 )
@@ -106,10 +111,12 @@ class Request(PythonRule):
             name = node.attr.value
             if name == "request":
                 yield from self._request(file, node)
-            elif name in members_of(file, function):
+            elif name in members_of(file, function) or _is_projects_own(name):
                 continue
             elif _is_target(file, node):
                 yield file.mark_at(node, f"{name}: a native task's attributes are not assigned")
+            elif name == "app" and bound_parameter(file, function) is not None:
+                yield from _own_app(file, function, node)
             elif name == "update_state":
                 yield _progress(file, node)
             elif name == "max_retries" and _has_limit(file, function):
@@ -141,6 +148,9 @@ class Request(PythonRule):
             yield file.mark_at(field, f"{name}: the fields of a native request are read-only")
             return
         if FIELDS.get(name) == name or name in NATIVE:
+            return
+        if name == "called_directly":
+            yield _called_directly(file, request, field)
             return
         new = _renamed(file, field, name)
         if new is None:
@@ -187,6 +197,24 @@ class Request(PythonRule):
             imports=imports,
             released=released,
         )
+
+
+def _called_directly(file: PythonFile, request: cst.Attribute, field: cst.Attribute) -> Site:
+    """A direct call has no job, and so no id."""
+    where: cst.CSTNode = field
+    test, around = ".id is None", file.parent(field)
+    if isinstance(around, cst.UnaryOperation) and isinstance(around.operator, cst.Not):
+        where, test = around, ".id is not None"
+    loose = cst.If | cst.IfExp | cst.BooleanOperation | cst.Arg | cst.Assign | cst.Return
+    parts: Parts = (file.span(request), test)
+    if not isinstance(file.parent(where), loose):
+        parts = ("(", *parts, ")")
+    return file.convert_at(where, "whether a job runs", file.replace(file.span(where), *parts))
+
+
+def _is_projects_own(name: str) -> bool:
+    """Whether an attribute is state or a method that the project added to its task."""
+    return not name.startswith("_") and name not in OF_CELERY | OF_NATIVE
 
 
 def _is_target(file: PythonFile, node: cst.CSTNode) -> bool:
@@ -238,19 +266,34 @@ def _progress(file: PythonFile, node: cst.Attribute) -> Site:
 
 
 def _passed_on(file: PythonFile) -> Iterator[Site]:
-    """Marks ``helper(self)`` in a bound task: the helper may use Celery's methods."""
-    bound = [bound_parameter(file, each) for each in file.nodes(cst.FunctionDef) if each.decorators]
-    parameters = {each for each in bound if each is not None}
-    names = {each.name.value for each in parameters}
-    for node in file.nodes(cst.Name) if names else ():
-        parent = file.parent(node)
-        if node.value not in names or isinstance(parent, cst.Attribute | cst.Param):
-            continue
-        is_keyword = isinstance(parent, cst.Arg) and parent.keyword is node
-        if not is_keyword and any(
-            each.node in parameters for each in file.resolver.assignments(node)
-        ):
+    """Marks ``library(self)`` in a bound task. The planner follows it into the project's functions,
+    whose progress reports are converted in the last step."""
+    for _, node in self_as_value(file):
+        call = call_with(file, node)
+        names = file.names(callee_of(file, call)[0]) if call is not None else ()
+        if not any(file.facts.module(each.rpartition(".")[0], file.path) for each in names):
             yield file.mark_at(node, f"{node.value} is passed on, so its uses cannot be followed")
+    for attribute in helper_attributes(file):
+        if attribute.attr.value == "update_state":
+            yield replace(_progress(file, attribute), stage=Stage.APP)
+
+
+def _own_app(file: PythonFile, function: cst.FunctionDef, node: cst.Attribute) -> Iterator[Site]:
+    """``self.app`` becomes the Celery app by its name. TMQ118 then sees how it is used."""
+    decorator = function.decorators[0].decorator
+    maker = decorator.func if isinstance(decorator, cst.Call) else decorator
+    if not file.is_task_decorator(maker):
+        return  # A native task already.
+    imports: tuple[NewImport, ...] = ()
+    if isinstance(maker, cst.Attribute) and file.is_app(maker.value):
+        text = dotted(maker.value)
+        bindings = (file.resolver.scope(node) or file.global_scope)[text.partition(".")[0]]
+        if not text or any(each.scope.kind != "global" for each in bindings):
+            yield file.mark_at(node, f"app: {WHY_NOT['app']}")
+            return
+    else:
+        text, imports = file.import_as("celery.current_app", node)
+    yield file.convert_at(node, "the app", file.replace(file.span(node), text), imports=imports)
 
 
 def _is_current(file: PythonFile, node: cst.BaseExpression) -> bool:

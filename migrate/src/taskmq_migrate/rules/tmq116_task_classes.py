@@ -50,7 +50,6 @@ CELERY_ONLY = frozenset(
         "apply_async_on_commit",
         "backend",
         "bind",
-        "compression",
         "delay_on_commit",
         "exchange",
         "on_replace",
@@ -64,6 +63,7 @@ CELERY_ONLY = frozenset(
         "start_strategy",
         "signature_from_request",
         "subtask",
+        "typing",
     }
 )
 NATIVE_ONLY = frozenset({"body", "call", "check", "flow", "function", "hooks", "policy", "submit"})
@@ -243,7 +243,9 @@ class TaskClasses(PythonRule):
         )
 
 
-_AS_IT_IS = frozenset({("acks_late", "True"), ("ignore_result", "False"), ("rate_limit", "None")})
+_AS_IT_IS = frozenset(
+    {("acks_late", "True"), ("typing", "True"), ("ignore_result", "False"), ("rate_limit", "None")}
+)
 
 
 def _bound(line: cst.SimpleStatementLine) -> tuple[str, cst.BaseExpression | None]:
@@ -264,6 +266,10 @@ def _check_member(file: PythonFile, node: cst.ClassDef, name: str) -> None:
         return
     if name in CELERY_ONLY:
         raise Unclear(f"{name}: taskmq.Task does not use this; remove it or set it on the tasks")
+    if name in HOOKS:
+        raise Unclear(
+            f"{name}: write this hook as a method, so that its arguments can be converted"
+        )
     if name in NATIVE_ONLY:
         raise Unclear(f"{name}: taskmq.Task has its own member of this name; rename yours")
 

@@ -114,6 +114,10 @@ def task_of(
     kind: type[FunctionTask[..., Any]]
     options = _serializer_as_codec(options)
     kind = CoroutineTask if inspect.iscoroutinefunction(function) else FunctionTask
+    if base is not None and _is_celery_class(base):
+        made = kind(function, name=name, policy=_policy(options), bind=bind)
+        made.celery_base = base
+        return made
     if base is not None:
         _check(base, function)
         options = {each: getattr(base, each) for each in POLICY} | options
@@ -133,6 +137,10 @@ def apply_default_base(task: Task[..., Any], base: TaskBase | None) -> None:
     task.__class__ = kind
     task.body = task.function if base is None or base.run is Task.run else task.run
     vars(task).pop("hooks", None)
+
+
+def _is_celery_class(base: object) -> bool:
+    return isinstance(base, type) and not issubclass(base, Task) and hasattr(base, "apply_async")
 
 
 def _check(base: TaskBase, function: Callable[..., Any]) -> None:

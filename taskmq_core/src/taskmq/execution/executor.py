@@ -503,6 +503,7 @@ class Executor:
                 error=settlement.failure.message,
                 will_retry=isinstance(settlement, RetryLater),
                 traceback=settlement.failure.traceback,
+                expected=settlement.failure.expected,
             )
             if isinstance(settlement, RetryLater):
                 visible = self._clock.now() + settlement.delay

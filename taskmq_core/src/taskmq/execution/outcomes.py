@@ -10,6 +10,8 @@ import math
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
+from msgspec.structs import replace
+
 from taskmq.call import Call, Extension, Replacement
 from taskmq.client.capability_checks import check_dynamic_workflows, check_jobs
 from taskmq.codec import Payload
@@ -206,6 +208,8 @@ class OutcomeResolver:
     ) -> Settlement:
         policy = _retry_of(task, envelope)
         failure = describe(error)
+        if isinstance(error, task.policy.throws):
+            failure = replace(failure, expected=True)
         delay = policy.delay_after(delivery.attempt, error) if policy else None
         if delay is None or envelope.ack == "on_completion":
             call_hook(task, "on_failure", context, error)

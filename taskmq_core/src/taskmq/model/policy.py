@@ -35,7 +35,8 @@ class TaskPolicy:
     deadline in seconds; the processes pool interrupts the task at it, and kills its process at
     ``hard_timeout``. ``max_deliveries`` is how many lost workers make a job a dead letter.
     ``retry="default"`` means ``Retry()``. ``compression`` (``"zlib"``, ``"gzip"``, ``"bzip2"`` or
-    ``"lzma"``) compresses the stored arguments.
+    ``"lzma"``) compresses the stored arguments. ``throws`` are expected errors: they fail the job
+    like any other, but are logged as INFO, without a traceback.
 
     ``rate_limit`` (``"100/m"`` or a `Rate`) limits starts and ``concurrency_limit`` limits running
     jobs, across all workers, per task or per key. With ``rate_scope="worker"`` each worker enforces
@@ -71,6 +72,7 @@ class TaskPolicy:
     fair_key: str | None = None
     dedup: str | None = None
     dedup_ttl: float | None = None
+    throws: tuple[type[BaseException], ...] = ()
     convert: bool = True
     router: Router | None = field(default=None, hash=False)
 
@@ -78,6 +80,7 @@ class TaskPolicy:
         given: object = self.retry
         if given == "default":
             object.__setattr__(self, "retry", DEFAULT_RETRY)
+        object.__setattr__(self, "throws", _exception_classes(self.throws))
         for name, check in _CHECKS.items():
             check(name, getattr(self, name))
         limits_in_order(self.timeout, self.hard_timeout)
@@ -85,6 +88,13 @@ class TaskPolicy:
             raise ConfigError("rate_key needs a rate_limit, such as rate_limit='100/m'")
         if self.rate_key is not None and self.rate_scope == "worker":
             raise ConfigError("rate_key needs rate_scope='fleet': a worker limits only whole tasks")
+
+
+def _exception_classes(value: object) -> tuple[type[BaseException], ...]:
+    classes = tuple(value) if isinstance(value, tuple | list) else (value,)
+    if not all(isinstance(each, type) and issubclass(each, BaseException) for each in classes):
+        raise ConfigError(f"throws must be a tuple of exception classes, got {value!r}")
+    return classes
 
 
 def _retry(name: str, value: object) -> None:

@@ -93,7 +93,7 @@ class EngineApp(App):
         """As with ``@app.task``, every Celery app that is finalized later can run the task too."""
         if self.tasks.find(getattr(task, "name", "")) is task:
             return task
-        registered = super().register(task)
+        registered = self._register_natively(task)
         add_celery_methods(registered)
         app = self.celery_app
         connect_on_app_finalize(partial(register_counterpart, task=registered))
@@ -102,6 +102,16 @@ class EngineApp(App):
         else:
             app._pending.append(PromiseProxy(register_counterpart, (app, registered)))
         return registered
+
+    def _register_natively(self, task: Any) -> Any:
+        """`Task.bind` refuses a Celery base class, which only the counterpart can have."""
+        if not isinstance(task, Task) or task.celery_base is None:
+            return super().register(task)
+        base, task.celery_base = task.celery_base, None
+        try:
+            return super().register(task)
+        finally:
+            task.celery_base = base
 
     def schedule(self, *schedules: Schedule, default_tz: str = "UTC") -> None:
         """Add native schedules to ``beat_schedule``."""

@@ -16,6 +16,8 @@ from .results import CeleryResult
 
 __all__ = ["CeleryMethods", "add_celery_methods"]
 
+_set_class = vars(object)["__class__"].__set__
+
 
 class CeleryMethods(Task[..., Any]):
     """Mixed into a native task while a Celery app runs it.
@@ -29,6 +31,13 @@ class CeleryMethods(Task[..., Any]):
     _native_class: type[Task[..., Any]]
     _forwarded: frozenset[str] = frozenset()
     """The attributes that were set on the counterpart through this task."""
+
+    @property  # type: ignore[misc]  # `_set_class` changes the real class
+    def __class__(self) -> type:
+        """For ``isinstance(task, celery.Task)``. ``type(task)`` is still the native class."""
+        app = self._celery_app()
+        kind: type = type(self._counterpart()) if app.finalized else self.celery_base or app.Task
+        return kind
 
     @property
     def app(self) -> App:
@@ -72,8 +81,13 @@ class CeleryMethods(Task[..., Any]):
 
     def bind(self, app: App) -> None:
         """A native app takes the task, which is then an ordinary native task again."""
-        object.__setattr__(self, "__class__", self._native_class)
+        _set_class(self, self._native_class)
         self.bind(app)
+
+    def __reduce__(self) -> str | tuple[Any, ...]:
+        """By name, as Celery pickles a task, so that a process pool can call it."""
+        reduced: tuple[Any, ...] = self._counterpart().__reduce__()
+        return reduced
 
     def __getattr__(self, name: str) -> Any:
         if name.startswith("_"):
@@ -81,7 +95,9 @@ class CeleryMethods(Task[..., Any]):
         return getattr(self._counterpart(), name)
 
     def __setattr__(self, name: str, value: Any) -> None:
-        if self._is_celerys(name):
+        if name == "__class__":
+            _set_class(self, value)
+        elif self._is_celerys(name):
             setattr(self._counterpart(), name, value)
             # `mock.patch` restores an outer patch only if it finds that in the target's __dict__.
             vars(self)[name] = value
@@ -121,7 +137,10 @@ def add_celery_methods(task: Task[..., Any]) -> None:
     if not isinstance(task, CeleryMethods):
         _ = task.body, task.function  # Cached now: from here on, `run` is the counterpart's.
         kind: type = type(task)
-        task.__class__ = _mixed(kind)
+        if (function := vars(task).get("__wrapped__")) is not None:
+            qualified = getattr(function, "__qualname__", task.name)
+            vars(task).update(__module__=function.__module__, __qualname__=qualified)
+        _set_class(task, _mixed(kind))
 
 
 @cache

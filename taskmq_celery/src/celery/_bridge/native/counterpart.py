@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
@@ -26,11 +27,13 @@ def register_counterpart(app: Celery, task: Task[..., Any]) -> Any:
     """Register the counterpart of ``task`` in a Celery app. An existing task of that name is
     kept."""
     options = task_options(app, task.policy)
+    base = task.celery_base or app.Task
     if task.converter is not None or policy_needs_store(task.policy):
         # Only where it is needed: an overridden apply_async makes canvases advance step by step.
-        options["apply_async"] = _apply_async(app.Task, task)
+        options["apply_async"] = _apply_async(base, task)
     options["__header__"] = staticmethod(lambda *args, **kwargs: task.check(args, kwargs))
-    return app._task_from_fun(_body(task), name=task.name, bind=True, native=task, **options)
+    options |= {"name": task.name, "base": base, "bind": True, "native": task}
+    return app._task_from_fun(_body(task), **options)
 
 
 def _body(task: Task[..., Any]) -> Callable[..., Any]:
@@ -43,6 +46,9 @@ def _body(task: Task[..., Any]) -> Callable[..., Any]:
     run.__name__ = getattr(described, "__name__", task.name)
     run.__qualname__ = getattr(described, "__qualname__", task.name)
     run.__module__, run.__doc__ = described.__module__, described.__doc__
+    # Base classes build lock keys and the like from the signature of `run`.
+    own = inspect.Parameter("_celery_task", inspect.Parameter.POSITIONAL_ONLY)
+    vars(run)["__signature__"] = inspect.Signature([own, *task.call_signature.parameters.values()])
     return run
 
 
@@ -54,6 +60,10 @@ def _apply_async(base: Any, task: Task[..., Any]) -> Callable[..., Any]:
         if policy_needs_store(task.policy) and not self.app.conf.task_always_eager:
             chosen = native_options(self.app, task.name, {**options, "task_id": task_id})
             return self.AsyncResult(task.call(*args, **kwargs).options(**chosen).submit().id)
-        return base.apply_async(self, *encode_arguments(task, args, kwargs), task_id, **options)
+        if (
+            task_id is not None
+        ):  # By keyword: an override may take only args and kwargs by position.
+            options["task_id"] = task_id
+        return base.apply_async(self, *encode_arguments(task, args, kwargs), **options)
 
     return apply_async

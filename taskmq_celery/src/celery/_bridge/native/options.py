@@ -46,6 +46,7 @@ def task_options(app: Celery, policy: TaskPolicy) -> dict[str, Any]:
         "soft_time_limit": policy.timeout,
         "time_limit": policy.hard_timeout,
         "expires": policy.expires,
+        "throws": policy.throws or None,
         "compression": policy.compression,
         "acks_late": False if policy.ack == "on_receipt" else None,
         "ignore_result": None if policy.store_result is None else not policy.store_result,

@@ -1,0 +1,32 @@
+"""The attribute names of both task classes. Any other name on a task is the project's own."""
+
+__all__ = ["OF_CELERY", "OF_NATIVE"]
+
+OF_CELERY = frozenset(
+    """
+    AsyncResult MaxRetriesExceededError OperationalError Request Strategy _app _as_sent _backend
+    _default_request _dump_pydantic_arguments _exec_options _get_app _get_exec_options _get_request
+    _orig_run abstract acks_late acks_on_failure acks_on_failure_or_timeout acks_on_timeout
+    add_around add_to_chord add_trail after_return annotate app apply apply_async
+    apply_async_on_commit autoretry_for backend before_start bind chunks compression
+    default_retry_delay delay delay_on_commit delivery_mode dont_autoretry_for exchange expires
+    from_config ignore_result immediate mandatory map max_retries name on_bound on_failure
+    on_replace on_retry on_success override_max_retries pop_request priority push_request pydantic
+    queue rate_limit reject_on_worker_lost replace request request_stack resultrepr_maxsize retry
+    retry_backoff retry_backoff_max retry_jitter retry_kwargs retry_on_worker_lost routing_key run
+    s send_event send_events serializer shadow_name si signature signature_from_request
+    soft_time_limit starmap start_strategy store_eager_result store_errors_even_if_ignored subtask
+    subtask_from_request throws time_limit track_started trail typing update_state
+    """.split()  # noqa: SIM905  # one name a line would be hard to scan
+)
+OF_NATIVE = frozenset(
+    """
+    ack adelay after_return app asubmit asubmit_many before_start bind body call call_signature
+    celery_base check codec compression concurrency_key concurrency_limit convert converter
+    declared_signature dedup dedup_ttl delay expires fair_key find_injected flow function
+    hard_timeout has_app hooks injection is_async is_free_for max_deliveries name on_failure
+    on_lost on_retry on_success partial policy priority queue rate_key rate_limit rate_scope
+    request result_check result_ttl result_type retry router run shares_context signature
+    store_result submit submit_call submit_many throws timeout type_check unbind
+    """.split()  # noqa: SIM905  # one name a line would be hard to scan
+)
