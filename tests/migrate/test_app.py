@@ -79,7 +79,8 @@ def test_routes_become_a_router():
     [
         'app.conf.task_serializer = "pickle"',
         'app.conf.broker_url = "amqp://host"',
-        'app.conf.result_backend = "django-db"',
+        'app.conf.result_backend = "django-cache"',
+        'app.conf.update(result_backend="django-db", result_extended=True)',
         'app.conf.beat_scheduler = "redbeat.RedBeatScheduler"',
         "app.conf.task_routes = [route]",
         "app.conf.enable_utc = False",
@@ -137,7 +138,7 @@ def test_an_unknown_use_of_the_app_is_marked(lines):
         "from kombu import Queue\n",
         "import celery\n\ncelery.bugreport()\n",
         "from sentry_sdk.integrations.celery import CeleryIntegration\n",
-        'INSTALLED_APPS = ["django_celery_beat"]\n',
+        'INSTALLED_APPS = ["djcelery_email"]\n',
         'patch("celery.app.task.Task.retry")\n',
     ],
 )

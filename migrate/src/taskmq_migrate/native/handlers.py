@@ -27,7 +27,7 @@ ATTRIBUTES = {
 }
 """The attributes of a task and of a request that are the same natively."""
 PROTOCOL_HEADERS = frozenset(
-    {"argsrepr", "eta", "expires", "group", "group_index", "ignore_result", "kwargsrepr", "lang"}
+    {"eta", "expires", "group", "group_index", "ignore_result", "lang"}
     | {"origin", "parent_id", "retries", "root_id", "shadow", "stamps", "timelimit"}
 )
 
@@ -62,8 +62,9 @@ def _check(file: PythonFile, signal: str, argument: str, uses: list[Use]) -> Non
             raise Unclear(f"{argument} has no native counterpart")
         if argument == "headers" and signal in PUBLISHING:
             item = _item(file, use)
-            if item is None or item[0] in PROTOCOL_HEADERS:
-                raise Unclear("headers has only id, task and the job's own headers")
+            key = _tested_key(file, use) if item is None else item[0]
+            if key is None or key in PROTOCOL_HEADERS:
+                raise Unclear("headers has only id, task, argsrepr, kwargsrepr and the job's own")
         elif argument in ATTRIBUTES and not isinstance(parent, cst.Comparison):
             if (
                 not isinstance(parent, cst.Attribute)
@@ -72,6 +73,15 @@ def _check(file: PythonFile, signal: str, argument: str, uses: list[Use]) -> Non
                 raise Unclear(f"{argument} has other attributes natively")
             if parent.attr.value == "request":
                 _check(file, signal, "request", uses_of(file, parent))
+
+
+def _tested_key(file: PythonFile, use: Use) -> str | None:
+    """The key of ``"key" in mapping``."""
+    target = file.parent(use.node)
+    if isinstance(target, cst.ComparisonTarget) and isinstance(target.operator, cst.In | cst.NotIn):
+        comparison = file.parent(target)
+        return literal_text(comparison.left) if isinstance(comparison, cst.Comparison) else None
+    return None
 
 
 def _item(file: PythonFile, use: Use) -> tuple[str, cst.BaseExpression] | None:

@@ -15,6 +15,7 @@ from taskmq_migrate.model import Edit
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.shellwords import GLOBAL_WITH_VALUE, PROGRAM_NAME
 
+from .djangoapps import DATABASE_SCHEDULERS
 from .settings import literal
 from .sources import all_values
 
@@ -224,7 +225,9 @@ def _option(
 ) -> None:
     if option.name == "--pidfile" and option.value:
         made.assumption = "taskmq writes no pid file"
-    if option.name in DROPPED.get(program, ()) or option.name == "--pidfile":
+    is_scheduler = option.name == "--scheduler" or (program, option.name) == ("beat", "-S")
+    is_installed_app = is_scheduler and option.value in DATABASE_SCHEDULERS  # TMQ185
+    if option.name in DROPPED.get(program, ()) or option.name == "--pidfile" or is_installed_app:
         for each in range(option.first, option.last + 1):
             _drop(file, command, each, made)
         return

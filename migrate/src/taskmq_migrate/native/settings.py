@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from taskmq_migrate.facts import Facts
 from taskmq_migrate.problems import Unclear
 
+from .djangoapps import DATABASE_SCHEDULERS
+
 __all__ = [
     "DEFAULT",
     "NOT_IN_CONFIG",
@@ -99,7 +101,11 @@ HARMLESS = frozenset(
 JSON = ("json", "application/json")
 ONLY_AS: dict[str, tuple[object, ...]] = {
     "accept_content": JSON,
-    "beat_scheduler": ("celery.beat:PersistentScheduler", "celery.beat.PersistentScheduler"),
+    "beat_scheduler": (
+        "celery.beat:PersistentScheduler",
+        "celery.beat.PersistentScheduler",
+        *DATABASE_SCHEDULERS,
+    ),
     "broker_transport_options": ("visibility_timeout",),
     "event_serializer": JSON,
     "result_accept_content": JSON,
@@ -114,7 +120,7 @@ ONLY_AS: dict[str, tuple[object, ...]] = {
 ONLY_JSON = "taskmq sends JSON; switch to json, and use app.register_codec for other types"
 WHY_NOT = {
     **{name: ONLY_JSON for name, values in ONLY_AS.items() if values is JSON},
-    "beat_scheduler": "taskmq has its own scheduler; move the entries to app.schedule(...)",
+    "beat_scheduler": "taskmq has its own scheduler; use app.schedule(...) or PeriodicTask rows",
     "broker_transport_options": "put the store's options into its URL",
     "broker_use_ssl": "use a rediss:// URL with the TLS options in it",
     "task_acks_late": 'remove it, and give ack="on_receipt" to tasks that must not run twice',
@@ -171,11 +177,22 @@ def check(name: str, setting: Setting) -> None:
         raise Unclear(f"{name}: {why}")
     for value in setting.values if name == "result_backend" else ():
         for scheme, package in BACKEND.findall(value):
-            if scheme not in BACKENDS and not scheme.startswith("db+"):
+            if scheme not in BACKENDS and not scheme.startswith("db+") and package != "django-db":
                 raise Unclear(
                     f"result_backend: taskmq keeps results in its own store, not in "
                     f"{scheme or package}; read them with app.result(id), then remove the setting"
                 )
+
+
+def _check_result_rows(settings: dict[str, Setting]) -> None:
+    """The app that writes ``TaskResult`` rows reads its options from Django's settings."""
+    backend = settings.get("result_backend")
+    if backend is None or not any("django-db" in each for each in backend.values):
+        return
+    for name in ("result_extended", "task_store_eager_result", "task_track_started"):
+        key = f"CELERY_{name.upper()}"
+        if name in settings and key not in settings[name].code:
+            raise Unclear(f"{name}: TaskResult rows follow {key}; move it to Django's settings")
 
 
 def _is_allowed(name: str, code: str) -> bool:
@@ -229,6 +246,7 @@ def config_arguments(settings: dict[str, Setting], os: str, zone: str = "") -> d
     zone that applies if no setting names one. Raises `Unclear`."""
     for name, setting in settings.items():
         check(name, setting)
+    _check_result_rows(settings)
     backend = _overridden("CELERY_RESULT_BACKEND", settings.get("result_backend"), os)
     found = {
         "transport": _transport(settings, os),

@@ -11,6 +11,7 @@ from taskmq_migrate.document import Document
 from taskmq_migrate.model import Example, Kind, Page, Safety, Site, Target
 from taskmq_migrate.names import dotted
 from taskmq_migrate.native.annotations import annotation_type
+from taskmq_migrate.native.djangoapps import is_label
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import TextRule
 from taskmq_migrate.settingfacts import key_of
@@ -92,8 +93,8 @@ HINTS = (
     ("celery.utils", "use the standard library"),
     ("kombu.Connection", "use app.check_connection() and app.queue_length(queue)"),
     ("billiard", "use multiprocessing"),
-    ("django_celery_beat", "move its schedules to app.schedule(...), then remove it"),
-    ("django_celery_results", "read results with app.result(id), then remove it"),
+    ("django_celery_beat", "only its models and admin have counterparts (TMQ185)"),
+    ("django_celery_results", "only its models and admin have counterparts (TMQ185)"),
     ("flower", "run the dashboard with `taskmq web`, then remove it"),
 )
 
@@ -204,7 +205,7 @@ def _left(
 def _strings(file: PythonFile) -> Iterator[Site]:
     for node in file.nodes(cst.SimpleString):
         text = node.raw_value
-        is_name = FOREIGN.fullmatch(text) and not NOT_CODE.fullmatch(text)
+        is_name = FOREIGN.fullmatch(text) and not NOT_CODE.fullmatch(text) and not is_label(text)
         if is_name and _is_foreign(file, text) and not _is_plain_text(file, node):
             yield file.mark_at(node, _message([text]))
 
