@@ -107,6 +107,11 @@ def test_a_patch_that_raises_is_converted(method, tmp_path):
     passes(run.files, tmp_path)
 
 
+def test_a_patch_that_was_moved_by_hand_blocks_nothing():
+    tests = TESTS.replace("send.apply_async", "send.submit_call")
+    assert convert(project("send.delay(1)", tests)).result.plan.finished
+
+
 def test_a_patch_in_a_module_with_the_name_of_its_task_blocks_nothing():
     files = project("send.delay(1)", 'from unittest.mock import patch\n\npatch("send.os.getpid")\n')
     files["send.py"] = "import os\n" + files.pop("jobs.py")

@@ -21,7 +21,9 @@ from .uses import CALLED, PASSED, REQUEST_ID, STORED, Use
 __all__ = ["STAYS", "Decisions", "decide"]
 
 RULE = "TMQ122"
-NATIVE = frozenset({"delay", "name", "__name__", "__doc__", "submit", "call", "adelay", REQUEST_ID})
+NATIVE = frozenset(
+    {"delay", "name", "__name__", "__doc__", "submit", "submit_call", "call", "adelay", REQUEST_ID}
+)
 """Attributes that a native task has in every app."""
 FORWARDED = frozenset(
     {"apply_async", "apply", "s", "si", "subtask", "map", "starmap", "chunks", "run"}
@@ -36,6 +38,12 @@ DIRECT = frozenset({CALLED, "run"})
 CHANGES_CALLS = frozenset({"apply_async", "delay", "typing", UNKNOWN})
 """With one of these in the default task class, a call may have other arguments than its task."""
 STAYS = "this stays a Celery task: "
+PATCH_HINTS = {
+    "apply_async": "patch submit_call, or app.submit_many for a canvas",
+    "retry": "remove the patch, and run the task's retries with compat.celery_apply(task.call())",
+    "s": "patch call, or partial for a step that gets a result",
+    "si": "patch call",
+}
 RETRY_SETTINGS = frozenset({"max_retries", "default_retry_delay"})
 
 
@@ -145,7 +153,8 @@ def _last_step_blockers(task: Definition, uses: Sequence[Use]) -> Iterator[Findi
     for use in uses:
         name, message = use.attribute, ""
         if use.replaced and name not in NATIVE and name != PASSED:
-            message = f"{short}.{name} is replaced here; a native task has delay() and submit()"
+            hint = PATCH_HINTS.get(name, "a native task has delay() and submit()")
+            message = f"{short}.{name} is replaced here; {hint}"
         elif use.replaced and name == PASSED and is_sent_with_options:
             message = f"{short} may be mocked here, and its callers will use other methods"
         elif not use.replaced and name in (PASSED, STORED):

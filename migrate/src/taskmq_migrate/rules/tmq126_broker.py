@@ -45,7 +45,8 @@ class Broker(PythonRule):
         "app that is only checked, or used for llen or queue_purge, is replaced by the app. A "
         "handler of connection errors around these calls also catches TransportError.",
         risk="A Redis client counts as the broker's if its arguments contain the word broker, or "
-        'if the list is named "celery". Search for other readers, such as autoscalers.',
+        'if the list is named "celery". Search for other readers, such as autoscalers. '
+        "Leftover Celery messages are counted and purged only after app.load().",
         examples=(
             Example(
                 "health.py",
