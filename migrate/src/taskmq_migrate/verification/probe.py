@@ -50,7 +50,8 @@ def import_if_present(name: str) -> ModuleType | None:
     try:
         return importlib.import_module(name)
     except ModuleNotFoundError as error:
-        if not f"{name}.".startswith(f"{error.name}."):
+        # A subclass, such as PackageNotFoundError, comes from the module's own code.
+        if type(error) is not ModuleNotFoundError or not f"{name}.".startswith(f"{error.name}."):
             raise
         return None
 
