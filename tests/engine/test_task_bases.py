@@ -5,9 +5,11 @@ from collections.abc import Iterator
 from typing import Any, ClassVar
 
 import pytest
+from tests.waiting import PATIENCE
 
 from taskmq import App, Config, ConfigError, JobState, Retry, Task, TaskContext, task
 from taskmq.testing import FakeClock
+from taskmq.worker import Worker
 
 pytestmark = pytest.mark.unit
 
@@ -140,3 +142,15 @@ class Own(Task[..., Any]):
 def test_an_invalid_base_is_refused(app: App, base: Any, why: str) -> None:
     with pytest.raises(ConfigError, match=why):
         app.task(base=base)(lambda: None)
+
+
+def test_a_hook_can_be_given_to_the_decorator():
+    app, seen = App(), []
+
+    @app.task(on_failure=lambda task, ctx, error: seen.append((task, ctx.arguments, type(error))))
+    def fail(key):
+        raise KeyError(key)
+
+    fail.delay("k")
+    Worker(app).run_until_idle(PATIENCE)
+    assert seen == [(fail, (["k"], {}), KeyError)]

@@ -260,3 +260,36 @@ def test_called_directly_becomes_a_check_of_the_id(test, expected):
     assert (
         f"if self.request.id {expected}" in convert({**PROJECT, "jobs.py": jobs}).files["jobs.py"]
     )
+
+
+HOOK = "def undo(self, exc, task_id, args, kwargs, einfo):\n    print({})\n"
+
+
+@pytest.mark.parametrize(
+    ("read", "more", "is_converted"),
+    [("args[0], exc", "", True), ("self.backend", "", False), ("exc", "other = undo\n", False)],
+)
+def test_a_hook_in_the_decorator_is_converted_with_its_task(read, more, is_converted):
+    jobs = f"from celery import shared_task\n{HOOK.format(read)}{more}"
+    jobs += "@shared_task(on_failure=undo)\ndef send(to): ...\n"
+    run = convert({**PROJECT, "jobs.py": jobs})
+    assert is_native(run) == run.result.plan.finished == is_converted
+    assert ("def undo(self, ctx, exc):" in run.files["jobs.py"]) == is_converted
+
+
+def test_retry_options_that_the_body_reads_are_written_out():
+    jobs = (
+        "from celery import shared_task\nfrom celery.exceptions import MaxRetriesExceededError\n"
+        '@shared_task(bind=True, retry_backoff=30, retry_kwargs={"max_retries": 5})\n'
+        "def send(self, to):\n    try:\n"
+        "        wait = self.retry_backoff * 2**self.request.retries\n"
+        "        raise self.retry(countdown=wait, **self.retry_kwargs)\n"
+        "    except MaxRetriesExceededError:\n        give_up()\n"
+    )
+    text = convert({**PROJECT, "jobs.py": jobs}).files["jobs.py"]
+    assert "max_attempts=6" in text
+    assert text.endswith(
+        "    if not self.request.is_last_attempt:\n"
+        "        wait = 30 * 2**(self.request.attempt - 1)\n"
+        "        raise self.request.retry(delay=wait)\n    else:\n        give_up()\n"
+    )

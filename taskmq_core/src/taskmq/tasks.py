@@ -406,7 +406,8 @@ class Task(Generic[P, R]):
     @cached_property
     def hooks(self) -> frozenset[str]:
         """The lifecycle hooks that this task overrides."""
-        return frozenset(h for h in HOOKS if getattr(type(self), h) is not getattr(Task, h))
+        kind, own = type(self), vars(self)
+        return frozenset(h for h in HOOKS if h in own or getattr(kind, h) is not getattr(Task, h))
 
     @property
     def _adapters(self) -> TypeAdapters:

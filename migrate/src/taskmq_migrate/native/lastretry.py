@@ -46,20 +46,27 @@ class LastRetry:
     def _as_condition(
         self, file: PythonFile, statement: cst.CSTNode, ctx: Parts, raised: Parts
     ) -> list[Edit]:
-        """A ``try`` that contains only the retry becomes an ``if``."""
-        first = self.around.body.body[0]
+        """A ``try`` that contains only the retry, after some assignments, becomes an ``if``."""
+        *before_it, last = self.around.body.body
         if (
-            len(self.around.body.body) > 1
+            not all(map(_is_assignment, before_it))
             or len(self.around.handlers) > 1
             or self.around.orelse is not None
             or self.around.finalbody is not None
             or not isinstance(self.handler.body, cst.IndentedBlock)
-            or not isinstance(first, cst.SimpleStatementLine)
-            or first.body != (statement,)
+            or not isinstance(last, cst.SimpleStatementLine)
+            or last.body != (statement,)
             or not self.handler.body.body
         ):
             raise Unclear(BY_HAND)
         start = file.span(self.around).start
+        if before_it and self.handler.type is not None:
+            clause = Span(file.span(self.handler).start, file.whole(self.handler.type).end)
+            return [
+                file.replace(Span(start, start + len("try")), "if not ", *ctx, ".is_last_attempt"),
+                file.replace(file.span(statement), *raised),
+                file.replace(clause, "else"),
+            ]
         inside = self.handler.body.body
         begin = file.line_start(file.statement_start(file.span(inside[0]).start))
         end = file.span(inside[-1]).end
@@ -123,6 +130,12 @@ def handled_last(file: PythonFile, call: cst.Call) -> LastRetry | None:
                         return LastRetry(around, handler, kinds, each)
         inside = around
     return None
+
+
+def _is_assignment(line: cst.CSTNode) -> bool:
+    return isinstance(line, cst.SimpleStatementLine) and all(
+        isinstance(each, cst.Assign) for each in line.body
+    )
 
 
 def _retries(file: PythonFile, around: cst.Try) -> list[cst.Call]:

@@ -12,7 +12,7 @@ from taskmq_migrate.names import dotted
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 
-__all__ = ["OPTIONS", "Policy", "ceiling_in_body", "check_own_retries", "policy_of"]
+__all__ = ["OPTIONS", "Policy", "ceiling_in_body", "check_own_retries", "own_option", "policy_of", "written_out"]
 
 OPTIONS = frozenset(
     {
@@ -74,12 +74,31 @@ def policy_of(
 def ceiling_in_body(file: PythonFile, function: cst.FunctionDef) -> cst.BaseExpression | None:
     """The constant ``max_retries`` of a task's ``self.retry`` calls, if it can be the policy's."""
     calls = _own_retries(file, function)
-    values = [Arguments.of(each).keywords.get("max_retries") for each in calls]
+    values = [written_out(function, each).get("max_retries") for each in calls]
     written = {file.code(each) if each is not None else "" for each in values}
     if len(written) != 1 or not _is_constant(file, values[0], function):
         return None
     source = file.source(Span(file.span(function.decorators[0]).start, file.span(function).end))
     return None if "autoretry_for" in source or ".max_retries" in source else values[0]
+
+
+def own_option(function: cst.FunctionDef, node: cst.CSTNode) -> cst.BaseExpression | None:
+    """What the task's decorator gives for ``self.retry_backoff`` or another retry option."""
+    call = function.decorators[0].decorator if function.decorators else None
+    if not isinstance(call, cst.Call) or not isinstance(node, cst.Attribute):
+        return None
+    own = [each.name.value for each in function.params.params[:1]]
+    is_option = [dotted(node.value)] == own and node.attr.value in OPTIONS
+    return Arguments.of(call).keywords.get(node.attr.value) if is_option else None
+
+
+def written_out(function: cst.FunctionDef, call: cst.Call) -> dict[str, cst.BaseExpression]:
+    """The keywords of a call of ``self.retry``, with the items of ``**self.retry_kwargs``."""
+    found = dict(Arguments.of(call).keywords)
+    for each in call.args:
+        if each.star == "**":
+            found |= dict_items(own_option(function, each.value)) or {}
+    return found
 
 
 def _is_constant(

@@ -71,9 +71,10 @@ def is_super(node: cst.CSTNode) -> bool:
     )
 
 
-def hook_edits(file: PythonFile, function: cst.FunctionDef) -> HookEdits | None:
-    """The edits that make a Celery hook native; None if it already is. Raises `Unclear`."""
-    name = function.name.value
+def hook_edits(file: PythonFile, function: cst.FunctionDef, hook: str = "") -> HookEdits | None:
+    """The edits that make a Celery hook native; None if it already is. ``hook`` is its name, if
+    that is not the function's. Raises `Unclear`."""
+    name = hook or function.name.value
     kept = KEPT[name]
     parameters = function.params
     if parameters.kwonly_params or parameters.posonly_params or not parameters.params:

@@ -12,6 +12,7 @@ from taskmq_migrate.model import Example, NewImport, Page, Site, Stage, Target
 from taskmq_migrate.names import literal_text
 from taskmq_migrate.native.bodies import is_engine_decorator, tasks_that_ask_for_retry, uses_of_self
 from taskmq_migrate.native.conversion import needs_convert_false
+from taskmq_migrate.native.hookoptions import hook_option_edits
 from taskmq_migrate.native.layout import Option, with_options
 from taskmq_migrate.native.priorities import priority_of
 from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
@@ -29,7 +30,6 @@ __all__ = ["RULE"]
 WHY_NOT = {
     "base": "this class cannot be converted; a native task's base derives from taskmq.Task",
     "compression": 'write "zlib", "gzip", "bzip2" or "lzma"; a native task has no other method',
-    **dict.fromkeys(HOOKS, "make this function a method of a Task subclass, and pass it as base="),
     "exchange": "native tasks have no exchanges; use queue=",
     "routing_key": "native tasks have no routing keys; use queue=",
     "pydantic": "annotate the parameters; a native task converts arguments to their annotations",
@@ -126,6 +126,12 @@ class TaskOptions(PythonRule):
         if is_celerys and (clashing := sorted(given.keys() & NATIVE)):
             raise Unclear(f"{clashing[0]}: Celery ignores this option, and a native task would not")
         options, imports = self._options(file, name, given, function, asks)
+        hooks = [
+            made
+            for hook in HOOKS
+            if hook in given and (made := hook_option_edits(file, function, hook, given[hook]))
+        ]
+        imports += tuple(each for made in hooks for each in made.imports)
         needs_flag = "convert" not in given and needs_convert_false(file, function)
         if needs_flag:
             options.append(Option(("convert=False",)))
@@ -133,6 +139,7 @@ class TaskOptions(PythonRule):
             not is_celerys
             and not imports
             and not is_open
+            and not hooks
             and not needs_flag
             and _is_done(file, given)
         ):
@@ -151,6 +158,7 @@ class TaskOptions(PythonRule):
             where,
             f"its option {late[0]} needs the Celery app" if late else "a native task",
             file.replace(file.span(where), *_as_text(file, where, shown)),
+            *(edit for made in hooks for edit in made.edits),
             imports=imports,
             released=(name,) if shared else (),
         )
@@ -198,7 +206,7 @@ class TaskOptions(PythonRule):
         value: cst.BaseExpression,
         given: dict[str, cst.BaseExpression],
     ) -> list[Parts]:
-        if name in SAME or name in NATIVE or (name == "base" and is_known_base(file, value)):
+        if name in (*SAME, *NATIVE, *HOOKS) or (name == "base" and is_known_base(file, value)):
             return [(f"{name}=", file.whole(value))]
         if name in RENAMED:
             return [(f"{RENAMED[name]}=", file.whole(value))]
@@ -289,7 +297,7 @@ def _is_done(file: PythonFile, given: dict[str, cst.BaseExpression]) -> bool:
         return False
     if "compression" in given and not _is_native_compression(given["compression"]):
         return False
-    return given.keys() <= SAME | NATIVE | {"base", "compression", "priority", "rate_limit"}
+    return given.keys() <= SAME | NATIVE | {*HOOKS, "base", "compression", "priority", "rate_limit"}
 
 
 RULE = TaskOptions()

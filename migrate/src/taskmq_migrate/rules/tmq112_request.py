@@ -14,6 +14,7 @@ from taskmq_migrate.names import dotted, literal_text
 from taskmq_migrate.native.bodies import bound_parameter, tasks_that_ask_for_retry, uses_of_self
 from taskmq_migrate.native.flows import call_with
 from taskmq_migrate.native.helpers import callee_of, helper_attributes, self_as_value
+from taskmq_migrate.native.retrying import own_option
 from taskmq_migrate.native.taskattributes import OF_CELERY, OF_NATIVE
 from taskmq_migrate.native.taskclasses import members_of
 from taskmq_migrate.pythonfile import PythonFile
@@ -124,6 +125,11 @@ class Request(PythonRule):
                 yield file.convert_at(
                     node, "the retry limit", file.replace(file.span(node), *limit)
                 )
+            elif name == "retry_kwargs" and _is_spread_into_retry(file, node):
+                continue  # TMQ111 converts or marks the call.
+            elif isinstance(value := own_option(function, node), cst.Integer | cst.Float):
+                edit = file.replace(file.span(node), value.value)
+                yield file.convert_at(node, "the option's value", edit)
             elif name not in OF_TASK:
                 why = WHY_NOT.get(name, "a native task has no such attribute")
                 yield file.mark_at(node, f"{name}: {why}")
@@ -210,6 +216,12 @@ def _called_directly(file: PythonFile, request: cst.Attribute, field: cst.Attrib
     if not isinstance(file.parent(where), loose):
         parts = ("(", *parts, ")")
     return file.convert_at(where, "whether a job runs", file.replace(file.span(where), *parts))
+
+
+def _is_spread_into_retry(file: PythonFile, node: cst.Attribute) -> bool:
+    call, argument = call_with(file, node), file.parent(node)
+    is_spread = isinstance(argument, cst.Arg) and argument.star == "**"
+    return is_spread and call is not None and dotted(call.func) == f"{dotted(node.value)}.retry"
 
 
 def _is_projects_own(name: str) -> bool:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Coroutine
+from functools import partial
 from typing import Any, Concatenate, Literal, ParamSpec, Protocol, TypeVar, overload
 
 from taskmq.codec import JSON
 from taskmq.errors import ConfigError
 from taskmq.model.policy import TaskPolicy
 from taskmq.support.validation import nearest
-from taskmq.tasks import POLICY, CoroutineTask, FunctionTask, Task
+from taskmq.tasks import HOOKS, POLICY, CoroutineTask, FunctionTask, Task
 
 from .adoption import announce
 
@@ -112,17 +113,22 @@ def task_of(
     """Build the task for a function. ``options`` override the policy of ``base``. Raises
     `ConfigError`."""
     kind: type[FunctionTask[..., Any]]
-    options = _serializer_as_codec(options)
+    hooks = {each: options[each] for each in HOOKS if each in options}
+    options = _serializer_as_codec({k: v for k, v in options.items() if k not in hooks})
     kind = CoroutineTask if inspect.iscoroutinefunction(function) else FunctionTask
-    if base is not None and _is_celery_class(base):
-        made = kind(function, name=name, policy=_policy(options), bind=bind)
-        made.celery_base = base
-        return made
-    if base is not None:
+    is_celerys = _is_celery_class(base)
+    if base is not None and not is_celerys:
         _check(base, function)
         options = {each: getattr(base, each) for each in POLICY} | options
         kind = type(base.__name__, (base, kind), {"__module__": base.__module__})
-    return kind(function, name=name, policy=_policy(options), bind=bind)
+    made = kind(function, name=name, policy=_policy(options), bind=bind)
+    if is_celerys:
+        made.celery_base = base
+    for each, hook in hooks.items():
+        if not callable(hook):
+            raise ConfigError(f"{each} must be a function, got {hook!r}")
+        vars(made)[each] = partial(hook, made)
+    return made
 
 
 def apply_default_base(task: Task[..., Any], base: TaskBase | None) -> None:

@@ -1,0 +1,40 @@
+"""Convert a hook that a decorator names, as in ``@app.task(on_failure=clean_up)``."""
+
+from __future__ import annotations
+
+import libcst as cst
+
+from taskmq_migrate.problems import Unclear
+from taskmq_migrate.pythonfile import PythonFile
+
+from .taskclasses import members_of
+from .taskhooks import HookEdits, hook_edits
+
+__all__ = ["hook_option_edits"]
+
+BY_HAND = "make this function a method of a Task subclass, and pass that as base="
+
+
+def hook_option_edits(
+    file: PythonFile, task: cst.FunctionDef, hook: str, value: cst.BaseExpression
+) -> HookEdits | None:
+    """The edits to the hook's function; None if it is native already. Raises `Unclear`."""
+    bound = file.resolver.assignments(value) if isinstance(value, cst.Name) else []
+    function = bound[0].node if len(bound) == 1 else None
+    if not isinstance(function, cst.FunctionDef) or function.decorators:
+        raise Unclear(f"{hook}: {BY_HAND}")
+    made = hook_edits(file, function, hook)
+    if made is None:
+        return None
+    name = function.name.value
+    is_shared = sum(each.value == name for each in file.nodes(cst.Name)) > 2 or any(
+        name in module.bindings for module in file.facts.modules.values()
+    )
+    # The option replaces a class's hook in Celery; while both kinds of task coexist, both would run.
+    is_override = hook in members_of(file, task) | file.facts.default_task_members
+    reads_task = any(
+        len(each.references) for each in (file.resolver.assignments(function.params.params[0].name))
+    )
+    if is_shared or is_override or reads_task or made.guessed:
+        raise Unclear(f"{hook}: {BY_HAND}")
+    return made
