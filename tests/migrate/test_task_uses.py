@@ -163,13 +163,16 @@ def test_a_project_that_only_sends_tasks_is_converted():
     ("reader", "is_converted"),
     [
         ("def go(task):\n    task.apply_async()\n", True),
-        ("def go(task):\n    task.app.send_task('a')\n", False),
+        ("def go(task):\n    task.app.send_task('a')\n", True),
+        ("def start(task):\n    task.app.send_task('a')\n", False),
+        ("import web\ndef go(task):\n    task.app.send_task('a')\n", False),
+        ("def go(self):\n    self.task.app.send_task('a')\n", False),
         ("def go(each):\n    return isinstance(each, Task)\n", True),
         ("import celery.signals\ndef seen(sender):\n    return sender in View.tasks\n", False),
     ],
 )
 def test_a_stored_task_is_converted_unless_some_code_needs_celerys_object(reader, is_converted):
-    web = "from jobs import send\nclass View:\n    tasks = {'a': send}\n"
+    web = "from jobs import send\nclass View:\n    tasks = {'a': send}\nstart(View)\n"
     run = convert({**PROJECT, "web.py": web, "reader.py": reader})
     assert is_native(run) == is_converted
     assert not run.result.plan.finished
@@ -293,3 +296,14 @@ def test_retry_options_that_the_body_reads_are_written_out():
         "        wait = 30 * 2**(self.request.attempt - 1)\n"
         "        raise self.request.retry(delay=wait)\n    else:\n        give_up()\n"
     )
+
+
+def test_retry_options_without_effect_make_no_policy():
+    jobs = "from celery import shared_task\n@shared_task(retry_backoff=3)\ndef send(to): ...\n"
+    assert "@task\n" in convert({**PROJECT, "jobs.py": jobs}).files["jobs.py"]
+
+
+def test_a_hook_gets_the_class_of_the_error_from_the_error():
+    jobs = f"from celery import shared_task\n{HOOK.format('einfo.type')}"
+    jobs += "@shared_task(on_failure=undo)\ndef send(to): ...\n"
+    assert "print(type(exc))" in convert({**PROJECT, "jobs.py": jobs}).files["jobs.py"]

@@ -24,6 +24,7 @@ SKIPPED = frozenset(
         ".nox",
         ".pytest_cache",
         ".ruff_cache",
+        ".semgrep",
         ".svn",
         ".taskmq-migrate",
         ".tox",

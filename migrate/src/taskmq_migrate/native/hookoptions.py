@@ -30,10 +30,10 @@ def hook_option_edits(
     is_shared = sum(each.value == name for each in file.nodes(cst.Name)) > 2 or any(
         name in module.bindings for module in file.facts.modules.values()
     )
-    # The option replaces a class's hook in Celery; while both kinds of task coexist, both would run.
+    # The option replaces a class's hook in Celery. On a native task, both would run.
     is_override = hook in members_of(file, task) | file.facts.default_task_members
     reads_task = any(
-        len(each.references) for each in (file.resolver.assignments(function.params.params[0].name))
+        each.references for each in file.resolver.assignments(function.params.params[0].name)
     )
     if is_shared or is_override or reads_task or made.guessed:
         raise Unclear(f"{hook}: {BY_HAND}")

@@ -12,7 +12,15 @@ from taskmq_migrate.names import dotted
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 
-__all__ = ["OPTIONS", "Policy", "ceiling_in_body", "check_own_retries", "own_option", "policy_of", "written_out"]
+__all__ = [
+    "OPTIONS",
+    "Policy",
+    "ceiling_in_body",
+    "check_own_retries",
+    "own_option",
+    "policy_of",
+    "written_out",
+]
 
 OPTIONS = frozenset(
     {
@@ -26,6 +34,8 @@ OPTIONS = frozenset(
         "retry_kwargs",
     }
 )
+ONLY_AUTOMATIC = frozenset({"retry_backoff", "retry_backoff_max", "retry_jitter", "retry_kwargs"})
+"""Options that have no effect without ``autoretry_for``."""
 DELAY = "180"  # seconds: Celery's default_retry_delay
 MAX_DELAY = 600  # seconds; the default in both Celery and taskmq
 
@@ -43,13 +53,13 @@ class Policy:
 def policy_of(
     file: PythonFile, options: dict[str, cst.BaseExpression], asks_itself: bool
 ) -> Policy | None:
-    """The retry policy for these options; None if they have no retry option and the task never
-    requests a retry.
+    """The retry policy for these options; None if they have no effect and the task never requests
+    a retry.
 
     ``asks_itself`` is whether the body calls ``self.retry``. Raises `Unclear`.
     """
     given = {name: value for name, value in options.items() if name in OPTIONS}
-    if not given and not asks_itself:
+    if given.keys() <= ONLY_AUTOMATIC and not asks_itself:
         return None
     extra: dict[str, cst.BaseExpression] = {}
     if "retry_kwargs" in given and "autoretry_for" in given:

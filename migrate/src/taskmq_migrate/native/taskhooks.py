@@ -214,8 +214,12 @@ def _compared(file: PythonFile, name: cst.Name) -> Edit:
 def _traceback(
     file: PythonFile, einfo: cst.Name, kept_parameter: cst.Param
 ) -> tuple[Edit, tuple[NewImport, ...]]:
-    """The text of the traceback, which ``einfo.traceback`` and ``str(einfo)`` are."""
+    """The text of the traceback, which ``einfo.traceback`` and ``str(einfo)`` are, or the class
+    for ``einfo.type``."""
     around = file.parent(einfo)
+    error = kept_parameter.name.value
+    if isinstance(around, cst.Attribute) and around.attr.value == "type":
+        return file.replace(file.span(around), f"type({error})"), ()
     if isinstance(around, cst.Arg):
         around = file.parent(around)
     is_text = isinstance(around, cst.Attribute) and around.attr.value == "traceback"
@@ -228,7 +232,7 @@ def _traceback(
     if around is None or not (is_text or is_call):
         raise Unclear(f"{WHY_NOT['einfo']}")
     text, imports = file.import_as("traceback.format_exception", einfo)
-    return file.replace(file.span(around), f'"".join({text}({kept_parameter.name.value}))'), imports
+    return file.replace(file.span(around), f'"".join({text}({error}))'), imports
 
 
 def _arguments(

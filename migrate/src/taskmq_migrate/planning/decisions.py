@@ -131,10 +131,11 @@ def _use_reasons(
         if name == PASSED:
             if not use.replaced:
                 yield f"{use.path} passes it on as a value, so its uses cannot be followed"
-        elif name == STORED and hints.inspects_tasks:
-            yield f"{use.path} stores it, and {hints.inspects_tasks} may need Celery's task object"
+        elif name == STORED and (reader := hints.stored_conflicts.get(use.path)):
+            yield f"{use.path} stores it, and {reader} may need Celery's task object"
         elif name not in known or (use.replaced and name in RETRY_SETTINGS):
-            yield f"{use.path} {'replaces' if use.replaced else 'uses'} its attribute {name}"
+            way = "passes it to code that " if use.is_indirect else ""
+            yield f"{use.path} {way}{'replaces' if use.replaced else 'uses'} its attribute {name}"
         elif not has_app and _needs_default_app(task, use, hints):
             yield f"{use.path} needs a Celery app for it, and the project creates none"
 

@@ -6,19 +6,12 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from taskmq_migrate.kinds import is_test_file
-
 __all__ = ["Hints", "Mock", "find_hints"]
 
 DOTTED_STRING = re.compile(rb"""["']([\w.]+)["']""")
 EARLY_ACK = re.compile(rb"""(?i)(?:task|celery)_acks_late["']?\]?\s*[=:](?!=)\s*(?!\s|True)""")
 CUSTOM_NAMES = re.compile(rb"def gen_task_name\b")
 CLASS_MOCK = re.compile(rb"""\bTask(?:\.(\w+)["']|,\s*["'](\w+)["'])""")
-TASK_INTERNALS = re.compile(rb"(?:(?<!current_)task|func|fn)\.(?:app\b|request\.(?!id\b)|retry\()")
-SIGNALS = re.compile(rb"celery\.signals|from celery import .*signals")
-SENDER_COMPARED = re.compile(
-    rb"\b(?:if|and|or|return) sender (?:not in|in|is|[=!]=) (?!(?:not )?None)"
-)
 LOOK_BEHIND_BYTES = 200
 
 
@@ -46,8 +39,8 @@ class Hints:
     """The file that may switch ``task_acks_late`` off for all tasks."""
     custom_names: str = ""
     """The file that overrides how tasks are named."""
-    inspects_tasks: str = ""
-    """A file that may use a task from a variable in a way that only a Celery task supports."""
+    stored_conflicts: dict[str, str] = field(default_factory=dict)
+    """See `stored.conflicts_of`."""
 
 
 def find_hints(files: Iterable[tuple[str, bytes]], names: frozenset[str]) -> Hints:
@@ -58,20 +51,9 @@ def find_hints(files: Iterable[tuple[str, bytes]], names: frozenset[str]) -> Hin
             hints.early_ack = path
         if b"elery" in raw:
             hints.custom_names = path if CUSTOM_NAMES.search(raw) else hints.custom_names
-        if not hints.inspects_tasks and not is_test_file(path) and _inspects_tasks(raw):
-            hints.inspects_tasks = path
         if b"patch" in raw:
             _find_mocks(path, raw, names, hints)
     return hints
-
-
-def _inspects_tasks(raw: bytes) -> bool:
-    if b"elery" in raw and SIGNALS.search(raw):  # A signal's handler still gets a Celery task.
-        return SENDER_COMPARED.search(raw) is not None
-    if b"bind=True" in raw:  # Its functions get a task's own self, and that is followed.
-        return False
-    has_attribute = b".app" in raw or b".request." in raw or b".retry(" in raw
-    return has_attribute and TASK_INTERNALS.search(raw) is not None
 
 
 def _find_mocks(path: str, raw: bytes, names: frozenset[str], hints: Hints) -> None:

@@ -25,9 +25,10 @@ from .decisions import Decisions, decide
 from .hints import find_hints
 from .notasks import refuse_without_tasks
 from .plan import Plan, TaskState
+from .stored import conflicts_of
 from .survey import Survey, survey
 from .trial import Allowed, Trial, try_file
-from .uses import Callees
+from .uses import STORED, Callees
 
 __all__ = ["Planner", "has_native_app"]
 
@@ -145,6 +146,10 @@ class Planner:
         stems = {task.name.split(".")[-2] for each in surveys for task in each.definitions}
         texts = ((name, read(self.root / name)) for name in sorted({*python, *other}))
         hints = find_hints(texts, names | stems)
+        storing = {use.path for each in surveys for use in each.uses if use.attribute == STORED}
+        hints.stored_conflicts = conflicts_of(
+            storing, sorted({*python, *other}), lambda name: read(self.root / name)
+        )
         return surveys, decide(surveys, hints, facts)
 
     def _allowed(self, decisions: Decisions, selected: set[str]) -> Allowed:

@@ -1,0 +1,59 @@
+"""Find code that may need a Celery task object where the project stores a task.
+
+A task in a container or an attribute cannot be followed. In a Celery app, a native task differs
+from a Celery task only in a few attributes, and in not being a signal's sender. This module
+searches the text for those uses, so a match may be a false alarm; that only delays a conversion.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable
+from pathlib import PurePosixPath
+
+from taskmq_migrate.kinds import is_test_file
+
+__all__ = ["conflicts_of"]
+
+DIFFERENT = rb"\.(?:app\b|request\.(?!id\b)|retry\()"
+FROM_VARIABLE = re.compile(rb"(?:(?<!current_)task|func|fn)" + DIFFERENT)
+FROM_ATTRIBUTE = re.compile(rb"\.(?!current_)\w*task" + DIFFERENT)
+SIGNALS = re.compile(rb"celery\.signals|from celery import .*signals")
+SENDER_COMPARED = re.compile(
+    rb"\b(?:if|and|or|return) sender (?:not in|in|is|[=!]=) (?!(?:not )?None)"
+)
+FUNCTION = re.compile(rb"\bdef (\w+)")
+IMPORT = re.compile(rb"(?m)^[ \t]*(?:from|import) .*")
+
+
+def conflicts_of(
+    storing: Iterable[str], paths: Iterable[str], read: Callable[[str], bytes]
+) -> dict[str, str]:
+    """For each file that stores a task, a file that may use the task in such a way."""
+    texts = {each: read(each) for each in storing}
+    found: dict[str, str] = {}
+    for path in paths if texts else ():
+        raw = b"" if is_test_file(path) else read(path)
+        if b"elery" in raw and SIGNALS.search(raw):  # A signal's handler still gets a Celery task.
+            related = list(texts) if SENDER_COMPARED.search(raw) else []
+        elif FROM_VARIABLE.search(raw):
+            related = [each for each, text in texts.items() if _may_reach(each, text, raw)]
+        else:
+            continue
+        found = dict.fromkeys(related, path) | found
+    return found
+
+
+def _may_reach(store: str, store_text: bytes, reader: bytes) -> bool:
+    """Whether the reader takes a task from an attribute, imports the file that stores the task, or
+    has a function that this file names."""
+    stem = re.escape(PurePosixPath(store).stem.encode())
+    if FROM_ATTRIBUTE.search(reader) or re.search(
+        rb"\b%b\b" % stem, b" ".join(IMPORT.findall(reader))
+    ):
+        return True
+    return any(
+        name in store_text
+        for use in FROM_VARIABLE.finditer(reader)
+        for name in FUNCTION.findall(reader, 0, use.start())[-1:]
+    )
