@@ -261,3 +261,23 @@ def test_expected_errors_are_logged_as_celery_logs_them(app, caplog):
     with caplog.at_level("INFO"):
         assert fail.delay().failed()
     assert [each.levelname for each in caplog.records if "KeyError" in each.message] == ["INFO"]
+
+
+def test_a_task_and_its_celery_base_share_their_state(app):
+    seen = []
+
+    class Counting(Task):
+        def before_start(self, task_id, args, kwargs):
+            self.count = 10
+
+        def on_success(self, retval, task_id, args, kwargs):
+            seen.append(self.count)
+
+    @app.engine.task(base=Counting, bind=True, name="state.count")
+    def count(self):
+        self.count += 1
+
+    with Celery("worker", broker="memory://", set_as_current=False) as other:
+        for each in (app, app, other):
+            each.tasks[count.name].apply(throw=True)
+    assert seen == [11, 11, 11]

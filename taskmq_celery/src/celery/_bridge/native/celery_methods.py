@@ -6,6 +6,7 @@ from functools import cache
 from typing import Any
 
 from celery._state import get_current_app
+from celery.app.task import Task as CeleryTask
 from taskmq import App, Task, TaskContext
 from taskmq.client.adoption import find_app
 from taskmq.context import active_context
@@ -30,7 +31,7 @@ class CeleryMethods(Task[..., Any]):
     _app: Any
     _native_class: type[Task[..., Any]]
     _forwarded: frozenset[str] = frozenset()
-    """The attributes that were set on the counterpart through this task."""
+    """The attributes of the counterpart that have a copy in this task's ``__dict__``."""
 
     @property  # type: ignore[misc]  # `_set_class` changes the real class
     def __class__(self) -> type:
@@ -92,26 +93,37 @@ class CeleryMethods(Task[..., Any]):
     def __getattr__(self, name: str) -> Any:
         if name.startswith("_"):
             raise AttributeError(f"task {self.name!r} has no attribute {name!r}")
-        return getattr(self._counterpart(), name)
+        return getattr(self._holder_of(name), name)
 
     def __setattr__(self, name: str, value: Any) -> None:
         if name == "__class__":
             _set_class(self, value)
         elif self._is_celerys(name):
-            setattr(self._counterpart(), name, value)
+            setattr(self._holder_of(name), name, value)
             # `mock.patch` restores an outer patch only if it finds that in the target's __dict__.
-            vars(self)[name] = value
-            self._forwarded |= {name}
+            # A task's own state is not copied there, because its base class may change it too.
+            if callable(value) or hasattr(CeleryTask, name):
+                vars(self)[name] = value
+                self._forwarded |= {name}
+            else:
+                vars(self).pop(name, None)
         else:
             object.__setattr__(self, name, value)
 
     def __delattr__(self, name: str) -> None:
         if self._is_celerys(name):
-            delattr(self._counterpart(), name)
+            delattr(self._holder_of(name), name)
             vars(self).pop(name, None)
             self._forwarded -= {name}
         else:
             object.__delattr__(self, name)
+
+    def _holder_of(self, name: str) -> Any:
+        """A task's own state is on the counterpart that runs it, which may be another app's."""
+        running = active_context.get()
+        if isinstance(running, CeleryContext) and running.task == self.name:
+            return self._counterpart() if hasattr(CeleryTask, name) else running.celery_task
+        return self._counterpart()
 
     def _is_celerys(self, name: str) -> bool:
         is_native = name.startswith("_") or name in vars(self) or hasattr(type(self), name)
