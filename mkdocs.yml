@@ -130,4 +130,5 @@ nav:
       - adr/0025-shutdown-in-an-outage.md
       - adr/0026-rabbitmq-bookkeeping.md
       - adr/0027-fork-server-as-parent.md
+      - adr/0028-django-celery-tables.md
       - adr/0030-celery-base-classes.md

@@ -87,6 +87,15 @@ def test_the_same_behaviour_has_no_differences(call, broker, after):
     assert b"2 tasks and 2 schedules" in call.output
 
 
+def test_an_apps_time_limits_apply_to_its_tasks(call, broker):
+    limits = "app.conf.update(task_time_limit=60, task_soft_time_limit=5)\n"
+    call.write("shop.py", CELERY.format(broker=broker) + limits + CELERY_TASK)
+    commit(call)
+    after = NATIVE.replace("Config(", "Config(task_hard_timeout=60, task_timeout=5, ")
+    call.write("shop.py", after.format(broker=broker) + NATIVE_TASK.format(app="app"))
+    assert call("verify") == 0, (call.output, call.errors)
+
+
 def test_each_difference_is_reported(call, broker, monkeypatch):
     monkeypatch.setenv("PYTHONPATH", str(call.folder / "lib"))  # as an editable install does
     call.write("lib/shop/__init__.py", CELERY.format(broker=broker) + CELERY_TASK)

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import libcst as cst
 
 from taskmq_migrate.facts import APP_CLASSES, DJANGO_APP
-from taskmq_migrate.model import Edit, Example, NewImport, Page, Safety, Site, Target
+from taskmq_migrate.model import Edit, Example, NewImport, Page, Safety, Site, Span, Target
 from taskmq_migrate.native.appsetup import AppSetup
 from taskmq_migrate.native.entries import Schedules
 from taskmq_migrate.native.placement import place_of
@@ -131,14 +131,12 @@ class _Writer:
         is_known = is_broker_known(file.facts, self.settings.get("broker_url"))
         text = self._constructor() + self._scheduling()
         place = place_of(file, setup)
-        edits: list[Edit] = [
-            file.replace(file.lines_of(each)) for each in setup.statements if each is not place
-        ]
+        edits: list[Edit] = [_removal(file, each) for each in setup.statements if each is not place]
         statement = file.span(_first(setup.line))
         prefix = self._settings_imports(place)
         prefix += file.text[statement.start : file.span(self.call).start]
         if place is not setup.line and isinstance(setup.line, cst.SimpleStatementLine):
-            edits.append(file.replace(file.lines_of(setup.line)))
+            edits.append(_removal(file, setup.line))
         edits.append(file.replace(file.span(_first(place)), prefix, text))
         return file.convert_at(
             self.call,
@@ -237,6 +235,15 @@ def _argument(name: str, value: str, width: int) -> list[str]:
     if len(line) <= width or found is None:
         return [line]
     return [f"    {name}={found[1]}", f"    {found[2]},"]
+
+
+def _removal(file: PythonFile, line: cst.SimpleStatementLine) -> Edit:
+    """Remove a statement. If it stands between two blank lines, remove one of them too."""
+    span, blank = file.lines_of(line), file.newline
+    is_alone = file.text.endswith(blank * 2, 0, span.start) and file.text.startswith(
+        blank, span.end
+    )
+    return file.replace(Span(span.start, span.end + len(blank)) if is_alone else span)
 
 
 def _first(line: cst.CSTNode) -> cst.CSTNode:

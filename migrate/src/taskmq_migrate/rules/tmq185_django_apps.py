@@ -25,7 +25,9 @@ TOML_ENTRY = re.compile(
 )
 APP_ENTRY = re.compile(rf"({'|'.join(APPS)})(?:\.apps\.\w+Config)?")
 FIRST_MIGRATION = "0001_initial"
-CELERY_ONLY = re.compile(r"(?:from_schedule|due_start_time|schedule\.(?:is_due|remaining_\w+))$")
+CELERY_ONLY = re.compile(
+    r"(?:from_schedule|due_start_time|schedule\.(?:is_due|remaining_\w+|run_every))$"
+)
 
 
 class DjangoApps(TextRule):
@@ -39,7 +41,7 @@ class DjangoApps(TextRule):
         "so rows, foreign keys and permissions stay. Run manage.py migrate afterwards.",
         risk="Every enabled PeriodicTask runs, even if the project did not use DatabaseScheduler. "
         "Solar schedules are reported and do not run. Subclasses of the packages' scheduler and "
-        "backend are marked (TMQ190). A model's schedule attribute, a Celery object, is gone. If "
+        "backend are marked (TMQ190). A task's schedule is its rule's row, not a Celery object. If "
         "you use django-timezone-field, which django-celery-beat installed, require it yourself.",
         examples=(
             Example(

@@ -301,7 +301,10 @@ def describe_native(app: Any, now: datetime) -> Fields:
     app.load()
 
     def describe(task: Any) -> Fields:
-        return native_task(task, routed(lambda: native_queue(app, task)))
+        fields = native_task(task, routed(lambda: native_queue(app, task)))
+        fields["soft_time_limit"] = fields["soft_time_limit"] or app.config.task_timeout
+        fields["time_limit"] = fields["time_limit"] or app.config.task_hard_timeout
+        return fields
 
     tasks = {each.name: describe(each) for each in app.tasks if not each.name.startswith(BUILT_IN)}
     return {"tasks": tasks, "schedules": native_schedules(app, now)}

@@ -73,6 +73,7 @@ def crontab(**fields):
 
 def test_an_interval_counts_from_the_last_run_and_missed_runs_become_one(poll):
     row = add()
+    assert str(row.schedule) == "every hour"
     assert [len(poll(minutes=n)) for n in (59, 60, 61, 630, 689, 690)] == [0, 1, 0, 1, 0, 1]
     row.refresh_from_db()
     assert (row.total_run_count, row.last_run_at) == (3, START + timedelta(minutes=690))
@@ -153,14 +154,15 @@ def test_a_run_that_could_not_be_recorded_is_not_repeated(poll):
     assert PeriodicTask.objects.get().total_run_count == 1
 
 
-def test_the_row_of_a_schedule_in_code_only_switches_it(poll):
-    app.schedule(every("reports.report", seconds=10**9, name="in code"))
+@pytest.mark.parametrize(("name", "row"), [("named", "named"), ("x", "reports.report('x')")])
+def test_the_row_of_a_schedule_in_code_only_switches_it(poll, name, row):
+    app.schedule(every("reports.report", seconds=10**9, name=name, args=[name]))
     Scheduler(app).run_once()
-    add("in code")
+    add(row, args=f'["{name}"]')
     for enabled in (True, False, True):
         PeriodicTask.objects.update(enabled=enabled)
         assert not poll(days=1)
-        assert Schedules(app).get("in code").entry.is_active == enabled
+        assert Schedules(app).get(name).entry.is_active == enabled
 
 
 def test_a_row_needs_exactly_one_rule(poll):

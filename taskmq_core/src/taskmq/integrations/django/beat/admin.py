@@ -15,7 +15,7 @@ from taskmq.errors import TaskmqError
 from taskmq.integrations.django.project import active_app
 
 from . import models
-from .runs import call_of, next_run
+from .runs import call_of, next_run, schedule_in_code
 from .source import CELERY_CLEANUP
 
 __all__ = ["PeriodicTaskAdmin"]
@@ -45,9 +45,9 @@ class PeriodicTaskAdmin(admin.ModelAdmin):
         app.load()
         if not row.enabled or row.task == CELERY_CLEANUP:
             return None
-        if any(schedule.name == row.name for schedule in app.schedules):
-            return "Defined in code; only Enabled applies here"
         try:
+            if schedule_in_code(app, row):
+                return "Defined in code; only Enabled applies here"
             call_of(app, row)
             due = next_run(row, app.config.timezone)
         except (ConfigError, OverflowError) as error:

@@ -200,6 +200,8 @@ class PeriodicTask(models.Model):
         """The row of its timing rule."""
         return self.interval or self.crontab or self.solar or self.clocked
 
+    schedule = scheduler
+
     def decoded(self, field: str) -> Any:
         """The value of ``args``, ``kwargs`` or ``headers``. Raises `ConfigError`."""
         kind, name = (list, "array") if field == "args" else (dict, "object")

@@ -9,12 +9,12 @@ from django.conf import settings
 
 from taskmq import App, ConfigError
 from taskmq.call import Call
-from taskmq.schedule import Cron
+from taskmq.schedule import Cron, Schedule
 from taskmq.scheduler import SCHEDULE
 
 from .models import NO_SOLAR, PeriodicTask
 
-__all__ = ["call_of", "in_utc", "next_run"]
+__all__ = ["call_of", "in_utc", "next_run", "schedule_in_code"]
 
 MAX_PRIORITY = 9
 
@@ -22,6 +22,18 @@ MAX_PRIORITY = 9
 def in_utc(instant: datetime) -> datetime:
     """Without ``USE_TZ``, times are naive, in the zone that Django gives the process."""
     return instant.astimezone(timezone.utc)
+
+
+def schedule_in_code(app: App, row: PeriodicTask) -> Schedule | None:
+    """The schedule that django-celery-beat copied to this row. Raises `ConfigError`.
+
+    Celery names a schedule without a name after its call, such as ``shop.report('daily')``.
+    """
+    found = next((each for each in app.schedules if each.name == row.name), None)
+    if found is not None or not row.name.startswith(f"{row.task}("):
+        return found
+    call = (row.task, row.decoded("args"), row.decoded("kwargs"))
+    return next((s for s in app.schedules if (s.task, list(s.args), s.kwargs) == call), None)
 
 
 def next_run(row: PeriodicTask, app_timezone: str) -> datetime | None:

@@ -8,15 +8,16 @@ from datetime import datetime, timezone
 
 from django.conf import settings
 from django.db import Error, connections, reset_queries, router
-from django.db.models import F
+from django.db.models import F, Q, Value
+from django.db.models.functions import Concat
 
 from taskmq import App
 from taskmq.errors import IdempotencyConflict, QueueFull, TransportError, UnknownSchedule
 from taskmq.scheduler import DUE_AT, Schedules
 from taskmq.scheduler.template import KEY_TTL
 
-from .models import PeriodicTask
-from .runs import call_of, in_utc, next_run
+from .models import RULES, PeriodicTask
+from .runs import call_of, in_utc, next_run, schedule_in_code
 
 __all__ = ["PeriodicTaskSource"]
 
@@ -55,13 +56,17 @@ class PeriodicTaskSource:
         """Return the times of the next runs."""
         # A replica may not have the last run yet.
         rows = PeriodicTask.objects.using(router.db_for_write(PeriodicTask))
-        in_code = [schedule.name for schedule in self._app.schedules]
-        disabled = {row.name for row in rows.filter(name__in=in_code, enabled=False)}
-        self._pause_disabled(in_code, disabled)
-        upcoming, problems = [], {}
-        for row in rows.enabled().exclude(name__in=in_code).exclude(task=CELERY_CLEANUP):
+        upcoming, problems, disabled = [], {}, set()
+        names = [schedule.name for schedule in self._app.schedules]
+        wanted = (
+            Q(enabled=True) | Q(name__in=names) | Q(name__startswith=Concat("task", Value("(")))
+        )
+        for row in rows.select_related(*RULES).filter(wanted).exclude(task=CELERY_CLEANUP):
             try:
-                if due := self._process(row, now):
+                if schedule := schedule_in_code(self._app, row):
+                    if not row.enabled:
+                        disabled.add(schedule.name)
+                elif row.enabled and (due := self._process(row, now)):
                     upcoming.append(due.timestamp())
             except Exception as error:  # also those of routers and middleware
                 if isinstance(error, Error | TransportError) and not isinstance(error, QueueFull):
@@ -70,6 +75,7 @@ class PeriodicTaskSource:
                 if self._problems.get(row.name) != str(error):
                     logger.error("periodic task %r cannot run: %s", row.name, error)
         self._problems = problems
+        self._pause_disabled(names, disabled)
         return upcoming
 
     def _process(self, row: PeriodicTask, now: datetime) -> datetime | None:
