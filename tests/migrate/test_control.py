@@ -128,3 +128,25 @@ def test_it(app, *_):
     text = convert(files).files["test_web.py"]
     assert '@patch("taskmq.compat.CeleryInspect.ping")\n@patch("web.app.revoke_jobs")' in text
     assert 'app.revoke_jobs.assert_called_once_with("id")' in text
+
+
+LONG = (
+    """send.METHOD(
+    kwargs={
+        "to": str(
+            "a long address that is much too wide to share a line with the other ones"
+        ),
+        "copy": """
+    + '"""a\n        b"""'
+    + """,
+    },
+)"""
+)
+
+
+@pytest.mark.parametrize(("method", "indent"), [("apply_async", 4), ("apply", 8)])
+def test_a_long_call_stays_wrapped_and_keeps_its_strings(method, indent):
+    text = convert(project(LONG.replace("METHOD", method))).files["web.py"]
+    pad = " " * indent
+    assert f'(\n{pad}to=str(\n{pad}    "a long' in text
+    assert f'\n{pad}),\n{pad}copy="""a\n        b""",\n' in text

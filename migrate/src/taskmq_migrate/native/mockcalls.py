@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, comma_separated, number, spread, spread_keywords
+from taskmq_migrate.arguments import Arguments, number, spread, spread_keywords
 from taskmq_migrate.model import Edit
 from taskmq_migrate.names import literal_text
 from taskmq_migrate.problems import Unclear
@@ -16,6 +16,7 @@ from .flows import Use, uses_of
 from .mocks import ignores_arguments
 from .options import options_of
 from .sending import ANY_CALL, PARAMETERS
+from .wrapping import rewritten_call
 
 __all__ = ["edits_for"]
 
@@ -58,8 +59,8 @@ def _assertion(file: PythonFile, call: cst.Call, method: str) -> Edit:
     options = [(f"{name}=", *value) for name, value in options_of(file, given).items()]
     if options and method == "delay":
         raise Unclear(ADAPT)
-    parts = comma_separated([*arguments, *options])
-    return file.replace(file.span(call), file.span(call.func), "(", *parts, ")")
+    parts = rewritten_call(file, call, (file.span(call.func),), [*arguments, *options])
+    return file.replace(file.span(call), *parts)
 
 
 def _recorded_call(file: PythonFile, record: Use, method: str) -> Iterator[Edit]:

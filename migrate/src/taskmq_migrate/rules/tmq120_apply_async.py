@@ -21,6 +21,7 @@ from taskmq_migrate.native.bodies import task_named
 from taskmq_migrate.native.flows import call_with
 from taskmq_migrate.native.options import has_unknown_instant, options_of
 from taskmq_migrate.native.sending import PARAMETERS, fits_submit
+from taskmq_migrate.native.wrapping import rewritten_call
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
@@ -97,12 +98,10 @@ class ApplyAsync(PythonRule):
         arguments = [*positional, *keywords]
         chosen: list[Parts] = [(f"{name}=", *value) for name, value in options.items()]
         if plain:
-            parts: Parts = (owner, ".submit(", *comma_separated([*arguments, *chosen]), ")")
+            parts = rewritten_call(file, call, (owner, ".submit"), [*arguments, *chosen])
         else:
-            parts = (owner, ".call(", *comma_separated(arguments), ")")
-            if chosen:
-                parts += (".options(", *comma_separated(chosen), ")")
-            parts += (".submit()",)
+            after = (".options(", *comma_separated(chosen), ")") if chosen else ()
+            parts = rewritten_call(file, call, (owner, ".call"), arguments, (*after, ".submit()"))
         is_unsure = has_unknown_instant(file, given)
         site = file.convert_at(
             call,
@@ -133,11 +132,12 @@ def _after_commit(file: PythonFile, call: cst.Call) -> Site | None:
     except Unclear as problem:
         return file.mark_at(call, str(problem))
     options = (".options(", *comma_separated(chosen), ")") if chosen else ()
-    parts = (file.span(method.value), ".call(", *comma_separated(arguments), ")", *options)
+    callee = (file.span(method.value), ".call")
+    parts = rewritten_call(file, call, callee, arguments, (*options, ".submit"))
     site = file.convert_at(
         call,
         "a native call",
-        file.replace(file.span(call), *parts, ".submit"),
+        file.replace(file.span(call), *parts),
         released=(call.func,),
         safety=Safety.UNSAFE if has_unknown_instant(file, given) else None,
     )

@@ -7,11 +7,13 @@ from collections.abc import Iterator
 import libcst as cst
 
 from taskmq_migrate.arguments import Arguments, Parts, comma_separated, spread, spread_keywords
-from taskmq_migrate.model import Example, Page, Site, Target
+from taskmq_migrate.model import Example, Page, Site, Span, Target
 from taskmq_migrate.native.canvas import is_canvas
+from taskmq_migrate.native.layout import WIDTH
 from taskmq_migrate.native.options import options_of
 from taskmq_migrate.native.references import compat_at
 from taskmq_migrate.native.signatures import is_signature
+from taskmq_migrate.native.wrapping import indent_of, rewritten_call, wrapped_call
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
@@ -58,26 +60,28 @@ def _site(file: PythonFile, call: cst.Call, receiver: cst.BaseExpression) -> Ite
     given = Arguments.of(call).named("args", "kwargs")
     throw = given.pop("throw", None) if given else None
     task = _task_of_signature(file, receiver)
+    indent = indent_of(file, file.span(call).start) + file.module.default_indent
     work: Parts
     if task is not None and given == {}:
         method = cst.ensure_type(receiver, cst.Call).func
-        rest = file.source(file.span(receiver)).removeprefix(file.code(method))
-        work = (file.whole(task), ".call", rest)
+        work = (file.whole(task), ".call", Span(file.span(method).end, file.span(receiver).end))
     elif file.is_task(receiver):
         if given is None:
             raise Unclear("write its arguments out, without * or **")
         arguments = spread(file, given.pop("args", None))
         arguments += spread_keywords(file, given.pop("kwargs", None))[0]
-        work = (file.whole(receiver), ".call(", *comma_separated(arguments), ")")
-        if options := [(f"{name}=", *value) for name, value in options_of(file, given).items()]:
-            work += (".options(", *comma_separated(options), ")")
+        options = [(f"{name}=", *value) for name, value in options_of(file, given).items()]
+        after = (".options(", *comma_separated(options), ")") if options else ()
+        callee = (file.whole(receiver), ".call")
+        work = wrapped_call(file, callee, arguments, after, indent, WIDTH - len(indent))
     elif is_signature(file, receiver) or is_canvas(file, receiver):
         raise Unclear("submit it inside `with taskmq.testing.eager(app):`")
     else:
         return
     compat, imports = compat_at(file, call)
-    last = (", throw=", file.whole(throw)) if throw is not None else ()
-    edit = file.replace(file.span(call), f"{compat}.celery_apply(", *work, *last, ")")
+    last = [("throw=", file.whole(throw))] if throw is not None else []
+    parts = rewritten_call(file, call, (f"{compat}.celery_apply",), [work, *last])
+    edit = file.replace(file.span(call), *parts)
     yield file.convert_at(call, "a call in this thread", edit, imports=imports)
 
 
