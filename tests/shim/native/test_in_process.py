@@ -281,3 +281,24 @@ def test_a_task_and_its_celery_base_share_their_state(app):
         for each in (app, app, other):
             each.tasks[count.name].apply(throw=True)
     assert seen == [11, 11, 11]
+
+
+def test_native_hooks_run_after_the_call_method_of_a_celery_class(app):
+    seen = []
+
+    class Atomic(Task):
+        def __call__(self, *args, **kwargs):
+            try:
+                return super().__call__(*args, **kwargs)
+            finally:
+                seen.append("rollback")
+
+    def clean_up(task, ctx, error):
+        seen.append((ctx.arguments, taskmq.current_task() is ctx))
+
+    @app.engine.task(base=Atomic, on_failure=clean_up, name="hooks.fail")
+    def fail(key):
+        raise KeyError(key)
+
+    assert fail.delay("k").failed()
+    assert seen == ["rollback", ((["k"], {}), True)]

@@ -6,10 +6,11 @@ import inspect
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from celery.app.task import Task as CeleryTask
 from taskmq import Task
 
 from .options import native_options, policy_needs_store, task_options
-from .run import NativeRun
+from .run import NativeRun, hooks_after
 from .values import encode_arguments
 
 if TYPE_CHECKING:
@@ -31,6 +32,9 @@ def register_counterpart(app: Celery, task: Task[..., Any]) -> Any:
     if task.converter is not None or policy_needs_store(task.policy):
         # Only where it is needed: an overridden apply_async makes canvases advance step by step.
         options["apply_async"] = _apply_async(base, task)
+    options["delays_hooks"] = bool(task.hooks) and base.__call__ is not CeleryTask.__call__
+    if options["delays_hooks"]:
+        options["__call__"] = hooks_after(base.__call__)
     options["__header__"] = staticmethod(lambda *args, **kwargs: task.check(args, kwargs))
     options |= {"name": task.name, "base": base, "bind": True, "native": task}
     return app._task_from_fun(_body(task), **options)

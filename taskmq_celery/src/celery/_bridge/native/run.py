@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextvars import ContextVar
 from types import SimpleNamespace
 from typing import Any
 
@@ -22,7 +23,26 @@ from taskmq_celery.execution.request_state import ADDITIONS
 from .context import CeleryContext
 from .values import decode_arguments, encode_result
 
-__all__ = ["NativeRun"]
+__all__ = ["NativeRun", "hooks_after"]
+
+_delayed_hooks: ContextVar[list[Callable[[], None]] | None] = ContextVar("hooks", default=None)
+
+
+def hooks_after(call: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a Celery class's ``__call__``, so that the native hooks for the end of a run are called
+    after it. Inside, they would share its transaction, locks or restrictions; Celery's do not."""
+
+    def wrapper(celery_task: Any, /, *args: Any, **kwargs: Any) -> Any:
+        hooks: list[Callable[[], None]] = []
+        token = _delayed_hooks.set(hooks)
+        try:
+            return call(celery_task, *args, **kwargs)
+        finally:
+            _delayed_hooks.reset(token)
+            for hook in hooks:
+                hook()
+
+    return wrapper
 
 
 class NativeRun:
@@ -32,6 +52,8 @@ class NativeRun:
         self._task = task
         self._celery_task = celery_task
         self._run: Run | None = None
+        # Without a wrapper of its own, the list would belong to the task that called this one.
+        self._delayed = _delayed_hooks.get() if celery_task.delays_hooks else None
 
     def call_directly(self, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         """A plain function call: no hooks, and a retry raises its error, as in Celery."""
@@ -91,8 +113,7 @@ class NativeRun:
         if type(result) is Extension:
             self._workflow_additions("extend").calls += result.calls
             result = result.result
-        call_hook(self._task, "on_success", context, result)
-        self._ended(context, JobState.SUCCEEDED, None)
+        self._ended(context, JobState.SUCCEEDED, "on_success", result)
         return encode_result(self._task, result)
 
     def _workflow_additions(self, method: str) -> Any:
@@ -115,8 +136,7 @@ class NativeRun:
         try:
             retry: BaseException = self._celery_task.retry(exc=error, countdown=delay)
         except exceptions.Retry:
-            call_hook(self._task, "on_retry", context, error)
-            self._ended(context, JobState.RETRYING, error)
+            self._ended(context, JobState.RETRYING, "on_retry", error)
             raise
         except Exception as final:
             self._failed(context, final)
@@ -124,11 +144,23 @@ class NativeRun:
         return retry
 
     def _failed(self, context: CeleryContext, error: BaseException) -> None:
-        call_hook(self._task, "on_failure", context, error)
-        self._ended(context, JobState.FAILED, error)
+        self._ended(context, JobState.FAILED, "on_failure", error)
 
-    def _ended(self, context: CeleryContext, state: JobState, error: BaseException | None) -> None:
-        if self._run is not None:
-            self._run.error = error
-            context.app.middleware.after_run(self._run, state)
-        call_hook(self._task, "after_return", context, state)
+    def _ended(self, context: CeleryContext, state: JobState, hook: str, outcome: Any) -> None:
+        """Call the hook for the outcome, then the middleware, then ``after_return``."""
+
+        def notify() -> None:
+            token = active_context.set(context)
+            try:
+                call_hook(self._task, hook, context, outcome)
+                if self._run is not None:
+                    self._run.error = None if state is JobState.SUCCEEDED else outcome
+                    context.app.middleware.after_run(self._run, state)
+                call_hook(self._task, "after_return", context, state)
+            finally:
+                active_context.reset(token)
+
+        if self._delayed is None:
+            notify()
+        else:
+            self._delayed.append(notify)
