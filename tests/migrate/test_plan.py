@@ -78,7 +78,6 @@ def test_a_task_of_the_app_goes_through_its_engine():
         ('from mock import patch\npatch("jobs.send.retry")\n', "replaces its attribute retry"),
         ('from jobs import send\npatch.object(send, "retry")\n', "replaces its attribute retry"),
         ('patch("celery.app.task.Task.retry")\n', "patches Task.retry"),
-        ("task_acks_late = False\n", "may switch task_acks_late off"),
     ],
 )
 def test_an_unknown_use_in_another_file_keeps_the_task(use, reason):

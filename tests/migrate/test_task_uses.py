@@ -307,3 +307,11 @@ def test_a_hook_gets_the_class_of_the_error_from_the_error():
     jobs = f"from celery import shared_task\n{HOOK.format('einfo.type')}"
     jobs += "@shared_task(on_failure=undo)\ndef send(to): ...\n"
     assert "print(type(exc))" in convert({**PROJECT, "jobs.py": jobs}).files["jobs.py"]
+
+
+@pytest.mark.parametrize(("option", "is_converted"), [("", True), (", acks_late=True", False)])
+def test_early_acknowledgement_blocks_the_tasks_that_override_it(option, is_converted):
+    jobs = JOBS.replace("bind=True", f"bind=True{option}")
+    run = convert({**PROJECT, "jobs.py": jobs, "other.py": "task_acks_late = False\n"})
+    assert is_native(run) == is_converted
+    assert "a native app has no task_acks_late" in run.files["other.py"]

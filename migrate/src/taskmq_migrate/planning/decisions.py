@@ -71,6 +71,9 @@ def decide(surveys: Sequence[Survey], hints: Hints, facts: Facts) -> Decisions:
     has_app = has_last_step or any(each.has_global_app for each in surveys)
     keeps_calls = "apply_async" in hints.class_mocks or CHANGES_CALLS & facts.default_task_members
     decisions = Decisions()
+    if hints.early_ack and has_last_step:
+        message = "a native app has no task_acks_late; set it on each task instead"
+        decisions.blockers.append(_marker(hints.early_ack, hints.early_ack_line, message))
     for each in surveys:
         for task in each.definitions:
             own = [*uses[task.name], *_mocks(task, hints)]
@@ -106,7 +109,7 @@ def _mocks(task: Definition, hints: Hints) -> Iterator[Use]:
 
 
 def _project_reasons(task: Definition, hints: Hints, facts: Facts, has_app: bool) -> Iterator[str]:
-    if hints.early_ack:
+    if hints.early_ack and task.acks_late:  # Other tasks follow the setting until the last step.
         yield f"{hints.early_ack} may switch task_acks_late off; set it on each task instead"
     if hints.custom_names:
         yield f"{hints.custom_names} overrides gen_task_name; give each task a name= instead"

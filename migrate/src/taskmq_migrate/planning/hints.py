@@ -37,6 +37,7 @@ class Hints:
     """Attributes of ``celery.Task`` itself that are patched."""
     early_ack: str = ""
     """The file that may switch ``task_acks_late`` off for all tasks."""
+    early_ack_line: int = 0
     custom_names: str = ""
     """The file that overrides how tasks are named."""
     stored_conflicts: dict[str, str] = field(default_factory=dict)
@@ -47,8 +48,8 @@ def find_hints(files: Iterable[tuple[str, bytes]], names: frozenset[str]) -> Hin
     """Scan Python files. ``names`` are those of the tasks and of their modules."""
     hints = Hints()
     for path, raw in files:
-        if (b"cks_late" in raw or b"CKS_LATE" in raw) and EARLY_ACK.search(raw):
-            hints.early_ack = path
+        if (b"cks_late" in raw or b"CKS_LATE" in raw) and (found := EARLY_ACK.search(raw)):
+            hints.early_ack, hints.early_ack_line = path, raw.count(b"\n", 0, found.start()) + 1
         if b"elery" in raw:
             hints.custom_names = path if CUSTOM_NAMES.search(raw) else hints.custom_names
         if b"patch" in raw:

@@ -25,6 +25,7 @@ from .uses import Callees, Use, uses_in
 
 __all__ = ["Definition", "Survey", "extent", "survey"]
 
+LATE_ACK = re.compile(r"\backs_late\s*=(?!\s*False\b)|\*\*\w+[\s,)]")
 SAMPLE = re.compile(r"(?:^|[/_])(?:conftest|test|example|demo|docs?/|sandbox)")
 
 
@@ -39,6 +40,8 @@ class Definition:
     uses_request: bool
     retries: bool
     sends_itself: bool
+    acks_late: bool
+    """Whether its decorator may turn ``acks_late`` on."""
     base_members: frozenset[str] | None
     """What its ``base=`` class defines; None if it has no such option."""
 
@@ -106,6 +109,7 @@ def survey(
                 or function in passing,
                 retries="retry" in own or "retr" in options.partition("def ")[0],
                 sends_itself=bool(own & {"call", "delay", "submit"}),
+                acks_late=LATE_ACK.search(options) is not None,
                 base_members=members_of(file, function) if _has_base(function) else None,
             )
         )
