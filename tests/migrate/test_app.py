@@ -12,7 +12,7 @@ from taskmq_migrate.brokers import brokers_in_text
 
 HEAD = "import os\nfrom datetime import timedelta\nfrom celery import Celery, Task, shared_task\n\n"
 APP = f'{HEAD}app = Celery("shop", broker="redis://db", backend="redis://db/1")\n'
-RULES = ("TMQ100", "TMQ101", "TMQ116", "TMQ118", "TMQ160", "TMQ170")
+RULES = ("TMQ100", "TMQ101", "TMQ116", "TMQ118", "TMQ125", "TMQ126", "TMQ160", "TMQ170")
 
 
 def convert(text, **others):

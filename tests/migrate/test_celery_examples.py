@@ -50,7 +50,7 @@ MARKED_TO_NATIVE = {
     "resultgraph": {"TMQ122": 1, "TMQ140": 1, "TMQ142": 2, "TMQ190": 2},
     "security": {"TMQ100": 1, "TMQ118": 2},
     "stamping": {
-        "TMQ112": 4,
+        "TMQ112": 1,
         "TMQ116": 2,
         "TMQ118": 1,
         "TMQ122": 15,
