@@ -37,7 +37,7 @@ LEFT = (
     "celery -A shop worker --logfile=/run/w.log",
     "celery -A shop worker -P mine:Pool",
     "celery -A shop worker --loglevel=loud",
-    "celery -A shop beat -S django",
+    "celery -A shop beat -S redbeat.RedBeatScheduler",
     "celery -A shop inspect ping",
     "celery -A shop flower",
     "celery multi start w1 -A shop",
