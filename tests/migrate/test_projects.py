@@ -54,7 +54,7 @@ LEFT_TO_PEOPLE = {
 """The tests of each project that hold a marker once they are converted: those alone are not run on
 the engine."""
 UNSAFE = {
-    "canvas": {"TMQ170": 1},
+    "canvas": {"TMQ173": 1},
     "flat": {"TMQ101": 1},
     "with_flask": {"TMQ100": 1},
 }

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import libcst as cst
 
 from taskmq_migrate.arguments import Arguments, Parts, comma_separated, spread, spread_keywords
-from taskmq_migrate.model import Example, Page, Site, Span, Target
+from taskmq_migrate.model import Example, Page, Safety, Site, Span, Target
 from taskmq_migrate.native.canvas import is_canvas
 from taskmq_migrate.native.layout import WIDTH
 from taskmq_migrate.native.options import options_of
@@ -30,7 +30,8 @@ class Apply(PythonRule):
         why="celery_apply runs the task in the current thread, with its context, hooks and "
         "retries. As in Celery, it uses no broker and serializes nothing.",
         risk="Arguments that do not fit the task raise TypeError at once, instead of giving a "
-        "failed result.",
+        "failed result. A test that applies a canvas is decorated with eager(app), which also "
+        "runs its other jobs, so that needs --unsafe.",
         examples=(
             Example(
                 "check.py",
@@ -47,13 +48,42 @@ class Apply(PythonRule):
     )
 
     def sites(self, file: PythonFile) -> Iterator[Site]:
+        tests: dict[cst.FunctionDef, list[cst.Attribute]] = {}
         for call in file.nodes(cst.Call):
             method = call.func
             if isinstance(method, cst.Attribute) and method.attr.value == "apply":
                 try:
                     yield from _site(file, call, method.value)
                 except Unclear as problem:
-                    yield file.mark_at(call, f"apply: {problem}")
+                    if (test := _test_of_canvas(file, call, method.value)) is None:
+                        yield file.mark_at(call, f"apply: {problem}")
+                    else:
+                        tests.setdefault(test, []).append(method)
+        for test, methods in tests.items():
+            yield _eagerly(file, test, methods)
+
+
+def _test_of_canvas(
+    file: PythonFile, call: cst.Call, receiver: cst.BaseExpression
+) -> cst.FunctionDef | None:
+    """The test that applies a canvas, if ``eager(app)`` can decorate it."""
+    test = file.enclosing(call, cst.FunctionDef)
+    if test is None or not test.name.value.startswith("test") or test.asynchronous is not None:
+        return None
+    is_plain = Arguments.of(call).named("args", "kwargs") is not None
+    return test if is_plain and file.facts.only_app and not file.is_task(receiver) else None
+
+
+def _eagerly(file: PythonFile, test: cst.FunctionDef, methods: list[cst.Attribute]) -> Site:
+    edits = [file.swap(each.attr, "apply_async") for each in methods]
+    name, imports = file.import_as("taskmq.testing.eager", test)
+    app, more = file.import_as(str(file.facts.app_import_name(file.path)), test)
+    if all(file.code(each.decorator) != f"{name}({app})" for each in test.decorators):
+        first = file.span(test.decorators[0] if test.decorators else test).start
+        edits.append(file.insert(first, f"@{name}({app}){file.newline}{indent_of(file, first)}"))
+    return file.convert_at(
+        methods[0], "jobs run at once", *edits, imports=imports + more, safety=Safety.UNSAFE
+    )
 
 
 def _site(file: PythonFile, call: cst.Call, receiver: cst.BaseExpression) -> Iterator[Site]:
