@@ -56,6 +56,7 @@ nav:
       - howto/async.md
       - howto/control.md
       - howto/dashboard.md
+      - howto/history.md
       - howto/deploy.md
       - howto/django.md
       - howto/fastapi.md

@@ -193,24 +193,24 @@ CEILINGS = {
     },
     "sqlite": {
         "submit": Cost(39, 1, 1.1),
-        "run": Cost(29, 0.025, 0.3),
+        "run": Cost(30, 0.025, 0.3),
         "submit_many": Cost(1.2, 0.001, 0.01),
         "submit_workflow": Cost(32, 0.002, 1.1),
-        "run_workflow": Cost(33, 0.025, 3.6),
+        "run_workflow": Cost(34, 0.025, 3.6),
     },
     "redis": {
         "submit": Cost(75, 1, 11),  # two of the commands are for the receipt
-        "run": Cost(31, 0.025, 2.3),  # one is HSTRLEN, which bounds a batch in bytes
+        "run": Cost(32, 0.025, 2.3),  # one is HSTRLEN, which bounds a batch in bytes
         "submit_many": Cost(1.4, 0.001, 0.02),
         "submit_workflow": Cost(28, 0.002, 0.03),
-        "run_workflow": Cost(34, 0.025, 3.4),
+        "run_workflow": Cost(35, 0.025, 3.4),
     },
     "postgres": {
         "submit": Cost(89, 1, 1),  # one call asks whether a pooler was found
-        "run": Cost(30, 0.025, 0.025),
+        "run": Cost(31, 0.025, 0.025),
         "submit_many": Cost(1.4, 0.001, 0.001),
         "submit_workflow": Cost(25, 0.002, 0.002),
-        "run_workflow": Cost(33, 0.025, 0.025),
+        "run_workflow": Cost(34, 0.025, 0.025),
     },
 }
 

@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 186, "redis": 173, "postgres": 168}
+MODULES = {"sqlite": 196, "redis": 183, "postgres": 178}
 """The most taskmq modules that a worker may import."""
 
 

@@ -261,6 +261,8 @@ class Config:
     """In eager mode, submitting a job raises the exception that it fails with."""
     eager_nested: bool = False
     """In eager mode, a job that a task submits runs at once, not after that task."""
+    history: bool = True
+    """Workers store outcomes and timings by task, for the dashboard and ``taskmq stats``."""
     drain_celery: bool = False
     """Workers also run the Celery messages and canvases that wait in the same Redis, through
     taskmq's ``celery`` package. For the time after an app was converted."""
@@ -580,6 +582,7 @@ _CHECKS: dict[str, Check] = {
     "eager": boolean,
     "eager_propagates": boolean,
     "eager_nested": boolean,
+    "history": boolean,
     "drain_celery": boolean,
     "celery_result_backend": optional(name_of),
     "plugins": _names,

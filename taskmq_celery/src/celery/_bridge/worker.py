@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Protocol
@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING, Any, Protocol
 from celery._bridge.control.inspection import Inspection
 from celery._bridge.execution.custom_strategies import TakenJob, TakenJobs
 from celery._bridge.execution.dropped_tasks import report_dropped, report_skipped
+from celery.utils.serialization import strtobool
 from taskmq import App, Config, Rate
 from taskmq.envelope import limits_of, load
-from taskmq.errors import MessageError, TransportError
+from taskmq.errors import ConfigError, MessageError, TransportError
 from taskmq.hooks import MOST_HELD
 from taskmq.pools.green import LIBRARIES, is_patched
 from taskmq.records import Dropped
@@ -166,6 +167,14 @@ class WorkerObserver(Protocol):
         """In a child process, after its last."""
 
 
+def _keeps_history(conf: Mapping[str, object]) -> bool:
+    value = variable_value(os.environ, "TASKMQ_HISTORY") or conf.get("taskmq_history", True)
+    try:
+        return bool(strtobool(value))
+    except TypeError:
+        raise ConfigError(f"taskmq_history must be true or false, got {value!r}") from None
+
+
 def _with_idle_intervals(conf: Any, timing: dict[str, float]) -> dict[str, float]:
     """Add the intervals that follow from ``polling_interval``."""
     heartbeat = min(check_interval(conf), timing.get("lease", Config().lease) / 2)
@@ -199,6 +208,7 @@ class EngineWorker:
             **timing,
             metrics=variable_value(os.environ, "TASKMQ_METRICS")
             or celery_app.conf.get("taskmq_metrics"),
+            history=_keeps_history(celery_app.conf),
             **plan.settings,
         )
         self.has_stopped = False

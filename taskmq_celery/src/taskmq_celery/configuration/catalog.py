@@ -288,6 +288,7 @@ WITHOUT_DEFAULT = frozenset(
         "gcs_threadpool_maxsize",
         "taskmq_dead_letter_bytes",
         "taskmq_dead_letter_expires",
+        "taskmq_history",
         "taskmq_metrics",
         "taskmq_recent_successes",
         "taskmq_stepwise",

@@ -9,7 +9,6 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
-import msgspec
 from prometheus_client.core import (
     CounterMetricFamily,
     GaugeMetricFamily,
@@ -18,6 +17,7 @@ from prometheus_client.core import (
 )
 
 from taskmq.execution.executor import Outcome, never_ran
+from taskmq.execution.timings import Times, add_times, headers_of
 from taskmq.hooks import Worker, WorkerHook
 from taskmq.records import Dropped
 from taskmq.transport import (
@@ -41,7 +41,6 @@ MAX_TASKS = 1000
 MAX_REASONS = 20
 Counts = dict[tuple[str, str, str | None], int]
 """Settlements by queue, task and outcome."""
-UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 OUTCOMES: dict[type, str] = {
     Ack: "succeeded",
     DeadLetter: "failed",
@@ -51,33 +50,6 @@ OUTCOMES: dict[type, str] = {
     Defer: "deferred",
     Delegate: "delegated",
 }
-
-
-class _Header(msgspec.Struct, gc=False):
-    """The envelope fields that metrics need. Decoding only these is faster than `load`."""
-
-    task: str = ""
-    enqueued_at: float = 0.0
-    eta: float | None = None
-    after: tuple[msgspec.Raw, ...] = ()
-
-
-_decode_header = msgspec.json.Decoder(_Header).decode
-
-
-def _header(envelope: bytes) -> _Header:
-    try:
-        return _decode_header(envelope)
-    except UNREADABLE:
-        return _Header()
-
-
-def _headers(settlements: Sequence[Settlement]) -> list[_Header]:
-    envelopes = [each.delivery.envelope for each in settlements]
-    try:
-        return list(map(_decode_header, envelopes))
-    except UNREADABLE:
-        return list(map(_header, envelopes))
 
 
 class _Histogram:
@@ -124,27 +96,9 @@ class WorkerMetrics(WorkerHook):
         self._workers = [each for each in self._workers if each is not worker]
 
     def on_outcomes(self, worker: Worker, outcomes: Sequence[Outcome]) -> None:
-        now = worker.app.clock.now()
         settlements = [outcome.settlement for outcome in outcomes]
-        headers = _headers(settlements)
-        times: dict[tuple[str, str], tuple[list[float], list[float]]]
-        times = defaultdict(lambda: ([], []))
-        queue = task = None
-        for outcome, header in zip(outcomes, headers, strict=True):
-            runtime = outcome.runtime
-            if not runtime:
-                continue
-            delivery = outcome.settlement.delivery
-            if header.task != task or delivery.queue != queue:
-                queue, task = delivery.queue, header.task
-                runs, waits = times[queue, task]
-            runs.append(runtime)
-            # The envelope does not say when a retry or a dependent job became ready.
-            ready_at = header.enqueued_at
-            if ready_at and delivery.attempt == 1 and not delivery.reclaims and not header.after:
-                if header.eta is not None and header.eta > ready_at:
-                    ready_at = header.eta
-                waits.append(now - runtime - ready_at)
+        times: Times = {}
+        add_times(times, outcomes, headers_of(settlements), worker.app.clock.now())
         counts: Counts = {(*key, "succeeded"): len(runs) for key, (runs, _) in times.items()}
         if sum(counts.values()) == len(outcomes) and set(map(type, settlements)) == {Ack}:
             self._successes = settlements, counts
@@ -159,7 +113,7 @@ class WorkerMetrics(WorkerHook):
         if settlements != counted:
             counts = Counter(
                 (each.delivery.queue, header.task, _outcome(each))
-                for each, header in zip(settlements, _headers(settlements), strict=True)
+                for each, header in zip(settlements, headers_of(settlements), strict=True)
             )
         with self._lock:
             for (queue, task, outcome), count in counts.items():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-__all__ = ["DURATION_EXAMPLE", "SIZE_EXAMPLE", "parse_duration", "parse_size"]
+__all__ = ["DURATION_EXAMPLE", "SIZE_EXAMPLE", "format_measured", "parse_duration", "parse_size"]
 
 DURATION_EXAMPLE = "a duration such as 90, 30s, 5m or 1h30m"
 SIZE_EXAMPLE = "a size such as 65536, 300M or 1.5GiB"
@@ -48,3 +48,13 @@ def parse_size(text: str) -> int:
     if not match or ("." in match[1] and not match[2]):
         raise ValueError(f"not {SIZE_EXAMPLE}: {text!r}")
     return int(float(match[1]) * 1024 ** " kmgt".index(match[2] or " "))
+
+
+def format_measured(seconds: float | None) -> str:
+    """A measured time with two or three digits, such as ``4.2 ms`` or ``13 min``."""
+    if seconds is None:
+        return "-"
+    units = ((3600, "h"), (60, "min"), (1, "s"))
+    size, unit = next((each for each in units if seconds >= each[0]), (0.001, "ms"))
+    value = seconds / size
+    return f"{value:,.0f} {unit}" if value >= 10 else f"{value:.2g} {unit}"

@@ -5,10 +5,12 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager
+from datetime import timezone
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
+from zoneinfo import ZoneInfo
 
 import msgspec
 from starlette.applications import Starlette
@@ -33,7 +35,7 @@ from .job_data import JobData, Redact
 from .rendering import Renderer
 from .sampler import Sampler
 from .submissions import read_form, read_json
-from .views import jobs, schedules, status, workflows
+from .views import jobs, schedules, status, tasks, workflows
 
 __all__ = ["create_app"]
 
@@ -42,6 +44,8 @@ audit = logging.getLogger("taskmq.web.audit")
 View = Callable[[Context, Fields], dict[str, Any]]
 VIEWS: dict[str, View] = {
     "/": status.overview,
+    "/tasks": tasks.tasks,
+    "/tasks/{name:path}": tasks.task,
     "/queues": status.queues,
     "/workers": status.workers,
     "/schedules": schedules.schedules,
@@ -78,9 +82,8 @@ def create_app(
         raise errors.ConfigError(f"expected a taskmq.App or a Celery app, got {app!r}")
     policy = AccessPolicy(password, authenticate, allowed_hosts, read_only)
     sampler = Sampler(engine)
-    endpoints = Endpoints(
-        Context(engine, sampler, JobData(engine, redact or load_hook(engine.config)))
-    )
+    data = JobData(engine, redact or load_hook(engine.config))
+    endpoints = Endpoints(Context(engine, sampler, data))
 
     @asynccontextmanager
     async def lifespan(_: Starlette) -> AsyncIterator[None]:
@@ -103,7 +106,9 @@ class Endpoints:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        self._renderer = Renderer()
+        name = context.app.config.timezone
+        self._zone = timezone.utc if name == "UTC" else ZoneInfo(name)
+        self._renderer = Renderer(self._zone)
 
     def routes(self) -> list[BaseRoute]:
         routes: list[BaseRoute] = [
@@ -132,7 +137,8 @@ class Endpoints:
         return self._page(request, "message", {"title": title, "text": message, "code": code}, code)
 
     def _view(self, view: View, request: Request) -> Response:
-        values = view(self._context, Fields({**request.query_params, **request.path_params}))
+        zone = timezone.utc if _is_api(request) else self._zone
+        values = view(self._context, Fields({**request.query_params, **request.path_params}, zone))
         values["limitations"] = self._context.app.transport.capabilities.limitations
         values["has_store"] = keeps_jobs(self._context.app.transport)
         return _json(values) if _is_api(request) else self._page(request, view.__name__, values)

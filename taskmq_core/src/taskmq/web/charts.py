@@ -9,7 +9,7 @@ from statistics import fmean
 
 from .sampler import Point
 
-__all__ = ["Chart", "chart_of"]
+__all__ = ["HEIGHT", "WIDTH", "Chart", "chart_of", "round_up"]
 
 WIDTH, HEIGHT, BUCKETS = 600, 120, 60
 MIN_SPAN = 30.0
@@ -36,13 +36,14 @@ def chart_of(points: Sequence[Point], field: str, now: float) -> Chart:
             buckets.setdefault(int((now - point.at) / span * BUCKETS), []).append((point.at, value))
     means = [(fmean(at for at, _ in b), fmean(value for _, value in b)) for b in buckets.values()]
     marks = [(round(WIDTH * (1 - (now - at) / span), 1), at, value) for at, value in means]
-    top = _round_up(max((value for _, value in means), default=0))
+    top = round_up(max((value for _, value in means), default=0))
     line = " ".join(f"{x},{HEIGHT * (1 - value / top):.1f}" for x, _, value in marks)
     area = f"{marks[0][0]},{HEIGHT} {line} {marks[-1][0]},{HEIGHT}" if marks else ""
     return Chart(line, area, marks, top, span, getattr(points[-1], field) if points else None)
 
 
-def _round_up(value: float) -> float:
+def round_up(value: float) -> float:
+    """The end of an axis, whose half is a round number too."""
     if value <= 2:
         return 2.0
     unit = 10.0 ** math.floor(math.log10(value))

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import datetime, timezone
+from datetime import datetime, timezone, tzinfo
 from typing import Any
 
 from taskmq.app import App
 from taskmq.errors import ConfigError
 from taskmq.support.units import parse_duration
+from taskmq.transport import Documents, keeps_jobs
 
 from .job_data import JobData
 from .sampler import Sampler
@@ -23,12 +24,18 @@ class Context:
     sampler: Sampler
     data: JobData
 
+    @property
+    def history(self) -> Documents | None:
+        """Where the history is stored; ``None`` if there is no job store."""
+        return self.app.transport if keeps_jobs(self.app.transport) else None
+
 
 @dataclass(frozen=True)
 class Fields:
     """The fields of a query string, form or JSON body. Methods raise `ConfigError`."""
 
     values: Mapping[str, Any]
+    zone: tzinfo = timezone.utc
 
     def text(self, name: str) -> str:
         """A field's text; empty if it is absent."""
@@ -46,7 +53,7 @@ class Fields:
         return list(dict.fromkeys(_checked("each of ids", each) for each in ids))
 
     def instant(self, name: str, now: float) -> float | None:
-        """An ISO 8601 time (UTC unless it has an offset), or a duration before ``now``."""
+        """An ISO 8601 time (in ``zone`` unless it has an offset), or a duration before ``now``."""
         text = self.text(name).strip()
         if not text:
             return None
@@ -61,7 +68,7 @@ class Fields:
                 f"{name} must be a time such as 2030-01-31T09:00 or an age such as 15m, "
                 f"got {text!r}"
             ) from None
-        return moment.replace(tzinfo=moment.tzinfo or timezone.utc).timestamp()
+        return moment.replace(tzinfo=moment.tzinfo or self.zone).timestamp()
 
 
 def _checked(name: str, value: object) -> str:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from datetime import datetime, timezone
+from datetime import datetime, timezone, tzinfo
+from functools import partial
 from typing import Any
 from urllib.parse import quote, urlencode
 
@@ -11,7 +12,9 @@ from starlette.requests import Request
 from starlette.responses import HTMLResponse
 
 from taskmq.admin.diagnosis import format_duration
+from taskmq.support.units import format_measured
 
+from .bar_charts import bar_chart_of
 from .charts import chart_of
 from .submissions import COOKIE, csrf_token
 
@@ -19,11 +22,12 @@ __all__ = ["Renderer"]
 
 FILTERS = ("id", "task", "queue", "state", "since", "until", "error")
 """The query parameters that links to other pages of a list keep."""
-LAST_INSTANT = 253_402_300_799.0
+LAST_INSTANT = 253_402_214_399.0
+"""A day before the end of the year 9999, so that it exists in every time zone."""
 
 
 class Renderer:
-    def __init__(self) -> None:
+    def __init__(self, zone: tzinfo) -> None:
         self._templates = jinja2.Environment(
             loader=jinja2.PackageLoader("taskmq.web"),
             autoescape=True,
@@ -31,8 +35,16 @@ class Renderer:
             trim_blocks=True,
             lstrip_blocks=True,
         )
-        self._templates.filters.update(duration=_duration, number=_number, utc=_utc)
-        self._templates.globals.update(chart_of=chart_of)
+        self._templates.filters.update(
+            duration=_duration,
+            measured=lambda seconds: "\N{EN DASH}" if seconds is None else format_measured(seconds),
+            number=_number,
+            percent=_percent,
+            instant=partial(_time, zone, "%Y-%m-%d %H:%M:%S %Z"),
+            short_time=partial(_time, zone, "%b %d, %H:%M"),
+            iso=partial(_time, timezone.utc, "%Y-%m-%dT%H:%MZ"),
+        )
+        self._templates.globals.update(chart_of=chart_of, bar_chart_of=bar_chart_of, zone=zone)
 
     def page(
         self, request: Request, name: str, values: dict[str, Any], status: int = 200
@@ -67,6 +79,9 @@ def _number(value: float) -> str:
     return f"{value:,.0f}" if value >= 100 or value == int(value) else f"{value:.1f}"
 
 
-def _utc(at: float) -> str:
-    moment = datetime.fromtimestamp(min(max(at, 0.0), LAST_INSTANT), timezone.utc)
-    return moment.strftime("%Y-%m-%d %H:%M:%S UTC")
+def _percent(share: float) -> str:
+    return "< 0.1 %" if 0 < share < 0.001 else f"{100 * share:.1f} %"
+
+
+def _time(zone: tzinfo, pattern: str, at: float) -> str:
+    return datetime.fromtimestamp(min(max(at, 0.0), LAST_INSTANT), zone).strftime(pattern)

@@ -6,7 +6,7 @@ import logging
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from taskmq.app import App
 from taskmq.clock import SystemClock
@@ -22,13 +22,14 @@ from taskmq.pools.green import GreenPool
 from taskmq.pools.lifespans import Lifespans
 from taskmq.records import Dropped
 from taskmq.support.deadlines import within
-from taskmq.transport import Delivery, Release, Settlement
+from taskmq.transport import Delivery, Release, Settlement, keeps_jobs
 
 from .autoscale import INTERVAL, Autoscale
 from .backoff import Backoff
 from .fetcher import Fetcher
 from .health import Health
 from .heartbeat import Heartbeat, describe_worker
+from .history import HistoryRecorder
 from .hook_deliveries import HookDeliveries, Take
 from .inbox import Inbox
 from .interrupt import interrupted_settlement
@@ -51,6 +52,8 @@ if TYPE_CHECKING:
     from .idle import IdleGate
 
 __all__ = ["Session"]
+
+T = TypeVar("T")
 
 logger = logging.getLogger("taskmq.worker")
 
@@ -122,6 +125,10 @@ class Session:
             terminate=self.pool.terminate if _controls_slots(self.pool) else None,
             publish=None if self.pool.has_children else self._lease_helper.publish,
         )
+        self._history = history = _history_of(app, config)
+        if history is not None:
+            on_outcomes = _both(history.on_outcomes, on_outcomes)
+            on_dropped = _both(history.on_dropped, on_dropped)
         self.fetcher = Fetcher(
             app,
             worker=name,
@@ -182,6 +189,8 @@ class Session:
         self._periodic.every(CHECK_INTERVAL, self._local_workers.check)
         self._periodic.every(config.heartbeat_interval, self.heartbeat.beat)
         self._periodic.every(self._dedup.hold / 4, partial(self._dedup.renew, self._running))
+        if history is not None:
+            self._periodic.every(config.heartbeat_interval, history.flush)
         if app.spool is not None:
             self._periodic.every(SPOOL_INTERVAL, app.spool.look)
         self._relay = _relay_of(app)
@@ -306,6 +315,8 @@ class Session:
         self._stop_threads(ABANDON_TIMEOUT if abandoned else JOIN_TIMEOUT)
         if self.fetcher.is_store_available:
             with within(JOIN_TIMEOUT):
+                if self._history is not None:
+                    self._history.flush()
                 self.heartbeat.deregister()
         if not self.pool.has_children:
             self._call_hooks("on_child_stop")
@@ -394,6 +405,23 @@ class Session:
 
     def _load(self) -> tuple[int, int]:
         return len(self._running), self.fetcher.counts.processed
+
+
+def _history_of(app: App, config: Config) -> HistoryRecorder | None:
+    if not config.history or not keeps_jobs(app.transport):
+        return None
+    return HistoryRecorder(app.transport, app.clock, timeout=config.lease / 10)
+
+
+def _both(first: Callable[[T], None], second: Callable[[T], None] | None) -> Callable[[T], None]:
+    if second is None:
+        return first
+
+    def call(value: T) -> None:
+        first(value)
+        second(value)
+
+    return call
 
 
 def _relay_of(app: App) -> Relay | None:

@@ -1,4 +1,4 @@
-"""Options of ``taskmq status``, ``call`` and ``inspect``."""
+"""Options of ``taskmq status``, ``stats``, ``call`` and ``inspect``."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import Any
 
 from .common import (
     AddCommand,
+    add_filters,
     add_json,
     seconds,
 )
@@ -24,6 +25,16 @@ def add_job_commands(commands: Any, add: AddCommand) -> None:
             "taskmq status",
             "taskmq status --transport sqlite:///jobs.db --json",
             "taskmq status --by-priority --watch 2",
+        )
+    )
+    _stats_arguments(
+        add(
+            commands,
+            "stats",
+            "stats.stats",
+            "show outcomes, run times and errors by task",
+            "taskmq stats",
+            "taskmq stats --range 7d --sort p95 --queue email",
         )
     )
     _call_arguments(
@@ -53,6 +64,24 @@ def _status_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--watch", type=seconds, metavar="SECONDS", help="refresh at this interval until Ctrl-C"
     )
+    add_json(parser)
+
+
+def _stats_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--range",
+        type=seconds,
+        default="24h",
+        metavar="DURATION",
+        help="how far to look back, from 1m to 30d (default: %(default)s)",
+    )
+    parser.add_argument(
+        "--sort",
+        default="total_time",
+        metavar="COLUMN",
+        help="total_time (default), attempts, failure_share, p50, p95, wait_p95 or task",
+    )
+    add_filters(parser)
     add_json(parser)
 
 

@@ -1,8 +1,9 @@
 // Live updates, and forms that submit without leaving the page. Pages also work without this file.
 "use strict";
 
-const REFRESH_MS = 2000;
 const content = document.getElementById("content");
+// Workers write the history every 10 seconds.
+const REFRESH_MS = "history" in content.dataset ? 10000 : 2000;
 const live = document.getElementById("live");
 const outage = document.getElementById("outage");
 const toast = document.getElementById("toast");

@@ -8,28 +8,35 @@ from msgspec.structs import asdict
 
 from taskmq.errors import ConfigError
 from taskmq.records import QueueStats
+from taskmq.support.units import parse_duration
 from taskmq.web.context import Context, Fields
+
+from .tasks import RANGES as STORED_RANGES
+from .tasks import history_of
 
 __all__ = ["overview", "queues", "workers"]
 
-RANGES = {"1m": 60.0, "5m": 300.0, "15m": 900.0, "1h": 3600.0}
+SAMPLED_RANGES = ("1m", "5m", "15m")
+"""These show the dashboard's own samples, which are finer than the stored history."""
 COUNTS = ("ready", "running", "delayed", "waiting", "held", "dead")
 
 
 def overview(context: Context, fields: Fields) -> dict[str, Any]:
     name = fields.text("range") or "5m"
-    if name not in RANGES:
-        raise ConfigError(f"range must be one of {', '.join(RANGES)}, got {name!r}")
+    ranges = [*SAMPLED_RANGES, *STORED_RANGES]
+    if name not in ranges:
+        raise ConfigError(f"range must be one of {', '.join(ranges)}, got {name!r}")
     found = queues(context, fields)
     now = context.app.clock.now()
     live = context.sampler.snapshot().live_workers
     totals = {count: sum(queue[count] for queue in found["queues"]) for count in COUNTS}
     return {
+        **(history_of(context, fields, None) if name in STORED_RANGES else {}),
         **found,
         "totals": {**totals, "workers": len(live), "slots": sum(w.concurrency for w in live)},
         "range": name,
-        "ranges": RANGES,
-        "points": context.sampler.points(now - RANGES[name]),
+        "ranges": {each: parse_duration(each) for each in ranges},
+        "points": context.sampler.points(now - parse_duration(name)),
     }
 
 

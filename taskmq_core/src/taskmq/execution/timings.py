@@ -1,0 +1,66 @@
+"""Read the task names, run times and wait times of finished deliveries, a batch at a time."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import msgspec
+
+from taskmq.transport import Settlement
+
+from .executor import Outcome
+
+__all__ = ["Header", "Times", "add_times", "headers_of"]
+
+UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
+Times = dict[tuple[str, str], tuple[list[float], list[float]]]
+"""Run times and wait times in seconds, by queue and task."""
+
+
+class Header(msgspec.Struct, gc=False):
+    """The envelope fields that statistics need. Decoding only these is faster than `load`."""
+
+    task: str = ""
+    enqueued_at: float = 0.0
+    eta: float | None = None
+    after: tuple[msgspec.Raw, ...] = ()
+
+
+_decode_header = msgspec.json.Decoder(Header).decode
+
+
+def headers_of(settlements: Sequence[Settlement]) -> list[Header]:
+    envelopes = [each.delivery.envelope for each in settlements]
+    try:
+        return list(map(_decode_header, envelopes))
+    except UNREADABLE:
+        return list(map(_header, envelopes))
+
+
+def _header(envelope: bytes) -> Header:
+    try:
+        return _decode_header(envelope)
+    except UNREADABLE:
+        return Header()
+
+
+def add_times(
+    times: Times, outcomes: Sequence[Outcome], headers: Sequence[Header], now: float
+) -> None:
+    """Add the times of the outcomes whose task ran."""
+    queue = task = None
+    for outcome, header in zip(outcomes, headers, strict=True):
+        runtime = outcome.runtime
+        if not runtime:
+            continue
+        delivery = outcome.settlement.delivery
+        if header.task != task or delivery.queue != queue:
+            queue, task = delivery.queue, header.task
+            runs, waits = times.get((queue, task)) or times.setdefault((queue, task), ([], []))
+        runs.append(runtime)
+        # The envelope does not say when a retry or a dependent job became ready.
+        ready_at = header.enqueued_at
+        if ready_at and delivery.attempt == 1 and not delivery.reclaims and not header.after:
+            if header.eta is not None and header.eta > ready_at:
+                ready_at = header.eta
+            waits.append(now - runtime - ready_at)

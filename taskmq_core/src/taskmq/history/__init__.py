@@ -1,0 +1,1 @@
+"""Stored outcomes and timings by task and queue. Workers write them; reports read them."""

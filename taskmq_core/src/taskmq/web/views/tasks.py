@@ -1,0 +1,48 @@
+"""The stored history: the table of tasks, and the page of one task."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from taskmq.errors import ConfigError
+from taskmq.history.report import SORT_KEYS, Window, report_of, series_of
+from taskmq.support.units import parse_duration
+from taskmq.web.context import Context, Fields
+
+__all__ = ["RANGES", "history_of", "task", "tasks"]
+
+RANGES = ("1h", "6h", "24h", "7d", "30d")
+MAX_ERROR_GROUPS = 100
+
+
+def tasks(context: Context, fields: Fields) -> dict[str, Any]:
+    return history_of(context, fields, None)
+
+
+def task(context: Context, fields: Fields) -> dict[str, Any]:
+    name = fields.required("name")
+    return {**history_of(context, fields, name), "name": name}
+
+
+def history_of(context: Context, fields: Fields, name: str | None) -> dict[str, Any]:
+    """The figures of the range that ``fields`` ask for: of one task, or of all."""
+    store, now = context.history, context.app.clock.now()
+    length, sort = fields.text("range") or "24h", fields.text("sort") or SORT_KEYS[0]
+    if length not in RANGES:
+        raise ConfigError(f"range must be one of {', '.join(RANGES)}, got {length!r}")
+    values = {"range": length, "ranges": RANGES, "sort": sort, "has_history": store is not None}
+    if store is None:
+        return values
+    window = Window.of(parse_duration(length), now, fields.instant("until", now))
+    queue = fields.text("queue") or None
+    report = report_of(store, window, task=name, queue=queue, sort=sort)
+    return {
+        **values,
+        "start": window.start,
+        "end": window.end,
+        "step": window.tier.seconds,
+        "total": report.total,
+        "tasks": report.tasks,
+        "errors": report.errors[:MAX_ERROR_GROUPS],
+        "series": series_of(store, window, task=name, queue=queue),
+    }
