@@ -65,7 +65,7 @@ test-web: env servers ## the dashboard in Chromium; installs Playwright, and as 
 	@test -n "$$CHROMIUM" || command -v chromium >/dev/null \
 		|| { apt-get update -qq && apt-get install -y -qq --no-install-recommends chromium; } \
 		|| { echo "make $@: install Chromium, or set CHROMIUM to its path" >&2; exit 1; }
-	@$(BIN)/pytest tests/browser/browser_dashboard.py $(ARGS)
+	@$(BIN)/pytest tests/browser/browser_*.py $(ARGS)
 
 test-all: env servers ## run the tests on every Python from 3.10 to 3.14 found here
 	@$(BIN)/python tools/test_all.py $(ARGS)
