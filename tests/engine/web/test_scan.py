@@ -47,6 +47,8 @@ def test_paging_works_with_each_filter(app):
     assert all_ids(store, since=boundary) == queued[::-1]
     assert all_ids(store, until=boundary) == ids[::-1]
     assert all_ids(store, in_workflow=True) == []
-    assert all_ids(TransportWrapper(store), task="b") == ids[1::2]
+    assert all_ids(TransportWrapper(store), task="b") == ids[1::2][::-1]
+    assert all_ids(store, task_part="B") == all_ids(store, task="b")
+    assert all_ids(store, task_part="%") == all_ids(store, task_part=".") == []
     store.reserve(Reservation(worker="w", queues={"a": 1}, limit=3, lease=60))
     assert all_ids(store, state=JobState.RUNNING) == queued[::-1]

@@ -92,9 +92,14 @@ class Body(NamedTuple):
 class MessageReader:
     """Reads messages with the settings and task definitions of one app."""
 
-    def __init__(self, app: CeleryApp, *, trusted: bool = False) -> None:
-        """``trusted``: this process wrote the messages, so ``accept_content`` does not apply."""
-        self._app, self._trusted = app, trusted
+    def __init__(
+        self, app: CeleryApp, *, trusted: bool = False, checks_bodies: bool = True
+    ) -> None:
+        """``trusted``: this process wrote the messages, so ``accept_content`` does not apply.
+
+        Without ``checks_bodies``, a protocol 2 body that is not JSON is never deserialized.
+        """
+        self._app, self._trusted, self._checks_bodies = app, trusted, checks_bodies
         self._revision: int | None = None
 
     def read(
@@ -151,10 +156,11 @@ class MessageReader:
         parts = self._plain_json(message)
         if parts is None:
             encoded = message.content_type, message.content_encoding
-            payload = serialization.loads(message.body, *encoded, accept=self._accept)
-            _body_of(payload)
-            if isinstance(payload, Mapping):
-                headers = _protocol_1_headers(payload, headers)
+            if self._checks_bodies or "task" not in headers:
+                payload = serialization.loads(message.body, *encoded, accept=self._accept)
+                _body_of(payload)
+                if isinstance(payload, Mapping):
+                    headers = _protocol_1_headers(payload, headers)
             stored[BODY] = [*encoded, base64.b64encode(message.body).decode()]
             parts = msgspec.Raw(b"[]"), msgspec.Raw(b"{}"), msgspec.Raw(b"null")
         name, task_id = headers.get("task"), headers.get("id")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from msgspec.structs import replace
@@ -17,10 +17,16 @@ from taskmq.transport import Transport
 from .control import paused_workflows
 from .diagnosis import Situation
 
-__all__ = ["SearchPage", "dependencies_of", "look_up", "search", "situation_of"]
+__all__ = ["MAX_TESTED", "SearchPage", "dependencies_of", "look_up", "search", "situation_of"]
 
 MAX_POSITION_DIGITS = 18
 """A position of this length still fits a signed 64-bit integer."""
+MAX_TESTED = 2000
+"""Jobs that one page of a search passes to its ``accept`` function."""
+MAX_REVERSED = 5000
+"""A store that cannot scan is listed newest first if at most this many jobs match."""
+
+Accept = Callable[[JobRecord], bool]
 
 
 @dataclass(frozen=True)
@@ -42,32 +48,72 @@ def look_up(store: Transport, job_id: str) -> JobRecord | None:
     return job
 
 
-def search(store: Transport, wanted: JobScan, cursor: str = "") -> SearchPage:
-    """One page of a search: newest first, or oldest first if the store cannot scan.
+def search(
+    store: Transport, wanted: JobScan, cursor: str = "", accept: Accept | None = None
+) -> SearchPage:
+    """One page of a search, newest first. ``accept`` is a condition that no store can evaluate.
 
+    The order is oldest first only for more than `MAX_REVERSED` jobs of a store that cannot scan.
     Raises `ConfigError` for a cursor that no earlier page returned.
     """
     kind, _, position = cursor.partition(":")
     is_position = position.isascii() and position.isdigit() and len(position) <= MAX_POSITION_DIGITS
-    if cursor and kind != "after" and not (kind == "before" and is_position):
+    if cursor and kind != "after" and not (kind in ("before", "index") and is_position):
         raise ConfigError(f"cursor {cursor!r} is not valid: start the search again")
-    if kind != "after":
-        page = scan_of(store, replace(wanted, before=int(position) if cursor else None))
+
+    def matches(job: JobRecord) -> bool:
+        return wanted.matches(job) and (accept is None or accept(job))
+
+    if kind in ("", "before"):
+        page = _scan(store, replace(wanted, before=int(position) if cursor else None), accept)
         if page is not None:
+            return page
+    if kind != "after":
+        found = _find(store, wanted, None, MAX_REVERSED + 1)
+        if kind == "index" or len(found) <= MAX_REVERSED:
+            older = found[: int(position)] if kind == "index" else found
+            return _reversed_page(older, matches, wanted.limit)
+    found = _find(store, wanted, position or None, wanted.limit)
+    following = f"after:{found[-1].id}" if len(found) == wanted.limit else None
+    return SearchPage(list(filter(matches, found)), following, newest_first=False)
+
+
+def _scan(store: Transport, wanted: JobScan, accept: Accept | None) -> SearchPage | None:
+    """Scan until the page is full, or until the store or `MAX_TESTED` ends the work."""
+    jobs: list[JobRecord] = []
+    tested = 0
+    while (page := scan_of(store, wanted)) is not None:
+        jobs += filter(accept, page.jobs)
+        tested += len(page.jobs)
+        is_done = len(jobs) >= wanted.limit or tested >= MAX_TESTED
+        if is_done or page.cursor is None or len(page.jobs) < wanted.limit:
             following = None if page.cursor is None else f"before:{page.cursor}"
-            return SearchPage(page.jobs, following, note=page.note)
-    found = store.find(
+            return SearchPage(jobs, following, note=page.note)
+        wanted = replace(wanted, before=page.cursor)
+    return None
+
+
+def _find(store: Transport, wanted: JobScan, after: str | None, limit: int) -> list[JobRecord]:
+    return store.find(
         JobFilter(
             states=() if wanted.state is None else (wanted.state,),
             dead=True if wanted.state is JobState.FAILED else None,
             queue=wanted.queue,
             task=wanted.task,
-            after=position or None,
-            limit=wanted.limit,
+            after=after,
+            limit=limit,
         )
     )
-    following = f"after:{found[-1].id}" if len(found) == wanted.limit else None
-    return SearchPage([job for job in found if wanted.matches(job)], following, newest_first=False)
+
+
+def _reversed_page(oldest_first: list[JobRecord], matches: Accept, limit: int) -> SearchPage:
+    jobs: list[JobRecord] = []
+    index, floor = len(oldest_first), max(0, len(oldest_first) - MAX_TESTED)
+    while index > floor and len(jobs) < limit:
+        index -= 1
+        if matches(oldest_first[index]):
+            jobs.append(oldest_first[index])
+    return SearchPage(jobs, f"index:{index}" if index else None)
 
 
 def dependencies_of(job: JobRecord) -> list[str]:

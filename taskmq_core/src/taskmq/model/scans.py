@@ -21,6 +21,8 @@ class JobScan(msgspec.Struct, frozen=True, kw_only=True):
     state: JobState | None = None
     queue: str | None = None
     task: str | None = None
+    task_part: str | None = None
+    """Text within the task's name, in any case."""
     since: float | None = None
     """Enqueued at or after this instant."""
     until: float | None = None
@@ -35,6 +37,7 @@ class JobScan(msgspec.Struct, frozen=True, kw_only=True):
             self.state in (None, job.state)
             and self.queue in (None, job.queue)
             and self.task in (None, job.task)
+            and (self.task_part is None or self.task_part.lower() in job.task.lower())
             and (self.since is None or job.enqueued_at >= self.since)
             and (self.until is None or job.enqueued_at < self.until)
             and (not self.in_workflow or job.workflow is not None)

@@ -81,6 +81,23 @@ class JobData:
             return {name: Value(each.text, each.note or note) for name, each in values.items()}
         return values
 
+    def has_argument(self, job: JobRecord, text: str) -> bool:
+        """Whether the arguments contain ``text`` as they are shown, in any case. Hidden values
+        never match. Arguments that are offloaded or not JSON are not searched."""
+        try:
+            envelope = load(job.envelope)
+            if envelope.codec not in JSON_CODECS:
+                return False
+            stored = {"args": envelope.args, "kwargs": envelope.kwargs}
+            values = {name: json.loads(bytes(data)) for name, data in stored.items()}
+            redaction = self.redaction(job)
+            return any(
+                _contains(value, text) and _contains(redaction.value(name, value), text)
+                for name, value in values.items()
+            )
+        except (TaskmqError, ValueError, RecursionError):
+            return False
+
     def result(self, job: JobRecord) -> Value | None:
         payload = job.result
         if payload is None:
@@ -129,6 +146,12 @@ class JobData:
 def _pretty(value: Any) -> str:
     text = json.dumps(value, indent=2, ensure_ascii=False, default=str)
     return text.encode(errors="backslashreplace").decode()  # a lone surrogate stays an escape
+
+
+def _contains(value: Any, text: str) -> bool:
+    """``text`` may be JSON, such as ``"id": 7``, or part of a string without JSON's escapes."""
+    shown = json.dumps(value, ensure_ascii=False, default=str).lower()
+    return text.lower() in shown or json.dumps(text, ensure_ascii=False)[1:-1].lower() in shown
 
 
 def _fraction(meta: Value) -> float | None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import socket
+import time
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
@@ -15,21 +16,32 @@ from taskmq.config import Config
 from taskmq.errors import TransportError
 from taskmq.events import QueueDepth, WorkerHeartbeat
 from taskmq.records import WorkerRecord
+from taskmq.support.deadlines import within
 
 from .process_liveness import mark_of_this_process
 
 if TYPE_CHECKING:
+    from taskmq.pools import RunningJob
+
     from .idle import IdleGate
 
 __all__ = ["Heartbeat", "describe_worker"]
 
 logger = logging.getLogger("taskmq.worker")
 
+MAX_LISTED_JOBS = 100
+"""An entry lists this many of the longest-running jobs."""
+JOBS_INTERVAL = 0.9
+"""The least seconds between two writes for a change of the running jobs."""
+JOBS_TIMEOUT = 1.0
+"""Seconds. The thread that writes also renews the leases."""
+
 
 class Heartbeat:
     """One worker's entry in the registry. ``load`` returns (running, processed).
 
     With ``gate``, an idle worker writes its entry less often and records the longer interval in it.
+    The entry lists the jobs of ``running`` in ``meta["jobs"]``.
     """
 
     def __init__(
@@ -38,6 +50,7 @@ class Heartbeat:
         record: WorkerRecord,
         load: Callable[[], tuple[int, int]],
         gate: IdleGate | None = None,
+        running: Callable[[], Sequence[RunningJob]] = tuple,
     ) -> None:
         self.record = record
         """The entry's settings, without the current load and heartbeat time."""
@@ -47,12 +60,15 @@ class Heartbeat:
         self._app = app
         self._load = load
         self._gate = gate
+        self._running = running
+        self._listed: set[tuple[str, float]] = set()
+        self._list_at = 0.0
 
     def register(self) -> None:
         """Register the worker and unpark the jobs of its tasks. Raises `TransportError`."""
         transport = self._app.transport
         self._is_due()
-        transport.register(self._current())
+        self._write(self._current())
         self.registered = True
         unparked = transport.unpark(self.record.tasks)
         if unparked:
@@ -72,7 +88,7 @@ class Heartbeat:
         record = self._current()
         try:
             if is_due:
-                self._app.transport.register(record)
+                self._write(record)
             if self._app.emitter.active:
                 self._emit(record)
         except TransportError as error:
@@ -80,12 +96,34 @@ class Heartbeat:
             if self._gate is not None:
                 self._gate.reopen()
 
+    def report_jobs(self) -> None:
+        """Renew the entry if the running jobs have changed. After an error, the next attempt is
+        a heartbeat interval later."""
+        if time.monotonic() < self._list_at:
+            return
+        if {(job.delivery.job_id, job.started_at) for job in self._oldest()} == self._listed:
+            return
+        self._list_at = time.monotonic() + JOBS_INTERVAL
+        try:
+            with within(min(JOBS_TIMEOUT, self.record.heartbeat_interval / 5)):
+                self._write(self._current())
+        except TransportError as error:
+            logger.debug("cannot report the running jobs: %s", error)
+            self._list_at = time.monotonic() + self.record.heartbeat_interval
+
     def deregister(self) -> None:
         """Remove the entry. If the store is unavailable, the entry is left to go stale."""
         try:
             self._app.transport.deregister(self.record.id)
         except TransportError as error:
             logger.warning("cannot deregister, the entry will go stale: %s", error)
+
+    def _write(self, record: WorkerRecord) -> None:
+        self._app.transport.register(record)
+        self._listed = {(job["id"], job["started_at"]) for job in record.meta.get("jobs", ())}
+
+    def _oldest(self) -> list[RunningJob]:
+        return sorted(self._running(), key=lambda job: job.started_at)[:MAX_LISTED_JOBS]
 
     def _is_due(self) -> bool:
         gate = self._gate
@@ -98,8 +136,18 @@ class Heartbeat:
         interval = self.record.heartbeat_interval
         if self._gate is not None and self._gate.was_idle:
             interval = max(interval, self._gate.interval)
+        jobs = [
+            {
+                "id": job.delivery.job_id,
+                "task": job.task,
+                "queue": job.delivery.queue,
+                "started_at": job.started_at,
+            }
+            for job in self._oldest()
+        ]
         return msgspec.structs.replace(
             self.record,
+            meta={**self.record.meta, "jobs": jobs} if jobs else self.record.meta,
             process=None if self.anonymous else self.record.process,
             heartbeat_at=self._app.clock.now(),
             heartbeat_interval=interval,

@@ -172,7 +172,7 @@ class Session:
         record = describe_worker(
             app, config, name=name, queues=tuple(queues), slots=self.pool.slots
         )
-        self.heartbeat = Heartbeat(app, record, self._load, self._idle_gate())
+        self.heartbeat = Heartbeat(app, record, self._load, self._idle_gate(), self.running)
         self._local_workers = LocalWorkers(
             transport,
             self.heartbeat,
@@ -189,6 +189,8 @@ class Session:
         self._periodic.every(CHECK_INTERVAL, self._local_workers.check)
         self._periodic.every(config.heartbeat_interval, self.heartbeat.beat)
         self._periodic.every(self._dedup.hold / 4, partial(self._dedup.renew, self._running))
+        if keeps_jobs(transport):
+            self._periodic.every(CHECK_INTERVAL, self.heartbeat.report_jobs)
         if history is not None:
             self._periodic.every(config.heartbeat_interval, history.flush)
         if app.spool is not None:

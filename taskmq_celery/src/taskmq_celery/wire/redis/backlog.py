@@ -10,6 +10,7 @@ from itertools import islice
 from msgspec.structs import replace
 
 from taskmq import JobState, Transport
+from taskmq.model.scans import JobScan, ScanPage, page_of
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.transports.redis.inbound import InboundStore, wrapped_message
 from taskmq_celery.celery_app import CeleryApp
@@ -20,10 +21,14 @@ from .payloads import parse_payload
 from .revocations import is_revoked
 from .settings import SEPARATOR
 
-__all__ = ["Backlog"]
+__all__ = ["MIN_POSITION", "Backlog"]
 
 SCAN_COUNT = "5000"
 BINDINGS = "_kombu.binding."
+MIN_POSITION, MAX_POSITION = 10**17, 10**18 - 1
+"""The positions of messages in a scan. Those of stored jobs are lower."""
+MAX_SCANNED = 2000
+"""List entries that one scan examines."""
 
 
 class Backlog:
@@ -33,6 +38,7 @@ class Backlog:
         self, app: CeleryApp, store: InboundStore, jobs: Transport, reader: MessageReader
     ) -> None:
         self._app, self._store, self._jobs, self._reader = app, store, jobs, reader
+        self._declared: set[str] | None = None
 
     def queues(self) -> list[str]:
         """The queues that the app or any running worker knows."""
@@ -51,7 +57,9 @@ class Backlog:
             for key in keys:
                 if not key.endswith((b".pidbox", f".{conf.event_exchange}".encode())):
                     bindings += self._store.command("SMEMBERS", key)
-        return {each.decode(errors="replace").split(separator, 2)[-1] for each in bindings}
+        names = {each.decode(errors="replace").split(separator, 2)[-1] for each in bindings}
+        self._declared = names
+        return names
 
     def stats(self, queues: Sequence[str] | None) -> list[QueueStats]:
         """The store's depths, with waiting messages counted as ready."""
@@ -87,6 +95,49 @@ class Backlog:
             stored = self._store.get([each.id for each in page])  # such as a tombstone
             found += [each for each, job in zip(page, stored, strict=True) if job is None]
         return found
+
+    def scan(self, wanted: JobScan) -> ScanPage:
+        """Matching messages, newest first. They carry no time, so the lists take turns.
+
+        Positions count from the newest message: one that arrives between two pages makes the
+        second page repeat a message, and none is skipped.
+        """
+        found: list[tuple[int, JobRecord]] = []
+        floor = None
+        for examined, (position, queue, step, payload) in enumerate(self._newest(wanted), 1):
+            record = None if payload is None else self._record(queue, step, payload)
+            if record is not None and wanted.matches(record):
+                found.append((position, record))
+            if len(found) > wanted.limit or examined >= MAX_SCANNED:
+                floor = position
+                break
+        page = page_of(found, wanted.limit, floor)
+        stored = self._store.get([each.id for each in page.jobs])  # such as a tombstone
+        jobs = [each for each, job in zip(page.jobs, stored, strict=True) if job is None]
+        return ScanPage(jobs, page.cursor)
+
+    def _newest(self, wanted: JobScan) -> Iterator[tuple[int, str, int, bytes | None]]:
+        """Position, queue, priority step and bytes of the entries below ``wanted.before``."""
+        if wanted.queue:
+            queues = [wanted.queue]
+        else:  # `stats` keeps the declared queues current
+            declared = self.declared_queues() if self._declared is None else self._declared
+            queues = sorted({*self.queues(), *declared})
+        lists = [(queue, *each) for queue in queues for each in self._store.lists.of(queue).items()]
+        before = MAX_POSITION + 1 if wanted.before is None else wanted.before
+        depth, unread = (MAX_POSITION + 1 - before) // max(1, len(lists)), dict(enumerate(lists))
+        while unread:
+            entries = []
+            for number, (queue, step, key) in list(unread.items()):
+                payloads = self._store.newest_messages(key, depth, wanted.limit + 1)
+                entries += [
+                    (MAX_POSITION - index * len(lists) - number, queue, step, payload)
+                    for index, payload in enumerate(payloads, depth)
+                ]
+                if len(payloads) <= wanted.limit:
+                    del unread[number]
+            yield from (each for each in sorted(entries, reverse=True) if each[0] < before)
+            depth += wanted.limit + 1
 
     def delete_revoked(self) -> None:
         """Remove the messages of revoked tasks from the lists."""

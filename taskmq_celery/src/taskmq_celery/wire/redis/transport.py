@@ -7,6 +7,8 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
+from msgspec.structs import replace
+
 from taskmq.clock import SystemClock
 from taskmq.envelope import Sealed
 from taskmq.errors import StoreFull, TransportError, TransportUnavailable
@@ -24,7 +26,7 @@ from taskmq_celery.wire.messages import MessageReader
 from taskmq_celery.wire.priorities import priority_step
 
 from . import revocations
-from .backlog import Backlog
+from .backlog import MIN_POSITION, Backlog
 from .connection_limit import ConnectionLimit
 from .intake import Intake
 from .pushes import identity_of, push_command
@@ -33,6 +35,10 @@ from .settings import list_layout, store_options
 from .unprefixed import Draining
 
 __all__ = ["RedisWire", "has_declared_queues", "open_if_declared", "open_lists", "open_transport"]
+
+MESSAGES_FIRST = (
+    "Messages that no worker has taken come first. They do not say when they were sent."
+)
 
 
 def open_transport(app: CeleryApp) -> Transport:
@@ -75,7 +81,7 @@ class RedisWire(ForwardingTransport):
         jobs = Draining(self.intake, self.store, options) if options.key_prefix else self.intake
         super().__init__(jobs)
         self.result_writer = ResultWriter(jobs, self.store, options, recent_successes(app.conf))
-        self.backlog = Backlog(app, self.store, self.inner, reader)
+        self.backlog = Backlog(app, self.store, self.inner, MessageReader(app, checks_bodies=False))
         self._limit = ConnectionLimit(app.conf, options)
         self._conf, self._may_push = app.conf, True
 
@@ -121,12 +127,19 @@ class RedisWire(ForwardingTransport):
         return self.backlog.find(filter)
 
     def scan(self, wanted: JobScan) -> ScanPage | None:
-        """Stored jobs only: queued ones may be messages in kombu's lists, which `find` reads."""
-        page = None if wanted.state is JobState.QUEUED else scan_of(self.inner, wanted)
+        """The messages in kombu's lists, then the stored jobs."""
+        messages = ScanPage([])
+        if wanted.before is None or wanted.before >= MIN_POSITION:
+            if wanted.state in (None, JobState.QUEUED) and not wanted.in_workflow:
+                messages = self.backlog.scan(wanted)
+            wanted = replace(wanted, before=None, limit=wanted.limit - len(messages.jobs))
+        note = MESSAGES_FIRST if messages.jobs else ""
+        if messages.cursor is not None or not wanted.limit:
+            return ScanPage(messages.jobs, messages.cursor or MIN_POSITION, note)
+        page = scan_of(self.inner, wanted)
         if page is None:
             return None
-        note = "" if wanted.state else "Messages that no worker has taken yet are under Queued."
-        return ScanPage([self.backlog.readable(job) for job in page.jobs], page.cursor, note)
+        return ScanPage([*messages.jobs, *map(self.backlog.readable, page.jobs)], page.cursor, note)
 
     def stats(self, queues: Sequence[str] | None = None) -> list[QueueStats]:
         return self.backlog.stats(queues)

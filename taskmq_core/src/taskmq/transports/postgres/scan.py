@@ -31,6 +31,7 @@ def scan(database: Database, wanted: JobScan) -> ScanPage:
         "state = %s": None if wanted.state is None else wanted.state.value,
         "queue = %s": wanted.queue,
         "task = %s": wanted.task,
+        "strpos(lower(task), lower(%s::text)) > 0": wanted.task_part,
         "enqueued_at >= %s::float8": wanted.since,
         "enqueued_at < %s::float8": wanted.until,
     }

@@ -223,6 +223,12 @@ class InboundStore(RedisTransport):
         }
         return {step: size for step, size in sizes.items() if size > 0}
 
+    def newest_messages(self, key: str, start: int, count: int) -> list[bytes | None]:
+        """A slice of one list, counted from its newest entry. A placeholder is ``None``."""
+        tag = self.lists.placeholder_tag.encode()
+        page = self.command("LRANGE", key, str(start), str(start + count - 1))
+        return [None if tag in each else each for each in page]
+
     def messages(self, queue: str) -> Iterator[tuple[int, bytes]]:
         """Step and bytes of the waiting messages, in the order in which they will be taken."""
         tag = self.lists.placeholder_tag.encode()

@@ -56,6 +56,7 @@ def _conditions(wanted: JobScan) -> Iterator[tuple[str, tuple[object, ...]]]:
     for name, value in (
         ("in_queue", wanted.queue),
         ("of_task", wanted.task),
+        ("with_task_part", wanted.task_part),
         ("enqueued_since", wanted.since),
         ("enqueued_until", wanted.until),
     ):

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from taskmq.admin.diagnosis import diagnose
-from taskmq.admin.jobs import SearchPage, look_up, search, situation_of
+from taskmq.admin.jobs import MAX_TESTED, SearchPage, look_up, search, situation_of
 from taskmq.errors import ConfigError, UnknownJob
 from taskmq.model.scans import JobScan
 from taskmq.records import JobRecord
@@ -28,10 +29,15 @@ def jobs(context: Context, fields: Fields) -> dict[str, Any]:
     state = fields.text("state").upper()
     if state and state not in STATES:
         raise ConfigError(f"state must be one of {', '.join(STATES)}, got {state!r}")
+    snapshot = context.sampler.snapshot()
+    tasks = {task for worker in snapshot.workers for task in worker.tasks}
+    task, argument = fields.text("task").strip() or None, fields.text("argument").strip()
+    is_name = task is not None and (task in tasks or _is_task_name(context, task))
     wanted = JobScan(
         state=STATES.get(state),
         queue=fields.text("queue") or None,
-        task=fields.text("task").strip() or None,
+        task=task if is_name else None,
+        task_part=None if is_name else task,
         since=fields.instant("since", now),
         until=fields.instant("until", now),
         limit=PAGE,
@@ -40,18 +46,25 @@ def jobs(context: Context, fields: Fields) -> dict[str, Any]:
         found = look_up(store, job_id)
         page = SearchPage([] if found is None else [found])
     else:
-        page = search(store, wanted, fields.text("cursor"))
-    snapshot = context.sampler.snapshot()
-    tasks = {task for worker in snapshot.workers for task in worker.tasks}
+        accept = partial(context.data.has_argument, text=argument) if argument else None
+        page = search(store, wanted, fields.text("cursor"), accept)
     tasks.update(each.task for each in page.jobs)
     return {
         "jobs": [context.data.row(each) for each in page.jobs],
         "cursor": page.cursor,
         "newest_first": page.newest_first,
         "note": page.note,
+        "argument_bound": MAX_TESTED,
         "known_queues": [queue.queue for queue in snapshot.queues],
         "known_tasks": sorted(tasks),
     }
+
+
+def _is_task_name(context: Context, text: str) -> bool:
+    """Whether the app, or one of the latest jobs, has a task with exactly this name."""
+    if context.app.tasks.find(text) is not None:
+        return True
+    return bool(search(context.app.transport, JobScan(task=text, limit=1)).jobs)
 
 
 def job(context: Context, fields: Fields) -> dict[str, Any]:
@@ -91,13 +104,21 @@ def dead_letters(context: Context, fields: Fields) -> dict[str, Any]:
     )
     page, error = search(context.app.transport, wanted, fields.text("cursor")), fields.text("error")
     letters = [letter for letter in page.jobs if error in ("", error_kind(letter))]
+    letters.sort(key=_failed_at, reverse=True)
     groups: dict[tuple[str, str], list[JobRecord]] = {}
     for letter in letters:
         groups.setdefault((letter.task, error_kind(letter)), []).append(letter)
     return {
         "groups": [
-            {"task": task, "error": kind, "count": len(each), "latest": _latest(context, each)}
-            for (task, kind), each in sorted(groups.items(), key=lambda item: -len(item[1]))
+            {
+                "task": task,
+                "error": kind,
+                "count": len(each),
+                "first_seen": each[-1].finished_at,
+                "last_seen": each[0].finished_at,
+                "latest": context.data.row(each[0]),
+            }
+            for (task, kind), each in groups.items()
         ],
         "jobs": [
             context.data.row(letter) for letter in letters[: MAX_GROUPED_LETTERS if error else PAGE]
@@ -107,5 +128,5 @@ def dead_letters(context: Context, fields: Fields) -> dict[str, Any]:
     }
 
 
-def _latest(context: Context, letters: list[JobRecord]) -> dict[str, Any]:
-    return context.data.row(max(letters, key=lambda letter: letter.finished_at or 0.0))
+def _failed_at(letter: JobRecord) -> float:
+    return letter.finished_at or 0.0

@@ -7,7 +7,7 @@ from typing import Any
 from msgspec.structs import asdict
 
 from taskmq.errors import ConfigError
-from taskmq.records import QueueStats
+from taskmq.records import QueueStats, WorkerRecord
 from taskmq.support.units import parse_duration
 from taskmq.web.context import Context, Fields
 
@@ -61,4 +61,11 @@ def queues(context: Context, fields: Fields) -> dict[str, Any]:
 def workers(context: Context, fields: Fields) -> dict[str, Any]:
     now = context.app.clock.now()
     found = context.app.transport.workers()
-    return {"workers": [{**asdict(worker), "stale": worker.is_stale(now)} for worker in found]}
+    return {"workers": [_worker_row(worker, now) for worker in found]}
+
+
+def _worker_row(worker: WorkerRecord, now: float) -> dict[str, Any]:
+    """A stale worker lists no jobs: other workers may have taken them over."""
+    meta, is_stale = dict(worker.meta), worker.is_stale(now)
+    jobs = meta.pop("jobs", [])
+    return {**asdict(worker), "meta": meta, "stale": is_stale, "jobs": [] if is_stale else jobs}

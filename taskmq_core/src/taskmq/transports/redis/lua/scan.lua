@@ -5,11 +5,13 @@
 
 local MAX_EXAMINED, CHUNK = 2000, 250
 local wanted = ARGS.wanted
+local task_part = wanted.task_part and string.lower(wanted.task_part)
 
 local function matches(job)
   return (not wanted.state or wanted.state == (job.state or 'QUEUED'))
     and (not wanted.queue or wanted.queue == job.queue)
     and (not wanted.task or wanted.task == job.task)
+    and (not task_part or string.find(string.lower(job.task or ''), task_part, 1, true))
     and (not wanted.since or job.enqueued_at >= wanted.since)
     and (not wanted['until'] or job.enqueued_at < wanted['until'])
     and (not wanted.in_workflow or job.workflow ~= nil)

@@ -39,6 +39,10 @@ jobs.queue = ?;
 -- A condition of a find.
 jobs.task = ?;
 
+-- name: with_task_part
+-- A condition of a scan.
+instr(lower(jobs.task), lower(?)) > 0;
+
 -- name: with_key
 -- A condition of a find.
 jobs.key = ?;
