@@ -537,6 +537,11 @@ class App(QueueOperations, PoolSettings):
         """The store's capabilities; ``None`` in a child process without access to the store."""
         return None if self._no_transport else self.transport.capabilities
 
+    @property
+    def display_timezone(self) -> str:
+        """The name of the zone in which the dashboard and the commands show times."""
+        return self.config.timezone
+
     @cached_property
     def store_name(self) -> str:
         """The store's name for messages: its URL scheme (a full URL may contain a password), or the

@@ -64,7 +64,9 @@ def arguments(app: str | None = None, transport: str | None = None) -> Namespace
     return Namespace(app=app, transport=transport)
 
 
-@pytest.mark.parametrize("spec", ["good:app", "good", "good:box.inner", "package.jobs:app"])
+@pytest.mark.parametrize(
+    "spec", ["good:app", "good", "good.app", "elsewhere", "good:box.inner", "package.jobs:app"]
+)
 def test_an_app_is_found_from_the_current_directory(spec: str) -> None:
     assert isinstance(load_app(spec), App)
 
@@ -82,7 +84,8 @@ def test_included_modules_are_loaded() -> None:
         ("./good:app", "is not an app path: use a module name, e.g. good:app"),
         (":app", "is not an app path: use a module name, e.g. tasks:app"),
         ("good:ap", "module 'good' has no 'ap'; there is good:app"),
-        ("elsewhere", "module 'elsewhere' has no 'app'; there is elsewhere:queue"),
+        ("elsewhere:app", "module 'elsewhere' has no 'app'; there is elsewhere:queue"),
+        ("empty", "module 'empty' has no 'app'$"),
         ("empty:app", "module 'empty' has no 'app'$"),
         ("empty:__nam__", "module 'empty' has no '__nam__'; did you mean '__name__'"),
         ("good:box.outer", "module 'good' has no 'box.outer'"),
@@ -160,3 +163,22 @@ def test_a_missing_app_and_store_are_reported_with_advice() -> None:
 def test_app_and_transport_together_are_refused() -> None:
     with pytest.raises(ConfigError, match="pass --app or --transport, not both"):
         open_store(arguments("good:app", "memory://"))
+
+
+@pytest.mark.parametrize(
+    ("spec", "file", "source"),
+    [
+        ("proj", "proj/celery.py", "app = {}"),
+        ("proj", "proj/celery.py", "queue = {}"),
+        ("proj", "proj/__init__.py", "celery_app = {}"),
+        ("proj.celery", "proj/celery.py", "app = {}"),
+        ("proj.web", "proj/web.py", "app = object(); celery = {}"),
+        ("proj.web.queue", "proj/web.py", "queue = {}"),
+    ],
+)
+def test_a_celery_app_is_found_as_celery_finds_it(spec: str, file: str, source: str) -> None:
+    Path("proj").mkdir()
+    Path("proj/__init__.py").touch()
+    made = "Celery(broker='sqlite:///found.db', set_as_current=False)"
+    Path(file).write_text(f"from celery import Celery\n{source.format(made)}")
+    assert open_store(arguments(spec)).config.transport.endswith("found.db")

@@ -88,7 +88,17 @@ def native_config(conf: Any) -> Config:
         result_ttl=result_ttl(conf.result_expires),
         max_message_bytes=MAX_MESSAGE_BYTES,
         max_result_bytes=MAX_RESULT_BYTES,
+        timezone=_zone_name(conf.timezone),
     )
+
+
+def _zone_name(setting: object) -> str:
+    """The zone for displayed times; UTC if it has no name in the time zone database."""
+    name = str(setting or "UTC")  # zoneinfo's and pytz's zones print as their names
+    try:
+        return Config(timezone=name).timezone
+    except ConfigError:
+        return "UTC"
 
 
 def _transport_url(conf: Any) -> str:

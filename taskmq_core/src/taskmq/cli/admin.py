@@ -29,7 +29,7 @@ def inspect(arguments: argparse.Namespace) -> int:
         job, findings = _in_outbox(app, arguments.job) or (job, findings)
     if job is None:
         raise UnknownJob(f"no job {arguments.job}: {findings[0].text}")
-    printer = Printer(timezone=app.config.timezone)
+    printer = Printer(timezone=app.display_timezone)
     redaction = redaction_of(app, job)
     findings = [Finding(each.code, redaction.without_secrets(each.text)) for each in findings]
     if arguments.json:

@@ -9,7 +9,9 @@ import sys
 import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
+from importlib.util import find_spec
 from pathlib import Path
+from types import ModuleType
 from typing import Any
 
 from taskmq import App, Config, ConfigError, TaskmqError
@@ -110,7 +112,7 @@ def _spec(arguments: argparse.Namespace) -> str:
 
 
 def load_app(spec: str, *, any_front_end: bool = False) -> App:
-    """The `App` at ``module:attribute``; the attribute may be left out if it is ``app``.
+    """The `App` at ``module:attribute``; see `find_object` for shorter forms.
 
     The current directory is on the path, as it is for ``python -m``. Raises `ConfigError` that
     says what is missing, or where the module's own code failed. ``any_front_end`` also accepts an
@@ -129,14 +131,17 @@ def load_app(spec: str, *, any_front_end: bool = False) -> App:
 
 
 def find_object(spec: str) -> Any:
-    """The object at ``module:attribute``."""
+    """The object at ``module:attribute``. Without the colon, the app that ``celery -A`` would
+    find: ``module.attribute``, or the app of a module or package."""
     name, _, path = spec.partition(":")
     if not name or name.endswith(".py") or "/" in name:
         hint = Path(name).stem or "tasks"
         raise ConfigError(f"{spec!r} is not an app path: use a module name, e.g. {hint}:app")
     _import_from_here()
     with explain_import(name):
-        module = importlib.import_module(name)
+        module = importlib.import_module(name) if path else _module_or_attribute(name)
+        if not path and (app := _app_in(module)) is not None:
+            return app
     path = path or "app"
     found: Any = module
     for part in path.split("."):
@@ -145,9 +150,37 @@ def find_object(spec: str) -> Any:
             hint = nearest(part, dir(found))
             if apps:
                 hint = f"; there is {name}:{apps[0]}"
+            elif Path("manage.py").exists():
+                hint = "; for the app of Django's TASKMQ setting, run `manage.py taskmq`"
             raise ConfigError(f"module {name!r} has no {path!r}{hint}")
         found = getattr(found, part)
     return found
+
+
+def _module_or_attribute(path: str) -> Any:
+    parent, _, last = path.rpartition(".")
+    found = getattr(importlib.import_module(parent), last, None) if parent else None
+    return found if _is_app(found) else importlib.import_module(path)
+
+
+def _app_in(module: Any) -> Any:
+    """The attribute ``app`` or ``celery``, else the app of the submodule ``celery``, else an app
+    under any name. ``None`` if there is none."""
+    if not isinstance(module, ModuleType):
+        return module
+    for name in ("app", "celery"):
+        if _is_app(found := getattr(module, name, None)):
+            return found
+    submodule = f"{module.__name__}.celery"
+    has_submodule = hasattr(module, "__path__") and find_spec(submodule) is not None
+    if has_submodule and (found := _app_in(importlib.import_module(submodule))) is not None:
+        return found
+    return next(filter(_is_app, vars(module).values()), None)
+
+
+def _is_app(value: object) -> bool:
+    # `isinstance` would evaluate lazy objects, such as Django's settings.
+    return issubclass(type(value), App) or hasattr(type(value), "__taskmq_app__")
 
 
 @contextmanager

@@ -36,7 +36,7 @@ FORMAT = "%Y-%m-%d %H:%M:%S %Z"
 def list_schedules(arguments: argparse.Namespace) -> int:
     """One line for each schedule."""
     app = open_store(arguments)
-    printer, now = Printer(timezone=app.config.timezone), app.clock.now()
+    printer, now = Printer(timezone=app.display_timezone), app.clock.now()
     infos = Schedules(app).all()
     if arguments.json:
         printer.json([_document(info) for info in infos])
@@ -62,7 +62,7 @@ def show_schedule(arguments: argparse.Namespace) -> int:
     """Show the details of one schedule."""
     app = open_store(arguments)
     info = Schedules(app).get(arguments.name)
-    printer, now = Printer(timezone=app.config.timezone), app.clock.now()
+    printer, now = Printer(timezone=app.display_timezone), app.clock.now()
     if arguments.json:
         printer.json(_document(info))
         return Exit.OK

@@ -31,7 +31,7 @@ CLEAR = "\x1b[H\x1b[2J"
 def status(arguments: argparse.Namespace) -> int:
     """Print the status once, or repeatedly with ``--watch``."""
     app = open_store(arguments)
-    printer = Printer(timezone=app.config.timezone)
+    printer = Printer(timezone=app.display_timezone)
     while True:
         snapshot = Snapshot(app)
         if arguments.json:

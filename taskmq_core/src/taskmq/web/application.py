@@ -19,7 +19,7 @@ from starlette.exceptions import HTTPException
 from starlette.middleware import Middleware
 from starlette.requests import Request
 from starlette.responses import Response
-from starlette.routing import BaseRoute, Mount, Route, Router
+from starlette.routing import BaseRoute, Match, Mount, Route, Router
 from starlette.staticfiles import StaticFiles
 
 from taskmq import errors
@@ -34,10 +34,10 @@ from .context import Context, Fields
 from .job_data import JobData, Redact
 from .rendering import Renderer
 from .sampler import Sampler
-from .submissions import read_form, read_json
+from .submissions import read_body, read_form, read_json
 from .views import jobs, schedules, status, tasks, workflows
 
-__all__ = ["create_app"]
+__all__ = ["STATIC", "Endpoints", "create_app"]
 
 audit = logging.getLogger("taskmq.web.audit")
 
@@ -56,6 +56,7 @@ VIEWS: dict[str, View] = {
     "/workflows/{id:path}": workflows.workflow,
 }
 """A view's template has the name of its function."""
+STATIC = Path(__file__).parent / "static"
 NOT_FOUND = (errors.UnknownJob, errors.UnknownSchedule, errors.UnknownWorkflow)
 TITLES = {403: "Not allowed", 404: "Not found", 503: "The store is unavailable"}
 
@@ -92,12 +93,17 @@ def create_app(
         await run_in_threadpool(sampler.stop)
 
     dashboard = Starlette(
-        routes=[*endpoints.routes(), *_metrics_routes(engine)],
+        routes=[
+            Mount("/static", StaticFiles(directory=STATIC)),
+            *endpoints.routes,
+            *_metrics_routes(engine),
+        ],
         middleware=[Middleware(AccessMiddleware, policy=policy)],
         exception_handlers={HTTPException: endpoints.error, errors.TaskmqError: endpoints.error},
         lifespan=lifespan,
     )
     dashboard.state.sampler = sampler
+    dashboard.state.endpoints = endpoints
     return dashboard
 
 
@@ -106,18 +112,32 @@ class Endpoints:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        name = context.app.config.timezone
+        name = context.app.display_timezone
         self._zone = timezone.utc if name == "UTC" else ZoneInfo(name)
         self._renderer = Renderer(self._zone)
+        self.routes = self._routes()
 
-    def routes(self) -> list[BaseRoute]:
-        routes: list[BaseRoute] = [
-            Mount("/static", StaticFiles(directory=Path(__file__).parent / "static"))
-        ]
+    def respond(self, request: Request, body: bytes) -> Response:
+        """Answer an authenticated request in this thread, for hosts without an event loop."""
+        try:
+            for route in self.routes:
+                match, scope = route.matches(request.scope)
+                if match is Match.FULL:
+                    request = Request({**request.scope, **scope})
+                    if request.method == "POST":
+                        return self._perform(route.name, request, body)
+                    response: Response = route.endpoint(request)
+                    return response
+            raise HTTPException(404)
+        except (HTTPException, errors.TaskmqError) as error:
+            return self.error(request, error)
+
+    def _routes(self) -> list[Route]:
+        routes = []
         for name in ACTIONS:
             action = partial(self._action, name)
-            routes.append(Route(f"/actions/{name}", action, methods=["POST"]))
-            routes.append(Route(f"/api/{name}", action, methods=["POST"]))
+            routes.append(Route(f"/actions/{name}", action, methods=["POST"], name=name))
+            routes.append(Route(f"/api/{name}", action, methods=["POST"], name=name))
         for path, view in VIEWS.items():
             page = partial(self._view, view)
             routes.append(Route(path, page))
@@ -144,15 +164,18 @@ class Endpoints:
         return _json(values) if _is_api(request) else self._page(request, view.__name__, values)
 
     async def _action(self, name: str, request: Request) -> Response:
+        return await run_in_threadpool(self._perform, name, request, await read_body(request))
+
+    def _perform(self, name: str, request: Request, body: bytes) -> Response:
         user = request.state.taskmq_user
         try:
             if user.read_only:
                 raise HTTPException(403, "The dashboard is read-only.")
-            fields = await (read_json if _is_api(request) else read_form)(request)
+            fields = (read_json if _is_api(request) else read_form)(request, body)
         except HTTPException as refusal:
             audit.warning("%r: %s refused: %s", user.name, name, refusal.detail)
             raise
-        outcome = await run_in_threadpool(perform, self._context, name, Fields(fields), user.name)
+        outcome = perform(self._context, name, Fields(fields), user.name)
         if _wants_json(request):
             return _json(outcome)
         return self._page(request, "message", {"title": "Done", "text": outcome.message})

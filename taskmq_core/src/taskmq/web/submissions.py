@@ -11,7 +11,7 @@ from urllib.parse import parse_qs
 from starlette.exceptions import HTTPException
 from starlette.requests import Request
 
-__all__ = ["COOKIE", "csrf_token", "read_form", "read_json"]
+__all__ = ["COOKIE", "csrf_token", "read_body", "read_form", "read_json"]
 
 COOKIE = "taskmq_csrf"
 MAX_BODY = 4 * 1024 * 1024
@@ -23,21 +23,33 @@ def csrf_token(request: Request) -> str:
     return token if re.fullmatch(r"[0-9a-f]{32}", token) else secrets.token_hex(16)
 
 
-async def read_form(request: Request) -> dict[str, Any]:
+async def read_body(request: Request) -> bytes:
+    """The body, or enough of it to show that it is too large."""
+    body = bytearray()
+    async for chunk in request.stream():
+        body += chunk
+        if len(body) > MAX_BODY:
+            break
+    return bytes(body)
+
+
+def read_form(request: Request, body: bytes) -> dict[str, Any]:
     """A form's fields. Its token must equal the cookie's."""
-    values = parse_qs((await _body(request)).decode(errors="replace"), keep_blank_values=True)
+    _check(request, body)
+    values = parse_qs(body.decode(errors="replace"), keep_blank_values=True)
     fields: dict[str, Any] = {name: each[-1] for name, each in values.items()}
     if not secrets.compare_digest(fields.pop("csrf", "").encode(), csrf_token(request).encode()):
         raise HTTPException(403, "The CSRF token is missing or wrong. Reload the page and retry.")
     return {**fields, "ids": values["ids"]} if "ids" in values else fields
 
 
-async def read_json(request: Request) -> dict[str, Any]:
+def read_json(request: Request, body: bytes) -> dict[str, Any]:
     """An API call's fields. Another site cannot send this content type without a CORS preflight."""
     if request.headers.get("content-type", "").partition(";")[0].strip() != "application/json":
         raise HTTPException(415, "Send a JSON object with Content-Type: application/json.")
+    _check(request, body)
     try:
-        fields = json.loads(await _body(request) or b"{}")
+        fields = json.loads(body or b"{}")
     except (ValueError, RecursionError) as error:
         raise HTTPException(400, f"The body is not valid JSON: {error}.") from None
     if not isinstance(fields, dict):
@@ -45,13 +57,9 @@ async def read_json(request: Request) -> dict[str, Any]:
     return fields
 
 
-async def _body(request: Request) -> bytes:
+def _check(request: Request, body: bytes) -> None:
     # Cookies are shared between ports and subdomains, so the token alone does not exclude those.
     if request.headers.get("sec-fetch-site", "none") not in ("same-origin", "none"):
         raise HTTPException(403, "Requests from other sites are refused.")
-    body = bytearray()
-    async for chunk in request.stream():
-        body += chunk
-        if len(body) > MAX_BODY:
-            raise HTTPException(413, f"The request is larger than {MAX_BODY:,} bytes.")
-    return bytes(body)
+    if len(body) > MAX_BODY:
+        raise HTTPException(413, f"The request is larger than {MAX_BODY:,} bytes.")

@@ -120,6 +120,12 @@ class DjangoApp(App):
             vars(self).pop("store_name", None)
             self._configure(config)
 
+    @property
+    def display_timezone(self) -> str:
+        """Django's ``TIME_ZONE``, unless the config names a zone other than UTC."""
+        configured = self.config.timezone
+        return (settings.TIME_ZONE or configured) if configured == "UTC" else configured
+
     def load(self) -> None:
         super().load()
         with self._reading:

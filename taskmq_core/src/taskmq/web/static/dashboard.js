@@ -48,7 +48,11 @@ async function refresh({ url = location.href, force = false } = {}) {
   const request = ++latestRequest;
   let problem = "";
   try {
-    const response = await fetch(url);
+    const response = await fetch(url, { redirect: "manual" });
+    if (response.type === "opaqueredirect") {
+      location.reload(); // The session has ended: go to the host's login page.
+      return false;
+    }
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
     if (request !== latestRequest) return false;
     if (!response.ok) {

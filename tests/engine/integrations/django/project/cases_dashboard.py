@@ -1,0 +1,77 @@
+import pytest
+from django.contrib.auth.models import User
+from django.test import Client, override_settings
+from django.urls import path, reverse
+from shop.tasks import echo
+
+from taskmq import ConfigError
+from taskmq.integrations.django import app
+from taskmq.web.django import dashboard_urls
+
+ROOT = "/ops/taskmq/"
+urlpatterns = [path("<slug:tenant>/jobs/", dashboard_urls(read_only=True))]
+
+
+def client_of(name, **flags):
+    client = Client(enforce_csrf_checks=True)
+    client.force_login(User.objects.update_or_create(username=name, defaults=flags)[0])
+    return client
+
+
+def pause(client, root=ROOT):
+    return client.post(f"{root}api/queues/pause", {"queue": "q"}, "application/json")
+
+
+@pytest.mark.parametrize("page", ["", "jobs", "static/dashboard.js", "api/jobs", "nowhere"])
+def test_only_active_staff_get_a_page(page):
+    assert client_of("customer").get(ROOT + page).status_code == 403
+    former = client_of("former", is_staff=True, is_active=False)
+    for client in (Client(), former):
+        assert client.get(ROOT + page).status_code == (403 if "api" in page else 302)
+        assert pause(client).status_code == 403
+    assert app.paused() == []
+
+
+def test_read_only_can_depend_on_the_user():
+    staff = client_of("staff", is_staff=True)
+    assert b"Read-only" in staff.get(ROOT).content
+    assert pause(staff).json() == {"error": "The dashboard is read-only."}
+
+
+@override_settings(ROOT_URLCONF=__name__, LOGIN_URL="/sign-in")
+def test_a_project_without_the_admin_site():
+    root = reverse("taskmq:dashboard", args=["acme"])
+    assert Client().get(f"{root}queues").url == f"/sign-in?next={root}queues"
+    admin = client_of("root", is_staff=True, is_superuser=True)
+    assert f'href="{root}queues"' in admin.get(root).content.decode()
+    assert pause(admin, root).status_code == 403
+
+
+def test_links_follow_the_script_name():
+    page = client_of("staff", is_staff=True).get(f"{ROOT}jobs", SCRIPT_NAME="/site")
+    assert f'href="/site{ROOT}static/dashboard.css"' in page.content.decode()
+    assert page.cookies["taskmq_csrf"]["path"] == "/site/ops/taskmq"
+
+
+def test_static_files_are_revalidated_and_confined():
+    staff = client_of("staff", is_staff=True)
+    style = staff.get(f"{ROOT}static/dashboard.css")
+    assert style["content-type"] == "text/css"
+    again = staff.get(f"{ROOT}static/dashboard.css", HTTP_IF_NONE_MATCH=style["etag"])
+    assert again.status_code == 304
+    for page in ("static/../django.py", "static/", "jobs/missing", "api/nowhere"):
+        assert staff.get(ROOT + page).status_code == 404
+
+
+@pytest.mark.parametrize(("zone", "shown"), [("UTC", b" JST"), ("Asia/Kolkata", b" IST")])
+def test_times_follow_time_zone_unless_the_app_has_a_zone(zone, shown):
+    with override_settings(TASKMQ={"TRANSPORT": "sqlite:///jobs.db", "TIMEZONE": zone}):
+        urlpatterns.insert(0, path("zoned/", dashboard_urls()))
+        with override_settings(ROOT_URLCONF=__name__):
+            page = client_of("staff", is_staff=True).get(f"/zoned/jobs/{echo.delay(1).id}")
+    assert shown in page.content
+
+
+def test_a_wrong_app_is_refused_at_start():
+    with pytest.raises(ConfigError, match=r"expected a taskmq\.App or a Celery app, got 'portal'"):
+        dashboard_urls("portal")

@@ -1,0 +1,1 @@
+"""A project with the admin site, a Celery app in the usual place, and the dashboard."""
