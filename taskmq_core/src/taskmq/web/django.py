@@ -10,7 +10,6 @@ from http.cookies import SimpleCookie
 from typing import Any
 
 from django.conf import settings
-from django.contrib.auth.views import redirect_to_login
 from django.core.exceptions import PermissionDenied
 from django.db import transaction
 from django.http import Http404, HttpRequest, HttpResponse, JsonResponse
@@ -92,6 +91,9 @@ def _refusal(request: HttpRequest, page: str) -> HttpResponse:
         return JsonResponse({"error": "Sign in as a staff user."}, status=403)
     if request.user.is_authenticated:  # A login page may send such a user straight back.
         raise PermissionDenied("The dashboard is for staff users.")
+    # Imported here: it loads models, which need the project to be set up.
+    from django.contrib.auth.views import redirect_to_login
+
     try:
         login = reverse("admin:login")
     except NoReverseMatch:
