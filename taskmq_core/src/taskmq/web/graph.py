@@ -16,6 +16,10 @@ from taskmq.records import JobRecord
 __all__ = ["Box", "Edge", "Graph", "graph_of"]
 
 WIDTH, HEIGHT, COLUMN, ROW, MARGIN = 200, 60, 260, 78, 12
+STACK = 5
+"""How far the second rectangle of a collapsed box sticks out, to the right and below."""
+CLEARANCE = 7
+"""An edge passes this far above a box."""
 MAX_SIBLINGS = 4
 """More jobs of one task in one column are collapsed."""
 MAX_BOXES = 300
@@ -71,11 +75,13 @@ def graph_of(plan: Plan, jobs: Sequence[JobRecord]) -> Graph:
     groups = _groups(nodes)
     shown = groups[:MAX_BOXES]
     heights = Counter(depth for depth, _ in shown)
-    tallest, rows, boxes = max(heights.values(), default=0), Counter[int](), []
-    for depth, members in shown:
-        y = MARGIN + rows[depth] * ROW + (tallest - heights[depth]) * ROW // 2
-        rows[depth] += 1
-        boxes.append(_box(members, MARGIN + depth * COLUMN, y))
+    tallest = max(heights.values(), default=0)
+    columns: dict[int, range] = {}  # the top of each box, by the column's x
+    for depth, count in heights.items():
+        top = MARGIN + (tallest - count) * ROW // 2
+        columns[MARGIN + depth * COLUMN] = range(top, top + count * ROW, ROW)
+    corners = [(x, y) for x, tops in columns.items() for y in tops]
+    boxes = [_box(members, *corner) for (_, members), corner in zip(shown, corners, strict=True)]
     places = {node.id: place for place, (_, members) in enumerate(shown) for node in members}
     links = {
         (places[parent], places[node.id]): node.inferred
@@ -83,9 +89,13 @@ def graph_of(plan: Plan, jobs: Sequence[JobRecord]) -> Graph:
         for parent in node.after
         if parent in places and node.id in places
     }
-    edges = [Edge(a, b, inferred, _curve(boxes[a], boxes[b])) for (a, b), inferred in links.items()]
+    edges = [
+        Edge(a, b, inferred, _path(boxes[a], boxes[b], columns))
+        for (a, b), inferred in links.items()
+        if boxes[a].x < boxes[b].x  # Inferred edges can form a cycle.
+    ]
     width = max((box.x for box in boxes), default=0) + WIDTH + MARGIN
-    height = max((box.y for box in boxes), default=0) + HEIGHT + MARGIN
+    height = max((box.y for box in boxes), default=0) + HEIGHT + STACK + MARGIN
     return Graph(boxes, edges, width, height, len(groups) - len(shown))
 
 
@@ -139,7 +149,24 @@ def _box(members: list[_Node], x: int, y: int) -> Box:
     return Box(label, first.id, state, len(members), dict(counts), x, y)
 
 
-def _curve(source: Box, target: Box) -> str:
-    start, y1, y2 = source.x + WIDTH, source.y + HEIGHT // 2, target.y + HEIGHT // 2
-    middle = (start + target.x) // 2
-    return f"M{start} {y1} C{middle} {y1} {middle} {y2} {target.x} {y2}"
+def _path(source: Box, target: Box, columns: dict[int, range]) -> str:
+    """An edge bends only between columns, and crosses a column in a gap between its boxes."""
+    y, end = source.y + HEIGHT // 2, target.y + HEIGHT // 2
+    steps = [f"M{source.x + WIDTH} {y}"]
+    wanted = (y + end) // 2
+    for x in range(source.x + COLUMN, target.x + 1, COLUMN):
+        wanted = end if x == target.x else _nearest_gap(columns.get(x, range(0)), wanted)
+        if wanted != y:
+            start = x - COLUMN + WIDTH + STACK
+            middle = (start + x) // 2
+            steps.append(f"H{start} C{middle} {y} {middle} {wanted} {x} {wanted}")
+            y = wanted
+    return " ".join([*steps, f"H{target.x}"])
+
+
+def _nearest_gap(tops: range, y: int) -> int:
+    """The height nearest to ``y`` at which a line misses the boxes of a column."""
+    row, offset = divmod(y - tops.start + CLEARANCE, ROW)
+    if not 0 <= row < len(tops):
+        return y
+    return tops[row] - CLEARANCE + (ROW if offset > ROW // 2 else 0)
