@@ -69,5 +69,5 @@ def test_a_broker_without_a_store_explains_its_missing_pages(start, tmp_path, mo
     add, client = start("filesystem://", broker_transport_options=folders)
     add.delay(1, 2)
     assert client.get("/api/overview").json()["totals"]["ready"] == 1
-    for path in LISTS:
-        assert "This broker has no job store" in client.get(f"/{path}").text
+    assert {client.get(f"/{path}").status_code for path in LISTS} == {200}
+    assert "This broker has no job store" in client.get("/jobs").text

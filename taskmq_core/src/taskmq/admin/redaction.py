@@ -22,6 +22,7 @@ from taskmq.codec import BUILT_IN, JSON, SKIPPED, Payload
 from taskmq.config import Config
 from taskmq.envelope import Envelope, load
 from taskmq.errors import ConfigError, TaskmqError
+from taskmq.model.event_source import TEXT
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.records import JobRecord
 from taskmq.support.environment import variable_value
@@ -45,6 +46,7 @@ DJANGO_RESULT = {"return_value", *ARGUMENTS}
 """The keys of a ``django.tasks`` result, which repeats the job's arguments."""
 HOOK_FAILED = "(hidden: the redaction hook failed)"
 NOT_JSON = "(hidden: only JSON can be redacted)"
+PRINTED_ARGUMENTS = "(hidden: it may repeat arguments that no event has reported as JSON)"
 NO_ARGUMENTS = "(hidden: it may repeat arguments that are no longer stored)"
 
 
@@ -97,6 +99,8 @@ class Redaction:
         """A field's JSON value or text, as it may be shown."""
         if self._hook is None:
             return value
+        if self._envelope is not None and self._envelope.codec == TEXT:
+            return PRINTED_ARGUMENTS
         if field == "result" and _is_django_result(value):
             value = {**value, **{name: self._filtered(name, value[name]) for name in ARGUMENTS}}
         return self.without_secrets(self._filtered(field, value))

@@ -7,6 +7,7 @@ from collections.abc import Mapping, Sequence
 from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError
 from taskmq.model.documents import Document, DocumentChange
+from taskmq.model.event_source import EventSource, event_source_of
 from taskmq.model.scans import JobScan, ScanPage, scan_of
 from taskmq.model.stream_stats import StreamStats, stream_stats_of
 from taskmq.records import (
@@ -178,6 +179,9 @@ class ForwardingTransport:
 
     def scan(self, wanted: JobScan) -> ScanPage | None:
         return scan_of(self.inner, wanted)
+
+    def event_source(self) -> EventSource | None:
+        return event_source_of(self.inner)
 
     def stream_stats(self) -> list[StreamStats]:
         return stream_stats_of(self.inner)

@@ -63,6 +63,10 @@ def resume_queue(context: Context, fields: Fields, user: str) -> Outcome:
 
 def revoke_jobs(context: Context, fields: Fields, user: str) -> Outcome:
     ids = fields.ids()
+    if (monitor := context.job_monitor) is not None:
+        monitor.source.revoke(ids)
+        asked = f"Asked the workers to revoke {_counted(len(ids), 'job')}."
+        return Outcome(f"{asked} A job that has started runs to its end.", len(ids))
     count = sum(context.app.transport.revoke(ids, by=note("by", user)))
     rest = "" if count == len(ids) else " The others had already finished."
     return Outcome(f"Revoked {_counted(count, 'job')}.{rest}", count)

@@ -25,6 +25,7 @@ from starlette.staticfiles import StaticFiles
 from taskmq import errors
 from taskmq.admin.redaction import load_hook
 from taskmq.app import App
+from taskmq.model.event_source import event_source_of
 from taskmq.support.urls import without_passwords
 from taskmq.transport import keeps_jobs
 
@@ -32,6 +33,7 @@ from .access import AccessMiddleware, AccessPolicy, Authenticate
 from .actions import ACTIONS, perform
 from .context import Context, Fields
 from .job_data import JobData, Redact
+from .monitor import Monitor
 from .rendering import Renderer
 from .sampler import Sampler
 from .submissions import read_body, read_form, read_json
@@ -82,7 +84,7 @@ def create_app(
     if not isinstance(engine, App):
         raise errors.ConfigError(f"expected a taskmq.App or a Celery app, got {app!r}")
     policy = AccessPolicy(password, authenticate, allowed_hosts, read_only)
-    sampler = Sampler(engine)
+    sampler = Sampler(engine, _monitor_of(engine, read_only=read_only))
     data = JobData(engine, redact or load_hook(engine.config))
     endpoints = Endpoints(Context(engine, sampler, data))
 
@@ -158,8 +160,11 @@ class Endpoints:
 
     def _view(self, view: View, request: Request) -> Response:
         zone = timezone.utc if _is_api(request) else self._zone
+        if (monitor := self._context.sampler.monitor) is not None:
+            monitor.start()
         values = view(self._context, Fields({**request.query_params, **request.path_params}, zone))
         values["limitations"] = self._context.app.transport.capabilities.limitations
+        values["events"] = None if monitor is None else monitor.coverage()
         values["has_store"] = keeps_jobs(self._context.app.transport)
         return _json(values) if _is_api(request) else self._page(request, view.__name__, values)
 
@@ -186,6 +191,14 @@ class Endpoints:
         app = self._context.app
         shared = {"now": app.clock.now(), "store": without_passwords(app.config.transport)}
         return self._renderer.page(request, name, {**values, **shared, "page": name}, code)
+
+
+def _monitor_of(app: App, *, read_only: bool) -> Monitor | None:
+    """With a job store, it only adds the workers that do not register there."""
+    source, has_store = event_source_of(app.transport), keeps_jobs(app.transport)
+    if source is None or (has_store and not source.can_broadcast):
+        return None
+    return Monitor(source, app.clock, job_events=not has_store, enable_events=not read_only)
 
 
 def _metrics_routes(app: App) -> list[BaseRoute]:

@@ -10,9 +10,10 @@ from typing import Any
 from taskmq.app import App
 from taskmq.errors import ConfigError
 from taskmq.support.units import parse_duration
-from taskmq.transport import Documents, keeps_jobs
+from taskmq.transport import Documents, Transport, keeps_jobs
 
 from .job_data import JobData
+from .monitor import Monitor, ObservedStore
 from .sampler import Sampler
 
 __all__ = ["Context", "Fields"]
@@ -26,8 +27,21 @@ class Context:
 
     @property
     def history(self) -> Documents | None:
-        """Where the history is stored; ``None`` if there is no job store."""
+        """Where the history is kept; ``None`` if there is neither a job store nor events."""
+        if (monitor := self.job_monitor) is not None:
+            return monitor.state.history if monitor.source.can_broadcast else None
         return self.app.transport if keeps_jobs(self.app.transport) else None
+
+    @property
+    def job_monitor(self) -> Monitor | None:
+        """The monitor, if it stands in for a job store."""
+        return None if keeps_jobs(self.app.transport) else self.sampler.monitor
+
+    @property
+    def jobs(self) -> Transport:
+        """Where jobs are searched."""
+        monitor, store = self.job_monitor, self.app.transport
+        return store if monitor is None else ObservedStore(store, monitor.state)
 
 
 @dataclass(frozen=True)

@@ -14,6 +14,7 @@ from taskmq.codec import SKIPPED, Payload
 from taskmq.envelope import load
 from taskmq.errors import TaskmqError
 from taskmq.model import progress
+from taskmq.model.event_source import TEXT
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.records import JobRecord
 
@@ -125,6 +126,8 @@ class JobData:
         return True
 
     def _value(self, job: JobRecord, field: str, payload: Payload) -> Value:
+        if payload.codec == TEXT:
+            return self._printed(json.loads(payload.data))
         if payload.codec not in JSON_CODECS:
             return Value(note=f"Encoded with {payload.codec}. The dashboard decodes only JSON.")
         try:
@@ -138,6 +141,13 @@ class JobData:
         if text != stored:
             return Value(text, "Redacted.")
         return Value(text, editable=True, codec=payload.codec)
+
+    def _printed(self, text: str | None) -> Value:
+        if text is None:
+            return Value(note="Unknown: the dashboard missed the event that has the arguments.")
+        if self._redact is not None:
+            return Value(note="Hidden: the event has it as text, and only JSON can be redacted.")
+        return Value(text, "As the worker printed it.")
 
     def _text(self, job: JobRecord, field: str, text: str) -> str:
         return self.redaction(job).text(field, text)

@@ -12,6 +12,9 @@ from dataclasses import dataclass
 from taskmq.app import App
 from taskmq.errors import TaskmqError
 from taskmq.records import QueueStats, WorkerRecord
+from taskmq.transport import keeps_jobs
+
+from .monitor import Monitor
 
 __all__ = ["Point", "Sampler", "Snapshot"]
 
@@ -32,6 +35,10 @@ class Snapshot:
     at: float
     queues: Sequence[QueueStats]
     workers: Sequence[WorkerRecord]
+    has_depths: bool = True
+    """False if the broker has never been reached."""
+    failures: int | None = None
+    """Without a job store: the failures that events have reported so far."""
 
     @property
     def live_workers(self) -> list[WorkerRecord]:
@@ -46,7 +53,7 @@ class Point:
     throughput: float | None
     """Deliveries finished per second, between each live worker's last two heartbeats."""
     failures: float | None
-    """Growth of the dead letters per minute."""
+    """New dead letters per minute; without a job store, failed jobs."""
     depth: int
     wait: float | None
     """Seconds for which the oldest ready job has waited."""
@@ -55,7 +62,9 @@ class Point:
 class Sampler:
     """Samples in a thread, so that the cost of counting jobs is never part of a page."""
 
-    def __init__(self, app: App) -> None:
+    def __init__(self, app: App, monitor: Monitor | None = None) -> None:
+        """It starts and stops the ``monitor``, and adds its workers to the store's."""
+        self.monitor = monitor
         self._app = app
         self._sampling = threading.RLock()
         self._starting = threading.Lock()
@@ -64,6 +73,7 @@ class Sampler:
         self._snapshot: Snapshot | None = None
         self._points: deque[Point] = deque(maxlen=int(HISTORY / MIN_INTERVAL))
         self._rates: dict[str, float] = {}
+        self._reported_failures = 0
         self._cost = 0.0
         self._requested_at = 0.0
         self._is_outdated = False
@@ -72,6 +82,8 @@ class Sampler:
         """The latest sample. Raises `TransportError` if it has to take one and cannot."""
         self.start()
         known = self._snapshot
+        if self.has_lost_broker():  # the pages show the outage, and the age of the depths
+            return known or Snapshot(self._app.clock.now(), (), (), has_depths=False)
         if known is None or self._app.clock.now() - known.at > 2 * MAX_INTERVAL:
             with self._sampling:
                 newer = self._snapshot
@@ -80,6 +92,11 @@ class Sampler:
 
     def points(self, since: float) -> list[Point]:
         return [point for point in self._points.copy() if point.at >= since]
+
+    def has_lost_broker(self) -> bool:
+        """Whether a broker without a job store is known to be unreachable."""
+        monitor = None if keeps_jobs(self._app.transport) else self.monitor
+        return monitor is not None and bool(monitor.coverage().error)
 
     def invalidate(self) -> None:
         """Note that an action has changed the depths."""
@@ -92,13 +109,16 @@ class Sampler:
             self._is_outdated = False
             queues, workers = store.stats(), store.workers()
             self._cost = time.monotonic() - started
-            snapshot = Snapshot(self._app.clock.now(), queues, workers)
+            snapshot = self._with_events(Snapshot(self._app.clock.now(), queues, workers))
             self._points.append(self._point(snapshot, self._snapshot))
             self._snapshot = snapshot
+            self._reported_failures = snapshot.failures or self._reported_failures
             return snapshot
 
     def start(self) -> None:
         """Keep sampling for `HISTORY` seconds from now."""
+        if self.monitor is not None:
+            self.monitor.start()
         with self._starting:
             self._requested_at = time.monotonic()
             if self._thread is None or not self._thread.is_alive():
@@ -108,6 +128,8 @@ class Sampler:
 
     def stop(self) -> None:
         self._stopped.set()
+        if self.monitor is not None:
+            self.monitor.stop()
         if self._thread is not None:
             self._thread.join(timeout=5)
 
@@ -120,16 +142,32 @@ class Sampler:
             except TaskmqError as error:  # the pages report an outage
                 logger.debug("Cannot sample the store: %s", error)
 
+    def _with_events(self, stored: Snapshot) -> Snapshot:
+        if self.monitor is None:
+            return stored
+        state, registered = self.monitor.state, {worker.id for worker in stored.live_workers}
+        others = {w.id: w.record() for w in state.workers() if w.id not in registered}
+        workers = [*(w for w in stored.workers if w.id not in others), *others.values()]
+        failures = state.failures if self.monitor.coverage().knows_jobs else None
+        return Snapshot(stored.at, stored.queues, workers, failures=failures)
+
     def _point(self, new: Snapshot, old: Snapshot | None) -> Point:
         depth = sum(queue.ready for queue in new.queues)
         oldest = [q.oldest_ready_at for q in new.queues if q.oldest_ready_at is not None]
         wait = max(0.0, new.at - min(oldest)) if oldest else None if depth else 0.0
+        if not keeps_jobs(self._app.transport):
+            wait = None
         if old is None:
             return Point(new.at, None, None, depth, wait)
-        dead = {queue.queue: queue.dead for queue in old.queues}
-        growth = sum(max(0, queue.dead - dead.get(queue.queue, 0)) for queue in new.queues)
-        failures = 60 * growth / max(new.at - old.at, MIN_INTERVAL)
+        count = self._new_failures(new, old)
+        failures = None if count is None else 60 * count / max(new.at - old.at, MIN_INTERVAL)
         return Point(new.at, self._throughput(new, old), failures, depth, wait)
+
+    def _new_failures(self, new: Snapshot, old: Snapshot) -> int | None:
+        if not keeps_jobs(self._app.transport):
+            return None if new.failures is None else new.failures - self._reported_failures
+        dead = {queue.queue: queue.dead for queue in old.queues}
+        return sum(max(0, queue.dead - dead.get(queue.queue, 0)) for queue in new.queues)
 
     def _throughput(self, new: Snapshot, old: Snapshot) -> float | None:
         earlier, rates = {worker.id: worker for worker in old.workers}, {}
@@ -144,4 +182,5 @@ class Sampler:
             elif worker.id in self._rates:
                 rates[worker.id] = self._rates[worker.id]
         self._rates = rates
-        return sum(rates.values()) if rates or not live else None
+        is_idle = not live and keeps_jobs(self._app.transport)  # else workers may be out of sight
+        return sum(rates.values()) if rates or is_idle else None

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 
 from taskmq.envelope import Sealed
 from taskmq.model.documents import Document, DocumentChange
+from taskmq.model.event_source import EventSource
 from taskmq.model.scans import JobScan, ScanPage, scan_of
 from taskmq.records import JobFilter
 from taskmq.states import JobState
@@ -60,8 +61,11 @@ class BrokerTransport(MergedTransport):
 
     @property
     def keeps_jobs(self) -> bool:
-        """Whether a store has been chosen. Without one, the dashboard sees only the broker."""
+        """Whether a store has been chosen. Without one, the dashboard relies on events."""
         return self.chosen is not None
+
+    def event_source(self) -> EventSource:
+        return self.queues.event_source()
 
     def scan(self, wanted: JobScan) -> ScanPage | None:
         """The chosen store's jobs. Dead letters are also in the broker, so `find` reads those."""

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from taskmq import ConfigError, JobState
 from taskmq.clock import SystemClock
 from taskmq.envelope import Sealed
+from taskmq.model.event_source import EventSource
 from taskmq.plugins import open_transport
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.transport import (
@@ -30,6 +31,7 @@ from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.configuration.broker_urls import carries_control
 from taskmq_celery.wire.forwarding import ForwardingTransport
 from taskmq_celery.wire.polling import polling_interval
+from taskmq_celery.wire.queue_names import QueueNames
 
 from .admin import BrokerAdmin
 from .consumer import QueueConsumer, WorkerLink
@@ -70,6 +72,7 @@ class QueueTransport(ForwardingTransport):
         super().__init__(open_transport("memory://", clock=SystemClock()))
         self.admin = BrokerAdmin(app)
         self._app = app
+        self._names = QueueNames(app)
         self._revocations = Revocations(app, self.admin)
         self._dead = DeadLetterQueue(app, self.admin)
         self._consumers: dict[str, QueueConsumer] = {}  # copied on write
@@ -230,23 +233,17 @@ class QueueTransport(ForwardingTransport):
                 counts[job.fetched.queue, state] += 1
         if not self._consumers:
             counts.update((record.queue, "dead") for record in self._dead.records())
-        names = queues if queues is not None else {*self._known_queues(), *(q for q, _ in counts)}
+        names = queues if queues is not None else {*self._names.all(), *(q for q, _ in counts)}
         with self.admin.driver() as driver:
             found = [_stats(name, driver.depth(name), counts) for name in sorted(names)]
         return [
             item for item in found if queues is not None or item != QueueStats(queue=item.queue)
         ]
 
-    def _known_queues(self) -> set[str]:
-        """The declared and statically routed queues, since a broker cannot list its own."""
-        routes = self._app.conf.task_routes
-        named = [getattr(task, "queue", None) for task in list(self._app._tasks.values())]
-        if isinstance(routes, Mapping):
-            named += [
-                route.get("queue") if isinstance(route, Mapping) else route
-                for route in routes.values()
-            ]
-        return {*self._app.amqp.queues, *(name for name in named if isinstance(name, str))}
+    def event_source(self) -> EventSource:
+        from taskmq_celery.wire.monitoring.source import CeleryEvents  # only a dashboard needs it
+
+        return CeleryEvents(self._app, self._names)
 
     def purge(self, queue: str) -> int:
         with self.admin.driver() as driver:

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from taskmq.clock import SystemClock
 from taskmq.envelope import Sealed
 from taskmq.errors import StoreFull, TransportError, TransportUnavailable
+from taskmq.model.event_source import EventSource
 from taskmq.model.scans import JobScan, ScanPage, scan_of
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.states import JobState
@@ -24,6 +25,7 @@ from taskmq_celery.graph.pauses import through_pauses
 from taskmq_celery.wire.forwarding import ForwardingTransport
 from taskmq_celery.wire.messages import MessageReader
 from taskmq_celery.wire.priorities import priority_step
+from taskmq_celery.wire.queue_names import QueueNames
 
 from . import revocations
 from .backlog import MIN_POSITION, Backlog
@@ -83,7 +85,7 @@ class RedisWire(ForwardingTransport):
         self.result_writer = ResultWriter(jobs, self.store, options, recent_successes(app.conf))
         self.backlog = Backlog(app, self.store, self.inner, MessageReader(app, checks_bodies=False))
         self._limit = ConnectionLimit(app.conf, options)
-        self._conf, self._may_push = app.conf, True
+        self._app, self._conf, self._may_push = app, app.conf, True
 
     def pusher(self, queue: str, priority: Any) -> Callable[[Mapping[str, Any], bytes], bool]:
         """A function that pushes an encoded message, and returns whether it succeeded.
@@ -140,6 +142,12 @@ class RedisWire(ForwardingTransport):
         if page is None:
             return None
         return ScanPage([*messages.jobs, *map(self.backlog.readable, page.jobs)], page.cursor, note)
+
+    def event_source(self) -> EventSource:
+        """Real Celery workers do not register in the store."""
+        from taskmq_celery.wire.monitoring.source import CeleryEvents  # only a dashboard needs it
+
+        return CeleryEvents(self._app, QueueNames(self._app))
 
     def stats(self, queues: Sequence[str] | None = None) -> list[QueueStats]:
         return self.backlog.stats(queues)

@@ -15,6 +15,8 @@ from taskmq.states import TERMINAL, JobState
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_data import error_kind
 
+from .observed import failed_jobs, findings_of, observed_job
+
 __all__ = ["dead_letters", "job", "jobs"]
 
 PAGE = 50
@@ -25,7 +27,7 @@ STATES = {state.value: state for state in JobState if state is not JobState.UNKN
 
 
 def jobs(context: Context, fields: Fields) -> dict[str, Any]:
-    store, now = context.app.transport, context.app.clock.now()
+    store, now = context.jobs, context.app.clock.now()
     state = fields.text("state").upper()
     if state and state not in STATES:
         raise ConfigError(f"state must be one of {', '.join(STATES)}, got {state!r}")
@@ -64,19 +66,25 @@ def _is_task_name(context: Context, text: str) -> bool:
     """Whether the app, or one of the latest jobs, has a task with exactly this name."""
     if context.app.tasks.find(text) is not None:
         return True
-    return bool(search(context.app.transport, JobScan(task=text, limit=1)).jobs)
+    return bool(search(context.jobs, JobScan(task=text, limit=1)).jobs)
 
 
 def job(context: Context, fields: Fields) -> dict[str, Any]:
     store, data, job_id = context.app.transport, context.data, fields.required("id")
-    found = look_up(store, job_id)
+    observed = observed_job(context, job_id)
+    found = observed or look_up(store, job_id)
+    if found is None and context.job_monitor is not None:
+        raise UnknownJob(f"job {job_id} is in none of the events that the dashboard remembers")
     if found is None:
         raise UnknownJob(f"job {job_id} is not in the store: it was never stored, or has expired")
     redaction = data.redaction(found)
     shown = redaction.with_errors()
-    queues = context.sampler.snapshot().queues
-    situation = situation_of(store, shown, context.app.clock.now(), queues)
-    findings = diagnose(shown, situation)
+    now = context.app.clock.now()
+    if observed is None:
+        queues = context.sampler.snapshot().queues
+        findings = diagnose(shown, situation_of(store, shown, now, queues))
+    else:
+        findings = findings_of(shown, now)
     findings = [replace(each, text=redaction.without_secrets(each.text)) for each in findings]
     if len(findings) > MAX_FINDINGS:
         more = f"and {len(findings) - MAX_FINDINGS:,} more"
@@ -90,6 +98,7 @@ def job(context: Context, fields: Fields) -> dict[str, Any]:
             "result": data.result(found),
             "progress": data.progress(found),
             "finished": found.state in TERMINAL,
+            "from_events": observed is not None,
         },
         "findings": findings,
     }
@@ -102,7 +111,12 @@ def dead_letters(context: Context, fields: Fields) -> dict[str, Any]:
         task=fields.text("task") or None,
         limit=MAX_GROUPED_LETTERS,
     )
-    page, error = search(context.app.transport, wanted, fields.text("cursor")), fields.text("error")
+    monitor, error = context.job_monitor, fields.text("error")
+    is_readable = not context.sampler.has_lost_broker()
+    page = SearchPage([])
+    if is_readable:
+        page = search(context.app.transport, wanted, fields.text("cursor"))
+    latest = JobScan(state=wanted.state, queue=wanted.queue, task=wanted.task, limit=PAGE)
     letters = [letter for letter in page.jobs if error in ("", error_kind(letter))]
     letters.sort(key=_failed_at, reverse=True)
     groups: dict[tuple[str, str], list[JobRecord]] = {}
@@ -123,7 +137,8 @@ def dead_letters(context: Context, fields: Fields) -> dict[str, Any]:
         "jobs": [
             context.data.row(letter) for letter in letters[: MAX_GROUPED_LETTERS if error else PAGE]
         ],
-        "grouped": len(letters),
+        "grouped": len(letters) if is_readable else None,
+        "failed": None if monitor is None else failed_jobs(context, monitor, latest),
         "cursor": page.cursor,
     }
 

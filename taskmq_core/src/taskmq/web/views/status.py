@@ -11,6 +11,7 @@ from taskmq.records import QueueStats, WorkerRecord
 from taskmq.support.units import parse_duration
 from taskmq.web.context import Context, Fields
 
+from . import observed
 from .tasks import RANGES as STORED_RANGES
 from .tasks import history_of
 
@@ -29,11 +30,15 @@ def overview(context: Context, fields: Fields) -> dict[str, Any]:
     found = queues(context, fields)
     now = context.app.clock.now()
     live = context.sampler.snapshot().live_workers
-    totals = {count: sum(queue[count] for queue in found["queues"]) for count in COUNTS}
+    counts = {count: [queue[count] for queue in found["queues"]] for count in COUNTS}
+    totals = {count: None if None in each else sum(each) for count, each in counts.items()}
+    totals |= {"workers": len(live), "slots": sum(worker.concurrency for worker in live)}
+    if context.job_monitor is not None:
+        totals |= observed.totals(context.job_monitor, now)
     return {
         **(history_of(context, fields, None) if name in STORED_RANGES else {}),
         **found,
-        "totals": {**totals, "workers": len(live), "slots": sum(w.concurrency for w in live)},
+        "totals": totals,
         "range": name,
         "ranges": {each: parse_duration(each) for each in ranges},
         "points": context.sampler.points(now - parse_duration(name)),
@@ -47,6 +52,8 @@ def queues(context: Context, fields: Fields) -> dict[str, Any]:
     live = snapshot.live_workers
     names = {*stats, *paused, *(name for worker in live for name in worker.queues)}
     names.update(task.policy.queue for task in context.app.tasks if task.policy.queue)
+    if context.sampler.monitor is not None:
+        names |= context.sampler.monitor.source.queues()
     rows = [
         {
             **asdict(stats.get(name) or QueueStats(queue=name)),
@@ -55,13 +62,21 @@ def queues(context: Context, fields: Fields) -> dict[str, Any]:
         }
         for name in sorted(names)
     ]
+    if context.job_monitor is not None:
+        observed.correct_queue_rows(context.job_monitor, rows, snapshot, context.app.clock.now())
     return {"queues": rows, "sampled_at": snapshot.at}
 
 
 def workers(context: Context, fields: Fields) -> dict[str, Any]:
     now = context.app.clock.now()
     found = context.app.transport.workers()
-    return {"workers": [_worker_row(worker, now) for worker in found]}
+    rows = {worker.id: _worker_row(worker, now) for worker in found}
+    if context.sampler.monitor is not None:
+        for row in observed.worker_rows(context.sampler.monitor, now):
+            known = rows.get(row["id"])
+            if known is None or (known["stale"] and not row["stale"]):
+                rows[row["id"]] = row
+    return {"workers": list(rows.values())}
 
 
 def _worker_row(worker: WorkerRecord, now: float) -> dict[str, Any]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from taskmq.errors import ConfigError
+from taskmq.history.periods import MINUTE
 from taskmq.history.report import SORT_KEYS, Window, report_of, series_of
 from taskmq.support.units import parse_duration
 from taskmq.web.context import Context, Fields
@@ -33,7 +34,8 @@ def history_of(context: Context, fields: Fields, name: str | None) -> dict[str, 
     values = {"range": length, "ranges": RANGES, "sort": sort, "has_history": store is not None}
     if store is None:
         return values
-    window = Window.of(parse_duration(length), now, fields.instant("until", now))
+    until = fields.instant("until", now)
+    window = Window.of(_covered(context, parse_duration(length), until or now), now, until)
     queue = fields.text("queue") or None
     report = report_of(store, window, task=name, queue=queue, sort=sort)
     return {
@@ -46,3 +48,11 @@ def history_of(context: Context, fields: Fields, name: str | None) -> dict[str, 
         "errors": report.errors[:MAX_ERROR_GROUPS],
         "series": series_of(store, window, task=name, queue=queue),
     }
+
+
+def _covered(context: Context, seconds: float, until: float) -> float:
+    """Shorten a range to the time since events began, so that no chart shows zeros before it."""
+    if (monitor := context.job_monitor) is None:
+        return seconds
+    since = MINUTE.period(monitor.coverage().since or until).start
+    return min(seconds, max(MINUTE.period(until - 1).end - since, MINUTE.seconds))

@@ -1,0 +1,1 @@
+"""Celery's events and remote control, as the dashboard's event source."""

@@ -1,0 +1,135 @@
+"""The workers, jobs and history that the events have reported so far."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Sequence
+from copy import copy
+
+from msgspec.structs import replace
+
+from taskmq.clock import Clock
+from taskmq.model.event_source import JobEvent, WorkerEvent
+from taskmq.model.scans import JobScan, ScanPage, page_of
+from taskmq.plugins import open_transport
+from taskmq.records import JobRecord
+from taskmq.states import JobState
+from taskmq.transport import Documents
+
+from .history import EventHistory
+from .recent_jobs import ObservedJob, RecentJobs
+from .workers import ObservedWorker
+
+__all__ = ["ClusterState"]
+
+MAX_WORKERS = 1_000
+WORKER_MEMORY = 3600.0
+"""Seconds for which a silent worker stays listed."""
+STOP_MEMORY = 60.0
+REPLY_DELAY = 3.0
+"""Seconds by which a worker's list of running jobs may lag behind its events."""
+
+
+class ClusterState:
+    """One thread writes, and any thread reads."""
+
+    def __init__(self, clock: Clock) -> None:
+        self.history: Documents = open_transport("memory://", clock=clock)
+        self.failures = 0
+        """The jobs that have failed, also those that are no longer kept."""
+        self._clock = clock
+        self._counts = EventHistory(self.history)
+        self._jobs = RecentJobs()
+        self._workers: dict[str, ObservedWorker] = {}
+        self._listed: dict[str, tuple[float, set[str]]] = {}
+        self._stopped: dict[str, float] = {}  # their last events and replies come after they stop
+        self._lock = threading.Lock()
+
+    def add_job_event(self, event: JobEvent) -> None:
+        now = self._clock.now()
+        with self._lock:
+            is_live = event.worker and event.worker not in self._stopped
+            worker = self._worker(event.worker, now) if is_live else None
+            if worker is not None:
+                worker.note_job_event(now)
+            job = self._jobs.apply(event, now, (worker and worker.queues) or ())
+        self.failures += event.kind == "failed"
+        self._counts.add(event, job, now)
+
+    def add_worker_event(self, event: WorkerEvent) -> bool:
+        """Returns whether the worker is new."""
+        now = self._clock.now()
+        with self._lock:
+            known = self._workers.get(event.worker)
+            has_restarted = known and known.pid and event.pid and known.pid != event.pid
+            if event.has_stopped or has_restarted:
+                self._workers.pop(event.worker, None)
+                self._listed[event.worker] = now, set()
+            if event.has_stopped and len(self._stopped) < MAX_WORKERS:
+                self._stopped[event.worker] = now
+            elif event.heartbeat_interval is not None:
+                self._stopped.pop(event.worker, None)
+            if event.has_stopped or event.worker in self._stopped:
+                return False
+            worker = self._worker(event.worker, now)
+            worker.update(event, now)
+            for started in event.jobs or ():
+                self._jobs.apply(started, now, worker.queues or ())
+            if event.jobs is not None:
+                self._listed[worker.id] = now - REPLY_DELAY, {each.job_id for each in event.jobs}
+            return worker is not known
+
+    def maintain(self) -> None:
+        """Write the history, forget silent workers, and stop showing jobs as running whose end was
+        not reported. Call it only while events arrive."""
+        now = self._clock.now()
+        self._counts.flush(now)
+        with self._lock:
+            for worker in list(self._workers.values()):
+                if now - worker.heartbeat_at > WORKER_MEMORY:
+                    del self._workers[worker.id]
+            for job in self._jobs.running():
+                if self._has_ended(job, now):
+                    job.record = replace(job.record, state=JobState.UNKNOWN)
+            self._listed.clear()
+            self._stopped = {k: at for k, at in self._stopped.items() if now - at < STOP_MEMORY}
+
+    def workers(self) -> list[ObservedWorker]:
+        with self._lock:
+            return [copy(self._workers[name]) for name in sorted(self._workers)]
+
+    def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
+        with self._lock:
+            return [job.record if job else None for job in map(self._jobs.get, job_ids)]
+
+    def running(self) -> list[JobRecord]:
+        """The longest-running first."""
+        with self._lock:
+            records = [job.record for job in self._jobs.running()]
+        return sorted(records, key=lambda record: record.started_at or 0.0)
+
+    def scan(self, wanted: JobScan) -> ScanPage:
+        """Implements `taskmq.model.scans.Scannable`."""
+        with self._lock:
+            jobs = [(job.position, job.record) for job in self._jobs.all()]
+        found = []
+        for position, record in sorted(jobs, key=lambda each: -each[0]):
+            if (wanted.before is None or position < wanted.before) and wanted.matches(record):
+                found.append((position, record))
+                if len(found) > wanted.limit:
+                    break
+        return page_of(found, wanted.limit, None)
+
+    def _worker(self, name: str, now: float) -> ObservedWorker:
+        if name not in self._workers:
+            if len(self._workers) >= MAX_WORKERS:
+                del self._workers[min(self._workers.values(), key=lambda w: w.heartbeat_at).id]
+            self._workers[name] = ObservedWorker(id=name, heartbeat_at=now)
+        return self._workers[name]
+
+    def _has_ended(self, job: ObservedJob, now: float) -> bool:
+        worker = self._workers.get(job.record.worker or "")
+        if worker is None or worker.is_stale(now):
+            return True
+        listed_at, ids = self._listed.get(worker.id, (0.0, set()))
+        return job.seen_at < listed_at and job.record.id not in ids

@@ -1,0 +1,78 @@
+"""What heartbeats and replies have reported about a worker."""
+
+from __future__ import annotations
+
+import msgspec
+
+from taskmq.model.event_source import WorkerEvent
+from taskmq.records import WorkerRecord
+
+__all__ = ["ObservedWorker"]
+
+REPORTED = ("pid", "pool", "concurrency", "queues", "running", "processed", "heartbeat_interval")
+EVENT_DELAY = 10.0
+"""Seconds within which a job's events are expected, once the worker has counted it."""
+
+
+class ObservedWorker(msgspec.Struct, kw_only=True):
+    """The fields of a `WorkerRecord`, with ``None`` for the unknown. Instants are local."""
+
+    id: str
+    heartbeat_at: float
+    heartbeat_interval: float = 2.0
+    pid: int | None = None
+    pool: str | None = None
+    concurrency: int | None = None
+    queues: tuple[str, ...] | None = None
+    running: int | None = None
+    processed: int | None = None
+    started_at: float | None = None
+    sends_job_events: bool = False
+    job_event_at: float = 0.0
+    processed_at: float = 0.0
+    """When ``processed`` was reported."""
+    has_heartbeats: bool = False
+    lists_jobs: bool = False
+    """Whether it has replied with its running jobs."""
+
+    def update(self, event: WorkerEvent, now: float) -> None:
+        has_worked = (event.processed or 0) > (self.processed or 0) and self.processed is not None
+        if has_worked and not self.running and self.job_event_at < self.processed_at - EVENT_DELAY:
+            self.sends_job_events = False
+        is_heartbeat = event.heartbeat_interval is not None
+        self.has_heartbeats |= is_heartbeat and event.processed is not None
+        reported = {k: v for k, v in msgspec.structs.asdict(event).items() if v is not None}
+        if self.has_heartbeats and not is_heartbeat:
+            reported.pop("processed", None)  # replies count differently, which would skew the rate
+        for name in reported.keys() & REPORTED:
+            setattr(self, name, reported[name])
+        if "processed" in reported:
+            self.processed_at = now
+        if event.uptime is not None and self.started_at is None:
+            self.started_at = now - event.uptime
+        if event.sends_job_events:
+            self.note_job_event(now)
+        self.lists_jobs |= event.jobs is not None
+        self.heartbeat_at = now
+
+    def note_job_event(self, now: float) -> None:
+        self.sends_job_events, self.job_event_at, self.heartbeat_at = True, now, now
+
+    def is_stale(self, now: float) -> bool:
+        """As `WorkerRecord.is_stale`."""
+        return now - self.heartbeat_at > max(3 * self.heartbeat_interval, 30.0)
+
+    def record(self) -> WorkerRecord:
+        """For the sampler, which measures throughput between two values of ``processed``."""
+        return WorkerRecord(
+            id=self.id,
+            queues=self.queues or (),
+            pool=self.pool or "",
+            concurrency=self.concurrency or 0,
+            started_at=0.0,
+            heartbeat_at=self.processed_at or self.heartbeat_at,
+            heartbeat_interval=self.heartbeat_interval,
+            pid=self.pid or 0,
+            running=self.running or 0,
+            processed=self.processed or 0,
+        )
