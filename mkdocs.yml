@@ -57,6 +57,7 @@ nav:
       - howto/control.md
       - howto/dashboard.md
       - howto/history.md
+      - howto/job-logs.md
       - howto/deploy.md
       - howto/django.md
       - howto/fastapi.md

@@ -92,7 +92,13 @@ DURATIONS = (
     "max_poll_interval",
     "idle_interval",
 )
-SIZES = ("max_memory_per_child", "max_message_bytes", "max_result_bytes", "offload_above")
+SIZES = (
+    "job_log_bytes",
+    "max_memory_per_child",
+    "max_message_bytes",
+    "max_result_bytes",
+    "offload_above",
+)
 URLS = ("transport", "result", "outbox", "payload_store", "celery_result_backend")
 CHOICES = (
     "pool",
@@ -263,6 +269,10 @@ class Config:
     """In eager mode, a job that a task submits runs at once, not after that task."""
     history: bool = True
     """Workers store outcomes and timings by task, for the dashboard and ``taskmq stats``."""
+    job_logs: bool = False
+    """Workers store what each job logs, for the dashboard and ``taskmq inspect``."""
+    job_log_bytes: int = 64 * 1024
+    """The size of one job's log. The oldest lines are dropped."""
     drain_celery: bool = False
     """Workers also run the Celery messages and canvases that wait in the same Redis, through
     taskmq's ``celery`` package. For the time after an app was converted."""
@@ -583,6 +593,8 @@ _CHECKS: dict[str, Check] = {
     "eager_propagates": boolean,
     "eager_nested": boolean,
     "history": boolean,
+    "job_logs": boolean,
+    "job_log_bytes": count,
     "drain_celery": boolean,
     "celery_result_backend": optional(name_of),
     "plugins": _names,

@@ -181,6 +181,10 @@ class Result(Generic[R]):
         forgotten = self.app.transport.forget([self.id]) == 1
         if forgotten:
             progress.delete(self.app.transport, self.id)
+            if self.app.config.job_logs:
+                from .model import job_logs  # imported only if configured
+
+                job_logs.delete_orphans(self.app.transport, [self.id])
         return forgotten
 
     def wait_for_record(self, timeout: float | None = None) -> JobRecord:

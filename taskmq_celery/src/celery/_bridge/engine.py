@@ -11,7 +11,7 @@ from __future__ import annotations
 import logging
 import os
 import signal
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, NamedTuple
 from weakref import WeakSet, WeakValueDictionary
@@ -26,6 +26,7 @@ from taskmq.codec import Payload
 from taskmq.execution.builtin_tasks import COLLECT, MAP
 from taskmq.model.deliveries import ReleaseInPlace
 from taskmq.pools.forking import flush_standard_streams
+from taskmq.records import JobRecord
 from taskmq.transport import Delivery
 from taskmq_celery.codec import JsonCodec, KombuCodec, StoredResult, codec_name
 from taskmq_celery.configuration.checks import check_settings
@@ -224,6 +225,12 @@ class CeleryEngine(taskmq.App):
         from celery._bridge.control.beat_entries import BeatEntries
 
         return BeatEntries(self._celery_app)
+
+    def backend_state(self, job: JobRecord) -> Mapping[str, Any] | None:
+        """See `taskmq.admin.progress.ResultBackend`."""
+        from celery._bridge.results.backend_states import backend_state
+
+        return backend_state(self._celery_app, job)
 
     def termination_signal(self, delivery: Delivery) -> int:
         from celery._bridge.control import revocation

@@ -289,6 +289,8 @@ WITHOUT_DEFAULT = frozenset(
         "taskmq_dead_letter_bytes",
         "taskmq_dead_letter_expires",
         "taskmq_history",
+        "taskmq_job_log_bytes",
+        "taskmq_job_logs",
         "taskmq_metrics",
         "taskmq_recent_successes",
         "taskmq_stepwise",

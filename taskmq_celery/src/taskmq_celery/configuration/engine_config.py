@@ -88,6 +88,7 @@ def native_config(conf: Any) -> Config:
         result_ttl=result_ttl(conf.result_expires),
         max_message_bytes=MAX_MESSAGE_BYTES,
         max_result_bytes=MAX_RESULT_BYTES,
+        **_job_log_settings(conf),
         timezone=_zone_name(conf.timezone),
     )
 
@@ -99,6 +100,19 @@ def _zone_name(setting: object) -> str:
         return Config(timezone=name).timezone
     except ConfigError:
         return "UTC"
+
+
+def _job_log_settings(conf: Any) -> dict[str, Any]:
+    """``taskmq_job_logs`` and ``taskmq_job_log_bytes``. Their environment variables come first."""
+    variables = {}
+    for name in ("taskmq_job_logs", "taskmq_job_log_bytes"):
+        value = variable_value(os.environ, name.upper()) or conf.get(name)
+        if value is not None:
+            variables[name.upper()] = str(value)
+    if not variables:
+        return {}
+    parsed = Config.from_env(variables)
+    return {"job_logs": parsed.job_logs, "job_log_bytes": parsed.job_log_bytes}
 
 
 def _transport_url(conf: Any) -> str:

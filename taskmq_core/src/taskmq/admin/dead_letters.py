@@ -15,9 +15,9 @@ from taskmq.codec import CodecRegistry
 from taskmq.envelope import Envelope, Sealed, embed, has_arguments, load
 from taskmq.errors import DecodeError, MessageError, UnknownJob
 from taskmq.records import JobFilter, JobRecord
-from taskmq.transport import Transport
+from taskmq.transport import Transport, keeps_jobs
 
-__all__ = ["DeadLetterBox"]
+__all__ = ["DeadLetterBox", "bury_with_logs"]
 
 logger = logging.getLogger("taskmq")
 
@@ -124,7 +124,8 @@ class DeadLetterBox:
 
     def purge(self, *, queue: str | None = None, task: str | None = None) -> int:
         """Delete dead letters permanently. Return the count."""
-        return self._app.transport.bury([x.id for x in self.list(queue=queue, task=task)])
+        letters = self.list(queue=queue, task=task)
+        return bury_with_logs(self._app.transport, [letter.id for letter in letters])
 
     def prune(self, *, ttl: float | None = None, keep: int | None = None) -> int:
         """Delete dead letters that failed more than ``ttl`` seconds ago, and the oldest jobs beyond
@@ -180,6 +181,16 @@ class _Edit:
 
 
 NO_EDIT = _Edit()
+
+
+def bury_with_logs(store: Transport, job_ids: Sequence[str]) -> int:
+    """Delete dead letters and their logs. Return the count."""
+    from taskmq.model import job_logs  # most workers never need it
+
+    count = store.bury(job_ids)
+    if count and keeps_jobs(store):
+        job_logs.delete_orphans(store, job_ids)
+    return count
 
 
 def _lacks_arguments(letter: JobRecord) -> bool:

@@ -95,6 +95,11 @@ class Redaction:
         self._app, self._hook, self._job = app, hook, job
         self._given = None if arguments is None else json.dumps(arguments)
 
+    @property
+    def has_arguments(self) -> bool:
+        """Whether the arguments can be read, and with them the secrets to mask."""
+        return bool(self._arguments())
+
     def value(self, field: str, value: Any) -> Any:
         """A field's JSON value or text, as it may be shown."""
         if self._hook is None:
@@ -106,7 +111,7 @@ class Redaction:
         return self.without_secrets(self._filtered(field, value))
 
     def text(self, field: str, text: str) -> str:
-        """An ``error`` or a ``traceback``, as it may be shown."""
+        """An ``error``, a ``traceback`` or a ``log`` line, as it may be shown."""
         return str(self.value(field, text)) if text else ""
 
     def without_secrets(self, value: Any) -> Any:

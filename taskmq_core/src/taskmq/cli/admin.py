@@ -7,12 +7,14 @@ import sys
 
 from taskmq import App, UnknownJob
 from taskmq.admin.diagnosis import Finding, diagnose
+from taskmq.admin.job_logs import log_of
 from taskmq.admin.jobs import look_up, situation_of
+from taskmq.admin.redaction import load_hook
 from taskmq.records import JobRecord, QueueStats
 
 from .app_loading import open_store
 from .exits import CommandFailed, Exit
-from .job import as_document, progress_of, redaction_of, show_facts, show_history
+from .job import as_document, progress_of, redaction_of, show_facts, show_history, show_log
 from .output import Printer
 from .values import counted
 
@@ -32,10 +34,12 @@ def inspect(arguments: argparse.Namespace) -> int:
     printer = Printer(timezone=app.display_timezone)
     redaction = redaction_of(app, job)
     findings = [Finding(each.code, redaction.without_secrets(each.text)) for each in findings]
+    log = log_of(app, load_hook(app.config), job)
     if arguments.json:
         shown = [{"code": each.code, "text": each.text} for each in findings]
         document = as_document(redaction.record())
-        printer.json({"job": document, "progress": progress_of(app, job), "findings": shown})
+        fields = {"job": document, "progress": progress_of(app, job), "findings": shown}
+        printer.json(fields if log is None else {**fields, "log": log.as_document()})
         return Exit.OK
     show_facts(job, printer, app)
     printer.line()
@@ -43,6 +47,7 @@ def inspect(arguments: argparse.Namespace) -> int:
     for finding in findings:
         printer.line(f"  {finding.text}")
     show_history(redaction.with_errors(), printer)
+    show_log(log, printer)
     return Exit.OK
 
 

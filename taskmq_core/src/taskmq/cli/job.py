@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from itertools import groupby
 from typing import Any
 
 import msgspec
 
 from taskmq import App, Progress
 from taskmq.admin.diagnosis import format_duration
+from taskmq.admin.job_logs import ShownLog
+from taskmq.admin.progress import report_of
 from taskmq.admin.redaction import Redaction, load_hook
 from taskmq.codec import BUILT_IN
 from taskmq.envelope import Envelope, load
-from taskmq.errors import MessageError
+from taskmq.errors import MessageError, TransportUnavailable
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.records import JobRecord
 
@@ -20,7 +23,7 @@ from .offloaded import shown_envelope, shown_result
 from .output import Printer
 from .values import payload_text, shorten
 
-__all__ = ["as_document", "progress_of", "redaction_of", "show_facts", "show_history"]
+__all__ = ["as_document", "progress_of", "redaction_of", "show_facts", "show_history", "show_log"]
 
 MAX_RAW_BYTES = 200
 
@@ -96,6 +99,22 @@ def show_history(job: JobRecord, printer: Printer) -> None:
             printer.line(f"  {line}")
 
 
+def show_log(log: ShownLog | None, printer: Printer) -> None:
+    if log is None:
+        return
+    printer.line()
+    printer.heading("Log")
+    if log.note:
+        printer.line(f"  {log.note}")
+    for attempt, lines in groupby(log.lines, key=lambda line: line.attempt):
+        printer.line(f"  attempt {attempt}")
+        for line in lines:
+            first, *others = line.text.split("\n")
+            printer.line(f"  {printer.instant(line.at)} {line.level:<7} {first}")
+            for text in others:
+                printer.line(f"      {text}")
+
+
 def as_document(job: JobRecord) -> dict[str, Any]:
     """All fields, with the envelope as a part of the document."""
     document = msgspec.structs.asdict(job)
@@ -110,12 +129,15 @@ def as_document(job: JobRecord) -> dict[str, Any]:
 
 
 def progress_of(app: App, job: JobRecord) -> Progress | None:
-    """The job's last report. ``None`` also if this process cannot decode it."""
+    """The job's last report. ``None`` also if this process cannot read or decode it."""
     try:
-        found = app.result(job.id).progress
-    except MessageError:
+        report = report_of(app, job)
+        if report is None:
+            return None
+        found = Progress(report.state, app.codecs.decode(report.meta), report.attempt, report.at)
+    except (MessageError, TransportUnavailable):
         return None
-    if found is None or load_hook(app.config) is None:
+    if load_hook(app.config) is None:
         return found
     meta = msgspec.json.decode(app.codecs.encode(found.meta).data)
     return msgspec.structs.replace(found, meta=redaction_of(app, job).value("progress", meta))

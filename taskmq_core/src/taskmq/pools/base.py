@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from taskmq.app import App
     from taskmq.config import Config
     from taskmq.hooks import WorkerHook
+    from taskmq.model.job_logs import LogLine
 
 __all__ = [
     "Done",
@@ -50,6 +51,8 @@ class Setting:
     executor: Executor | None = None
     is_stopping: Callable[[], bool] = field(default=lambda: False)
     """Whether the worker has been asked to stop. Thread-safe."""
+    keep_log: Callable[[Delivery, LogLine], None] | None = None
+    """Takes the lines that jobs log in child processes, if logs are kept."""
 
 
 class RunningJob(Protocol):

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from taskmq.admin.control import note
+from taskmq.admin.dead_letters import bury_with_logs
 from taskmq.admin.schedules import external_schedules
 from taskmq.codec import Payload
 from taskmq.errors import ConfigError, UnknownSchedule
@@ -78,7 +79,7 @@ def replay_letters(context: Context, fields: Fields, user: str) -> Outcome:
 
 
 def delete_letters(context: Context, fields: Fields, user: str) -> Outcome:
-    count = context.app.transport.bury([letter.id for letter in _selected(context, fields)])
+    count = bury_with_logs(context.app.transport, [each.id for each in _selected(context, fields)])
     return Outcome(f"Deleted {_counted(count, 'dead letter')}.", count)
 
 

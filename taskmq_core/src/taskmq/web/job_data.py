@@ -6,14 +6,13 @@ import json
 from dataclasses import dataclass
 from typing import Any
 
-import msgspec
-
+from taskmq.admin.job_logs import log_of
+from taskmq.admin.progress import report_of
 from taskmq.admin.redaction import JSON_CODECS, Redact, Redaction
 from taskmq.app import App
 from taskmq.codec import SKIPPED, Payload
 from taskmq.envelope import load
-from taskmq.errors import TaskmqError
-from taskmq.model import progress
+from taskmq.errors import TaskmqError, TransportUnavailable
 from taskmq.model.event_source import TEXT
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.records import JobRecord
@@ -111,12 +110,21 @@ class JobData:
 
     def progress(self, job: JobRecord) -> dict[str, Any] | None:
         """The job's last report, with a ``fraction`` if it counts towards a total."""
-        found = self._app.transport.documents(progress.KIND, [job.id])
-        if not found:
+        try:
+            report = report_of(self._app, job)
+        except TransportUnavailable as error:
+            note = Value(note=f"The progress is unknown: {error}.")
+            return {"state": "UNKNOWN", "at": None, "meta": note, "fraction": None}
+        if report is None:
             return None
-        report = msgspec.json.decode(found[0].data, type=progress.Report)
         meta = self._value(job, "progress", report.meta)
-        return {"state": report.state, "at": report.at, "meta": meta, "fraction": _fraction(meta)}
+        state = self.redaction(job).without_secrets(report.state)
+        return {"state": state, "at": report.at or None, "meta": meta, "fraction": _fraction(meta)}
+
+    def log(self, job: JobRecord) -> dict[str, Any] | None:
+        """The job's ``lines`` and a ``note``; ``None`` if no log is stored."""
+        log = log_of(self._app, self._redact, job)
+        return None if log is None else log.as_document()
 
     def _knows(self, json_codec: str) -> bool:
         try:

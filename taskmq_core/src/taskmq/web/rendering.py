@@ -41,6 +41,7 @@ class Renderer:
             number=_number,
             percent=_percent,
             instant=partial(_time, zone, "%Y-%m-%d %H:%M:%S %Z"),
+            clock=partial(_time, zone, "%H:%M:%S"),
             short_time=partial(_time, zone, "%b %d, %H:%M"),
             iso=partial(_time, timezone.utc, "%Y-%m-%dT%H:%MZ"),
         )

@@ -194,4 +194,5 @@ def describe_worker(
         pid=os.getpid(),
         process=mark_of_this_process(),
         tasks=tuple(app.tasks.names()),
+        meta={"job_logs": True} if config.job_logs else {},
     )

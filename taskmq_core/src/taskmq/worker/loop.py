@@ -578,6 +578,7 @@ class Loop:
                 self._prune_plans_at = now + PLANS_INTERVAL
                 prune_plans(self._app.transport, self._app.clock.now())
                 prune_progress(self._app.transport, self._app.clock.now())
+                self._prune_job_logs()
             done = max(report.reclaimed, report.expired, report.purged, report.keys_purged)
             if max(done, self._prune_dead_letters(now)) >= BACKLOG_SIZE:
                 interval = BACKLOG_INTERVAL
@@ -589,6 +590,13 @@ class Loop:
         self.stall_detector.at(LoopPhase.WORKING)
         self._maintain_at = now + interval
         self._should_poll = True
+
+    def _prune_job_logs(self) -> None:
+        """Logs must go away with their jobs even after ``job_logs`` was switched off."""
+        from taskmq.model.job_log_pruning import prune_leftovers  # imported late to save memory
+
+        if not self._app.config.job_logs:
+            prune_leftovers(self._app.transport, self._app.clock.now())
 
     def _prune_dead_letters(self, now: float) -> int:
         ttl, keep = self._app.config.dead_letter_ttl, self._app.config.max_dead_letters

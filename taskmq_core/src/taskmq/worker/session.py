@@ -47,9 +47,11 @@ from .wakeups import WakeupWatcher
 from .withdrawal import Recall
 
 if TYPE_CHECKING:
+    from taskmq.execution.log_capture import LogCapture
     from taskmq.outbox import Relay
 
     from .idle import IdleGate
+    from .job_logs import JobLogWriter
 
 __all__ = ["Session"]
 
@@ -65,6 +67,8 @@ waiting deliveries, and for exited workers on this host.
 """
 SPOOL_INTERVAL = 2.0
 """Seconds between checks for jobs that another process on this host left in the spool."""
+LAST_LOGS_TIMEOUT = 1.0
+"""Seconds for which a stopping worker waits for its last log lines to be stored."""
 ABANDON_TIMEOUT = 0.05
 """Replaces `JOIN_TIMEOUT` when some slots are known to be still running a job."""
 
@@ -95,7 +99,9 @@ class Session:
         """Raises `ConfigError` and `TransportError`, before anything has been started."""
         self._dedup = Dedup(app, lease=config.lease)
         self._executor = Executor(app, worker=name, extend=self._extend, dedup=self._dedup)
-        setting = Setting(app, config, name, hooks, self._executor, lambda: inbox.stop)
+        self._logs = _job_logs_of(app, config, self._executor)
+        keep_log = None if self._logs is None else self._logs[1].add
+        setting = Setting(app, config, name, hooks, self._executor, lambda: inbox.stop, keep_log)
         slots = config.concurrency if config.autoscale is None else config.autoscale[0]
         self.pool = pools(config.pool, slots, setting)
         if config.autoscale is not None and not _controls_slots(self.pool):
@@ -263,6 +269,8 @@ class Session:
             self._call_hooks("on_child_start")
         self._retrying(self.loop.journal.replay)
         self._retrying(self._local_workers.check_at_startup)
+        for part in self._logs or ():
+            part.start()
         self.start_pool_and_register()
         self._periodic.start()
         if self._relay is not None:
@@ -379,6 +387,10 @@ class Session:
         if self._relay is not None:
             self._relay.stop()
         self.pool.stop(timeout)
+        if self._logs is not None:
+            capture, writer = self._logs
+            capture.stop()
+            writer.stop(LAST_LOGS_TIMEOUT)
         self.watchdog.stop()
         self._periodic.stop(JOIN_TIMEOUT)
         self._lease_helper.stop()
@@ -413,6 +425,22 @@ def _history_of(app: App, config: Config) -> HistoryRecorder | None:
     if not config.history or not keeps_jobs(app.transport):
         return None
     return HistoryRecorder(app.transport, app.clock, timeout=config.lease / 10)
+
+
+def _job_logs_of(
+    app: App, config: Config, executor: Executor
+) -> tuple[LogCapture, JobLogWriter] | None:
+    if not config.job_logs:
+        return None
+    if not keeps_jobs(app.transport):
+        logger.warning("job logs are not kept: this broker has no job store")
+        return None
+    from taskmq.execution.log_capture import LogCapture  # imported only if configured
+
+    from .job_logs import JobLogWriter
+
+    writer = JobLogWriter(app.transport, app.clock, config.job_log_bytes)
+    return LogCapture(executor.running, writer.add, config.job_log_bytes), writer
 
 
 def _both(first: Callable[[T], None], second: Callable[[T], None] | None) -> Callable[[T], None]:

@@ -88,3 +88,7 @@ def forget(app: Celery, task_id: str) -> None:
         transport = engine_for(app).transport
         if not transport.forget([task_id]):
             transport.bury([task_id])
+        if engine_for(app).config.job_logs:
+            from taskmq.model import job_logs  # imported only if configured
+
+            job_logs.delete_orphans(transport, [task_id])

@@ -28,6 +28,7 @@ from taskmq.errors import ConfigError
 from taskmq.events import Event, JobStarted
 from taskmq.execution.dedup import Dedup
 from taskmq.execution.executor import Executor
+from taskmq.model.job_logs import LogLine
 from taskmq.pools.base import run_one
 from taskmq.pools.forking import reset_signals_in_forks
 from taskmq.pools.lifespans import Lifespans
@@ -45,6 +46,7 @@ from .wire import (
     EventBatch,
     Exiting,
     JobMessage,
+    Logged,
     ProgressUpdate,
     Ready,
     Report,
@@ -76,7 +78,7 @@ class Child:
         self._exit_reason = ""
         self._terminated = False
         self._soft_limit = SoftLimit(settings.app.soft_limit_error)
-        self._sending = threading.Lock()
+        self._sending = threading.RLock()  # a signal handler may log during a send
         self._executor: Executor
 
     def run(self) -> NoReturn:
@@ -147,6 +149,11 @@ class Child:
             interrupt=self._soft_limit,
             dedup=Dedup(app, lease=settings.config.lease, closes=False),
         )
+        if settings.config.job_logs:
+            from taskmq.execution.log_capture import LogCapture  # imported only if configured
+
+            limit = settings.config.job_log_bytes
+            LogCapture(self._executor.running, self._send_log, limit).start()
         settings.call_hooks("on_child_start")
 
     # -- running jobs ------------------------------------------------------------------------
@@ -209,6 +216,10 @@ class Child:
         if any(type(event) is JobStarted for event in events):
             self._flush()  # send it now, or it is lost if the task is killed
 
+    def _send_log(self, delivery: Delivery, line: LogLine) -> None:
+        if (work := self._running) is not None:
+            self._send_now(Logged(work.seq, line))
+
     def _send_now(self, report: Report) -> None:
         """Signals wait until the frame is sent: a soft time limit must not cut it in half."""
         blocked = signal.pthread_sigmask(signal.SIG_BLOCK, ())
@@ -225,7 +236,8 @@ class Child:
     def _flush(self) -> None:
         if self._reports:
             reports, self._reports = self._reports, []
-            self._socket.sendall(encode(reports))
+            with self._sending:  # a task's own thread may be sending a log line
+                self._socket.sendall(encode(reports))
 
     # -- signals and commands ----------------------------------------------------------------
 

@@ -78,6 +78,7 @@ class ProcessPool:
             clock=app.clock,
             emit=app.emitter.emit,
             save_progress=app.save_progress,
+            keep_log=setting.keep_log,
             overlap=app.overlaps_children,
             hard_limit_grace=app.hard_limit_grace,
             start_timeout=app.child_start_timeout,

@@ -1,4 +1,4 @@
-"""Read the reports of child processes: started and finished jobs, events and progress."""
+"""Read the reports of child processes: started and finished jobs, events, progress and logs."""
 
 from __future__ import annotations
 
@@ -11,8 +11,9 @@ from taskmq.clock import Clock
 from taskmq.errors import ConfigError
 from taskmq.events import Event
 from taskmq.execution.executor import Outcome
+from taskmq.model.job_logs import LogLine
 from taskmq.model.progress import Report
-from taskmq.transport import Ack
+from taskmq.transport import Ack, Delivery
 
 from .child_state import ChildState, RemoteJob
 from .control import Command
@@ -25,6 +26,7 @@ from .wire import (
     EventBatch,
     Exiting,
     JobMessage,
+    Logged,
     ProgressUpdate,
     Ready,
     Started,
@@ -50,6 +52,7 @@ class ReplyReader:
         running: dict[str, RemoteJob],
         clock: Clock,
         save_progress: Callable[[Report], None],
+        keep_log: Callable[[Delivery, LogLine], None] | None,
         wake: Callable[[], None],
     ) -> None:
         self.outcomes: list[Outcome] = []
@@ -64,6 +67,7 @@ class ReplyReader:
         self._running = running
         self._clock = clock
         self._save_progress = save_progress
+        self._keep_log = keep_log
         self._wake = wake
 
     def read(self, child: ChildState) -> None:
@@ -97,6 +101,9 @@ class ReplyReader:
                 if child.current:
                     child.has_messages = True
                     self.hooks.child_message(child.outstanding[child.current], report.data)
+            elif isinstance(report, Logged):
+                if self._keep_log is not None and report.seq in child.outstanding:
+                    self._keep_log(child.outstanding[report.seq], report.line)
             elif isinstance(report, ProgressUpdate):
                 self._save_progress(report.report)
             else:

@@ -20,6 +20,7 @@ from collections.abc import Callable
 from taskmq.clock import Clock
 from taskmq.errors import ConfigError, WorkerLost
 from taskmq.execution.executor import Outcome
+from taskmq.model.job_logs import LogLine
 from taskmq.model.progress import Report
 from taskmq.pools.base import Done
 from taskmq.transport import Defer, Delivery, Nack
@@ -64,6 +65,7 @@ class Supervisor:
         clock: Clock,
         emit: Callable[..., None],
         save_progress: Callable[[Report], None],
+        keep_log: Callable[[Delivery, LogLine], None] | None,
         new_fork_server: Callable[[], ForkServerClient],
         overlap: bool,
         hard_limit_grace: float,
@@ -109,6 +111,7 @@ class Supervisor:
             running=running,
             clock=clock,
             save_progress=save_progress,
+            keep_log=keep_log,
             wake=self.wake,
         )
         self.pending = self._dispatcher.pending

@@ -17,6 +17,7 @@ from taskmq.codec import Payload
 from taskmq.config import Config
 from taskmq.envelope import Sealed, load
 from taskmq.model import progress
+from taskmq.model.job_logs import LogLine
 from taskmq.records import Failure
 from taskmq.transport import (
     Ack,
@@ -42,6 +43,7 @@ __all__ = [
     "Frames",
     "Hello",
     "JobMessage",
+    "Logged",
     "ProgressUpdate",
     "Ready",
     "Report",
@@ -243,6 +245,13 @@ class ProgressUpdate(msgspec.Struct, frozen=True, array_like=True, tag="progress
     report: progress.Report
 
 
+class Logged(msgspec.Struct, frozen=True, array_like=True, tag="log"):
+    """A line that a job has logged. It is sent at once, so that it survives a killed child."""
+
+    seq: int
+    line: LogLine
+
+
 class JobMessage(msgspec.Struct, frozen=True, array_like=True, tag="message"):
     """A message from the running job for the worker's hooks."""
 
@@ -255,7 +264,9 @@ class Exiting(msgspec.Struct, frozen=True, array_like=True, tag="leaving"):
     reason: str
 
 
-Report = Ready | Broken | Started | Ended | EventBatch | ProgressUpdate | JobMessage | Exiting
+Report = (
+    Ready | Broken | Started | Ended | EventBatch | ProgressUpdate | Logged | JobMessage | Exiting
+)
 
 # -- frames ----------------------------------------------------------------------------------------
 

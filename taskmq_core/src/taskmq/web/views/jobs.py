@@ -97,10 +97,13 @@ def job(context: Context, fields: Fields) -> dict[str, Any]:
             **data.arguments(found),
             "result": data.result(found),
             "progress": data.progress(found),
+            "log": data.log(found),
             "finished": found.state in TERMINAL,
             "from_events": observed is not None,
         },
         "findings": findings,
+        "keeps_logs": context.app.config.job_logs
+        or any(worker.meta.get("job_logs") for worker in context.sampler.snapshot().workers),
     }
 
 

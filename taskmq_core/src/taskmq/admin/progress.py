@@ -1,0 +1,65 @@
+"""Find a job's last progress report: a native one, or the custom state of a Celery task."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from typing import Any, Protocol, runtime_checkable
+
+import msgspec
+
+from taskmq.codec import JSON, Payload
+from taskmq.model import progress
+from taskmq.model.progress import Report
+from taskmq.records import JobRecord
+from taskmq.transport import Transport
+
+__all__ = ["UNDECODED", "ResultBackend", "report_of"]
+
+CELERY_STATES = "celery.state"
+"""The documents in which a Celery app without a result backend of its own keeps custom states."""
+OUTCOME_STATES = ("SUCCESS", "FAILURE", "RETRY", "REVOKED")
+UNDECODED = "a serializer other than JSON"
+"""The codec of a report that was not decoded."""
+
+
+class StoreOwner(Protocol):
+    @property
+    def transport(self) -> Transport: ...
+
+
+@runtime_checkable
+class ResultBackend(Protocol):
+    """An app whose tasks may report to a result backend outside the store."""
+
+    def backend_state(self, job: JobRecord) -> Mapping[str, Any] | None:
+        """The backend's ``status`` and ``result`` for a job; empty if reading them would need a
+        serializer other than JSON. Raises `TransportUnavailable`."""
+
+
+def report_of(app: StoreOwner, job: JobRecord) -> Report | None:
+    """``at`` is 0 if the time of the report is unknown. Raises `TransportError`."""
+    if found := app.transport.documents(progress.KIND, [job.id]):
+        return msgspec.json.decode(found[0].data, type=Report)
+    if found := app.transport.documents(CELERY_STATES, [job.id]):
+        at, _, payload = msgspec.msgpack.decode(found[0].data, type=tuple[float, bool, bytes])
+        try:
+            return _custom_state(job, json.loads(payload), at)
+        except (ValueError, RecursionError):
+            return _custom_state(job, {}, at)
+    if isinstance(app, ResultBackend) and job.started_at and job.finished_at is None:
+        state = app.backend_state(job)
+        return None if state is None else _custom_state(job, state, 0.0)
+    return None
+
+
+def _custom_state(job: JobRecord, state: Mapping[str, Any], at: float) -> Report | None:
+    if not state:
+        unknown = Report(job.id, "UNKNOWN", Payload(UNDECODED, b""), job.attempt, at)
+        return unknown if job.finished_at is None else None
+    status, meta = state.get("status") or "PROGRESS", state.get("result")
+    is_automatic = meta is None or (isinstance(meta, dict) and meta.keys() == {"pid", "hostname"})
+    if status in OUTCOME_STATES or (status in ("PENDING", "STARTED") and is_automatic):
+        return None
+    data = json.dumps(meta, default=str, skipkeys=True).encode()
+    return Report(job.id, str(status), Payload(JSON, data), job.attempt, at)

@@ -1,0 +1,112 @@
+"""Copy the log records that running jobs write.
+
+A handler would miss the loggers that do not propagate, and programs replace the root logger's
+handlers. So `logging.Logger.callHandlers` is wrapped: it sees each record that has passed its
+logger's level and filters.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from contextvars import ContextVar
+
+from taskmq.context import TaskContext, active_context
+from taskmq.logs import JOB_FIELDS
+from taskmq.model.job_logs import LINE_OVERHEAD, LogLine
+from taskmq.support.text import storable
+from taskmq.transport import Delivery
+
+__all__ = ["LogCapture"]
+
+OUTCOME_LOGGERS = ("taskmq.jobs", "celery.app.trace")
+"""These report how a job ended. The job's record has that, and a result may need redaction."""
+MAX_LINE_BYTES = 16 * 1024
+
+_captures: list[LogCapture] = []
+_is_capturing: ContextVar[bool] = ContextVar("taskmq_capturing", default=False)
+_is_installed = False
+_formatter = logging.Formatter()
+
+
+class LogCapture:
+    """Passes the records of the jobs in ``running`` to ``keep``, in the thread that logs them.
+
+    ``limit`` is the size of a job's log in bytes.
+    """
+
+    def __init__(
+        self,
+        running: Mapping[str, TaskContext],
+        keep: Callable[[Delivery, LogLine], None],
+        limit: int,
+    ) -> None:
+        self._running, self._keep = running, keep
+        self._line_bytes = max(2, min(limit // 2 - LINE_OVERHEAD, MAX_LINE_BYTES))
+        self._pid = os.getpid()
+
+    def start(self) -> None:
+        _install()
+        _captures.append(self)
+
+    def stop(self) -> None:
+        with suppress(ValueError):
+            _captures.remove(self)
+
+    def offer(self, context: TaskContext, record: logging.LogRecord) -> None:
+        job = self._running.get(context.id)
+        if job is None or os.getpid() != self._pid:  # a task's own fork shares our sockets
+            return
+        text = _shortened(_text_of(record, context), self._line_bytes)
+        self._keep(job.delivery, LogLine(record.created, job.attempt, record.levelname, text))
+
+
+def _install() -> None:
+    """The wrapper is never removed, because other libraries may have wrapped it in turn."""
+    global _is_installed  # logging is process-wide
+    if _is_installed:
+        return
+    _is_installed = True
+    original = logging.Logger.callHandlers
+
+    def call_handlers(self: logging.Logger, record: logging.LogRecord) -> None:
+        original(self, record)  # first, because a handler's filter may remove secrets
+        context = active_context.get()
+        if context is not None and record.name not in OUTCOME_LOGGERS and not _is_capturing.get():
+            _capture(context, record)
+
+    logging.Logger.callHandlers = call_handlers  # type: ignore[method-assign]  # see the module
+
+
+def _capture(context: TaskContext, record: logging.LogRecord) -> None:
+    token = _is_capturing.set(True)  # a signal handler or a finalizer may log in between
+    try:
+        for capture in _captures:
+            with suppress(OSError):  # the worker's process is gone
+                capture.offer(context, record)
+    finally:
+        _is_capturing.reset(token)
+
+
+def _text_of(record: logging.LogRecord, context: TaskContext) -> str:
+    """The message, the fields of ``ctx.log``, and the traceback."""
+    try:
+        fields = record.__dict__.get("taskmq") or {}
+        details = (f"  {name}={value}" for name, value in fields.items() if name not in JOB_FIELDS)
+        text = record.getMessage() + "".join(details)
+        trace = record.exc_text or (record.exc_info and _formatter.formatException(record.exc_info))
+    except Exception as error:  # an argument's ``__str__`` can raise anything
+        if isinstance(error, type(context.app.soft_limit_error(""))):
+            raise
+        return f"(this record cannot be formatted: {type(error).__name__})"
+    return f"{text}\n{trace}" if trace else text
+
+
+def _shortened(text: str, limit: int) -> str:
+    """``text`` without its middle, if it has more than ``limit`` bytes."""
+    data = storable(text, limit).encode()
+    if len(data) > limit:
+        data = data[: limit // 2] + " … ".encode() + data[-(limit // 2) :]
+    return data.decode(errors="ignore")
