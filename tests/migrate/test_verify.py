@@ -213,3 +213,23 @@ def test_a_converted_django_app_is_detected_without_a_worker_command(tmp_path):
     text = "from taskmq.integrations.django import DjangoApp\n\napp = DjangoApp(config)\n"
     (tmp_path / "jobs.py").write_text(text)
     assert locate_app(working_tree(tmp_path), None).name == "jobs"
+
+
+RETRYING = {
+    "call": "@app.task(bind=True)\ndef send(self):\n    raise self.retry(max_retries=1)\n",
+    "options": '@app.task(bind=True, retry_kwargs={"max_retries": 1})\n'
+    "def send(self):\n    raise self.retry(**self.retry_kwargs)\n",
+    "base": "class Base(app.Task):\n    autoretry_for = (OSError,)\n    max_retries = 1\n\n\n"
+    "@app.task(base=Base)\ndef send(): ...\n",
+}
+
+
+@pytest.mark.parametrize("kind", RETRYING)
+def test_a_retry_limit_outside_the_decorator_is_no_difference(call, broker, kind):
+    call.write("shop.py", CELERY.format(broker=broker) + "\n\n" + RETRYING[kind])
+    call.write("requirements.txt", "django-celery-email\n")  # keeps the Celery app
+    commit(call)
+    call("apply", "--to", "native")
+    assert b"@app.task" not in (call.folder / "shop.py").read_bytes()
+    assert call("verify", "--json") == 0, (call.output, call.errors)
+    assert json.loads(call.output)["after"]["tasks"]["shop.send"]["retry.attempts"] == 2

@@ -8,6 +8,7 @@ Usage: ``python probe.py REQUEST``, where the JSON request is built by `snapshot
 
 from __future__ import annotations
 
+import ast
 import copy
 import importlib
 import inspect
@@ -15,6 +16,7 @@ import json
 import os
 import random
 import sys
+import textwrap
 from collections import Counter
 from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta, timezone
@@ -106,10 +108,32 @@ def retry_fields(attempts: int | None, delay: Callable[[int], float], **fields: 
     return {"attempts": attempts or "unlimited", "delays": delays, **fields}
 
 
+def retry_limit(task: Any) -> int | None:
+    """The ``max_retries`` that all ``retry()`` calls of a body share, or else the task's."""
+    default: int | None = task.max_retries
+
+    def limit_of(call: ast.Call) -> int | None:
+        for each in call.keywords:
+            if each.arg == "max_retries" and isinstance(each.value, ast.Constant):
+                return each.value.value if isinstance(each.value.value, int) else default
+            if each.arg is None and ast.unparse(each.value).endswith(".retry_kwargs"):
+                options: dict[str, int] = getattr(task, "retry_kwargs", {})
+                return options.get("max_retries", default)
+        return default
+
+    try:
+        tree = ast.parse(textwrap.dedent(inspect.getsource(body_of(task))))
+    except (OSError, SyntaxError, TypeError):
+        return default
+    calls = [each for each in ast.walk(tree) if isinstance(each, ast.Call)]
+    limits = {limit_of(each) for each in calls if ast.unparse(each.func).endswith(".retry")}
+    return limits.pop() if len(limits) == 1 else default
+
+
 def celery_retry(task: Any) -> Fields:
     retry_on = getattr(task, "autoretry_for", None) or ()
     options = (getattr(task, "retry_kwargs", None) or {}) if retry_on else {}
-    retries = options.get("max_retries", task.max_retries)
+    retries = options.get("max_retries", task.max_retries) if retry_on else retry_limit(task)
     backoff = getattr(task, "retry_backoff", False) if retry_on else False
 
     def delay(number: int) -> float:
@@ -194,6 +218,8 @@ def celery_task(app: Any, task: Any) -> Fields:
         fields["rate_limit"] = (
             rate_text(policy.rate_limit, policy.rate_scope) or fields["rate_limit"]
         )
+    if policy.retry is None and getattr(native, "celery_base", None):
+        return task_fields(native, celery_retry(task), **fields)  # Its Celery base class retries.
     return task_fields(native, native_retry(native), **fields)
 
 
