@@ -43,7 +43,6 @@ nav:
       - migrate/coexistence.md
       - migrate/environments.md
       - migrate/verify.md
-      - migrate/applications-native.md
       - migrate/applications.md
       - migrate/rules.md
   - How-to guides:
