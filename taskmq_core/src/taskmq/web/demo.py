@@ -12,6 +12,7 @@ from contextlib import ExitStack, closing, contextmanager
 
 from taskmq.app import App
 
+from .demo_history import write_sample_history
 from .demo_shop import make_app, send_traffic
 
 __all__ = ["running_demo"]
@@ -32,7 +33,7 @@ def running_demo() -> Iterator[App]:
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="taskmq-demo-"))
         url = f"sqlite:///{folder}/jobs.db"
         app = stack.enter_context(closing(make_app(url)))
-        app.transport.stats()  # creates the store before the workers race for it
+        write_sample_history(app)  # also creates the store before the workers race for it
         environment = {k: v for k, v in os.environ.items() if not k.startswith("TASKMQ_")}
         for name in ("shop-1", "shop-2"):
             command = [sys.executable, "-c", WORKER, url, name]
