@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import logging
 import math
 import random
 import threading
@@ -15,8 +16,11 @@ from taskmq.workflow import Workflow
 
 __all__ = ["make_app", "send_traffic"]
 
+logger = logging.getLogger("shop")
+
 
 def send_receipt(order: int, to: str) -> str:
+    logger.info("Sending the receipt for order %d to %s", order, to)
     time.sleep(random.uniform(0.05, 0.3))
     if "@" not in to:
         raise ValueError(f"{to!r} is not an email address")
@@ -24,6 +28,7 @@ def send_receipt(order: int, to: str) -> str:
 
 
 def charge_card(order: int, cents: int) -> int:
+    logger.info("Charging %d cents for order %d", cents, order)
     time.sleep(random.uniform(0.1, 0.4))
     if random.random() < 0.15:
         raise TimeoutError("the payment gateway did not answer")
@@ -58,7 +63,7 @@ def sales_report() -> str:
 
 
 def make_app(url: str) -> App:
-    app = App(Config(transport=url, heartbeat_interval=2.0, result_ttl=600.0))
+    app = App(Config(transport=url, heartbeat_interval=2.0, result_ttl=600.0, job_logs=True))
     queues: tuple[tuple[str, int, list[Callable[..., object]]], ...] = (
         ("email", 1, [send_receipt]),
         ("payments", 2, [charge_card]),
