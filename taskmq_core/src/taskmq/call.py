@@ -47,6 +47,7 @@ class Replacement:
     calls: tuple[Call[Any], ...]
     to: str
     is_retry: bool = False
+    error_type: str = ""
     """See `taskmq.transport.Delegate`."""
 
 

@@ -94,7 +94,7 @@ class OutcomeResolver:
                 refuse_unstarted(result, task.function)
             if type(result) is Replacement:
                 jobs = self._seal(result.calls)
-                return Delegate(delivery, jobs, result.to, result.is_retry)
+                return Delegate(delivery, jobs, result.to, result.is_retry, result.error_type)
             spawn: Sequence[Sealed] = ()
             if type(result) is Extension:
                 spawn, result = self._seal(result.calls), result.result

@@ -31,6 +31,8 @@ __all__ = [
 LONGEST = 30 * DAY.seconds
 MAX_POINTS = 360
 MAX_ERROR_TYPES = 50
+INTERNAL_TASKS = ("taskmq.collect", "taskmq_celery.errbacks", "taskmq_celery.member")
+"""Tasks that only connect the steps of a workflow. A list shows them if they have errors."""
 SORT_KEYS = ("total_time", "attempts", "failure_share", "p50", "p95", "wait_p95", "task")
 
 
@@ -131,6 +133,8 @@ def report_of(
     tasks, errors = [], []
     for name, figures in sorted(by_task.items()):
         total.add(figures)
+        if task is None and name in INTERNAL_TASKS and not figures.errors:
+            continue
         fields = msgspec.structs.asdict(_summary(figures, seconds))
         tasks.append(TaskSummary(task=name, queues=sorted(queues[name]), **fields))
         errors += [

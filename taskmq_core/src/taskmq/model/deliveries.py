@@ -144,7 +144,9 @@ class Delegate(msgspec.Struct, frozen=True):
     jobs: Sequence[Sealed]
     to: str
     is_retry: bool = False
-    """The task has sent its next attempt as a new job. Only metrics use this."""
+    """The task has sent its next attempt as a new job. Only statistics use this."""
+    error_type: str = ""
+    """The `Failure.type` of the error that caused that retry."""
 
 
 class RetryLater(msgspec.Struct, frozen=True):

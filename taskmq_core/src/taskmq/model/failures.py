@@ -7,7 +7,7 @@ import traceback
 from taskmq.records import Failure
 from taskmq.support.text import storable
 
-__all__ = ["describe", "forget_frames", "text_of"]
+__all__ = ["describe", "forget_frames", "text_of", "type_of"]
 
 MAX_TRACEBACK = 64 * 1024
 MAX_MESSAGE = 16 * 1024
@@ -18,13 +18,18 @@ MAX_ARGUMENTS = 100
 def describe(error: BaseException) -> Failure:
     """Convert a caught exception to a `Failure`. Its text is valid Unicode of limited size, so
     every store accepts it."""
-    kind = type(error)
     return Failure(
-        type=storable(f"{kind.__module__}.{kind.__qualname__}", MAX_ARGUMENT),
+        type=type_of(error),
         message=storable(text_of(error), MAX_MESSAGE),
         traceback=storable(_traceback(error), MAX_TRACEBACK),
         args=_reprs(error),
     )
+
+
+def type_of(error: BaseException) -> str:
+    """The qualified name of an exception's class."""
+    kind = type(error)
+    return storable(f"{kind.__module__}.{kind.__qualname__}", MAX_ARGUMENT)
 
 
 def forget_frames(error: BaseException) -> None:

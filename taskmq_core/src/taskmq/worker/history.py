@@ -9,12 +9,13 @@ from collections.abc import Sequence
 from itertools import compress
 
 from taskmq.clock import Clock
-from taskmq.errors import TransportError, TransportUnavailable
+from taskmq.errors import TransportError, TransportUnavailable, WorkerLost
 from taskmq.execution.executor import Outcome, never_ran
 from taskmq.execution.timings import Times, add_times, headers_of
 from taskmq.history.figures import ErrorGroup, Figures, Histogram
 from taskmq.history.periods import MINUTE
 from taskmq.history.writer import HistoryWriter
+from taskmq.model.failures import type_of
 from taskmq.records import Dropped
 from taskmq.support.deadlines import within
 from taskmq.transport import (
@@ -33,6 +34,8 @@ logger = logging.getLogger("taskmq.worker")
 
 MAX_SAMPLES = 4096
 """Outcomes whose times are kept as numbers before they become histograms."""
+LOST = type_of(WorkerLost())
+"""The error type of an attempt that ended with its process."""
 FLUSH_TIMEOUT = 2.0
 """Seconds. The thread that flushes also renews the leases."""
 
@@ -119,6 +122,8 @@ def _count(figures: Figures, outcome: Outcome, now: float) -> None:
         return
     if isinstance(settlement, DeadLetter | RetryLater):
         figures.add_errors(settlement.failure.type, ErrorGroup(1, int(now), int(now)))
+    elif isinstance(settlement, Delegate) and settlement.error_type:
+        figures.add_errors(settlement.error_type, ErrorGroup(1, int(now), int(now)))
     if isinstance(settlement, DeadLetter):
         figures.failed += 1
     elif isinstance(settlement, RetryLater) or (
@@ -129,5 +134,6 @@ def _count(figures: Figures, outcome: Outcome, now: float) -> None:
         figures.succeeded += 1
     elif isinstance(settlement, Nack):
         figures.lost += 1
+        figures.add_errors(LOST, ErrorGroup(1, int(now), int(now)))
     elif isinstance(settlement, Revoke) and outcome.runtime:
         figures.cancelled += 1

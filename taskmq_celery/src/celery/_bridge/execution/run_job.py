@@ -39,6 +39,7 @@ from taskmq.call import Call, Extension, Options, Replacement
 from taskmq.codec import Payload
 from taskmq.envelope import Sealed
 from taskmq.errors import RejectJob, RetryJob
+from taskmq.model.failures import type_of
 from taskmq.model.ids import new_id
 from taskmq.states import JobState
 from taskmq_celery.codec import codec_name
@@ -297,13 +298,14 @@ def _retry(ctx: TaskContext, celery_task: Any, retry: Any) -> Replacement:
     Celery has counted the retries already, so the engine's own limit is off.
     """
     if getattr(retry, "is_published", False):
-        return Replacement((), NO_JOB_ID, is_retry=True)
+        return _published(retry)
     app, is_message = celery_task.app, MESSAGE in ctx.envelope.headers and retry.sig is not None
     envelope: Sealed | None
     if getattr(retry, "next_attempt", None):
         envelope = next_attempt(app, ctx, *retry.next_attempt)
     elif is_message and (getattr(retry.sig, "retry_changes", None) or wire_of(app).canvases):
-        return _publish_retry(ctx, retry.sig)
+        _publish_retry(ctx, retry.sig)
+        return _published(retry)
     else:
         envelope = retry_envelope(ctx, celery_task, retry)
     raise RetryJob(
@@ -315,7 +317,7 @@ def _retry(ctx: TaskContext, celery_task: Any, retry: Any) -> Replacement:
     )
 
 
-def _publish_retry(ctx: TaskContext, signature: Any) -> Replacement:
+def _publish_retry(ctx: TaskContext, signature: Any) -> None:
     try:
         with as_messages():
             signature.apply_async()
@@ -324,7 +326,12 @@ def _publish_retry(ctx: TaskContext, signature: Any) -> Replacement:
     except Exception as error:  # each broker's client has errors of its own
         logger.error("Cannot publish the retry of task %s; it will run again: %r", ctx.id, error)
         raise errors.ReleaseJob("its retry was not published", delay=REPUBLISH_DELAY) from error
-    return Replacement((), NO_JOB_ID, is_retry=True)
+
+
+def _published(retry: Any) -> Replacement:
+    """End an attempt whose retry is a new message."""
+    cause = retry.exc if isinstance(retry.exc, BaseException) else RetryJob()
+    return Replacement((), NO_JOB_ID, is_retry=True, error_type=type_of(cause))
 
 
 def _seconds_until(when: float | datetime.datetime | None, now: float) -> float:

@@ -104,6 +104,7 @@ class Delegated(msgspec.Struct, frozen=True, array_like=True, gc=False, tag="del
     jobs: list[bytes]
     to: str
     is_retry: bool = False
+    error_type: str = ""
 
 
 class Retried(msgspec.Struct, frozen=True, array_like=True, gc=False, tag="retry"):
@@ -152,7 +153,10 @@ def verdict_of(settlement: Settlement) -> Verdict:
         return Acked(settlement.result, [sealed.data for sealed in settlement.spawn])
     if isinstance(settlement, Delegate):
         return Delegated(
-            [sealed.data for sealed in settlement.jobs], settlement.to, settlement.is_retry
+            [sealed.data for sealed in settlement.jobs],
+            settlement.to,
+            settlement.is_retry,
+            settlement.error_type,
         )
     if isinstance(settlement, RetryLater):
         sealed = settlement.envelope
@@ -173,7 +177,8 @@ def settlement_of(verdict: Verdict, delivery: Delivery) -> Settlement:
     if isinstance(verdict, Acked):
         return Ack(delivery, verdict.result, tuple(map(_sealed, verdict.spawn)))
     if isinstance(verdict, Delegated):
-        return Delegate(delivery, tuple(map(_sealed, verdict.jobs)), verdict.to, verdict.is_retry)
+        jobs = tuple(map(_sealed, verdict.jobs))
+        return Delegate(delivery, jobs, verdict.to, verdict.is_retry, verdict.error_type)
     if isinstance(verdict, Retried):
         sealed = None if verdict.envelope is None else _sealed(verdict.envelope)
         return RetryLater(delivery, verdict.delay, verdict.failure, sealed)
