@@ -182,7 +182,7 @@ def test_pages_survive_an_outage_and_events_resume(rabbitmq_url, proxy, deploy, 
     wait_for(lambda: web.states().get(before) == "SUCCEEDED", "the first task")
     proxy.refuse()
     proxy.reset()
-    web.until("workers", lambda page: page["events"]["error"])
+    web.until("workers", lambda page: page["events"]["error"] and page["broker_error"])
     assert all("The broker is unreachable" in web.text(path) for path in (*PAGES, f"jobs/{before}"))
     assert web.api("overview")["totals"]["workers"] is None
     proxy.heal()
@@ -190,6 +190,13 @@ def test_pages_survive_an_outage_and_events_resume(rabbitmq_url, proxy, deploy, 
     after = site.send("note", "after")
     wait_for(lambda: web.states().get(after) == "SUCCEEDED", "the second task")
     assert "during the outage from" in web.text("jobs")
+
+
+def test_pages_open_when_the_broker_was_never_reached(rabbitmq_url, proxy, deploy, watch):
+    proxy.refuse()
+    web = watch(deploy(proxy.through(rabbitmq_url)))
+    assert set(web.api("overview")["totals"].values()) == {None}
+    assert all("The broker is unreachable" in web.text(path) for path in PAGES)
 
 
 def test_a_broker_without_broadcast_shows_no_zeros(sqs, watch):

@@ -165,6 +165,7 @@ class Endpoints:
         values = view(self._context, Fields({**request.query_params, **request.path_params}, zone))
         values["limitations"] = self._context.app.transport.capabilities.limitations
         values["events"] = None if monitor is None else monitor.coverage()
+        values["broker_error"] = self._context.sampler.broker_error
         values["has_store"] = keeps_jobs(self._context.app.transport)
         return _json(values) if _is_api(request) else self._page(request, view.__name__, values)
 

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from taskmq.app import App
-from taskmq.errors import TaskmqError
+from taskmq.errors import TaskmqError, TransportError
 from taskmq.records import QueueStats, WorkerRecord
 from taskmq.transport import keeps_jobs
 
@@ -65,6 +65,8 @@ class Sampler:
     def __init__(self, app: App, monitor: Monitor | None = None) -> None:
         """It starts and stops the ``monitor``, and adds its workers to the store's."""
         self.monitor = monitor
+        self.broker_error = ""
+        """Why the latest sample of a broker without a job store failed."""
         self._app = app
         self._sampling = threading.RLock()
         self._starting = threading.Lock()
@@ -79,11 +81,19 @@ class Sampler:
         self._is_outdated = False
 
     def snapshot(self) -> Snapshot:
-        """The latest sample. Raises `TransportError` if it has to take one and cannot."""
+        """The latest sample. Raises `TransportError` if it has to take one from a job store and
+        cannot. Without a store, pages show `broker_error` and what the events have reported."""
         self.start()
+        try:
+            if not self.broker_error:
+                return self._fresh_snapshot()
+        except TransportError:
+            if not self.broker_error:
+                raise
+        return self._snapshot or Snapshot(self._app.clock.now(), (), (), has_depths=False)
+
+    def _fresh_snapshot(self) -> Snapshot:
         known = self._snapshot
-        if self.has_lost_broker():  # the pages show the outage, and the age of the depths
-            return known or Snapshot(self._app.clock.now(), (), (), has_depths=False)
         if known is None or self._app.clock.now() - known.at > 2 * MAX_INTERVAL:
             with self._sampling:
                 newer = self._snapshot
@@ -92,11 +102,6 @@ class Sampler:
 
     def points(self, since: float) -> list[Point]:
         return [point for point in self._points.copy() if point.at >= since]
-
-    def has_lost_broker(self) -> bool:
-        """Whether a broker without a job store is known to be unreachable."""
-        monitor = None if keeps_jobs(self._app.transport) else self.monitor
-        return monitor is not None and bool(monitor.coverage().error)
 
     def invalidate(self) -> None:
         """Note that an action has changed the depths."""
@@ -107,8 +112,12 @@ class Sampler:
         with self._sampling:
             store, started = self._app.transport, time.monotonic()
             self._is_outdated = False
-            queues, workers = store.stats(), store.workers()
-            self._cost = time.monotonic() - started
+            try:
+                queues, workers = store.stats(), store.workers()
+            except TransportError as error:
+                self.broker_error = "" if keeps_jobs(store) else str(error)
+                raise
+            self.broker_error, self._cost = "", time.monotonic() - started
             snapshot = self._with_events(Snapshot(self._app.clock.now(), queues, workers))
             self._points.append(self._point(snapshot, self._snapshot))
             self._snapshot = snapshot
@@ -135,7 +144,9 @@ class Sampler:
 
     def _run(self) -> None:
         while time.monotonic() - self._requested_at < HISTORY:
-            if self._stopped.wait(min(MAX_INTERVAL, max(MIN_INTERVAL, REST_FACTOR * self._cost))):
+            # The first sample includes connecting, and an outage should be seen to end promptly.
+            cost = self._cost if len(self._points) > 1 and not self.broker_error else 0.0
+            if self._stopped.wait(min(MAX_INTERVAL, max(MIN_INTERVAL, REST_FACTOR * cost))):
                 return
             try:
                 self.sample()

@@ -63,15 +63,17 @@ def _job_event(name: str, worker: str, fields: Mapping[str, Any]) -> JobEvent | 
         return None  # task-failed reports it
     if kind == "revoked" and fields.get("expired"):
         kind = "expired"
-    failure = None
+    task, failure = _name(fields.get("name")), None
     if kind in ("failed", "retried"):
         failure = failure_of(_text(fields.get("exception")), _text(fields.get("traceback")))
+        if failure.type == "NotRegistered" and not failure.traceback:  # it had no task-received
+            task = _name(failure.message)
     return JobEvent(
         kind=kind,
         job_id=_name(fields["uuid"]),
         at=_number(fields.get("timestamp")) or time.time(),
         worker="" if kind == "sent" else worker,
-        task=_name(fields.get("name")),
+        task=task,
         queue=_name(fields.get("queue")),
         attempt=(_count(fields.get("retries")) or 0) + 1,
         visible_at=_instant(fields.get("eta")),

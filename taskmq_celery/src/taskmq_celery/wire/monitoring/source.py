@@ -27,7 +27,7 @@ __all__ = ["CeleryEvents"]
 
 ACCEPTED = frozenset({"application/json", "application/x-msgpack"})
 """Not ``accept_content``: the dashboard never unpickles."""
-AMQP_HEARTBEAT = 30
+AMQP_HEARTBEAT = 10
 REPLY_TTL = 10.0
 REPORTS: dict[str, dict[str, Any]] = {"active_queues": {}, "stats": {}, "active": {"safe": True}}
 """Commands and their arguments. With ``safe``, a task's arguments are its ``argsrepr``."""

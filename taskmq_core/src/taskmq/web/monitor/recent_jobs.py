@@ -58,12 +58,16 @@ class _Cache:
         self.jobs: OrderedDict[str, ObservedJob] = OrderedDict()
         self._limit, self._size = limit, 0
 
-    def add(self, job: ObservedJob) -> None:
+    def add(self, job: ObservedJob) -> list[ObservedJob]:
+        """Returns the evicted jobs."""
         job.size = len(msgspec.msgpack.encode(job.record))
         self.jobs[job.record.id] = job
         self._size += job.size
+        evicted = []
         while len(self.jobs) > self._limit or self._size > MAX_BYTES:
-            self.pop(next(iter(self.jobs)))
+            evicted.append(self.jobs.popitem(last=False)[1])
+            self._size -= evicted[-1].size
+        return evicted
 
     def pop(self, job_id: str) -> ObservedJob | None:
         job = self.jobs.pop(job_id, None)
@@ -76,13 +80,15 @@ class RecentJobs:
 
     def __init__(self) -> None:
         self._failed, self._others = _Cache(MAX_FAILED), _Cache(MAX_JOBS)
+        self._in_order: dict[str, ObservedJob] = {}
         self._positions = itertools.count(1)
 
     def get(self, job_id: str) -> ObservedJob | None:
-        return self._others.jobs.get(job_id) or self._failed.jobs.get(job_id)
+        return self._in_order.get(job_id)
 
     def all(self) -> list[ObservedJob]:
-        return [*self._others.jobs.values(), *self._failed.jobs.values()]
+        """By position."""
+        return list(self._in_order.values())
 
     def running(self) -> list[ObservedJob]:
         state = JobState.RUNNING
@@ -102,7 +108,10 @@ class RecentJobs:
             job.changed_at = event.at
         if event.kind == "sent" and event.attempt == 1:
             job.sent_at = event.at
-        (self._failed if job.record.state is JobState.FAILED else self._others).add(job)
+        self._in_order[event.job_id] = job
+        cache = self._failed if job.record.state is JobState.FAILED else self._others
+        for evicted in cache.add(job):
+            del self._in_order[evicted.record.id]
         return job
 
 
@@ -172,7 +181,7 @@ def _transition(job: ObservedJob, event: JobEvent) -> dict[str, Any]:
     is_latest = event.at >= job.changed_at or record.state is JobState.UNKNOWN
     if event.kind == "started":
         if not is_latest:
-            return {"started_at": record.started_at or event.at}
+            return {"started_at": max(record.started_at or 0.0, event.at)}
         cleared = {"finished_at": None, "result": None}
         return {"state": JobState.RUNNING, "started_at": event.at, "worker": worker, **cleared}
     if event.kind == "received" and record.state in (JobState.QUEUED, JobState.UNKNOWN):

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import threading
+from bisect import bisect_left
 from collections.abc import Sequence
 from copy import copy
+from itertools import islice
 
 from msgspec.structs import replace
 
@@ -52,6 +54,7 @@ class ClusterState:
             worker = self._worker(event.worker, now) if is_live else None
             if worker is not None:
                 worker.note_job_event(now)
+                worker.started_jobs += event.kind == "started"
             job = self._jobs.apply(event, now, (worker and worker.queues) or ())
         self.failures += event.kind == "failed"
         self._counts.add(event, job, now)
@@ -111,14 +114,11 @@ class ClusterState:
     def scan(self, wanted: JobScan) -> ScanPage:
         """Implements `taskmq.model.scans.Scannable`."""
         with self._lock:
-            jobs = [(job.position, job.record) for job in self._jobs.all()]
-        found = []
-        for position, record in sorted(jobs, key=lambda each: -each[0]):
-            if (wanted.before is None or position < wanted.before) and wanted.matches(record):
-                found.append((position, record))
-                if len(found) > wanted.limit:
-                    break
-        return page_of(found, wanted.limit, None)
+            jobs = self._jobs.all()
+        if wanted.before is not None:
+            del jobs[bisect_left(jobs, wanted.before, key=lambda job: job.position) :]
+        found = ((job.position, job.record) for job in reversed(jobs) if wanted.matches(job.record))
+        return page_of(list(islice(found, wanted.limit + 1)), wanted.limit, None)
 
     def _worker(self, name: str, now: float) -> ObservedWorker:
         if name not in self._workers:

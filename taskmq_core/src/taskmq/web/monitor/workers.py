@@ -10,8 +10,8 @@ from taskmq.records import WorkerRecord
 __all__ = ["ObservedWorker"]
 
 REPORTED = ("pid", "pool", "concurrency", "queues", "running", "processed", "heartbeat_interval")
-EVENT_DELAY = 10.0
-"""Seconds within which a job's events are expected, once the worker has counted it."""
+DELAY = 10.0
+"""Seconds within which an event or a reply is expected to arrive."""
 
 
 class ObservedWorker(msgspec.Struct, kw_only=True):
@@ -31,13 +31,15 @@ class ObservedWorker(msgspec.Struct, kw_only=True):
     job_event_at: float = 0.0
     processed_at: float = 0.0
     """When ``processed`` was reported."""
+    started_jobs: int = 0
+    """Counted from events, for a worker that reports no ``processed``."""
     has_heartbeats: bool = False
     lists_jobs: bool = False
     """Whether it has replied with its running jobs."""
 
     def update(self, event: WorkerEvent, now: float) -> None:
         has_worked = (event.processed or 0) > (self.processed or 0) and self.processed is not None
-        if has_worked and not self.running and self.job_event_at < self.processed_at - EVENT_DELAY:
+        if has_worked and not self.running and self.job_event_at < self.processed_at - DELAY:
             self.sends_job_events = False
         is_heartbeat = event.heartbeat_interval is not None
         self.has_heartbeats |= is_heartbeat and event.processed is not None
@@ -48,7 +50,7 @@ class ObservedWorker(msgspec.Struct, kw_only=True):
             setattr(self, name, reported[name])
         if "processed" in reported:
             self.processed_at = now
-        if event.uptime is not None and self.started_at is None:
+        if event.uptime is not None and abs(now - event.uptime - (self.started_at or 0)) > DELAY:
             self.started_at = now - event.uptime
         if event.sends_job_events:
             self.note_job_event(now)
@@ -69,10 +71,10 @@ class ObservedWorker(msgspec.Struct, kw_only=True):
             queues=self.queues or (),
             pool=self.pool or "",
             concurrency=self.concurrency or 0,
-            started_at=0.0,
+            started_at=float(self.processed is None),  # a change of counter is a new run
             heartbeat_at=self.processed_at or self.heartbeat_at,
             heartbeat_interval=self.heartbeat_interval,
             pid=self.pid or 0,
             running=self.running or 0,
-            processed=self.processed or 0,
+            processed=self.started_jobs if self.processed is None else self.processed,
         )

@@ -8,7 +8,7 @@ from typing import Any
 
 from taskmq.admin.diagnosis import diagnose
 from taskmq.admin.jobs import MAX_TESTED, SearchPage, look_up, search, situation_of
-from taskmq.errors import ConfigError, UnknownJob
+from taskmq.errors import ConfigError, TransportUnavailable, UnknownJob
 from taskmq.model.scans import JobScan
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL, JobState
@@ -115,10 +115,8 @@ def dead_letters(context: Context, fields: Fields) -> dict[str, Any]:
         limit=MAX_GROUPED_LETTERS,
     )
     monitor, error = context.job_monitor, fields.text("error")
-    is_readable = not context.sampler.has_lost_broker()
-    page = SearchPage([])
-    if is_readable:
-        page = search(context.app.transport, wanted, fields.text("cursor"))
+    read = _read_letters(context, wanted, fields.text("cursor"))
+    page = read or SearchPage([])
     latest = JobScan(state=wanted.state, queue=wanted.queue, task=wanted.task, limit=PAGE)
     letters = [letter for letter in page.jobs if error in ("", error_kind(letter))]
     letters.sort(key=_failed_at, reverse=True)
@@ -140,10 +138,22 @@ def dead_letters(context: Context, fields: Fields) -> dict[str, Any]:
         "jobs": [
             context.data.row(letter) for letter in letters[: MAX_GROUPED_LETTERS if error else PAGE]
         ],
-        "grouped": len(letters) if is_readable else None,
+        "grouped": None if read is None else len(letters),
         "failed": None if monitor is None else failed_jobs(context, monitor, latest),
         "cursor": page.cursor,
     }
+
+
+def _read_letters(context: Context, wanted: JobScan, cursor: str) -> SearchPage | None:
+    """``None`` if a broker without a store is unreachable: the page still has its events."""
+    if context.sampler.broker_error:
+        return None
+    try:
+        return search(context.app.transport, wanted, cursor)
+    except TransportUnavailable:
+        if context.job_monitor is None:
+            raise
+        return None
 
 
 def _failed_at(letter: JobRecord) -> float:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import Any
 
 from msgspec.structs import asdict
 
 from taskmq.admin.diagnosis import Finding, format_duration
+from taskmq.errors import TransportError
 from taskmq.model.scans import JobScan
 from taskmq.records import JobFilter, JobRecord
 from taskmq.states import JobState
@@ -90,11 +92,13 @@ def observed_job(context: Context, job_id: str) -> JobRecord | None:
         return None
     if context.job_monitor is None:
         return job if store.get([job_id]) == [None] else None
-    if job.state is JobState.SUCCEEDED or context.sampler.has_lost_broker():
+    if job.state is JobState.SUCCEEDED or context.sampler.broker_error:
         return job
     has_letters = any(queue.dead for queue in context.sampler.snapshot().queues)
-    is_letter = has_letters and store.find(JobFilter(ids=(job_id,), dead=True, limit=1))
-    return None if is_letter else job
+    with suppress(TransportError):
+        if has_letters and store.find(JobFilter(ids=(job_id,), dead=True, limit=1)):
+            return None
+    return job
 
 
 def findings_of(job: JobRecord, now: float) -> list[Finding]:

@@ -74,7 +74,8 @@ def workers(context: Context, fields: Fields) -> dict[str, Any]:
     if context.sampler.monitor is not None:
         for row in observed.worker_rows(context.sampler.monitor, now):
             known = rows.get(row["id"])
-            if known is None or (known["stale"] and not row["stale"]):
+            is_shown = not row["stale"] or context.job_monitor is not None
+            if is_shown and (known is None or known["stale"]):
                 rows[row["id"]] = row
     return {"workers": list(rows.values())}
 
