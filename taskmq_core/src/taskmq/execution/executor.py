@@ -91,6 +91,8 @@ class Outcome(msgspec.Struct, frozen=True, gc=False):
 
     settlement: Settlement
     runtime: float = 0.0
+    envelope: Envelope | None = None
+    """The decoded envelope, if the task ran in this process."""
 
 
 class Attempt(msgspec.Struct):
@@ -309,7 +311,7 @@ class Executor:
             self._outcomes.after_run(run, settlement)
         if task.hooks or self._emitter.active:
             self._notify(settlement, delivery, envelope, task, context, runtime)
-        return Outcome(settlement, runtime)
+        return Outcome(settlement, runtime, envelope)
 
     def _body(self, task: Task[..., Any], timeout: float | None) -> Callable[..., Any]:
         """The task with its injection and timeout. A timeout does not interrupt middleware."""
@@ -413,7 +415,7 @@ class Executor:
             self._outcomes.after_run(run, settlement)
         if task.hooks or self._emitter.active:
             self._notify(settlement, delivery, envelope, task, context, runtime)
-        return Outcome(settlement, runtime)
+        return Outcome(settlement, runtime, envelope)
 
     # -- after the task ----------------------------------------------------------------------
 

@@ -6,11 +6,12 @@ from collections.abc import Sequence
 
 import msgspec
 
-from taskmq.transport import Settlement
+from taskmq.envelope import Envelope
+from taskmq.transport import Ack, Settlement
 
 from .executor import Outcome
 
-__all__ = ["Header", "Times", "add_times", "headers_of"]
+__all__ = ["Times", "add_times", "headers_of"]
 
 UNREADABLE = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 Times = dict[tuple[str, str], tuple[list[float], list[float]]]
@@ -44,16 +45,23 @@ def _header(envelope: bytes) -> Header:
         return Header()
 
 
-def add_times(
-    times: Times, outcomes: Sequence[Outcome], headers: Sequence[Header], now: float
-) -> None:
-    """Add the times of the outcomes whose task ran."""
+def add_times(times: Times, outcomes: Sequence[Outcome], now: float) -> list[tuple[Outcome, str]]:
+    """Add the times of the outcomes whose task ran. Return all but the timed successes, each with
+    the name of its task."""
+    others = []
     queue = task = None
-    for outcome, header in zip(outcomes, headers, strict=True):
-        runtime = outcome.runtime
-        if not runtime:
-            continue
-        delivery = outcome.settlement.delivery
+    for outcome in outcomes:
+        runtime, delivery = outcome.runtime, outcome.settlement.delivery
+        header: Envelope | Header | None = outcome.envelope
+        if header is None:
+            try:
+                header = _decode_header(delivery.envelope)
+            except UNREADABLE:
+                header = Header()
+        if type(outcome.settlement) is not Ack or not runtime:
+            others.append((outcome, header.task))
+            if not runtime:
+                continue
         if header.task != task or delivery.queue != queue:
             queue, task = delivery.queue, header.task
             runs, waits = times.get((queue, task)) or times.setdefault((queue, task), ([], []))
@@ -64,3 +72,4 @@ def add_times(
             if header.eta is not None and header.eta > ready_at:
                 ready_at = header.eta
             waits.append(now - runtime - ready_at)
+    return others

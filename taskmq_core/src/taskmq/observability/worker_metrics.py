@@ -98,9 +98,9 @@ class WorkerMetrics(WorkerHook):
     def on_outcomes(self, worker: Worker, outcomes: Sequence[Outcome]) -> None:
         settlements = [outcome.settlement for outcome in outcomes]
         times: Times = {}
-        add_times(times, outcomes, headers_of(settlements), worker.app.clock.now())
+        others = add_times(times, outcomes, worker.app.clock.now())
         counts: Counts = {(*key, "succeeded"): len(runs) for key, (runs, _) in times.items()}
-        if sum(counts.values()) == len(outcomes) and set(map(type, settlements)) == {Ack}:
+        if not others:
             self._successes = settlements, counts
         with self._lock:
             for key, (runs, waits) in times.items():

@@ -6,12 +6,11 @@ import logging
 import threading
 from collections import defaultdict
 from collections.abc import Sequence
-from itertools import compress
 
 from taskmq.clock import Clock
 from taskmq.errors import TransportError, TransportUnavailable, WorkerLost
 from taskmq.execution.executor import Outcome, never_ran
-from taskmq.execution.timings import Times, add_times, headers_of
+from taskmq.execution.timings import Times, add_times
 from taskmq.history.figures import ErrorGroup, Figures, Histogram
 from taskmq.history.periods import MINUTE
 from taskmq.history.writer import HistoryWriter
@@ -57,23 +56,17 @@ class HistoryRecorder:
 
     def on_outcomes(self, outcomes: Sequence[Outcome]) -> None:
         now = self._clock.now()
-        settlements = [outcome.settlement for outcome in outcomes]
-        headers = headers_of(settlements)
-        unusual = [type(each.settlement) is not Ack or not each.runtime for each in outcomes]
         with self._lock:
             if not 0 <= now - self._minute < MINUTE.seconds or self._samples > MAX_SAMPLES:
                 self._fold(now)
             self._samples += len(outcomes)
-            add_times(self._times, outcomes, headers, now)
-            if True in unusual:
-                for outcome, header in compress(zip(outcomes, headers, strict=True), unusual):
-                    key = (self._minute, header.task, outcome.settlement.delivery.queue)
-                    figures = self._figures[key]
-                    figures.succeeded -= bool(outcome.runtime)  # `_fold` counts each run as one
-                    if type(outcome.settlement) is Ack:
-                        figures.succeeded += 1
-                    else:
-                        _count(figures, outcome, now)
+            for outcome, task in add_times(self._times, outcomes, now):
+                figures = self._figures[self._minute, task, outcome.settlement.delivery.queue]
+                figures.succeeded -= bool(outcome.runtime)  # `_fold` counts each run as one
+                if type(outcome.settlement) is Ack:
+                    figures.succeeded += 1
+                else:
+                    _count(figures, outcome, now)
 
     def on_dropped(self, dropped: Sequence[Dropped]) -> None:
         now = self._clock.now()
