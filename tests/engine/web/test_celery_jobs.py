@@ -4,6 +4,7 @@ import json
 import runpy
 import subprocess
 import sys
+import time
 
 import pytest
 from tests.services.group import wait_until
@@ -11,6 +12,7 @@ from tests.services.group import wait_until
 from celery import Celery
 from taskmq import ConfigError
 from taskmq.cli.main import main
+from taskmq.model import job_log_pruning, job_logs
 from taskmq.transport import Reservation
 
 PROJECT = """
@@ -91,6 +93,16 @@ def test_a_running_task_shows_its_worker_progress_and_log(
     (tmp_path / "finish").touch()
     wait_until(lambda: job()["state"] == "SUCCEEDED" and not running(), "the end of the task")
     assert lines() == expected
+
+
+def test_redis_without_lua_keeps_logs_for_a_day(redis_without_lua_url, start, tmp_path):
+    app = start(redis_without_lua_url, "rpc://", "threads")
+    task_id = app.send_task("export", kwargs={"pin": "s3cret"}).id
+    store = app.__taskmq_app__().transport
+    wait_until(lambda: len(job_logs.load(store, task_id).lines) == 3, "the log", 20)
+    for hours, count in ((2, 3), (26, 0)):
+        job_log_pruning.prune(store, time.time() + hours * 3600)
+        assert len(job_logs.load(store, task_id).lines) == count
 
 
 def started_task(stack, tmp_path, **settings):

@@ -8,6 +8,7 @@ import signal
 import threading
 
 import pytest
+from msgspec.structs import replace
 from tests.services.group import wait_until
 
 from taskmq import Retry, current_task
@@ -206,6 +207,26 @@ def test_a_failed_write_is_repeated_without_duplicates(
     assert writer.flush()
     assert [line.at for line in job_logs.load(store, delivery.job_id).lines] == [1, 2]
     assert len(caplog.records) == 1
+
+
+def test_a_job_that_reuses_an_id_adds_its_arguments(make_app):
+    app = make_app("memory://")
+    (first, other), writer = reserved(app, 2), writing.JobLogWriter(app.transport, app.clock, 1000)
+    again = replace(first, envelope=other.envelope, lease_until=first.lease_until + 1)
+    for delivery in (first, again):
+        writer.add(delivery, LogLine(1.0, 1, "INFO", "text"))
+    writer.flush()
+    assert len(job_logs.load(app.transport, first.job_id).envelopes) == 2
+
+
+def test_without_a_job_store_a_retry_logs_under_its_task_id(make_app, monkeypatch):
+    monkeypatch.setattr(writing, "keeps_jobs", lambda store: False)
+    app = make_app("memory://")
+    app.task(name="retried")(lambda: None).call().options(headers={"id": "task"}).submit()
+    writer = writing.JobLogWriter(app.transport, app.clock, 1000)
+    writer.add(reserved(app, 1)[0], LogLine(1.0, 1, "INFO", "text"))
+    writer.flush()
+    assert [each.name for each in app.transport.documents(job_logs.KIND)] == ["task"]
 
 
 def test_the_buffer_is_bounded(make_app, monkeypatch):

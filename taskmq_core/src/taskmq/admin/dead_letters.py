@@ -15,7 +15,7 @@ from taskmq.codec import CodecRegistry
 from taskmq.envelope import Envelope, Sealed, embed, has_arguments, load
 from taskmq.errors import DecodeError, MessageError, UnknownJob
 from taskmq.records import JobFilter, JobRecord
-from taskmq.transport import Transport, keeps_jobs
+from taskmq.transport import Transport
 
 __all__ = ["DeadLetterBox", "bury_with_logs"]
 
@@ -188,7 +188,7 @@ def bury_with_logs(store: Transport, job_ids: Sequence[str]) -> int:
     from taskmq.model import job_logs  # most workers never need it
 
     count = store.bury(job_ids)
-    if count and keeps_jobs(store):
+    if count and job_logs.can_keep(store):
         job_logs.delete_orphans(store, job_ids)
     return count
 

@@ -10,7 +10,6 @@ from msgspec.structs import asdict, replace
 from taskmq.model import job_logs
 from taskmq.model.job_logs import LogLine
 from taskmq.records import JobRecord
-from taskmq.transport import keeps_jobs
 
 from .redaction import PayloadSource, Redact, Redaction
 
@@ -32,7 +31,7 @@ class ShownLog:
 
 def log_of(app: PayloadSource, hook: Redact | None, job: JobRecord) -> ShownLog | None:
     """The job's log; ``None`` if none is stored. Raises `TransportError`."""
-    if not keeps_jobs(app.transport):
+    if not job_logs.can_keep(app.transport):
         return None
     log = job_logs.load(app.transport, job.id)
     if not log.lines:

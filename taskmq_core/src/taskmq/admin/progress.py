@@ -41,7 +41,8 @@ def report_of(app: StoreOwner, job: JobRecord) -> Report | None:
     """``at`` is 0 if the time of the report is unknown. Raises `TransportError`."""
     if found := app.transport.documents(progress.KIND, [job.id]):
         return msgspec.json.decode(found[0].data, type=Report)
-    if found := app.transport.documents(CELERY_STATES, [job.id]):
+    # A custom state outlives a success, but the arguments that would mask its secrets do not.
+    if job.envelope and (found := app.transport.documents(CELERY_STATES, [job.id])):
         at, _, payload = msgspec.msgpack.decode(found[0].data, type=tuple[float, bool, bytes])
         try:
             return _custom_state(job, json.loads(payload), at)

@@ -7,7 +7,10 @@ from __future__ import annotations
 
 import msgspec
 
-__all__ = ["Document", "DocumentChange"]
+__all__ = ["JOB_LOG_KINDS", "Document", "DocumentChange"]
+
+JOB_LOG_KINDS = "job_log"
+"""The prefix of the kinds that hold job logs and their index."""
 
 
 class Document(msgspec.Struct, frozen=True, kw_only=True):

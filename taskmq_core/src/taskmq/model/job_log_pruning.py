@@ -2,7 +2,8 @@
 
 The id of each job with a log is listed in one of 60 shards, one for each minute of the hour. The
 first worker to claim a minute checks its shard. A log is thus checked within three minutes of its
-first line, and then hourly.
+first line, and then hourly. Where no record says whether a job still exists, its log is kept for a
+day.
 """
 
 from __future__ import annotations
@@ -11,11 +12,11 @@ from collections.abc import Sequence
 
 import msgspec
 
-from taskmq.transport import Transport
+from taskmq.transport import Transport, keeps_jobs
 
 from . import job_logs
 from .documents import DocumentChange
-from .ids import new_id
+from .ids import new_id, timestamp_of
 from .job_logs import change
 
 __all__ = ["index_entry", "prune", "prune_leftovers"]
@@ -25,13 +26,14 @@ CURSOR_KIND, CURSOR = "job_log_pruning", "minute"
 SHARDS = 60
 FIRST_CHECK = 2
 """Minutes after its creation at which a log is first checked."""
+STORELESS_LIFETIME = 86_400.0
 PAGE = 500
 """Jobs that one call looks up."""
 
 
 def index_entry(job_ids: Sequence[str], now: float) -> DocumentChange:
     """The write that lists new logs for pruning. Send it together with them."""
-    return _entry(int(now // 60) + FIRST_CHECK, job_ids)
+    return _entry(int(now // 60) + FIRST_CHECK, job_ids, now)
 
 
 def prune(store: Transport, now: float) -> None:
@@ -43,7 +45,7 @@ def prune(store: Transport, now: float) -> None:
         return
     if store.write([change(CURSOR_KIND, CURSOR, str(minute).encode(), cursor)])[0]:
         for each in range(max(min(last + 1, minute), minute - SHARDS + 1), minute + 1):
-            _prune_shard(store, each)
+            _prune_shard(store, each, now)
 
 
 def prune_leftovers(store: Transport, now: float) -> None:
@@ -52,9 +54,11 @@ def prune_leftovers(store: Transport, now: float) -> None:
         prune(store, now)
 
 
-def _prune_shard(store: Transport, minute: int) -> None:
+def _prune_shard(store: Transport, minute: int, now: float) -> None:
     """Each step rewrites the entries that it has checked as one, so that the shard stays small."""
     entries = store.documents(_kind(minute))
+    if not keeps_jobs(store):
+        entries = [each for each in entries if timestamp_of(each.name) <= now - STORELESS_LIFETIME]
     while entries:
         checked, ids = [], list[str]()
         while entries and len(ids) < PAGE:
@@ -65,11 +69,11 @@ def _prune_shard(store: Transport, minute: int) -> None:
             continue
         job_logs.delete_orphans(store, [each for each in ids if each not in kept])
         removals = [change(each.kind, each.name, None, each) for each in checked]
-        store.write([_entry(minute, sorted(kept)), *removals] if kept else removals)
+        store.write([_entry(minute, sorted(kept), now), *removals] if kept else removals)
 
 
-def _entry(minute: int, job_ids: Sequence[str]) -> DocumentChange:
-    return change(_kind(minute), new_id(), msgspec.json.encode(job_ids))
+def _entry(minute: int, job_ids: Sequence[str], now: float) -> DocumentChange:
+    return change(_kind(minute), new_id(now), msgspec.json.encode(job_ids))
 
 
 def _kind(minute: int) -> str:

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Sequence
+from typing import Protocol, runtime_checkable
 
 import msgspec
 
 from taskmq.envelope import load as load_envelope
 from taskmq.errors import MessageError
-from taskmq.transport import Documents, Transport
+from taskmq.transport import Documents, Transport, keeps_jobs
 
 from .documents import Document, DocumentChange
 from .ids import new_id
@@ -19,6 +20,7 @@ __all__ = [
     "LINE_OVERHEAD",
     "JobLog",
     "LogLine",
+    "can_keep",
     "change",
     "decode",
     "delete_orphans",
@@ -31,6 +33,20 @@ LINE_OVERHEAD = 32
 MAX_ARGUMENT_BYTES = 64 * 1024
 PAGE = 200
 """Logs that one call reads."""
+
+
+@runtime_checkable
+class StorelessLogs(Protocol):
+    """A transport that may keep logs although it keeps no jobs."""
+
+    @property
+    def keeps_job_logs(self) -> bool:
+        """Whether every process of the deployment can read the logs."""
+
+
+def can_keep(store: object) -> bool:
+    """Whether the transport has a place for logs."""
+    return store.keeps_job_logs if isinstance(store, StorelessLogs) else keeps_jobs(store)
 
 
 class LogLine(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -8,11 +8,12 @@ import time
 from collections import deque
 
 from taskmq.clock import Clock
-from taskmq.errors import TransportError
+from taskmq.envelope import load
+from taskmq.errors import TaskmqError
 from taskmq.model import job_log_pruning, job_logs
 from taskmq.model.job_logs import JobLog, LogLine
 from taskmq.support.deadlines import within
-from taskmq.transport import Delivery, Transport
+from taskmq.transport import Delivery, Transport, keeps_jobs
 
 __all__ = ["JobLogWriter"]
 
@@ -33,23 +34,26 @@ class JobLogWriter:
 
     def __init__(self, store: Transport, clock: Clock, limit: int) -> None:
         self._store, self._clock, self._limit = store, clock, limit
+        self._keeps_jobs = keeps_jobs(store)
         self._lock = threading.Lock()
         self._pending: dict[str, JobLog] = {}
-        self._deliveries: dict[str, int] = {}
-        """The token of the delivery whose arguments a pending log has."""
+        self._deliveries: dict[str, tuple[int, float]] = {}
+        """Identifies the delivery whose arguments a pending log has."""
         self._size = 0
         self._has_warned = False
         self._has_lines, self._stop = threading.Event(), threading.Event()
         self._thread = threading.Thread(target=self._run, name="taskmq-job-logs", daemon=True)
 
     def add(self, delivery: Delivery, line: LogLine) -> None:
+        job_id = delivery.job_id if self._keeps_jobs else _task_id(delivery)
+        run = delivery.token, delivery.lease_until  # a job that reuses an id repeats its tokens
         with self._lock:
-            log = self._pending.get(delivery.job_id)
+            log = self._pending.get(job_id)
             if log is None:
-                log = self._pending[delivery.job_id] = JobLog()
+                log = self._pending[job_id] = JobLog()
             before = log.total_size
-            if self._deliveries.get(delivery.job_id) != delivery.token:
-                self._deliveries[delivery.job_id] = delivery.token
+            if self._deliveries.get(job_id) != run:
+                self._deliveries[job_id] = run
                 log.keep_arguments(delivery.envelope)
             log.add(line, self._limit)
             self._size += log.total_size - before
@@ -76,7 +80,7 @@ class JobLogWriter:
             try:
                 with within(WRITE_TIMEOUT):
                     batch = self._write(batch)
-            except TransportError as error:
+            except TaskmqError as error:
                 level = logging.DEBUG if self._has_warned else logging.WARNING
                 logger.log(level, "cannot store job logs; jobs are not affected: %s", error)
                 self._has_warned = True
@@ -100,7 +104,7 @@ class JobLogWriter:
     def _prune(self) -> None:
         try:
             job_log_pruning.prune(self._store, self._clock.now())
-        except TransportError as error:
+        except TaskmqError as error:
             logger.debug("cannot delete the logs of deleted jobs: %s", error)
 
     def _write(self, batch: dict[str, JobLog]) -> dict[str, JobLog]:
@@ -139,3 +143,8 @@ class JobLogWriter:
         self._deliveries.pop(job_id, None)
         self._size -= log.total_size
         return log
+
+
+def _task_id(delivery: Delivery) -> str:
+    """The id under which events report a Celery task. Its retry may be a job with another id."""
+    return str(load(delivery.envelope).headers.get("id", delivery.job_id))

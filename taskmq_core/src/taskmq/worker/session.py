@@ -432,13 +432,14 @@ def _job_logs_of(
 ) -> tuple[LogCapture, JobLogWriter] | None:
     if not config.job_logs:
         return None
-    if not keeps_jobs(app.transport):
-        logger.warning("job logs are not kept: this broker has no job store")
-        return None
     from taskmq.execution.log_capture import LogCapture  # imported only if configured
+    from taskmq.model.job_logs import can_keep
 
     from .job_logs import JobLogWriter
 
+    if not can_keep(app.transport):
+        logger.warning("job logs are not kept: this broker has no job store")
+        return None
     writer = JobLogWriter(app.transport, app.clock, config.job_log_bytes)
     return LogCapture(executor.running, writer.add, config.job_log_bytes), writer
 

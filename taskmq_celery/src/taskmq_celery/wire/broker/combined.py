@@ -6,7 +6,7 @@ import sys
 from collections.abc import Sequence
 
 from taskmq.envelope import Sealed
-from taskmq.model.documents import Document, DocumentChange
+from taskmq.model.documents import JOB_LOG_KINDS, Document, DocumentChange
 from taskmq.model.event_source import EventSource
 from taskmq.model.scans import JobScan, ScanPage, scan_of
 from taskmq.records import JobFilter
@@ -64,6 +64,11 @@ class BrokerTransport(MergedTransport):
         """Whether a store has been chosen. Without one, the dashboard relies on events."""
         return self.chosen is not None
 
+    @property
+    def keeps_job_logs(self) -> bool:
+        """On Redis, the implicit store takes them."""
+        return self.keeps_jobs or self._is_redis
+
     def event_source(self) -> EventSource:
         return self.queues.event_source()
 
@@ -100,13 +105,17 @@ class BrokerTransport(MergedTransport):
         return self._document_store().documents(kind, names)
 
     def write(self, changes: Sequence[DocumentChange]) -> list[bool]:
-        if self.implicit and any(change.kind == SAVED_GROUP for change in changes):
+        if self.implicit and any(map(self._needs_store, changes)):
             next(
                 candidate
                 for candidate in self.implicit
                 if candidate.may_create and not candidate.is_shared
             ).open()
         return self._document_store().write(changes)
+
+    def _needs_store(self, change: DocumentChange) -> bool:
+        is_log = change.kind.startswith(JOB_LOG_KINDS)
+        return change.kind == SAVED_GROUP or (is_log and self._is_redis)
 
     def _document_store(self) -> Transport:
         return next(
