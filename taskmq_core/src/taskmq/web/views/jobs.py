@@ -9,6 +9,7 @@ from typing import Any
 from taskmq.admin.diagnosis import diagnose
 from taskmq.admin.jobs import MAX_TESTED, SearchPage, look_up, search, situation_of
 from taskmq.errors import ConfigError, TransportUnavailable, UnknownJob
+from taskmq.model import job_logs
 from taskmq.model.scans import JobScan
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL, JobState
@@ -102,6 +103,7 @@ def job(context: Context, fields: Fields) -> dict[str, Any]:
             "from_events": observed is not None,
         },
         "findings": findings,
+        "can_keep_logs": job_logs.can_keep(store),
         "keeps_logs": context.app.config.job_logs
         or any(worker.meta.get("job_logs") for worker in context.sampler.snapshot().workers),
     }
