@@ -10,8 +10,9 @@ from taskmq.model.event_source import JobEvent, WorkerEvent
 from taskmq.model.scans import JobScan
 from taskmq.records import Failure
 from taskmq.testing import FakeClock
-from taskmq.web.monitor import recent_jobs
+from taskmq.web.monitor import Monitor, recent_jobs
 from taskmq.web.monitor.state import ClusterState
+from taskmq.web.views.observed import worker_rows
 
 
 @pytest.fixture
@@ -80,6 +81,23 @@ def test_a_job_whose_end_is_not_reported_stops_running(state, clock, seconds, re
     state.add_worker_event(report)
     state.maintain()
     assert state.get(["a"])[0].state is JobState.UNKNOWN
+
+
+def test_after_an_outage_a_due_job_is_unknown_until_its_next_event(state, clock):
+    state.add_job_event(event("received", job_id="due"))
+    state.add_job_event(event("received", job_id="later", visible_at=clock.now() + 60))
+    state.note_outage()
+    assert [job.state for job in state.get(["due", "later"])] == ["UNKNOWN", "QUEUED"]
+    state.add_job_event(event("received", job_id="due"))
+    assert state.get(["due"])[0].state is JobState.QUEUED
+
+
+def test_a_silent_worker_is_not_shown_as_idle(clock):
+    monitor = Monitor(None, clock, job_events=True, enable_events=False)
+    heartbeat = WorkerEvent(worker="w", heartbeat_interval=2.0, running=0, processed=0)
+    monitor.state.add_worker_event(heartbeat)
+    assert worker_rows(monitor, clock.now())[0]["running"] == 0
+    assert worker_rows(monitor, clock.now() + 5)[0]["running"] is None
 
 
 def test_late_events_do_not_bring_back_a_stopped_worker(state):

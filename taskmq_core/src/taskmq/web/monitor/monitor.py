@@ -118,6 +118,7 @@ class Monitor:
         now = self._clock.now()
         if self._lost_at is not None:
             self._gap = self._lost_at, now
+            self.state.note_outage()
         self._since, self._connected_at, self._error = self._since or now, now, ""
 
     def _follow(self, subscription: Subscription) -> None:

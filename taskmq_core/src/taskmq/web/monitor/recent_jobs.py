@@ -104,7 +104,7 @@ class RecentJobs:
             changes.setdefault("queue", next(iter(worker_queues)))
         job.record, job.seen_at = replace(job.record, **changes), now
         job.has_arguments |= "envelope" in changes
-        if "state" in changes:
+        if "state" in changes and event.kind != "received":  # that may be stamped after the start
             job.changed_at = event.at
         if event.kind == "sent" and event.attempt == 1:
             job.sent_at = event.at
@@ -184,10 +184,10 @@ def _transition(job: ObservedJob, event: JobEvent) -> dict[str, Any]:
             return {"started_at": max(record.started_at or 0.0, event.at)}
         cleared = {"finished_at": None, "result": None}
         return {"state": JobState.RUNNING, "started_at": event.at, "worker": worker, **cleared}
-    if event.kind == "received" and record.state in (JobState.QUEUED, JobState.UNKNOWN):
-        return (
-            {"state": JobState.QUEUED, "worker": worker} if job.changed_at else {"worker": worker}
-        )
+    if event.kind == "received" and record.state is JobState.QUEUED:
+        return {"worker": worker}
+    if event.kind == "received" and record.state is JobState.UNKNOWN:
+        return {"state": JobState.QUEUED, "worker": worker}
     has_moved_on = record.state is JobState.RUNNING and record.worker != worker
     if not is_latest or has_moved_on:
         return {}

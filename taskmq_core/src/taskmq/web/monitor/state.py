@@ -97,6 +97,15 @@ class ClusterState:
             self._listed.clear()
             self._stopped = {k: at for k, at in self._stopped.items() if now - at < STOP_MEMORY}
 
+    def note_outage(self) -> None:
+        """A job that was due may have run while events were lost."""
+        now = self._clock.now()
+        with self._lock:
+            for job in self._jobs.all():
+                is_waiting = job.record.state in (JobState.QUEUED, JobState.RETRYING)
+                if is_waiting and job.record.visible_at <= now:
+                    job.record = replace(job.record, state=JobState.UNKNOWN)
+
     def workers(self) -> list[ObservedWorker]:
         with self._lock:
             return [copy(self._workers[name]) for name in sorted(self._workers)]

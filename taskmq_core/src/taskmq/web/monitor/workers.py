@@ -60,6 +60,12 @@ class ObservedWorker(msgspec.Struct, kw_only=True):
     def note_job_event(self, now: float) -> None:
         self.sends_job_events, self.job_event_at, self.heartbeat_at = True, now, now
 
+    def is_silent(self, now: float) -> bool:
+        """Whether its reports are overdue, as when real Celery's solo pool runs a task."""
+        return now - self.heartbeat_at > (
+            2 * self.heartbeat_interval if self.has_heartbeats else DELAY
+        )
+
     def is_stale(self, now: float) -> bool:
         """As `WorkerRecord.is_stale`."""
         return now - self.heartbeat_at > max(3 * self.heartbeat_interval, 30.0)

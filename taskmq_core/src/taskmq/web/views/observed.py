@@ -45,6 +45,8 @@ def worker_rows(monitor: Monitor, now: float) -> list[dict[str, Any]]:
         row["jobs"] = jobs[:MAX_JOBS_PER_WORKER] if is_listed else None
         if worker.lists_jobs and worker.sends_job_events:
             row["running"] = len(jobs)  # more recent than the heartbeat
+        if worker.is_silent(now) and not jobs:
+            row.update(running=None, jobs=None)
         rows.append({**row, "stale": worker.is_stale(now), "registered": False})
     return rows
 
@@ -115,8 +117,8 @@ def findings_of(job: JobRecord, now: float) -> list[Finding]:
         JobState.REVOKED: f"it was revoked {ago} ago",
         JobState.EXPIRED: f"it expired {ago} ago, before a worker could start it",
         JobState.UNKNOWN: (
-            f"it started on {job.worker} {ago} ago, and its end was not reported: the worker "
-            "stopped, is silent, or sends no task events"
+            "its end was not reported: its worker stopped, is silent or sends no task events, "
+            "or events were lost in an outage"
         ),
     }
     return [Finding(job.state.value.lower(), texts[job.state])]
