@@ -56,7 +56,7 @@ def _minute(traffic: _Traffic, load: float, at: int) -> Figures:
         succeeded=attempts - failed,
         failed=failed,
         run=_histogram(traffic.seconds, attempts),
-        wait=_histogram(0.3 * load, attempts),
+        wait=_histogram(2 * load, attempts),
         errors={traffic.error: ErrorGroup(failed, at, at)} if failed else {},
     )
 
