@@ -55,6 +55,7 @@ nav:
       - howto/async.md
       - howto/control.md
       - howto/dashboard.md
+      - howto/dashboard-events.md
       - howto/history.md
       - howto/job-logs.md
       - howto/deploy.md
@@ -133,3 +134,4 @@ nav:
       - adr/0027-fork-server-as-parent.md
       - adr/0028-django-celery-tables.md
       - adr/0030-celery-base-classes.md
+      - adr/0031-dashboard-follows-events.md
