@@ -70,7 +70,7 @@ class DeadLetterQueue:
     def __init__(self, app: CeleryApp, admin: BrokerAdmin) -> None:
         self._app = app
         self._admin = admin
-        self._reader = MessageReader(app)
+        self._reader = MessageReader(app, checks_bodies=False)
         self._listed: set[str] = set()
 
     def records(self) -> list[JobRecord]:
