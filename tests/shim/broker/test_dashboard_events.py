@@ -145,6 +145,28 @@ def test_a_real_celery_worker_appears_beside_ours_on_redis(redis_url, deploy, re
     assert "it has been running on real@test" in web.text(f"jobs/{running}")
 
 
+@pytest.mark.parametrize("broker", ["no_lua", "files"])
+def test_failures_are_shown_on_other_brokers_that_broadcast(request, broker, watch):
+    site = request.getfixturevalue(broker)
+    site.configure(code=TASKS)
+    site.worker()
+    web = watch(site)
+    web.wait_for_events()
+    failed = site.send("log_in", "ann", "token")
+    wait_for(lambda: web.states() == {failed: "FAILED"}, "the failure")
+    assert web.api("overview")["events"]["gap"] is None
+
+
+def test_beside_a_store_a_worker_is_listed_once_and_left_unchanged(rabbit, watch, tmp_path):
+    rabbit.configure(state=f"sqlite:///{tmp_path}/state.db")
+    rabbit.worker()
+    web = watch(rabbit)
+    page = web.until("workers", lambda page: page["events"]["silent_workers"])
+    assert [each["id"] for each in page["workers"]] == page["events"]["silent_workers"]
+    (reply,) = rabbit.app.control.enable_events(reply=True, limit=1, timeout=30)
+    assert list(reply.values()) == [{"ok": "task events enabled"}]
+
+
 class Touch:
     def __init__(self, path):
         self.path = path
