@@ -1,9 +1,9 @@
 """The cost of the stored history: to workers, in the store, and to the pages that read it.
 
-python -m tests.bench.history [--store redis] [--rounds 20]
+python -m tests.bench.history [--store redis] [--rounds 8]
 
-Draining: CPU time for no-op jobs with the history on, divided by that with it off, and the
-recorder's own share. Size and pages: 200 tasks that all run in every minute of 30 days.
+Draining: the time for no-op jobs with the history on, divided by that with it off, and the share
+of that time spent in the recorder, which varies much less. Size and pages: 200 tasks that all run in every minute of 30 days.
 """
 
 import argparse
@@ -25,14 +25,14 @@ from taskmq.worker.history import HistoryRecorder
 
 from .stores import a_store
 
-JOBS = 10_000
+JOBS = 50_000
 TASKS = [f"shop.{area}.tasks.process_step_{n}" for area in "abcdefghij" for n in range(20)]
 VARIANTS = 8
 """Distinct periods of each tier. Each is compressed alone, so repeating them saves no space."""
 
 
 def drain(url, history):
-    """The CPU seconds of the run, and those in the recorder."""
+    """The seconds of the run, and the CPU seconds in the recorder."""
     spent = [0.0]
 
     def timed(method):
@@ -48,9 +48,9 @@ def drain(url, history):
         task = app.task(name="nothing")(lambda: None)
         app.submit_many([task.call() for _ in range(JOBS)])
         with mock.patch.multiple(HistoryRecorder, **methods):
-            started = time.process_time()
+            started = time.perf_counter()
             assert Worker(app).run_until_idle().succeeded == JOBS
-            return time.process_time() - started, spent[0]
+            return time.perf_counter() - started, spent[0]
 
 
 def figures(draw, minutes, at):
@@ -106,7 +106,7 @@ def page_time(client, path):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--store", default="sqlite", choices=("sqlite", "redis", "postgres"))
-    parser.add_argument("--rounds", type=int, default=20)
+    parser.add_argument("--rounds", type=int, default=8)
     options = parser.parse_args()
     with a_store(options.store) as place:
         ratios, shares = [], []
