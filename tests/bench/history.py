@@ -3,7 +3,8 @@
 python -m tests.bench.history [--store redis] [--rounds 8]
 
 Draining: the time for no-op jobs with the history on, divided by that with it off, and the share
-of that time spent in the recorder, which varies much less. Size and pages: 200 tasks that all run in every minute of 30 days.
+of that time spent in the recorder, which varies much less. Size and pages: 200 tasks that all run
+in every minute of 30 days.
 """
 
 import argparse

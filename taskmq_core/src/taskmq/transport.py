@@ -155,6 +155,7 @@ __all__ = [
     "LeaseStatus",
     "Listener",
     "MayLackStore",
+    "MemoryLimited",
     "Nack",
     "NamedLeases",
     "Prefetching",
@@ -177,6 +178,7 @@ __all__ = [
     "WorkflowControl",
     "keeps_jobs",
     "known_capabilities",
+    "memory_limit",
     "prefetched",
     "reopen_specs",
 ]
@@ -519,6 +521,15 @@ class MayLackStore(Protocol):
 
 
 @runtime_checkable
+class MemoryLimited(Protocol):
+    """A store whose server may have a memory limit."""
+
+    @property
+    def memory_limit(self) -> int | None:
+        """The limit in bytes, as known so far. It makes no request."""
+
+
+@runtime_checkable
 class Prefetching(Protocol):
     """A transport that holds a worker's messages before the worker reserves them."""
 
@@ -543,6 +554,11 @@ def reopen_specs(transport: object) -> list[ReopenSpec]:
 def keeps_jobs(transport: object) -> bool:
     """Whether the transport has a job store."""
     return transport.keeps_jobs if isinstance(transport, MayLackStore) else True
+
+
+def memory_limit(transport: object) -> int | None:
+    """`MemoryLimited.memory_limit`, or ``None``."""
+    return transport.memory_limit if isinstance(transport, MemoryLimited) else None
 
 
 def prefetched(transport: object, worker: str) -> list[Delivery]:

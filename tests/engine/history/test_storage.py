@@ -6,7 +6,9 @@ import threading
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from tests import services
 
+from celery import Celery
 from taskmq import App, Config
 from taskmq.errors import ConfigError, SchemaMismatch, TransportUnavailable
 from taskmq.history.documents import KIND
@@ -156,3 +158,22 @@ def test_a_range_or_order_that_does_not_exist_is_refused(store):
         Window.of(31 * 86_400, NOW)
     with pytest.raises(ConfigError, match="sort must be one of"):
         report_of(store, Window.of(60, NOW), sort="speed")
+
+
+@pytest.mark.parametrize("client", ["native", "celery"])
+def test_a_small_redis_keeps_fewer_names_and_all_counts(start_service, client):
+    server = start_service(services.Redis)
+    server.cli("CONFIG", "SET", "maxmemory", "25mb")
+    is_native = client == "native"
+    with (
+        App(Config(transport=server.url))
+        if is_native
+        else Celery(broker=server.url, set_as_current=False)
+    ) as app:
+        store = (app if is_native else app.__taskmq_app__()).transport
+        writer = HistoryWriter(store)
+        for number in range(100):
+            writer.add(NOW, f"t{number}", "q", Figures(succeeded=1))
+        writer.flush(NOW)
+        minute, month = (report_of(store, Window.of(each, NOW)) for each in (60, 30 * 86_400))
+    assert (len(minute.tasks), minute.total.succeeded, len(month.tasks)) == (18, 100, 100)

@@ -8,7 +8,7 @@ from operator import add
 
 import msgspec
 
-__all__ = ["OTHER", "ErrorGroup", "Figures", "Histogram", "Rows", "figures_of"]
+__all__ = ["MAX_ROWS", "OTHER", "ErrorGroup", "Figures", "Histogram", "Rows", "figures_of"]
 
 OTHER = "(other)"
 """Stands for the names beyond a limit."""
@@ -132,12 +132,12 @@ Rows = dict[str, dict[str, Figures]]
 """Figures by task and queue."""
 
 
-def figures_of(rows: Rows, task: str, queue: str) -> Figures:
-    """The figures to add to. Once there are `MAX_ROWS`, new names share one row."""
+def figures_of(rows: Rows, task: str, queue: str, max_rows: int = MAX_ROWS) -> Figures:
+    """The figures to add to. Once there are ``max_rows``, new names share one row."""
     task, queue = task[:MAX_NAME], queue[:MAX_NAME]
     found = rows.get(task, {}).get(queue)
     if found is not None:
         return found
-    if sum(map(len, rows.values())) >= MAX_ROWS:
+    if sum(map(len, rows.values())) >= max_rows:
         task = queue = OTHER
     return rows.setdefault(task, {}).setdefault(queue, Figures())

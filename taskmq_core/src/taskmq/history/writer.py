@@ -6,11 +6,11 @@ import os
 from typing import NamedTuple
 
 from taskmq.model.documents import Document, DocumentChange
-from taskmq.transport import Documents
+from taskmq.transport import Documents, memory_limit
 
 from .documents import KIND, Header, Stored, encode, parse
-from .figures import Figures, Rows, figures_of
-from .periods import TIERS, Period
+from .figures import MAX_ROWS, Figures, Rows, figures_of
+from .periods import DAY, TIERS, Period
 
 __all__ = ["HistoryWriter"]
 
@@ -20,6 +20,10 @@ REMEMBERED_BATCHES = 16
 MAX_UNSENT = 100
 """Periods that are kept in memory during an outage. The oldest minutes are dropped first."""
 MAX_PER_WRITE = 10
+MEMORY_SHARE = 0.1
+"""The part of a server's memory limit that the history may fill. Jobs need the rest."""
+ROW_BYTES = 65 * sum(tier.slots for tier in TIERS)
+"""The usual size of one task and queue that appear in every period."""
 
 
 class _Batch(NamedTuple):
@@ -56,9 +60,11 @@ class HistoryWriter:
     def _send(self, now: float) -> None:
         documents = self._store.documents(KIND, [each.slot for each in self._sending])
         by_slot = {each.name: each for each in documents}
-        changes = {}
+        changes, limit = {}, memory_limit(self._store)
+        most = MAX_ROWS if limit is None else min(MAX_ROWS, int(limit * MEMORY_SHARE / ROW_BYTES))
         for period, batch in list(self._sending.items()):
-            change = _change(period, batch, by_slot.get(period.slot), now)
+            max_rows = MAX_ROWS if period.tier == DAY else most
+            change = _change(period, batch, by_slot.get(period.slot), now, max_rows)
             if change is None:
                 del self._sending[period]
             else:
@@ -70,7 +76,7 @@ class HistoryWriter:
 
 
 def _change(
-    period: Period, batch: _Batch, document: Document | None, now: float
+    period: Period, batch: _Batch, document: Document | None, now: float, max_rows: int
 ) -> DocumentChange | None:
     """``None`` if the batch is stored already, or too old to be kept."""
     stored = None if document is None else parse(document)
@@ -81,7 +87,7 @@ def _change(
     header, rows = stored.header, stored.rows()
     for task, queues in batch.rows.items():
         for queue, figures in queues.items():
-            _add(figures_of(rows, task, queue), figures)
+            _add(figures_of(rows, task, queue, max_rows), figures)
             _add(header.total, figures)
     header.total.errors = {}
     header.batches = [*header.batches, batch.id][-REMEMBERED_BATCHES:]

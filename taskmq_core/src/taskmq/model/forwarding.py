@@ -37,6 +37,7 @@ from taskmq.transport import (
     Transport,
     keeps_jobs,
     known_capabilities,
+    memory_limit,
     prefetched,
     reopen_specs,
 )
@@ -173,6 +174,10 @@ class ForwardingTransport:
     @property
     def keeps_jobs(self) -> bool:
         return keeps_jobs(self.inner)
+
+    @property
+    def memory_limit(self) -> int | None:
+        return memory_limit(self.inner)
 
     def prefetched(self, worker: str) -> list[Delivery]:
         return prefetched(self.inner, worker)

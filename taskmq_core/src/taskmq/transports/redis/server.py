@@ -91,6 +91,7 @@ class Server:
         self.timeout = options.timeout
         self._token = secrets.token_hex(8)
         self._checked = False
+        self.memory_limit: int | None = None
         self.mode = options.lua
         """Whether the store uses scripts; ``None`` until that is detected."""
         self._checking = threading.Lock()
@@ -283,6 +284,7 @@ class Server:
                 f"{'.'.join(map(str, OLDEST))} or later"
             )
         policy, limit = POLICY.search(info), MEMORY_LIMIT.search(info)
+        self.memory_limit = int(limit[1]) if limit else None
         if policy and limit:
             log.error(
                 "JOBS CAN BE LOST: %s has maxmemory-policy %s, so it deletes whole queues without "

@@ -362,6 +362,11 @@ class RedisTransport:
 
     # -- upkeep ------------------------------------------------------------------------------
 
+    @property
+    def memory_limit(self) -> int | None:
+        """The server's ``maxmemory`` at the first connection."""
+        return self._server.memory_limit
+
     def maintain(self, limit: int = 1000) -> MaintenanceReport:
         arguments: Arguments = {"now": self._now(), "limit": limit, "memory": WORKER_MEMORY}
         *counts, dropped, abandoned = _decode_report(self._server.run("maintain", arguments))
