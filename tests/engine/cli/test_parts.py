@@ -300,7 +300,7 @@ def test_common_options_work_before_or_after_the_command(argv: list[str]) -> Non
     ("argv", "message"),
     [
         ([], "the following arguments are required: COMMAND (see taskmq --help)"),
-        (["statsu"], "invalid choice 'statsu'; did you mean 'status'? (one of: worker,"),
+        (["statuss"], "invalid choice 'statuss'; did you mean 'status'? (one of: worker,"),
         (
             ["dlq", "lists"],
             "invalid choice 'lists'; did you mean 'list'? (one of: list, show, replay, purge)",
