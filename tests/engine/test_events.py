@@ -42,6 +42,7 @@ def test_the_json_form_names_the_event() -> None:
         "error": "no",
         "will_retry": False,
         "traceback": "",
+        "expected": False,
     }
 
 
