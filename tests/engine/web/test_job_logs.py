@@ -121,6 +121,9 @@ def test_a_running_job_shows_its_lines(sqlite, make_app, dashboard):
 
 def test_the_newest_lines_that_fit_are_kept(sqlite, make_app, dashboard):
     app = make_app(sqlite, job_logs=True, job_log_bytes=1000)
+    # A logger apart from pytest's capture: xdist cannot send a report with a lone surrogate.
+    logger = logging.Logger("flood")  # noqa: LOG001
+    logger.addHandler(logging.NullHandler())
 
     @app.task(name="flood")
     def flood():
