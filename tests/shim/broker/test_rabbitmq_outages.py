@@ -1,9 +1,10 @@
 """On a RabbitMQ in trouble, the worker's bookkeeping fails first, and tasks go on."""
 
+import itertools
 import json
 import re
 import time
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 
 import pytest
 from amqp.exceptions import MessageNacked
@@ -12,8 +13,10 @@ from kombu.exceptions import OperationalError
 from tests import services
 from tests.waiting import wait_for
 
+from taskmq_celery.wire.broker.drivers.base import NotPermitted
 from taskmq_celery.wire.broker.drivers.rabbitmq.admin import AdminConnection
 from taskmq_celery.wire.broker.drivers.rabbitmq.start_log import BUDGET
+from taskmq_celery.wire.broker.fetched import json_message
 from taskmq_celery.wire.broker.revocations import MAX_SPARE_ENTRIES
 
 QUORUM = "task_default_queue_type='quorum'"
@@ -376,3 +379,26 @@ def test_the_timeout_is_learned_from_cancellations_at_the_same_age(site, server)
     worker.wait_for("after its consumer_timeout of")
     site.unblock(), site.send("note", "last")
     assert sorted(site.notes(5)) == ["1", "2", "last", "long", "long done"]
+
+
+@pytest.mark.parametrize("moment", ["before_the_confirms", "after_the_confirms"])
+def test_a_batch_that_arrived_just_before_an_alarm_counts_as_published(server, moment):
+    """Otherwise the worker requeues the originals of these copies, and their tasks run twice."""
+    drains = itertools.count(1)
+
+    class Interrupted(AdminConnection):
+        def _drain(self, timeout):
+            if next(drains) == 2:  # the first waits for the probe
+                wait_for(lambda: reader.depth("copies") == 3, "the batch")
+                stack.enter_context(alarm(server))
+                if moment == "before_the_confirms":
+                    self._on_blocked("low on disk")
+            super()._drain(timeout)
+
+    with Connection(server.create_vhost(moment)) as connection, ExitStack() as stack:
+        reader, writer = AdminConnection(connection), Interrupted(connection)
+        stack.callback(reader.close)
+        reader.declare("copies", {})
+        assert writer.publish("copies", [json_message(each) for each in range(3)]) == [True] * 3
+        with pytest.raises(NotPermitted, match="alarm"):
+            writer.publish("copies", [json_message(4)])

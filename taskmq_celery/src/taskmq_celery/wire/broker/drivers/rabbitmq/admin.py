@@ -24,6 +24,8 @@ HEARTBEAT = 5
 """RabbitMQ takes back the messages of a reader that is silent for twice this many seconds."""
 IDLE_TIMEOUT = 3.0
 """An idle connection sends no heartbeats, so it is closed after this many seconds."""
+ALARM_GRACE = 2.0
+"""Seconds to wait for the confirms of a batch that was sent just before an alarm."""
 ALARM = "RabbitMQ blocks publishers during a memory or disk alarm"
 
 
@@ -128,7 +130,10 @@ class AdminConnection:
             unconfirmed.difference_update(tags)
             return tags
 
-        with self.channel() as channel:
+        is_sent = False
+
+        def send(channel: Any) -> None:
+            nonlocal is_sent
             channel.events["basic_ack"].add(confirm)
             channel.events["basic_nack"].add(lambda *nack: refused.update(confirm(*nack)))
             channel.events["basic_return"].add(lambda *_: returned.append(queue))
@@ -142,8 +147,22 @@ class AdminConnection:
             for tag, message in enumerate(messages, 2):
                 unconfirmed.add(tag)
                 channel.basic_publish(prepared(channel, message), "", queue, mandatory=True)
-            while unconfirmed:
-                self._drain(TIMEOUT)
+            is_sent = True
+            try:
+                while unconfirmed:
+                    self._drain(TIMEOUT)
+            except NotPermitted:  # The server still confirms what it read before the alarm.
+                with suppress(OSError):
+                    while unconfirmed:
+                        self._drain(ALARM_GRACE)
+                raise
+
+        try:
+            with self.channel() as channel:
+                send(channel)
+        except NotPermitted:
+            if unconfirmed or not is_sent:
+                raise
         if returned:
             raise NotFound(f"no queue {queue!r}")
         return [tag not in refused for tag in range(2, len(messages) + 2)]
