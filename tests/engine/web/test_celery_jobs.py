@@ -22,7 +22,7 @@ from celery.utils.log import get_task_logger
 
 app = Celery("proj", broker={broker!r}, backend={backend!r}, set_as_current=False)
 app.conf.taskmq_job_logs = True
-logger = get_task_logger("proj")
+logger = get_task_logger(__name__)
 
 @app.task(name="export", bind=True, shared=False)
 def export(self, pin):
