@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from celery import VERSION_BANNER, beat, platforms
 from celery._state import get_current_app
+from celery.beat.service import Service
 from celery.platforms import signals as os_signals
 from celery.utils.imports import qualname
 from celery.utils.log import LOG_LEVELS, get_logger
@@ -166,6 +167,8 @@ class Beat:
         """On TERM or INT, save the schedule and exit."""
 
         def stop(number: int, frame: Any) -> None:
+            if isinstance(service, Service) and service._stop_after_tick():
+                return
             service.sync()
             raise SystemExit
 

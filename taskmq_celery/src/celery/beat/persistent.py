@@ -96,7 +96,7 @@ class PersistentScheduler(Scheduler):
             beat.warning("beat: the store is not available yet: %s", exc)
             return
         for entry, last in zip(entries, found, strict=True):
-            if last is not None and (not entry.total_run_count or last.at > _epoch(entry)):
+            if last is not None and (not entry.total_run_count or last.at > last_run_epoch(entry)):
                 self._adopt(entry, last)
 
     def _open_schedule(self) -> Any:
@@ -162,7 +162,7 @@ class PersistentScheduler(Scheduler):
             return due
         try:
             last = self._previous_runs[entry.name] = self._journal.read(entry)[0]
-            if last and last.at > _epoch(entry) and not self._is_in_future(entry, last.at):
+            if last and last.at > last_run_epoch(entry) and not self._is_in_future(entry, last.at):
                 self._adopt(entry, last)
                 due = super().is_due(entry)
             if due[0] and not self._journal.claim(entry, last):
@@ -174,7 +174,7 @@ class PersistentScheduler(Scheduler):
 
     def tick(self, *args: Any, **kwargs: Any) -> Any:
         for entry in self.schedule.values():
-            if entry.total_run_count and self._is_in_future(entry, _epoch(entry)):
+            if entry.total_run_count and self._is_in_future(entry, last_run_epoch(entry)):
                 beat.warning("beat: the last run of %s is in the future; resetting it", entry.name)
                 entry.last_run_at, self._heap = entry.default_now(), None
         return super().tick(*args, **kwargs)
@@ -184,9 +184,7 @@ class PersistentScheduler(Scheduler):
         return at > self._when(entry, 0) + CLOCK_SKEW
 
     def _adopt(self, entry: Any, last: Run) -> None:
-        at = datetime.datetime.fromtimestamp(last.at, datetime.timezone.utc)
-        entry.last_run_at = at.astimezone(self.app.timezone)
-        entry.total_run_count = last.count
+        set_last_run(entry, last, self.app.timezone)
         self.schedule[entry.name] = entry
 
     def _options(self, entry: Any) -> dict[str, Any]:
@@ -201,7 +199,7 @@ class PersistentScheduler(Scheduler):
         result = super().apply_async(entry, producer=producer, advance=advance, **kwargs)
         now = self.schedule.get(entry.name)
         if self._journal is not None and now is not None and entry.name in self._previous_runs:
-            self._journal.note(now, _epoch(now), self._previous_runs.pop(entry.name))
+            self._journal.note(now, last_run_epoch(now), self._previous_runs.pop(entry.name))
         return result
 
     def sync(self) -> None:
@@ -229,7 +227,14 @@ def _missing_ok() -> Any:
             raise
 
 
-def _epoch(entry: Any) -> float:
+def set_last_run(entry: Any, last: Run, zone: datetime.tzinfo) -> None:
+    """Give an entry the run that another beat has recorded."""
+    at = datetime.datetime.fromtimestamp(last.at, datetime.timezone.utc)
+    entry.last_run_at = at.astimezone(zone)
+    entry.total_run_count = last.count
+
+
+def last_run_epoch(entry: Any) -> float:
     """An entry's last run, in epoch seconds."""
     return float(maybe_make_aware(entry.last_run_at).timestamp())
 

@@ -30,6 +30,8 @@ from .entries import (
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
+    from .leader import Term
+
 __all__ = ("DEFAULT_MAX_INTERVAL", "Scheduler")
 
 DEFAULT_MAX_INTERVAL = 300
@@ -63,6 +65,7 @@ class Scheduler:
 
     _last_sync: float | None = None
     _tasks_since_sync = 0
+    _term: Term | None = None
 
     def __init__(
         self,
@@ -261,6 +264,8 @@ class Scheduler:
         self, entry: Any, producer: Any = None, advance: bool = True, **kwargs: Any
     ) -> Any:
         """Send an entry's task, after `reserve` if ``advance`` is set. Raises `SchedulingError`."""
+        if self._term is not None:
+            self._term.before_send()
         if advance:
             entry = self.reserve(entry)
         task = self.app.tasks.get(entry.task)
@@ -276,6 +281,8 @@ class Scheduler:
             raise SchedulingError(message).with_traceback(sys.exc_info()[2]) from exc
         finally:
             self._tasks_since_sync += 1
+            if self._term is not None:
+                self._term.after_send(entry)
             if self.should_sync():
                 self._do_sync()
 

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import threading
 import time
+from collections.abc import Callable
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from kombu.utils.imports import symbol_by_name
 
 from celery import beat, platforms, signals
+from celery._bridge.control.beat_lease import wants_leader
 from celery.utils.imports import load_extension_class_names
 from celery.utils.time import humanize_seconds
 
+from .leader import LeaderLoop
 from .persistent import PersistentScheduler
 
 if TYPE_CHECKING:
@@ -26,10 +29,12 @@ class Service:
 
     ``scheduler_cls`` is a class, an import path, or the name of a ``celery.beat_schedulers`` entry
     point. With ``remote_control``, the service answers ``inspect().ping()`` as ``hostname``.
-    Missing arguments come from the ``beat_*`` settings.
+    Missing arguments come from the ``beat_*`` settings. With ``taskmq_beat_leader``, the scheduler
+    runs only while this service is the leader.
     """
 
     scheduler_cls: Any = PersistentScheduler
+    _leader_loop: LeaderLoop | None = None
 
     def __init__(
         self,
@@ -55,6 +60,8 @@ class Service:
         self._pidbox: Any = None
         self._is_shutdown = threading.Event()
         self._is_stopped = threading.Event()
+        if wants_leader(app):
+            self._leader_loop = LeaderLoop(self)
 
     def __reduce__(self) -> tuple[Any, ...]:
         args = (self.app, self.max_interval, self.schedule_filename, self.scheduler_cls)
@@ -63,10 +70,23 @@ class Service:
     def start(self, embedded_process: bool = False) -> None:
         """Run until `stop` is called, or the process is interrupted."""
         beat.info("beat: Starting...")
-        self.effective_max_interval = self.scheduler.max_interval
-        longest = humanize_seconds(self.scheduler.max_interval)
-        beat.debug("beat: Ticking with max interval->%s", longest)
-        signals.beat_init.send(sender=self)
+        if self._leader_loop is None:
+            self.effective_max_interval = self.scheduler.max_interval
+            longest = humanize_seconds(self.scheduler.max_interval)
+            beat.debug("beat: Ticking with max interval->%s", longest)
+            signals.beat_init.send(sender=self)
+            self._run(self._loop, embedded_process)
+            return
+        try:
+            self._leader_loop.start()
+            self._run(self._leader_loop.run, embedded_process)
+        finally:
+            try:
+                self._leader_loop.stop()
+            finally:
+                self._is_stopped.set()
+
+    def _run(self, loop: Callable[[], None], embedded_process: bool) -> None:
         if embedded_process:
             signals.beat_embedded_init.send(sender=self)
             if threading.current_thread() is threading.main_thread():
@@ -75,7 +95,7 @@ class Service:
             self._pidbox = beat.BeatPidbox(self)
             self._pidbox.start()
         try:
-            self._loop()
+            loop()
         except (KeyboardInterrupt, SystemExit):
             self._is_shutdown.set()
         finally:
@@ -95,9 +115,21 @@ class Service:
                     self.scheduler._do_sync()
 
     def sync(self) -> None:
-        """Close the scheduler."""
-        self.scheduler.close()
-        self._is_stopped.set()
+        """Close the scheduler. With ``taskmq_beat_leader``, `start` does that as it returns."""
+        if self._leader_loop is None:
+            self.scheduler.close()
+            self._is_stopped.set()
+
+    def _stop_after_tick(self) -> bool:
+        """Let a leader finish its tick, so that the next one knows whether a run was sent.
+
+        Returns false if there is no such tick, or if this was already requested.
+        """
+        loop = self._leader_loop
+        if loop is None or not loop.is_ticking or self._is_shutdown.is_set():
+            return False
+        self._is_shutdown.set()
+        return True
 
     def stop(self, wait: bool = False) -> None:
         """Make `start` return. With ``wait``, block until the scheduler is closed."""

@@ -8,6 +8,7 @@ from typing import Any
 import click
 from kombu.utils.imports import symbol_by_name
 
+from celery._bridge.control.beat_lease import wants_leader
 from celery.bin.base import LOG_LEVEL, CeleryDaemonCommand, handle_preload_options, option
 from celery.bin.daemons import apply_extra_settings, apply_identity, daemonize, writable
 from celery.exceptions import CeleryCommandException
@@ -71,6 +72,7 @@ def beat(
         writable(logfile)
     app.loader.init_worker()  # sets up Django, whose models a scheduler may import
     _check_scheduler(kwargs.get("scheduler") or app.conf.beat_scheduler)
+    wants_leader(app)  # refuses the setting before the banner
     create_beat = partial(app.Beat, logfile=logfile, pidfile=pidfile, no_color=obj.no_color)
     return create_beat(quiet=obj.quiet, hostname=hostname and host_format(hostname), **kwargs).run()
 

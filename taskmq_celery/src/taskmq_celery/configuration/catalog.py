@@ -286,6 +286,7 @@ WITHOUT_DEFAULT = frozenset(
         "dynamodb_endpoint_url",
         "firestore_project",
         "gcs_threadpool_maxsize",
+        "taskmq_beat_leader",
         "taskmq_dead_letter_bytes",
         "taskmq_dead_letter_expires",
         "taskmq_history",

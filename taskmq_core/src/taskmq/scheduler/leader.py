@@ -72,7 +72,8 @@ class Leadership:
             logger.warning("cannot release the leader lease; it will expire: %s", error)
 
     def _age(self) -> float:
-        if self._since is None:
+        since = self._since  # read once: `is_trusted` may be called from another thread
+        if since is None:
             return TTL
-        monotonic, wall = self._since
+        monotonic, wall = since
         return max(self._clock.monotonic() - monotonic, abs(self._clock.now() - wall))

@@ -62,7 +62,8 @@ class BeatEntries:
             last = rule.now() if run is None else datetime.fromtimestamp(run.at, self._app.timezone)
             next_run_at = time.time() + rule.remaining_estimate(last).total_seconds()
         text = repr(rule).strip("<>")
-        return ExternalSchedule(entry.name, entry.task, text, next_run_at, run.at if run else None)
+        last_run_at = run.at if run and run.count else None
+        return ExternalSchedule(entry.name, entry.task, text, next_run_at, last_run_at)
 
 
 @contextmanager

@@ -46,7 +46,10 @@ _pack, _unpack = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(_Stor
 
 @dataclass(frozen=True)
 class Run:
-    """The last run of an entry: its time in epoch seconds, and the total number of runs."""
+    """The last run of an entry: its time in epoch seconds, and the total number of runs.
+
+    With a count of 0, the time is when the entry began to wait for its first run.
+    """
 
     at: float
     count: int
@@ -101,9 +104,9 @@ class LastRuns:
         known = {document.name: _run(document) for document in found}
         return [known.get(name) for name in names]
 
-    def note(self, entry: Any, at: float, before: Run | None) -> bool:
+    def note(self, entry: Any, at: float, before: Run | None, count: int | None = None) -> bool:
         """Record the run that follows ``before``. Returns false if another beat has recorded it."""
-        count = entry.total_run_count
+        count = entry.total_run_count if count is None else count
         change = DocumentChange(
             kind=KIND,
             name=self.name_of(entry),
