@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from . import _moved_modules
 from .app import App, task
+from .batching import batch, current_batch
 from .call import Call
 from .clock import Clock
 from .config import Config, QueueConfig
@@ -77,7 +78,9 @@ __all__ = [
     "TransportError",
     "UnknownJob",
     "__version__",
+    "batch",
     "current_app",
+    "current_batch",
     "current_task",
     "task",
 ]

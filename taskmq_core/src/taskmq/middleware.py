@@ -212,6 +212,20 @@ class MiddlewareChain:
             run.result = await body(*run.args, **run.kwargs)
         return run.result
 
+    def around(self, run: Run, body: Callable[..., Any]) -> None:
+        """`run` without ``before_run``, which a batch calls for each of its jobs."""
+        with ExitStack() as stack:
+            for each in self._members:
+                stack.enter_context(each.around_run(run))
+            run.result = body(*run.args, **run.kwargs)
+
+    async def around_async(self, run: Run, body: Callable[..., Awaitable[Any]]) -> None:
+        """`around` for an ``async def`` task."""
+        async with AsyncExitStack() as stack:
+            for each in self._members:
+                await stack.enter_async_context(each.around_async_run(run))
+            run.result = await body(*run.args, **run.kwargs)
+
     def after_run(self, run: Run, state: JobState) -> None:
         """Report how the attempt ended. Set ``run.error`` first if it failed."""
         token = active_context.set(run.context)

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, Protocol
 
 import msgspec
@@ -105,13 +105,17 @@ class Dedup:
         except TransportError as error:
             logger.debug("dedup key not released: %s", error)
 
-    def closing(self, done: Callable[[Any], None]) -> Callable[[Any], None]:
-        """Wrap ``done`` so that it first closes the claim of a job that ran in a child process."""
+    def closing(
+        self, done: Callable[[Any], None], jobs_of: Callable[[Any], Sequence[Ended]] | None = None
+    ) -> Callable[[Any], None]:
+        """Wrap ``done`` so that it first closes the claim of a job that ran in a child process.
+        ``jobs_of`` splits the outcome of a batch."""
 
         def close_and_notify(ended: Ended) -> None:
-            envelope = _load(ended.settlement.delivery)
-            if envelope is not None and ended.runtime > 0:  # otherwise it was skipped or deferred
-                self._close(ended.settlement, envelope)
+            for job in (ended,) if jobs_of is None else jobs_of(ended):
+                envelope = _load(job.settlement.delivery)
+                if envelope is not None and job.runtime > 0:  # otherwise it was skipped or deferred
+                    self._close(job.settlement, envelope)
             done(ended)
 
         return close_and_notify

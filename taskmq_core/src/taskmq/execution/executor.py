@@ -289,7 +289,7 @@ class Executor:
                 with self._interrupt(envelope.timeout):
                     result = task.body(*args, **kwargs)
             if task.is_async:
-                result = _run_coroutine(result, self._app)
+                result = run_to_completion(result, self._app)
             settlement = self._outcomes.on_result(result, delivery, envelope, task, context)
             if self._offload is not None:
                 settlement = self._offload_result(settlement, envelope)
@@ -380,7 +380,7 @@ class Executor:
                 _call_before_start(task, context)
             if run is not None:
                 result = await self._middleware.arun(
-                    run, partial(_interruptible, task, context, interrupter)
+                    run, partial(interruptible, task, context, interrupter)
                 )
             elif task.injection is not None:
                 result = await await_injected(
@@ -574,7 +574,7 @@ def _is_signature_mismatch(
     return False
 
 
-async def _interruptible(
+async def interruptible(
     task: Task[..., Any],
     context: CoroutineContext,
     interrupter: Interrupter,
@@ -591,7 +591,7 @@ async def _interruptible(
         interrupter.release()
 
 
-def _run_coroutine(coroutine: Coroutine[Any, Any, Any], app: App) -> Any:
+def run_to_completion(coroutine: Coroutine[Any, Any, Any], app: App) -> Any:
     from taskmq.support.event_loops import run_coroutine  # imported lazily to save memory
 
     return run_coroutine(coroutine, app.host_loop)

@@ -20,6 +20,7 @@ __all__ = [
     "MAX_YIELDS",
     "MOST_READIED",
     "Ack",
+    "BatchDelivery",
     "DeadLetter",
     "Defer",
     "Delegate",
@@ -36,9 +37,11 @@ __all__ = [
     "Revoke",
     "Settled",
     "Settlement",
+    "batch_of",
     "envelope_bytes",
     "goes_behind",
     "is_full",
+    "jobs_of",
 ]
 
 MAX_YIELDS = 100
@@ -94,6 +97,32 @@ class Delivery(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     (`Ack.spawn`), by job id; ``None`` without dependencies."""
     losses: Mapping[str, Loss] | None = None
     """How each unsuccessful dependency ended; ``None`` if there is none."""
+
+
+class BatchDelivery(Delivery, frozen=True, kw_only=True, gc=False):
+    """Several jobs that a pool runs like one delivery, with the first one's envelope and time
+    limits. A store never sees it."""
+
+    jobs: Sequence[Delivery]
+
+
+def batch_of(jobs: Sequence[Delivery]) -> Delivery:
+    """The delivery that runs these jobs in one call. A single job needs no batch."""
+    if len(jobs) == 1:
+        return jobs[0]
+    fields = msgspec.structs.asdict(jobs[0])
+    fields["priority"] = max([job.priority for job in jobs])
+    fields["yields"] = max([job.yields for job in jobs])
+    return BatchDelivery(**fields, jobs=jobs)
+
+
+def jobs_of(deliveries: Iterable[Delivery]) -> list[Delivery]:
+    """The deliveries, with each batch replaced by its jobs."""
+    return [
+        job
+        for each in deliveries
+        for job in (each.jobs if type(each) is BatchDelivery else (each,))
+    ]
 
 
 def envelope_bytes(deliveries: Iterable[Delivery]) -> int:

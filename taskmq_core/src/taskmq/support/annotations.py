@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 __all__ = [
     "WRAPPED_TYPE",
+    "Derived",
     "Unresolved",
     "field_hints",
     "has_alternatives",
@@ -38,6 +39,16 @@ class Unresolved(NamedTuple):
 
     annotation: str
     reason: str
+
+
+class Derived(NamedTuple):
+    """An annotation that ``derive`` computes from another one, once that can be resolved."""
+
+    annotation: Any
+    derive: Callable[[Any], Any]
+
+    def __repr__(self) -> str:
+        return f"<one of {inspect.formatannotation(self.annotation)}>"
 
 
 def signature_of(function: Callable[..., Any]) -> inspect.Signature:
@@ -117,6 +128,9 @@ def parts_of(hint: Any, seen: tuple[Any, ...] = ()) -> Iterator[Any]:
 
 
 def _resolved(annotation: Any, names: dict[str, Any], own: dict[str, Any], extras: bool) -> Any:
+    if isinstance(annotation, Derived):
+        hint = _resolved(annotation.annotation, names, own, extras)
+        return hint if isinstance(hint, Unresolved) else annotation.derive(hint)
     holder = types.SimpleNamespace(__annotations__={"value": annotation})
     try:
         return typing.get_type_hints(holder, names, own, include_extras=extras)["value"]

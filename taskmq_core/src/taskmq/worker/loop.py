@@ -14,7 +14,7 @@ import logging
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from taskmq.app import App
 from taskmq.envelope import load
@@ -37,6 +37,9 @@ from .stall_detection import LoopPhase
 from .timing import REAL, Timing
 from .wakeups import WakeupWatcher
 from .withdrawal import Recall
+
+if TYPE_CHECKING:
+    from .batches import BatchCollector
 
 __all__ = ["Loop", "Parts"]
 
@@ -85,6 +88,8 @@ class Parts:
     """Lets the pool use the loop's thread."""
     throttle: Throttle
     timing: Timing = REAL
+    batches: BatchCollector | None = None
+    """Set if the app has batch tasks."""
 
 
 class Loop:
@@ -110,6 +115,7 @@ class Loop:
         self._fetcher = parts.fetcher
         self._wakeups = parts.wakeups
         self._throttle = parts.throttle
+        self._batches = parts.batches
         self._running = parts.running
         self._turn = parts.turn
         self._monotonic = parts.timing.monotonic
@@ -123,7 +129,7 @@ class Loop:
         )
 
         self.in_pool = 0
-        """The number of deliveries submitted to the pool and not finished."""
+        """The number of deliveries submitted to the pool and not finished. A batch is one."""
         self.interrupted: Sequence[Delivery] = ()
         """The running deliveries that this loop aborted and released at shutdown."""
         self.journal = OutcomeJournal(app.transport)
@@ -169,6 +175,8 @@ class Loop:
         if self._throttle:
             self._advance_lines(may_hold=not until_idle)
         self._exchange_if_needed()
+        if self._batches is not None:
+            self._advance_batches(self._batches, until_idle)
         if self._shutdown_deadline is not None:
             self._save_unsent()
         if self._is_finished(until_idle):
@@ -190,6 +198,7 @@ class Loop:
         if self.in_pool:
             self._interrupt(self._pool.abort())
             self._collect()  # jobs that finished just before the abort
+        self._release_collected()
         self._fetcher.unsent += map(interrupted_settlement, self._hook_deliveries.drop_all())
         while self._fetcher.unsent and self._monotonic() < self._give_up_at():
             self._save_unsent()
@@ -226,8 +235,10 @@ class Loop:
             self.in_pool -= len(outcomes)
             self._progress_at, self._stalled = self._monotonic(), False
             self._record_activity()
-            self._fetcher.unsent += [outcome.settlement for outcome in outcomes]
             self._prefetch.observe(len(outcomes), sum([outcome.runtime for outcome in outcomes]))
+            if self._batches is not None:
+                outcomes = self._batches.finish(outcomes)
+            self._fetcher.unsent += [outcome.settlement for outcome in outcomes]
             if self._on_outcomes is not None:
                 self._on_outcomes(outcomes)
         if self._hook_deliveries:
@@ -277,6 +288,8 @@ class Loop:
         wanted = max(0, self._prefetch.target(stuck, held_bytes) - self.in_pool)
         if self._throttle and self._is_release_pending():
             return 0
+        if self._batches is not None:
+            wanted = self._batches.limit(wanted, self._pool.slots)
         return self._hook_deliveries.room(wanted) if self._hook_deliveries else wanted
 
     def _exchange(self, limit: int | None) -> None:
@@ -362,7 +375,26 @@ class Loop:
                 deliveries = self._revoke_refused(refused, deliveries)
         return self._hook_deliveries.offer(deliveries) if deliveries else deliveries
 
+    def _advance_batches(self, batches: BatchCollector, until_idle: bool) -> None:
+        """Start the batches that are due, and the jobs of failed batches."""
+        if self._shutdown_deadline is not None:
+            self._release_collected()
+            return
+        ready = batches.take_due(max(0, self._pool.slots - self.in_pool))
+        # A job in the solo pool blocks this thread, so no batch may wait for it to end.
+        is_blocking = self._pool.inline and (self.in_pool or ready)
+        if is_blocking or (until_idle and not self._should_poll):
+            ready += batches.close_all()
+        if ready:
+            self._submit_to_pool(ready)
+
     def _submit(self, deliveries: Sequence[Delivery]) -> None:
+        if self._batches is not None:
+            deliveries = self._batches.add(deliveries)
+        if deliveries:
+            self._submit_to_pool(deliveries)
+
+    def _submit_to_pool(self, deliveries: Sequence[Delivery]) -> None:
         self.in_pool += len(deliveries)
         self._progress_at = self._monotonic()
         last = deliveries[-1].priority
@@ -399,6 +431,8 @@ class Loop:
         self._throttled_until = self._throttle.next_at() if has_room else None
         if self._throttled_until is not None:
             until.append(self._monotonic() + self._throttled_until - self._app.clock.now())
+        if self._batches is not None:
+            until.append(self._batches.due_at)
         if self._pool.unstarted():
             until.append(self._progress_at + self._prefetch.long)
         if self._fetcher.resume_at > self._monotonic():
@@ -423,6 +457,7 @@ class Loop:
 
     def _is_finished(self, until_idle: bool) -> bool:
         is_busy = self.in_pool or self._hook_deliveries or self._throttle.has_arrivals
+        is_busy = is_busy or (self._batches is not None and self._batches.has_jobs)
         if is_busy or self._fetcher.unsent or len(self._inbox):
             if self._shutdown_deadline is None:
                 return False
@@ -446,11 +481,22 @@ class Loop:
             deadline = self._monotonic() + timeout - min(CLEANUP_TIME, timeout / 10)
             self._shutdown_deadline = min(deadline, self._shutdown_deadline or FOREVER)
         self._release(self._pool.withdraw(), STOPPING)
+        self._release_collected()
         self._defer_surplus(0)
 
+    def _release_collected(self) -> None:
+        if self._batches is not None:
+            collected = self._batches.withdraw()
+            self.in_pool += len(collected)
+            self._release(collected, STOPPING)
+
+    def _jobs_of(self, deliveries: list[Delivery]) -> list[Delivery]:
+        """The jobs of deliveries that have left the pool, which may be batches."""
+        return deliveries if self._batches is None else self._batches.dissolve(deliveries)
+
     def _interrupt(self, deliveries: list[Delivery]) -> None:
-        self.interrupted = deliveries
         self.in_pool -= len(deliveries)
+        self.interrupted = deliveries = self._jobs_of(deliveries)
         self._fetcher.unsent += map(interrupted_settlement, deliveries)
         self._report_released(deliveries, SHUTDOWN_TIMED_OUT)
 
@@ -492,6 +538,10 @@ class Loop:
                 self._hook_deliveries.drop(delivery)
         reasons = {id(delivery): reason for delivery, reason in recalled}
         held = self._pool.withdraw()
+        if self._batches is not None:
+            self.in_pool -= len(held)
+            held = self._batches.separate(held, reasons)
+            self.in_pool += len(held)
         self._pool.submit([delivery for delivery in held if id(delivery) not in reasons])
         unstarted = [delivery for delivery in held if id(delivery) in reasons]
         for reason in (Recall.LOST, Recall.PAUSED):
@@ -506,6 +556,7 @@ class Loop:
 
     def _release(self, deliveries: list[Delivery], reason: str) -> None:
         self.in_pool -= len(deliveries)
+        deliveries = self._jobs_of(deliveries)
         self._throttle.refund(deliveries)
         self._fetcher.unsent += map(Release, deliveries)
         self._report_released(deliveries, reason)
@@ -513,6 +564,11 @@ class Loop:
     def _record_withdrawn(self, withdrawn: list[Release], released: list[Release]) -> None:
         """Record the deliveries that the watchdog withdrew while this thread was in a job."""
         self.in_pool -= len(withdrawn) + len(released)
+        if self._batches is not None:
+            withdrawn, released = (
+                list(map(Release, self._jobs_of([release.delivery for release in releases])))
+                for releases in (withdrawn, released)
+            )
         self._fetcher.unsent += withdrawn
         self._fetcher.counts.add(released)
         deliveries = [release.delivery for release in withdrawn + released]
@@ -558,6 +614,9 @@ class Loop:
         before = self._app.clock.now() - self._prefetch.long
         # Copying the values is atomic, so other threads may change the mapping meanwhile.
         contexts = list(self._running.values())
+        if self._batches is not None:
+            sharing = self._batches.sharing_a_slot()
+            contexts = [context for context in contexts if id(context.delivery) not in sharing]
         return sum([context.started_at < before for context in contexts])
 
     def _maintain(self) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from typing import TYPE_CHECKING
 
 from taskmq.admin.control import paused_workflows
 from taskmq.envelope import load
@@ -12,6 +13,9 @@ from taskmq.transport import Delivery, Transport
 
 from .lease_renewal import LeaseKeeper
 
+if TYPE_CHECKING:
+    from .batches import BatchCollector
+
 __all__ = ["Pauses"]
 
 logger = logging.getLogger("taskmq.worker")
@@ -20,7 +24,14 @@ logger = logging.getLogger("taskmq.worker")
 class Pauses:
     """Recalls the unstarted deliveries of ``pool`` that belong to a paused queue or workflow."""
 
-    def __init__(self, transport: Transport, pool: Pool, keeper: LeaseKeeper) -> None:
+    def __init__(
+        self,
+        transport: Transport,
+        pool: Pool,
+        keeper: LeaseKeeper,
+        batches: BatchCollector | None = None,
+    ) -> None:
+        self._batches = batches
         self._transport = transport
         self._pool = pool
         self._keeper = keeper
@@ -29,7 +40,7 @@ class Pauses:
         """Call it once or twice a second. It makes two reads regardless of the number of jobs, and
         none while no delivery is waiting.
         """
-        if not self._pool.unstarted():
+        if not self._pool.unstarted() and not (self._batches and self._batches.has_jobs):
             return
         try:
             queues = {pause.queue for pause in self._transport.paused()}

@@ -9,12 +9,14 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
 from taskmq.app import App
+from taskmq.batching import batch_policy_of
 from taskmq.clock import SystemClock
 from taskmq.config import Config
 from taskmq.errors import ConfigError, TransportUnavailable
 from taskmq.execution.dedup import Dedup
 from taskmq.execution.executor import Executor, Outcome
 from taskmq.hooks import WorkerHook
+from taskmq.model.deliveries import BatchDelivery
 from taskmq.model.limits import Rate
 from taskmq.pools import Done, Pool, RunningJob, Setting, make_pool
 from taskmq.pools.forking import reset_signals_in_forks
@@ -50,6 +52,7 @@ if TYPE_CHECKING:
     from taskmq.execution.log_capture import LogCapture
     from taskmq.outbox import Relay
 
+    from .batches import BatchCollector
     from .idle import IdleGate
     from .job_logs import JobLogWriter
 
@@ -98,7 +101,13 @@ class Session:
     ) -> None:
         """Raises `ConfigError` and `TransportError`, before anything has been started."""
         self._dedup = Dedup(app, lease=config.lease)
-        self._executor = Executor(app, worker=name, extend=self._extend, dedup=self._dedup)
+        has_batches = any(map(batch_policy_of, app.tasks))
+        executor = Executor
+        if has_batches:
+            from taskmq.execution.batches import BatchExecutor  # imported only if needed
+
+            executor = BatchExecutor
+        self._executor = executor(app, worker=name, extend=self._extend, dedup=self._dedup)
         self._logs = _job_logs_of(app, config, self._executor)
         keep_log = None if self._logs is None else self._logs[1].add
         setting = Setting(app, config, name, hooks, self._executor, lambda: inbox.stop, keep_log)
@@ -151,6 +160,7 @@ class Session:
             self.pool.slots, config.prefetch, has_children=self.pool.has_children
         )
         self._throttle = Throttle(app.tasks, config.queues, app.clock)
+        self._batches = self._batch_collector(timing) if has_batches else None
         self.watchdog = Watchdog(
             self.pool, transport, self.keeper, inbox, long_job=self._prefetch.long
         )
@@ -166,6 +176,7 @@ class Session:
                 throttle=self._throttle,
                 turn=self.watchdog.turn if self.pool.inline else self.pool.turn,
                 timing=timing,
+                batches=self._batches,
             ),
             worker=name,
             shutdown_timeout=config.shutdown_timeout,
@@ -191,7 +202,8 @@ class Session:
         self._periodic.every(config.lease * RENEW_EVERY, self.keeper.renew)
         self._periodic.every(config.lease * RENEW_EVERY, self._lease_helper.beat)
         self._periodic.every(CHECK_INTERVAL, self.keeper.check)
-        self._periodic.every(CHECK_INTERVAL, Pauses(transport, self.pool, self.keeper).check)
+        pauses = Pauses(transport, self.pool, self.keeper, self._batches)
+        self._periodic.every(CHECK_INTERVAL, pauses.check)
         self._periodic.every(CHECK_INTERVAL, self._local_workers.check)
         self._periodic.every(config.heartbeat_interval, self.heartbeat.beat)
         self._periodic.every(self._dedup.hold / 4, partial(self._dedup.renew, self._running))
@@ -232,6 +244,17 @@ class Session:
         self._inbox.signal_change()
         description = "none" if rate is None else f"{rate.amount} in {rate.per:g} s"
         logger.info("rate limit of %s: %s", task, description)
+
+    def _batch_collector(self, timing: Timing) -> BatchCollector:
+        from .batches import BatchCollector  # imported only if needed
+
+        return BatchCollector(
+            self._setting.app.tasks,
+            prefetch=self._setting.config.prefetch,
+            held=lambda: len(self.keeper) - len(self.fetcher.unsent),
+            unless_recalled=self._outcome_if_recalled,
+            monotonic=timing.monotonic,
+        )
 
     def _idle_gate(self) -> IdleGate | None:
         interval = self._setting.config.idle_interval
@@ -295,7 +318,11 @@ class Session:
         A simulation calls only this, and does the threads' work itself.
         """
         put: Done = self._inbox.put
-        self.pool.start(self._execute, self._dedup.closing(put) if self.pool.has_children else put)
+        if self.pool.has_children:
+            put = self._dedup.closing(
+                put, None if self._batches is None else self._batches.job_outcomes
+            )
+        self.pool.start(self._execute, put)
         self._lifespans.start(getattr(self.pool, "loop", None), lambda: self._inbox.stop_now)
         self._retrying(self.heartbeat.register)
 
@@ -341,7 +368,10 @@ class Session:
         Settlements that the loop is sending now are sent again, because the process may exit before
         its call completes. The duplicates are harmless.
         """
-        done = [outcome.settlement for outcome in self._inbox.take()]
+        outcomes = self._inbox.take()
+        if self._batches is not None:
+            outcomes = [job for each in outcomes for job in self._batches.job_outcomes(each)]
+        done = [outcome.settlement for outcome in outcomes]
         done += [*self.fetcher.sending, *self.fetcher.unsent]
         settled = {id(settlement.delivery) for settlement in done}
         running = [each for each in self.keeper.held() if id(each) not in settled]
@@ -399,9 +429,15 @@ class Session:
     def _execute(self, delivery: Delivery) -> Outcome:
         # The delivery may have been recalled since the loop last checked: in the solo pool, the
         # loop's thread was running the previous job.
-        reason = self.keeper.recalled(delivery) if self.keeper.recalls else None
+        recalled = self._outcome_if_recalled(delivery) if self.keeper.recalls else None
+        return recalled or self._executor.execute(delivery)
+
+    def _outcome_if_recalled(self, delivery: Delivery) -> Outcome | None:
+        if type(delivery) is BatchDelivery and any(map(self.keeper.recalled, delivery.jobs)):
+            return Outcome(Release(delivery))  # its other jobs run alone
+        reason = self.keeper.recalled(delivery)
         if reason is None:
-            return self._executor.execute(delivery)
+            return None
         if reason is Recall.REVOKED:
             return Outcome(self.fetcher.revoke_unstarted(delivery))
         return Outcome(Release(delivery))

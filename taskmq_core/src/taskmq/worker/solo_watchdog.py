@@ -12,6 +12,7 @@ import threading
 from queue import SimpleQueue
 
 from taskmq.errors import TransportError
+from taskmq.model.deliveries import jobs_of
 from taskmq.pools import Pool
 from taskmq.transport import MAX_YIELDS, Release, Reserver
 
@@ -95,9 +96,10 @@ class Watchdog:
             self._pool.submit(kept)
         if not releases:
             return
-        self._keeper.stop_renewing(releases)
+        settlements = list(map(Release, jobs_of(release.delivery for release in releases)))
+        self._keeper.stop_renewing(settlements)
         try:
-            self._transport.settle(releases)
+            self._transport.settle(settlements)
         except TransportError as error:
             logger.debug("cannot release waiting jobs yet: %s", error)
             self._inbox.withdraw(releases)

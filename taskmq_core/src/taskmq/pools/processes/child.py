@@ -26,8 +26,10 @@ from typing import NoReturn
 
 from taskmq.errors import ConfigError
 from taskmq.events import Event, JobStarted
+from taskmq.execution.batches import BatchOutcome, executor_class
 from taskmq.execution.dedup import Dedup
 from taskmq.execution.executor import Executor
+from taskmq.model.deliveries import batch_of
 from taskmq.model.job_logs import LogLine
 from taskmq.pools.base import run_one
 from taskmq.pools.forking import reset_signals_in_forks
@@ -51,6 +53,7 @@ from .wire import (
     Ready,
     Report,
     Started,
+    Verdict,
     Work,
     decode_works,
     encode,
@@ -142,7 +145,7 @@ class Child:
                 f"in a child of the "
                 "processes pool cannot reach it (use a store that processes can share)"
             )
-        self._executor = Executor(
+        self._executor = executor_class(app)(
             app,
             worker=settings.worker,
             extend=self._still_held,
@@ -165,9 +168,13 @@ class Child:
             self._soft_limit.is_due, self._running = False, work
             self._reports.append(Started(work.seq, time.monotonic()))
             self._flush()
-            outcome = run_one(execute, work.delivery)
+            outcome = run_one(execute, batch_of(work.jobs) if work.jobs else work.delivery)
             self._running = None
-            self._reports.append(Ended(work.seq, verdict_of(outcome.settlement), outcome.runtime))
+            jobs: tuple[tuple[Verdict, float], ...] = ()
+            if type(outcome) is BatchOutcome:
+                jobs = tuple((verdict_of(job.settlement), job.runtime) for job in outcome.jobs)
+            verdict = verdict_of(outcome.settlement)
+            self._reports.append(Ended(work.seq, verdict, outcome.runtime, jobs))
             done += 1
             if max_jobs is not None and done >= max_jobs:
                 self._exit_reason = f"has run {done} jobs"
@@ -264,12 +271,14 @@ class Child:
         elif work is None or work.seq != seq:
             return
         elif command == Command.CANCEL:
-            self._cancel(work.delivery, bool(value))
+            position, lost = divmod(value, 2)
+            self._cancel(work.jobs[position] if work.jobs else work.delivery, bool(lost))
         elif command == Command.SOFT_LIMIT:
             self._soft_limit.expire()
         else:
             self._terminated = True
-            self._cancel(work.delivery, lost=False)
+            if not work.jobs:
+                self._cancel(work.delivery, lost=False)
             is_group = command == Command.SIGNAL_GROUP and os.getpgrp() == os.getpid()
             (os.killpg if is_group else os.kill)(os.getpid(), value)
 

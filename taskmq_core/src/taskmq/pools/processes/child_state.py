@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from taskmq.envelope import limits_of, load
 from taskmq.errors import HardTimeLimit, JobCancelled, MalformedEnvelope, UnsupportedVersion
+from taskmq.model.deliveries import BatchDelivery
 from taskmq.transport import Delivery
 
 from .channel import Channel
@@ -75,7 +76,9 @@ class ChildState:
         self.outstanding_bytes = 0  # total envelope size of `outstanding`
         self.dispatched = 0
         self.finished = 0
-        self.running: RemoteJob | None = None
+        self.running: list[RemoteJob] = []
+        """The running job, or the jobs of the running batch."""
+        self.running_seq = 0
         self.current = 0
         """The sequence number of the running delivery; 0 if none is known to be running."""
         self.job_started_at = 0.0  # monotonic
@@ -98,7 +101,9 @@ class ChildState:
 
     def assign(self, works: list[Work]) -> None:
         """Send deliveries to the child and record them as outstanding."""
-        for work in works:
+        for position, work in enumerate(works):
+            if type(work.delivery) is BatchDelivery:
+                works[position] = Work(work.seq, work.delivery.jobs[0], tuple(work.delivery.jobs))
             self.outstanding[work.seq] = work.delivery
             self.outstanding_bytes += len(work.delivery.envelope)
             if b'timeout"' in work.delivery.envelope:  # cheaper than parsing every envelope

@@ -12,7 +12,7 @@ CONTROL = struct.Struct("=BII")
 
 
 class Command(IntEnum):
-    CANCEL = 1  # value: whether the lease is lost
+    CANCEL = 1  # value: twice the job's position in its batch, plus 1 if the lease is lost
     SOFT_LIMIT = 2
     SIGNAL = 3  # value: the signal to raise
     SET_INDEX = 4  # value: the child's index in the pool

@@ -6,7 +6,7 @@ import logging
 import signal
 from collections.abc import Sequence
 
-from taskmq.execution.executor import Executor
+from taskmq.execution.batches import executor_class
 from taskmq.pools.base import Done, Execute, Setting
 from taskmq.transport import Delivery
 
@@ -96,7 +96,8 @@ class ProcessPool:
         """
         if self._supervisor is None:
             self.prepare()
-        executor = Executor(self._setting.app, worker=self._setting.worker)
+        app = self._setting.app
+        executor = executor_class(app)(app, worker=self._setting.worker)
         self._hooks = HookThread(executor, self._setting.hooks, done)
         self._started.start(done, self._hooks)
         self._started.wait_until_ready(START_TIMEOUT)

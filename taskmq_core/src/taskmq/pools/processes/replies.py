@@ -10,10 +10,12 @@ from collections.abc import Callable
 from taskmq.clock import Clock
 from taskmq.errors import ConfigError
 from taskmq.events import Event
+from taskmq.execution.batches import BatchOutcome
 from taskmq.execution.executor import Outcome
+from taskmq.model.deliveries import BatchDelivery
 from taskmq.model.job_logs import LogLine
 from taskmq.model.progress import Report
-from taskmq.transport import Ack, Delivery
+from taskmq.transport import Ack, Delivery, Release
 
 from .child_state import ChildState, RemoteJob
 from .control import Command
@@ -88,7 +90,10 @@ class ReplyReader:
                 self._dispatcher.runtimes.add(report.runtime)
                 settlement = settlement_of(report.verdict, delivery)
                 was_signalled = child.was_signalled and child.killed_for == report.seq
-                if was_signalled and child.cause is not None and type(settlement) is not Ack:
+                if report.jobs and type(delivery) is BatchDelivery:
+                    child.has_messages = False
+                    self.outcomes.append(_batch_outcome(delivery, report))
+                elif was_signalled and child.cause is not None and type(settlement) is not Ack:
                     self.hooks.settle(delivery, child.cause, report.runtime)
                 elif child.has_messages:
                     child.has_messages = False
@@ -123,18 +128,33 @@ class ReplyReader:
     def update_running(self, child: ChildState) -> None:
         """Update the table of running jobs from the child's state."""
         delivery = child.outstanding.get(child.current)
-        if child.running is not None and child.running.delivery is not delivery:
-            self._running.pop(child.running.delivery.job_id, None)
-            child.running = None
-        if delivery is not None and child.running is None:
-            started_at = self._clock.now() - (time.monotonic() - child.job_started_at)
-            number = child.current
-
-            def on_cancel(job: RemoteJob) -> None:
-                child.channel.send_command(Command.CANCEL, number, job.lease_lost)
-                self._wake()
-
-            child.running = RemoteJob(delivery, started_at, on_cancel, child.pid)
-            self._running[delivery.job_id] = child.running
+        number = 0 if delivery is None else child.current
+        if number != child.running_seq:
+            for job in child.running:
+                self._running.pop(job.delivery.job_id, None)
+            child.running, child.running_seq = [], number
+            if delivery is not None:
+                self._record_start(child, delivery)
         if child.finished:
             self._crash_backoff.reset()
+
+    def _record_start(self, child: ChildState, delivery: Delivery) -> None:
+        started_at = self._clock.now() - (time.monotonic() - child.job_started_at)
+        number, running = child.current, child.running
+
+        def on_cancel(job: RemoteJob) -> None:
+            value = 2 * running.index(job) + job.lease_lost
+            child.channel.send_command(Command.CANCEL, number, value)
+            self._wake()
+
+        for each in delivery.jobs if type(delivery) is BatchDelivery else (delivery,):
+            running.append(RemoteJob(each, started_at, on_cancel, child.pid))
+            self._running[each.job_id] = running[-1]
+
+
+def _batch_outcome(batch: BatchDelivery, report: Ended) -> BatchOutcome:
+    jobs = [
+        Outcome(settlement_of(verdict, job), runtime)
+        for job, (verdict, runtime) in zip(batch.jobs, report.jobs, strict=True)
+    ]
+    return BatchOutcome(Release(batch), report.runtime, None, jobs)

@@ -67,7 +67,7 @@ class Respawner:
 
     def record_crash(self, child: ChildState, exited: ChildExited, *, was_ready: bool) -> None:
         """Log an unexpected exit and back off. Raises `ConfigError` if no child can start."""
-        job = child.running
+        job = next(iter(child.running), None)
         activity = f"while it ran job {job.delivery.job_id} of task {job.task}" if job else "idle"
         logger.error("child %d %s, %s", child.pid, describe_exit(exited.status), activity)
         wait = self.crash_backoff.failed(lived=bool(child.finished))

@@ -44,7 +44,7 @@ class Terminator:
         """Signal the child that runs this job, and kill it after `GRACE`. The job is revoked."""
         cause = JobCancelled(f"job {job_id} was revoked")
         for child in self._children.values():
-            if child.running is None or child.running.delivery.job_id != job_id:
+            if all(job.delivery.job_id != job_id for job in child.running):
                 continue
             if signum == signal.SIGKILL:
                 self.kill(child, child.current, cause)
@@ -78,10 +78,10 @@ class Terminator:
     def kill_jobs_without_lease(self) -> None:
         """Kill the runs of jobs that another worker will run again."""
         for child in self._children.values():
-            job = child.running
-            if job is None or not job.lease_lost or child.killed_for is not None:
+            lost = [job for job in child.running if job.lease_lost]
+            if not lost or child.killed_for is not None:
                 continue
-            if not is_at_most_once(job.delivery.envelope):
+            if not is_at_most_once(lost[0].delivery.envelope):
                 self.kill(child, child.current, None)
 
     def _kill_later(

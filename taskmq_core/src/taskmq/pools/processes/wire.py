@@ -68,6 +68,8 @@ class Work(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
     seq: int
     delivery: Delivery
+    jobs: tuple[Delivery, ...] = ()
+    """The jobs of a batch, whose first job is ``delivery``."""
 
 
 class Hello(msgspec.Struct, frozen=True, kw_only=True):
@@ -236,6 +238,8 @@ class Ended(msgspec.Struct, frozen=True, array_like=True, gc=False, tag="ended")
     seq: int
     verdict: Verdict
     runtime: float
+    jobs: tuple[tuple[Verdict, float], ...] = ()
+    """The verdict and runtime of each job of a batch."""
 
 
 class EventBatch(msgspec.Struct, frozen=True, array_like=True, tag="events"):

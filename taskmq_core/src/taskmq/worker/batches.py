@@ -1,0 +1,228 @@
+"""Collect the jobs of batch tasks until a batch is full or has waited long enough.
+
+Collected jobs occupy no slot, and their leases are renewed like all others. A closed batch goes to
+the pool as one delivery, and the loop counts it as one.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Container, Iterable, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+import msgspec
+
+from taskmq.batching import BatchPolicy, batch_policy_of
+from taskmq.errors import ConfigError
+from taskmq.execution.batches import BatchOutcome
+from taskmq.execution.executor import Outcome
+from taskmq.hooks import MOST_HELD
+from taskmq.model.deliveries import MAX_BATCH_BYTES, BatchDelivery, batch_of, jobs_of
+from taskmq.tasks import Task
+from taskmq.transport import Delivery, Release
+
+__all__ = ["BatchCollector"]
+
+FOREVER = float("inf")
+
+
+class _Key(msgspec.Struct, frozen=True):
+    """The envelope fields that the jobs of one batch share."""
+
+    task: str
+    timeout: float | None = None
+    hard_timeout: float | None = None
+    ack: str = "on_success"
+
+
+_decode_key = msgspec.json.Decoder(_Key).decode
+
+
+@dataclass(slots=True)
+class _OpenBatch:
+    due_at: float
+    jobs: list[Delivery] = field(default_factory=list)
+    bytes: int = 0
+
+
+def _policies_of(tasks: Iterable[Task[..., Any]]) -> dict[str, BatchPolicy]:
+    """The policy of each batch task, by name. Raises `ConfigError`."""
+    policies = {}
+    for task in tasks:
+        if (policy := batch_policy_of(task)) is None:
+            continue
+        if task.policy.ack != "on_success":
+            raise ConfigError(
+                f"batch task {task.name!r} has ack={task.policy.ack!r}, but the jobs of a failed "
+                "batch run again: remove ack= or @batch"
+            )
+        if others := list(task.call_signature.parameters)[1:]:
+            raise ConfigError(
+                f"nothing injects the parameter {others[0]!r} of batch task {task.name!r}: "
+                "a job has only its item, so move the value there"
+            )
+        policies[task.name] = policy
+    return policies
+
+
+class BatchCollector:
+    """Only the loop's thread changes it.
+
+    ``held`` counts the worker's unfinished jobs, and ``prefetch`` is the configured limit for
+    them. ``unless_recalled`` returns the outcome of a job that must not start. Raises
+    `ConfigError` for a batch task that cannot work.
+    """
+
+    def __init__(
+        self,
+        tasks: Iterable[Task[..., Any]],
+        *,
+        prefetch: int | None,
+        held: Callable[[], int],
+        unless_recalled: Callable[[Delivery], Outcome | None],
+        monotonic: Callable[[], float],
+    ) -> None:
+        self._policies = _policies_of(tasks)
+        self._prefetch = prefetch
+        self._held = held
+        self._unless_recalled = unless_recalled
+        self._monotonic = monotonic
+        self._open: dict[_Key, _OpenBatch] = {}
+        self._alone: deque[Delivery] = deque()  # the jobs of failed batches
+        self._submitted: dict[int, BatchDelivery] = {}  # by identity
+        self._largest = max(policy.size for policy in self._policies.values())
+        self._size = 1  # of the task that arrived last
+        self._arrived = 0  # jobs of batch tasks among the last deliveries
+
+    @property
+    def has_jobs(self) -> bool:
+        """Whether any job waits here."""
+        return bool(self._open or self._alone)
+
+    @property
+    def due_at(self) -> float:
+        """When the next batch has waited long enough (monotonic)."""
+        return min([batch.due_at for batch in self._open.values()], default=FOREVER)
+
+    def limit(self, free: int, slots: int) -> int:
+        """How many jobs to reserve when the pool has room for ``free`` deliveries.
+
+        The extra jobs for batches may turn out to be of other tasks, which would have to be
+        released. So their number is at most twice the batch jobs that arrived last time.
+        """
+        if not free or self._alone:
+            return 0
+        collected = sum([len(batch.jobs) for batch in self._open.values()])
+        missing = max(0, free * (self._size - 1) - collected)
+        ceiling = max(slots, MOST_HELD) + (slots + len(self._open)) * self._largest
+        room = (self._prefetch or ceiling) - self._held()
+        return max(0, min(free + min(missing, 2 * self._arrived), room))
+
+    def add(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
+        """Keep the jobs of batch tasks; return the other jobs, and the batches that are full."""
+        ready, self._arrived = [], 0
+        for delivery in deliveries:
+            key = self._key_of(delivery)
+            if key is None:
+                ready.append(delivery)
+                continue
+            policy = self._policies[key.task]
+            batch = self._open.get(key)
+            if batch is None:
+                batch = self._open[key] = _OpenBatch(self._monotonic() + policy.wait)
+            batch.jobs.append(delivery)
+            batch.bytes += len(delivery.envelope)
+            self._arrived, self._size = self._arrived + 1, policy.size
+            if len(batch.jobs) >= policy.size or batch.bytes >= MAX_BATCH_BYTES:
+                ready.append(self._close(key))
+        return ready
+
+    def take_due(self, free: int) -> list[Delivery]:
+        """Remove and return the batches that are due, and up to ``free`` jobs to run alone."""
+        alone = [self._alone.popleft() for _ in range(min(free, len(self._alone)))]
+        can_grow = self._prefetch is None or self._held() < self._prefetch
+        now = self._monotonic() if can_grow else FOREVER
+        due = [key for key, batch in self._open.items() if batch.due_at <= now]
+        return alone + [self._close(key) for key in due]
+
+    def close_all(self) -> list[Delivery]:
+        """Remove and return all batches, however small."""
+        return [self._close(key) for key in list(self._open)]
+
+    def withdraw(self) -> list[Delivery]:
+        """Remove and return everything that waits here."""
+        alone, self._alone = list(self._alone), deque()
+        return alone + self.close_all()
+
+    def separate(self, unstarted: Sequence[Delivery], recalled: Container[int]) -> list[Delivery]:
+        """Return the pool's ``unstarted`` deliveries and the recalled jobs that wait here. Recalled
+        jobs, given by identity, are taken out of their batches."""
+        separated = [job for job in self._alone if id(job) in recalled]
+        self._alone = deque(job for job in self._alone if id(job) not in recalled)
+        for key, batch in list(self._open.items()):
+            separated += [job for job in batch.jobs if id(job) in recalled]
+            batch.jobs = [job for job in batch.jobs if id(job) not in recalled]
+            if not batch.jobs:
+                del self._open[key]
+        for delivery in unstarted:
+            jobs = self.dissolve([delivery])
+            separated += [job for job in jobs if id(job) in recalled]
+            if others := [job for job in jobs if id(job) not in recalled]:
+                separated.append(self._batch_of(others))
+        return separated
+
+    def dissolve(self, deliveries: Sequence[Delivery]) -> list[Delivery]:
+        """The jobs of deliveries that have left the pool."""
+        for delivery in deliveries:
+            self._submitted.pop(id(delivery), None)
+        return jobs_of(deliveries)
+
+    def finish(self, outcomes: Sequence[Outcome]) -> list[Outcome]:
+        """Return the outcomes of single jobs, and keep the jobs that must run alone."""
+        finished = []
+        for outcome in outcomes:
+            if self._submitted.pop(id(outcome.settlement.delivery), None) is None:
+                finished.append(outcome)
+                continue
+            for each in self.job_outcomes(outcome):
+                if type(each.settlement) is not Release:
+                    finished.append(each)
+                elif (recalled := self._unless_recalled(each.settlement.delivery)) is not None:
+                    finished.append(recalled)
+                else:
+                    self._alone.append(each.settlement.delivery)
+        return finished
+
+    @staticmethod
+    def job_outcomes(outcome: Outcome) -> Sequence[Outcome]:
+        """The outcome of each job. If a batch lost its process, all its jobs are released."""
+        if type(outcome) is BatchOutcome:
+            return outcome.jobs
+        delivery = outcome.settlement.delivery
+        if type(delivery) is BatchDelivery:
+            return [Outcome(Release(job)) for job in delivery.jobs]
+        return (outcome,)
+
+    def sharing_a_slot(self) -> set[int]:
+        """The identities of the submitted jobs that are not the first of their batch."""
+        return {id(job) for batch in self._submitted.values() for job in batch.jobs[1:]}
+
+    def _key_of(self, delivery: Delivery) -> _Key | None:
+        """``None`` for a job that runs alone. One that has lost a worker may have crashed it."""
+        if delivery.reclaims:
+            return None
+        try:
+            key = _decode_key(delivery.envelope)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+            return None
+        return key if key.task in self._policies and key.ack == "on_success" else None
+
+    def _close(self, key: _Key) -> Delivery:
+        return self._batch_of(self._open.pop(key).jobs)
+
+    def _batch_of(self, jobs: Sequence[Delivery]) -> Delivery:
+        batch = batch_of(jobs)
+        if type(batch) is BatchDelivery:
+            self._submitted[id(batch)] = batch
+        return batch
