@@ -24,7 +24,7 @@ from taskmq import App, Config, batch
 from taskmq.worker import Worker, WorkerHook
 
 name, count, slots, store, database = sys.argv[1:]
-app = App(Config(transport=store, concurrency=int(slots), store_result=False))
+app = App(Config(transport=store, concurrency=int(slots), store_results=False))
 local = threading.local()
 
 def connection():

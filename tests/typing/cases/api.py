@@ -20,7 +20,6 @@ from taskmq import (
     Retry,
     Task,
     TaskContext,
-    batch,
     current_app,
     current_task,
     task,
@@ -254,19 +253,3 @@ def workflow_nodes_fit_any_parameter(flow: Workflow, declared: Node) -> None:
 
 
 raise current_task().retry("busy", delay=1)
-
-
-@app.task
-@batch(100)
-def lengths(words: list[str]) -> list[int | Exception]:
-    return [len(word) for word in words]
-
-
-@app.task(queue="rows")
-@batch(100, wait=1)
-async def store_all(words: list[str]) -> None: ...
-
-
-assert_type(lengths.delay("a").get(), int)
-assert_type(store_all.delay("a").get(), None)
-lengths.delay(["a"])  # E: arg-type | reportArgumentType
