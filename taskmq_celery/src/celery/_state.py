@@ -16,7 +16,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from .local import Proxy
-from .utils.threads import LocalStack
+from .utils.task_stacks import TaskStack
 
 if TYPE_CHECKING:
     from .app.base import Celery
@@ -35,10 +35,11 @@ __all__ = (
 
 class _TLS(threading.local):
     current_app: Celery | None = None
+    acts_for: int | None = None
 
 
 _tls = _TLS()
-_task_stack = LocalStack()
+_task_stack = TaskStack()
 default_app: Celery | None = None
 _last_current: weakref.ReferenceType[Celery] | None = None
 
@@ -47,6 +48,16 @@ _on_app_finalizers: set[Callable[[Celery], Any]] = set()
 
 _task_join_will_block = threading.local()
 """A per-thread override for `task_join_will_block`."""
+
+
+def act_for(thread: int) -> None:
+    """Make this thread a helper of another, whose ``rpc://`` reply queue it then uses."""
+    _tls.acts_for = thread
+
+
+def thread_id() -> int:
+    """The id of this thread, or of the thread that it acts for."""
+    return _tls.acts_for or threading.get_ident()
 
 
 def set_default_app(app: Celery | None) -> None:

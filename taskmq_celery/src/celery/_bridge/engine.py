@@ -2,7 +2,7 @@
 
 It is made when it is first needed, again when the settings change, and again in a forked child:
 connections do not survive a fork. Every Celery task is registered in it under its name, as a job
-whose body is `celery._bridge.execution.run_job.run_job`. That module builds on this one, and a
+whose body is `celery._bridge.execution.run_job.job_steps`. That module builds on this one, and a
 producer never needs it, so the jobs import it when they run.
 """
 
@@ -21,6 +21,7 @@ from kombu.exceptions import EncodeError, OperationalError
 from kombu.serialization import registry
 
 import taskmq
+from celery._bridge.execution.coroutines import Steps, is_async_task, run_steps
 from taskmq import JobState, current_task, errors
 from taskmq.codec import Payload
 from taskmq.execution.builtin_tasks import COLLECT, MAP
@@ -77,9 +78,19 @@ class CeleryJob(taskmq.Task[..., Any]):
         self._losses: dict[str, Exception] = {}
 
     def run(self, /, *args: Any, **kwargs: Any) -> Any:
-        from .execution.run_job import run_job
+        return run_steps(self._celery_app, self.steps(current_task(), args, kwargs))
 
-        ctx = current_task()
+    def steps(
+        self,
+        ctx: taskmq.TaskContext,
+        args: Any,
+        kwargs: dict[str, Any],
+        *,
+        is_suspendable: bool = False,
+    ) -> Steps:
+        """`run` as a generator; see `celery._bridge.execution.run_job.job_steps`."""
+        from .execution.run_job import job_steps
+
         wait = remaining_countdown(ctx)
         if wait is None:
             self._late.add(ctx.id)
@@ -90,7 +101,8 @@ class CeleryJob(taskmq.Task[..., Any]):
         task = self._celery_app._tasks[self.name]
         exits: list[SystemExit] = []
         try:
-            return run_job(task, ctx, args, kwargs, exits)
+            steps = job_steps(task, ctx, args, kwargs, exits, is_suspendable=is_suspendable)
+            return (yield from steps)
         except SystemExit as error:
             if ctx.app.child_index is not None and ctx.cancelled:
                 raise  # terminated; the worker reports it
@@ -216,6 +228,7 @@ NativeSoftTimeLimit.__module__ = SoftTimeLimitExceeded.__module__
 class CeleryEngine(taskmq.App):
     """The engine's side of one Celery app."""
 
+    interrupts_coroutines = False
     overlaps_children = False
     survives_fork_server = False
     hard_limit_grace = 0.5
@@ -300,8 +313,15 @@ class CeleryEngine(taskmq.App):
 
     def add_job(self, name: str) -> None:
         """Register the Celery task of that name with the engine, if it is new."""
-        if name not in self.tasks:
-            self.register(CeleryJob(self._celery_app, name))
+        if name in self.tasks:
+            return
+        kind = CeleryJob
+        task = self._celery_app._tasks.get(name) if self.config.pool == "asyncio" else None
+        if task is not None and is_async_task(task):
+            from .aio.job import AsyncCeleryJob  # loads asyncio
+
+            kind = AsyncCeleryJob
+        self.register(kind(self._celery_app, name))
 
 
 class _Built(NamedTuple):

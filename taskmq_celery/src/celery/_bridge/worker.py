@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import os
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -58,6 +58,7 @@ POOLS = {
     "processes": "processes",
     "eventlet": "eventlet",
     "gevent": "gevent",
+    "asyncio": "asyncio",
     "custom": "threads",
 }
 """The engine's pool for each of Celery's names."""
@@ -302,13 +303,24 @@ class EngineWorker:
 def child_engine(celery_app: Celery, observer: Any) -> App:
     """The engine app of a spawned child. ``observer`` has `WorkerObserver`'s child methods."""
     engine = engine_for(celery_app, pool=PROCESSES)
-    engine.add_hook(_ChildHook(observer))
+    engine.add_hook(_ChildHook(celery_app, observer))
     return engine
 
 
 class _ChildHook(WorkerHook):
-    def __init__(self, observer: WorkerObserver) -> None:
+    def __init__(self, celery_app: Celery, observer: WorkerObserver) -> None:
+        self._celery_app = celery_app
         self._observer = observer
+
+    def lifespan(self, app: App) -> AbstractAsyncContextManager[object] | None:
+        pool = app.config.pool
+        if pool != "asyncio" and not self._celery_app.conf.get("taskmq_lifespan"):
+            return None
+        if pool in LIBRARIES:
+            raise ConfigError(f"taskmq_lifespan cannot run in the {pool} pool: use -P asyncio")
+        from .aio.worker_loop import worker_lifespan  # loads asyncio
+
+        return worker_lifespan(self._celery_app)
 
     def on_child_start(self, app: App) -> None:
         if app.child_index is not None:
@@ -331,9 +343,8 @@ class _Hook(_ChildHook):
     ) -> None:
         self._hostname = hostname
         self._taken = taken
-        self._celery_app = celery_app
         self._engine = engine
-        super().__init__(observer)
+        super().__init__(celery_app, observer)
 
     def on_ready(self, worker: Worker) -> None:
         self._observer.on_ready()

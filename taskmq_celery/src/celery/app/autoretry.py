@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import wraps
-from inspect import iscoroutinefunction
+from inspect import iscoroutine, iscoroutinefunction
 from typing import TYPE_CHECKING, Any
 
 from celery.exceptions import Ignore, Retry
@@ -61,6 +61,10 @@ def add_autoretry_behaviour(task: Task, **options: Any) -> None:
             retry_options.setdefault("max_retries", task.request.get("override_max_retries"))
             raise task.retry(exc=error, **retry_options) from error
 
+    async def finish(coroutine: Any) -> Any:
+        with retrying(dict(retry_kwargs)):
+            return await coroutine
+
     @wraps(original)
     async def run_async(*args: Any, **kwargs: Any) -> Any:
         with retrying(dict(retry_kwargs)):
@@ -69,7 +73,8 @@ def add_autoretry_behaviour(task: Task, **options: Any) -> None:
     @wraps(original)
     def run_sync(*args: Any, **kwargs: Any) -> Any:
         with retrying(dict(retry_kwargs)):
-            return original(*args, **kwargs)
+            returned = original(*args, **kwargs)
+        return finish(returned) if iscoroutine(returned) else returned  # under a plain decorator
 
     run = run_async if iscoroutinefunction(original) else run_sync
     task._orig_run = original  # type: ignore[attr-defined]  # Celery's attribute name

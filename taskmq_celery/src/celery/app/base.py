@@ -23,6 +23,7 @@ from kombu.utils.uuid import uuid
 from celery._bridge.app.configuration import Configured
 from celery._bridge.app.connections import Connected
 from celery._bridge.app.declared import Declared
+from celery._bridge.execution.coroutines import in_thread
 from celery._bridge.publishing.reply_queues import reply_queue_name
 from celery._state import (
     _deregister_app,
@@ -32,6 +33,7 @@ from celery._state import (
     get_current_task,
     get_current_worker_task,
     set_default_app,
+    thread_id,
 )
 from celery.exceptions import AlwaysEagerIgnored
 from celery.local import PromiseProxy, Subscriptable
@@ -42,6 +44,8 @@ from . import builtins  # noqa: F401  # registers the built-in tasks
 from .utils import DEPRECATED, Settings, appstr
 
 if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
     from celery.backends.base import Backend
     from celery.canvas import Signature
     from celery.result import AsyncResult
@@ -142,6 +146,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         self._pool = None
         self._backend: Any = None
         self._is_green_worker = False
+        self._worker_loop: AbstractEventLoop | None = None  # runs a worker's async tasks
         self._backends, self._shared_backend = threading.local(), SimpleNamespace()
         given = {"broker_url": broker, "result_backend": backend, "include": include}
         written = {name: value for name, value in given.items() if value is not None}
@@ -505,6 +510,10 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         """Monitoring events: see `celery.events`."""
         return symbol_by_name(self.events_cls)(app=self)
 
+    async def asend_task(self, name: str, *args: Any, **options: Any) -> AsyncResult:
+        """`send_task` for coroutines: it does not block the event loop."""
+        return await in_thread(self, lambda: self.send_task(name, *args, **options))
+
     @property
     def backend(self) -> Backend:
         """The result backend: see `celery.app.backends`. An assigned backend overrides the
@@ -554,7 +563,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
     @property
     def thread_oid(self) -> str:
         """An id of this app in this process and thread: the name of its ``rpc://`` reply queue."""
-        return reply_queue_name(self.oid, os.getpid(), threading.get_ident())
+        return reply_queue_name(self.oid, os.getpid(), thread_id())
 
     @cached_property
     def log(self) -> Any:

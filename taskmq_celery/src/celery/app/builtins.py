@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from celery._bridge.execution.coroutines import run_coroutine
 from celery._state import connect_on_app_finalize
 
 if TYPE_CHECKING:
@@ -57,7 +58,7 @@ def add_map_task(app: Celery) -> Any:
     @app.task(name="celery.map", shared=False, lazy=False)  # type: ignore[untyped-decorator]
     def xmap(task: Any, it: Any) -> list[Any]:
         function = _task_of(app, task)
-        return [function(item) for item in it]
+        return [run_coroutine(app, function(item)) for item in it]
 
     return xmap
 
@@ -67,7 +68,7 @@ def add_starmap_task(app: Celery) -> Any:
     @app.task(name="celery.starmap", shared=False, lazy=False)  # type: ignore[untyped-decorator]
     def xstarmap(task: Any, it: Any) -> list[Any]:
         function = _task_of(app, task)
-        return [function(*item) for item in it]
+        return [run_coroutine(app, function(*item)) for item in it]
 
     return xstarmap
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterable, Mapping
-from copy import copy
+from contextlib import suppress
+from copy import copy, deepcopy
+from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
@@ -14,13 +16,15 @@ from kombu.utils.uuid import uuid
 
 from celery import states
 from celery._bridge.execution.context import Context
+from celery._bridge.execution.coroutines import current_run, defer_if_on_loop, in_thread
 from celery._bridge.execution.eager import eager_request
 from celery._bridge.execution.retrying import changes_of, raise_from_handled, signature_of
 from celery._state import _task_stack, get_current_app
-from celery.exceptions import MaxRetriesExceededError, Retry
+from celery.exceptions import Ignore, MaxRetriesExceededError, Retry
 from celery.local import Subscriptable, class_property
 from celery.utils.functional import head_from_fun
 from celery.utils.imports import instantiate
+from celery.utils.task_stacks import TaskStack
 from celery.utils.threads import LocalStack
 from taskmq_celery.execution.request_state import PENDING_RETRY
 
@@ -105,7 +109,7 @@ class Task(Subscriptable):
     priority: int | None = None
     resultrepr_maxsize = 1024
 
-    request_stack: LocalStack = LocalStack()
+    request_stack: LocalStack = TaskStack()
     _default_request: Context | None = None
     _exec_options: dict[str, Any] | None = None
     _backend: Any = None
@@ -146,7 +150,7 @@ class Task(Subscriptable):
             cls.acks_late = conf.task_acks_late
         if not was_bound:
             cls.__bound__ = True
-            cls.request_stack = LocalStack()
+            cls.request_stack = TaskStack()
             cls.annotate()
             cls.on_bound(app)
         return app
@@ -268,10 +272,21 @@ class Task(Subscriptable):
     def update_state(
         self, task_id: str | None = None, state: str | None = None, meta: Any = None, **kwargs: Any
     ) -> None:
-        """Store a custom state for the running task."""
-        self.backend.store_result(
-            task_id or self.request.id, meta, state, request=self.request, **kwargs
-        )
+        """Store a custom state for the running task.
+
+        On the loop of the asyncio pool it returns at once. The states are stored in order, before
+        the task's outcome.
+        """
+        task_id, request = task_id or self.request.id, self.request
+        if current_run.get() is not None:
+            with suppress(Exception):  # the task may change it before it is stored
+                meta = deepcopy(meta)
+
+        def store() -> None:
+            self.backend.store_result(task_id, meta, state, request=request, **kwargs)
+
+        if not defer_if_on_loop(store, key=(task_id, state)):
+            store()
 
     def add_trail(self, result: Any) -> Any:
         """Record the result of a task that this task has sent."""
@@ -300,6 +315,14 @@ class Task(Subscriptable):
     def delay(self, *args: Any, **kwargs: Any) -> AsyncResult:
         """Send the task to a worker with these arguments."""
         return self.apply_async(args, kwargs)
+
+    async def adelay(self, /, *args: Any, **kwargs: Any) -> AsyncResult:
+        """`delay` for coroutines: it does not block the event loop."""
+        return await in_thread(self.app, partial(self.delay, *args, **kwargs))
+
+    async def aapply_async(self, *args: Any, **options: Any) -> AsyncResult:
+        """`apply_async` for coroutines: it does not block the event loop."""
+        return await in_thread(self.app, partial(self.apply_async, *args, **options))
 
     def apply_async(
         self,
@@ -486,7 +509,8 @@ class Task(Subscriptable):
         if PENDING_RETRY in vars(request):  # in a worker
             from celery._bridge.execution.outcomes import publish_retry
 
-            publish_retry(self, request, retry)
+            if not defer_if_on_loop(partial(publish_retry, self, request, retry)):
+                publish_retry(self, request, retry)
             vars(request)[PENDING_RETRY].append(retry)  # counts even if the body catches it
         if throw:
             raise retry
@@ -527,6 +551,8 @@ class Task(Subscriptable):
         """Called by `replace` with the replacement, which an override may still change."""
         from celery._bridge.execution.replacing import start_replacement
 
+        if not self.request.is_eager and defer_if_on_loop(partial(start_replacement, self, sig)):
+            raise Ignore("Replaced by new task")  # the deferred call's exception takes its place
         return start_replacement(self, sig)
 
     def add_to_chord(self, sig: Any, lazy: bool = False) -> Any:

@@ -25,7 +25,7 @@ import time
 import traceback
 from collections import namedtuple
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from types import CoroutineType
+from types import CoroutineType, FunctionType, MethodType
 from typing import TYPE_CHECKING, Any
 from warnings import warn
 
@@ -43,7 +43,7 @@ from celery._bridge.execution.batched_results import (
 )
 from celery._bridge.execution.callbacks import call_errbacks as _call_errbacks
 from celery._bridge.execution.callbacks import follow_up, leave_successors
-from celery._bridge.execution.coroutines import run_coroutine
+from celery._bridge.execution.coroutines import Steps, finish_hook, raisable, run_steps
 from celery._bridge.execution.duplicates import successful_requests
 from celery._bridge.execution.log_policies import (
     LOG_FAILURE,
@@ -156,7 +156,8 @@ class TraceInfo:
             einfo = ExceptionInfo((kind, self.retval, trace))
             record_retry(task.backend, req, self.retval, einfo.traceback, store=store_errors)
             with deferring_exit(req):
-                task.on_retry(self.retval.exc, req.id, req.args, req.kwargs, einfo)
+                returned = task.on_retry(self.retval.exc, req.id, req.args, req.kwargs, einfo)
+                finish_hook(task.app, returned)
                 signals.task_retry.send(sender=task, request=req, reason=self.retval, einfo=einfo)
             name = get_task_name(req, task.name)
             info(LOG_RETRY, {"id": req.id, "name": name, "exc": str(self.retval)})
@@ -175,7 +176,7 @@ class TraceInfo:
             if req.get("_children"):
                 _keep_children(task, req)
             with deferring_exit(req):
-                task.on_failure(exc, req.id, req.args, req.kwargs, einfo)
+                finish_hook(task.app, task.on_failure(exc, req.id, req.args, req.kwargs, einfo))
                 signals.task_failure.send(
                     sender=task,
                     task_id=req.id,
@@ -274,6 +275,15 @@ def build_tracer(
     return tracer.trace_task
 
 
+def is_patched(task: Any) -> bool:
+    """Whether a library has wrapped `build_tracer`, or the tracer of this task."""
+    if type(build_tracer) is not FunctionType or build_tracer.__globals__ is not globals():
+        return True
+    tracer = task.__trace__
+    is_ours = type(tracer) is MethodType and type(tracer.__self__) is _Tracer
+    return tracer is not None and not is_ours
+
+
 class _Tracer:
     """The state of one tracer. The task's hooks are looked up once, but its body on every run,
     because libraries replace ``run`` on the instance at any time."""
@@ -298,6 +308,10 @@ class _Tracer:
 
     def trace_task(self, uuid: str, args: Any, kwargs: Any, request: Any = None) -> Any:
         """Run the task once. See `build_tracer`."""
+        return run_steps(self.app, self.steps(uuid, args, kwargs, request))
+
+    def steps(self, uuid: str, args: Any, kwargs: Any, request: Any = None) -> Steps:
+        """`trace_task` as a generator, which yields the coroutine of an ``async def`` body."""
         outcome = returned = runtime = text = None
         try:
             if not hasattr(kwargs, "items"):
@@ -306,7 +320,9 @@ class _Tracer:
             if self.deduplicates and (done := self._done_before(context, uuid)):
                 context.get("_done_before", []).append(done[0])  # stored at settlement
                 return self.result_type(None, None, 0.0, None)
-            outcome, returned, runtime, text = self._run_as_current(context, uuid, args, kwargs)
+            outcome, returned, runtime, text = yield from self._run_as_current(
+                context, uuid, args, kwargs
+            )
         except (MemoryError, Reject):  # raised by hooks and deduplication, not by the task
             raise
         except Exception as exc:
@@ -357,7 +373,7 @@ class _Tracer:
     def _send_successors(self, context: Any, uuid: str, retval: Any) -> None:
         follow_up(self.app, context, retval, uuid)
 
-    def _run_as_current(self, context: Any, uuid: str, args: Any, kwargs: Any) -> Any:
+    def _run_as_current(self, context: Any, uuid: str, args: Any, kwargs: Any) -> Steps:
         """Run the task as the current task, between ``task_prerun`` and ``task_postrun``."""
         task = self.task
         retval = state = None
@@ -371,7 +387,9 @@ class _Tracer:
             if task.track_started and self._stores(context) and not self.eager:
                 fields = {"pid": os.getpid(), "hostname": context.hostname}
                 record(task.backend, "store_result", uuid, fields, STARTED, request=context)
-            outcome, returned, runtime, text = self._run_body(context, uuid, args, kwargs)
+            outcome, returned, runtime, text = yield from self._run_body(
+                context, uuid, args, kwargs
+            )
             state, retval = (outcome.state, outcome.retval) if outcome else (SUCCESS, returned)
             if self.has_after_return and state not in self.ignored:
                 self._call_hook_safely(
@@ -404,19 +422,19 @@ class _Tracer:
                 "Process cleanup failed: %r", exc, exc_info=True
             )
 
-    def _run_body(self, context: Any, uuid: str, args: Any, kwargs: Any) -> Any:
+    def _run_body(self, context: Any, uuid: str, args: Any, kwargs: Any) -> Steps:
         """Run the body and report how it ended: (outcome, returned, runtime, text)."""
         task = self.task
         started = self.monotonic()
         try:
             if self.has_before_start:
-                task.before_start(uuid, args, kwargs)
+                finish_hook(self.app, task.before_start(uuid, args, kwargs))
             # A custom __call__ that delegates to Task.__call__ continues this run.
             context._protected = not self.has_call
             body = task if self.has_call else task.run
             retval = body(*args, **kwargs)
             if type(retval) is CoroutineType:
-                retval = run_coroutine(self.app, retval)
+                retval = yield retval
             runtime = self.monotonic() - started
             check = context.get("_check_result")
             encoded = None if check is None else check(retval)
@@ -474,7 +492,7 @@ class _Tracer:
     def _on_error(self, context: Any, state: str, exc: BaseException) -> Any:
         leave_successors(context)
         if self.propagate:
-            raise exc
+            raise raisable(exc)
         outcome = self.outcome_type(state, exc)
         failed = state == FAILURE
         einfo = outcome.handle_error_state(
@@ -512,7 +530,7 @@ class _Tracer:
         eager mode."""
         try:
             with deferring_exit(context):
-                getattr(self.task, hook)(*args)
+                finish_hook(self.app, getattr(self.task, hook)(*args))
         except (MemoryError, Reject):
             raise
         except Exception as exc:

@@ -13,6 +13,7 @@ from importlib import import_module
 from typing import Any
 
 from celery import signals
+from celery._bridge.execution.coroutines import is_async_task
 from celery.app import trace
 from celery.platforms import (
     EX_FAILURE,
@@ -227,7 +228,7 @@ class Worker(WorkController):
         for setting, reason in unused_settings(self.app.conf).items():
             if not (has_children and setting in PREFORK_ONLY):
                 logger.info("Setting %s: %s", setting, reason)
-        if not self.interrupts_tasks:
+        if not self.interrupts_tasks or self.pool_cls.engine_pool == "asyncio":
             self._warn_of_limits()
 
     def _warn_of_limits(self) -> None:
@@ -236,6 +237,7 @@ class Worker(WorkController):
             for name, task in sorted(self.app.tasks.items())
             if (task.time_limit or task.soft_time_limit or self.time_limit or self.soft_time_limit)
             and not name.startswith("celery.")
+            and not (self.interrupts_tasks and is_async_task(task))
         ]
         if names:
             logger.warning(NO_LIMITS, self.pool_cls.name, ", ".join(names))

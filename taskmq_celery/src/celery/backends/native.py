@@ -112,6 +112,9 @@ class NativeBackend(StoreChords):
         metas = {task_id: self.decode_result(payload) for task_id, payload in stored.items()}
         return found | {k: meta for k, meta in metas.items() if meta["status"] in self.READY_STATES}
 
+    def read_finished(self, task_ids: list[str], *, in_engine: bool) -> dict[str, dict[str, Any]]:
+        return self._finished(task_ids)
+
     def _watch(
         self,
         task_ids: Iterable[str],

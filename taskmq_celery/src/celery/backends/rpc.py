@@ -227,6 +227,11 @@ class RPCBackend(NativeBackend):
             found[task_id] = {**found.get(task_id, {}), **self.meta_from_decoded(dict(reply))}
         return found
 
+    def read_finished(self, task_ids: list[str], *, in_engine: bool) -> dict[str, Meta]:
+        if self._wire.tasks:
+            self._inbox.fetch()
+        return self._finished(task_ids)
+
     def _watch(
         self,
         task_ids: Iterable[str],

@@ -24,6 +24,7 @@ class EngineWaits:
 
     app: Celery
     asks_engine = False
+    supports_native_join: bool
     get_many: Callable[..., Iterator[Any]]
     READY_STATES: frozenset[str]
     get_task_meta: Callable[..., dict[str, Any]]
@@ -46,6 +47,14 @@ class EngineWaits:
             return found | dict(self.get_many(task_ids, interval=0, max_iterations=1))
         meta = self.get_task_meta(task_ids[0])
         return {task_ids[0]: meta} if meta["status"] in self.READY_STATES else found
+
+    def read_finished(self, task_ids: list[str], *, in_engine: bool) -> dict[str, dict[str, Any]]:
+        """The records of the tasks that have finished. It does not wait for the others."""
+        found = fallback.ended_among(self.app, task_ids) if in_engine and self.asks_engine else {}
+        if self.supports_native_join and len(task_ids) > 1:
+            return found | dict(self.get_many(task_ids, interval=0, max_iterations=1))
+        metas = {task_id: self.get_task_meta(task_id) for task_id in task_ids}
+        return found | {k: meta for k, meta in metas.items() if meta["status"] in self.READY_STATES}
 
     def _poll_both(
         self,

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from kombu.utils.functional import maybe_list, reprcall
 from kombu.utils.uuid import uuid
 
+from celery._bridge.execution.coroutines import in_thread
 from celery._state import current_app
 from taskmq_celery.graph import ids_of
 
@@ -160,6 +161,14 @@ class Signature(dict[str, Any]):
     def delay(self, *partial_args: Any, **partial_kwargs: Any) -> Any:
         """`apply_async` with these arguments."""
         return self.apply_async(partial_args, partial_kwargs)
+
+    async def adelay(self, /, *partial_args: Any, **partial_kwargs: Any) -> Any:
+        """`delay` for coroutines: it does not block the event loop."""
+        return await in_thread(self.app, partial(self.delay, *partial_args, **partial_kwargs))
+
+    async def aapply_async(self, *args: Any, **options: Any) -> Any:
+        """`apply_async` for coroutines: it does not block the event loop."""
+        return await in_thread(self.app, partial(self.apply_async, *args, **options))
 
     def apply(self, args: Any = None, kwargs: Any = None, **options: Any) -> Any:
         """Run the task eagerly, and return an `EagerResult`."""

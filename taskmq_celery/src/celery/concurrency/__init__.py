@@ -20,6 +20,7 @@ ALIASES = {
 # Absent if the application has blocked it.
 if sys.modules.get("concurrent.futures", ...) is not None:
     ALIASES["threads"] = "celery.concurrency.thread:TaskPool"
+    ALIASES["asyncio"] = "celery.concurrency.asyncio:TaskPool"
 
 CUSTOM = "custom"
 """The pool name that selects the class in ``CELERY_CUSTOM_WORKER_POOL``."""

@@ -6,9 +6,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import celery.result as surface  # applications patch names in it
+from celery._bridge.execution.coroutines import current_run
 from celery._state import _set_task_join_will_block, _task_join_will_block
 
-__all__ = ("allow_join_result", "assert_will_not_block", "denied_join_result")
+__all__ = ("allow_join_result", "assert_may_await", "assert_will_not_block", "denied_join_result")
 
 E_WOULDBLOCK = """\
 Never call result.get() within a task!
@@ -21,6 +22,12 @@ def assert_will_not_block() -> None:
     """Raise ``RuntimeError`` if this thread is running a task."""
     if surface.task_join_will_block():
         raise RuntimeError(E_WOULDBLOCK)
+
+
+def assert_may_await() -> None:
+    """`assert_will_not_block` for ``aget``, which does not block a worker's asyncio pool."""
+    if current_run.get() is None:
+        assert_will_not_block()
 
 
 @contextmanager

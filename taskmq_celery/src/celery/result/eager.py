@@ -83,6 +83,12 @@ class EagerResult(AsyncResult):
 
     wait = get  # type: ignore[assignment]  # Celery's signature
 
+    async def aget(
+        self, timeout: float | None = None, propagate: bool = True, *args: Any, **kwargs: Any
+    ) -> Any:
+        """`get` for coroutines. It never waits."""
+        return self.get(propagate=propagate, disable_sync_subtasks=False)
+
     def forget(self) -> None:
         """Do nothing: the result is not stored."""
 

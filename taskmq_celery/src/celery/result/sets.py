@@ -15,7 +15,7 @@ from celery._bridge.results.retries import waiting
 from celery._state import current_app
 from celery.exceptions import ImproperlyConfigured, TimeoutError
 
-from .blocking import assert_will_not_block
+from .blocking import assert_may_await, assert_will_not_block
 from .bulk import read_together
 from .relatives import ResultBase, leaves
 
@@ -199,6 +199,25 @@ class ResultSet(ResultBase):
             disable_sync_subtasks=disable_sync_subtasks,
             on_interval=on_interval,
         )
+
+    async def aget(
+        self,
+        timeout: float | None = None,
+        propagate: bool = True,
+        interval: float = 0.5,
+        *,
+        disable_sync_subtasks: bool = True,
+    ) -> list[Any]:
+        """`get` for coroutines; see `AsyncResult.aget`. The first error is raised at once."""
+        from .watcher import wait_for_results  # loads asyncio
+
+        if disable_sync_subtasks:
+            assert_may_await()
+        members = [each for each in leaves(self) if not each.ignored]
+        await wait_for_results(members, members if propagate else (), timeout, interval)
+        return [
+            await each.aget(propagate=False, disable_sync_subtasks=False) for each in self.results
+        ]
 
     def join(
         self,

@@ -19,7 +19,7 @@ from celery.exceptions import TimeoutError
 from celery.local import Subscriptable
 from celery.utils.time import maybe_iso8601
 
-from .blocking import assert_will_not_block
+from .blocking import assert_may_await, assert_will_not_block
 from .bulk import asks_engine, read_together
 from .relatives import Relatives, ResultBase, leaves
 
@@ -158,6 +158,31 @@ class AsyncResult(Relatives, Subscriptable):
                 raise
 
     wait = get
+
+    async def aget(
+        self,
+        timeout: float | None = None,
+        propagate: bool = True,
+        interval: float = 0.5,
+        *,
+        follow_parents: bool = True,
+        disable_sync_subtasks: bool = True,
+    ) -> Any:
+        """`get` for coroutines. One thread waits for all of them, and waits out an outage.
+
+        The backend is read at least every ``interval`` seconds. Tasks of the asyncio pool may call
+        it. Cancelling it does not revoke the task.
+        """
+        from .watcher import wait_for_results  # loads asyncio
+
+        if self.ignored:
+            return None
+        if disable_sync_subtasks:
+            assert_may_await()
+        parents = reversed(list(self._parents())) if follow_parents and propagate else ()
+        fail_on = [leaf for each in parents for leaf in leaves(each)]
+        await wait_for_results([self], fail_on, timeout, interval)
+        return self.maybe_throw(propagate=propagate)
 
     def _is_engine_check_due(self) -> bool:
         """Whether the engine is to be consulted now."""

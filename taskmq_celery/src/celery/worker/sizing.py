@@ -11,14 +11,17 @@ from taskmq_celery.configuration.engine_config import slots
 __all__ = ("resolve_concurrency",)
 
 AUTO = "worker_concurrency='auto'"
+ASYNCIO_SLOTS = 100
 
 
 def resolve_concurrency(setting: Any, pool: type[BasePool]) -> tuple[int, str]:
     """Return the pool size and a log line, which may be empty.
 
     With ``"auto"``, the prefork pool gets one process for each usable CPU, capped by the
-    container's quota. Other pools ignore the quota.
+    container's quota. Other pools ignore the quota, and the asyncio pool ignores the CPUs.
     """
+    if pool.engine_pool == "asyncio" and (not setting or is_auto_concurrency(setting)):
+        return ASYNCIO_SLOTS, ""
     if not is_auto_concurrency(setting):
         return slots(setting), ""
     name = pool.name or pool.__module__.rpartition(".")[2]

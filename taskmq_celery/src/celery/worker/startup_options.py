@@ -100,7 +100,8 @@ class StartupOptions:
         self.concurrency, self.sizing = resolve_concurrency(setting, self.pool_cls)
         self.max_concurrency, self.min_concurrency = self.concurrency, self.concurrency
         self.autoscaler_cls = either("worker_autoscaler", autoscaler_cls)
-        self.autoscale = _kw.get("autoscale") if self.interrupts_tasks else None
+        is_resizable = self.interrupts_tasks and self.pool_cls.engine_pool != "asyncio"
+        self.autoscale = _kw.get("autoscale") if is_resizable else None
         if self.autoscale:
             upper, lower = map(int, self.autoscale)
             self.max_concurrency, self.min_concurrency = upper, max(1, lower)

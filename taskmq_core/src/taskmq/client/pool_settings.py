@@ -25,6 +25,11 @@ class PoolSettings:
     """The event loop of the web application that is running in this process, if any. Eager mode and
     the asyncio pool run ``async def`` tasks on it, so that they can share its connections."""
 
+    interrupts_coroutines = True
+    """Whether the asyncio pool cancels a task at its ``timeout``, on any revocation and when its
+    lease is lost. If not, tasks enforce their own limits. They are cancelled only by ``terminate``,
+    a shutdown and `kills_jobs_without_lease`, and the ``CancelledError`` holds the cause."""
+
     child_index: int | None = None
     """In a child of the processes pool: its slot, counted from 0."""
     send_to_worker: Callable[[bytes], None] | None = None

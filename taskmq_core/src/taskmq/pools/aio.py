@@ -136,6 +136,10 @@ class AsyncioPool(InProcess):
         ended.wait(CLEANUP_TIMEOUT + 0.1)  # time out if a task blocks the event loop
         return list(released)  # jobs that stop later are redelivered when their leases expire
 
+    def terminate(self, job_id: str) -> None:
+        """Cancel a job's coroutine. A thread cannot be interrupted."""
+        self._call_soon(partial(self._terminate, job_id))
+
     def stop(self, timeout: float) -> bool:
         if self._loop is None:
             return True
@@ -286,6 +290,10 @@ class AsyncioPool(InProcess):
             self._fill()
         if self._stopping:
             self._stop()
+
+    def _terminate(self, job_id: str) -> None:
+        for canceller in self._cancellers.values():
+            canceller.terminate(job_id)
 
     def _abort(
         self,

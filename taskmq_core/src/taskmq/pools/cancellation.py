@@ -79,7 +79,22 @@ class CoroutineCanceller:
         self.released = released
         self._cancel(ReleaseInPlace("the worker is stopping"))
 
+    def terminate(self, job_id: str) -> None:
+        """Cancel the coroutine if it belongs to this job."""
+        if self._context is not None and self._context.id == job_id:
+            self._cancel(JobCancelled(f"job {job_id} was cancelled"))
+
+    def _terminate_if_lost(self, context: CoroutineContext) -> None:
+        if context.lease_lost:
+            call_soon(self._loop, partial(self.terminate, context.id))
+
     def _arm(self, task: asyncio.Task[None], context: CoroutineContext) -> None:
+        if not context.app.interrupts_coroutines:
+            if context.app.kills_jobs_without_lease:
+                context.on_cancel = partial(self._terminate_if_lost, context)
+            if self._cause is not None:
+                task.cancel(self._cause)
+            return
         limit = context.envelope.timeout
         if limit is not None:
             cause = SoftTimeLimit(f"timeout of {limit:g} s is over")
@@ -97,7 +112,7 @@ class CoroutineCanceller:
             return  # a revocation overrides other causes, and is delivered only once
         self._cause = cause
         if self._context is not None and self.task is not None:
-            self.task.cancel()
+            self.task.cancel(None if self._context.app.interrupts_coroutines else cause)
 
 
 def call_soon(loop: asyncio.AbstractEventLoop, call: Callable[[], None]) -> None:

@@ -10,9 +10,11 @@ __all__ = ["HelperThreads"]
 
 
 class HelperThreads:
-    """Daemon threads, started on demand and reused. Only one thread may submit work."""
+    """Up to ``limit`` daemon threads, started on demand and reused. Only one thread may submit
+    work."""
 
-    def __init__(self) -> None:
+    def __init__(self, limit: int | None = None) -> None:
+        self._limit = limit
         self.busy = 0
         """The number of unfinished calls. The owner decrements it."""
         self._count = 0
@@ -21,7 +23,7 @@ class HelperThreads:
     def run(self, work: Callable[[], None]) -> None:
         self.busy += 1
         self._queue.put(work)
-        if self.busy > self._count:
+        if self.busy > self._count and self._count != self._limit:
             self._count += 1
             name = f"taskmq-side-{self._count}"
             threading.Thread(target=self._run_thread, name=name, daemon=True).start()

@@ -137,7 +137,7 @@ class Session:
             clock=app.clock,
             running=self._running,
             recall=inbox.recall,
-            terminate=self.pool.terminate if _controls_slots(self.pool) else None,
+            terminate=self.pool.terminate if _terminates_jobs(app, self.pool) else None,
             publish=None if self.pool.has_children else self._lease_helper.publish,
         )
         self._history = history = _history_of(app, config)
@@ -502,6 +502,11 @@ def _relay_of(app: App) -> Relay | None:
 def _controls_slots(pool: Pool) -> bool:
     """Whether the pool can end a running job and change its size."""
     return pool.has_children or isinstance(pool, GreenPool)
+
+
+def _terminates_jobs(app: App, pool: Pool) -> bool:
+    """Whether ``terminate`` does more in this pool than a plain revocation."""
+    return _controls_slots(pool) or (pool.runs_coroutines and not app.interrupts_coroutines)
 
 
 def check_pool_supports_tasks(app: App, pool: Pool, config: Config) -> None:

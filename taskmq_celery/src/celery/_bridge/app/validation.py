@@ -40,16 +40,24 @@ def pydantic_wrapper(
     """
     models = _Models(app, task_fun, task_name, strict, context, dump_kwargs)
 
-    @functools.wraps(task_fun)
-    def wrapper(*args: Any, **kwargs: Any) -> Any:
+    def call_validated(args: Any, kwargs: dict[str, Any]) -> Any:
         call = models.signature.bind(*args, **kwargs)
         for name, value in call.arguments.items():
             model = models.of_parameter(name, value)
             if model is not None:
                 call.arguments[name] = models.validated(model, value)
-        return models.dumped_result(task_fun(*call.args, **call.kwargs))
+        return task_fun(*call.args, **call.kwargs)
 
-    wrapper.__models__ = models  # type: ignore[attr-defined]  # for `dump_arguments`
+    @functools.wraps(task_fun)
+    def sync_wrapper(*args: Any, **kwargs: Any) -> Any:
+        return models.dumped_result(call_validated(args, kwargs))
+
+    @functools.wraps(task_fun)
+    async def async_wrapper(*args: Any, **kwargs: Any) -> Any:
+        return models.dumped_result(await call_validated(args, kwargs))
+
+    wrapper = async_wrapper if inspect.iscoroutinefunction(task_fun) else sync_wrapper
+    vars(wrapper)["__models__"] = models  # for `dump_arguments`
     return wrapper
 
 

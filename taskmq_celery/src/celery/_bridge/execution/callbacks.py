@@ -13,6 +13,7 @@ from kombu.utils.uuid import uuid
 
 from celery import canvas, states
 from celery._bridge.execution.context import Context
+from celery._bridge.execution.coroutines import run_coroutine
 from celery._bridge.execution.outages import requeue_on_outage
 from celery._bridge.execution.outcomes import continue_canvas, is_from_message
 from celery._bridge.publishing.hooks import publish_hook
@@ -138,7 +139,7 @@ def call_errbacks(app: Celery, request: Any, exc: BaseException, traceback: str)
         task = None if is_canvas(errback) else app.tasks.get(errback.task)
         if task is not None and takes_new_style(task.run, errback.args, errback.kwargs, errback):
             try:
-                errback(request, exc, traceback)
+                run_coroutine(app, errback(request, exc, traceback))
             except Exception:
                 logger.exception("Error callback %s of task %s failed", errback.task, request.id)
         else:

@@ -1,7 +1,7 @@
 """Run one engine job as a Celery task, and return its outcome to the engine.
 
-`run_job` is the engine's task for every Celery task. It runs the body through Celery's tracer, and
-converts the outcome to the engine's terms:
+`job_steps` is the engine's task for every Celery task. It runs the body through Celery's tracer,
+and converts the outcome to the engine's terms:
 
 | Celery | engine |
 |---|---|
@@ -29,6 +29,7 @@ from kombu.exceptions import EncodeError
 
 from celery._bridge.engine import job_named
 from celery._bridge.execution.callbacks import call_errbacks_of
+from celery._bridge.execution.coroutines import Steps, current_run, raisable
 from celery._bridge.execution.replacing import member_graph
 from celery._bridge.publishing.route import as_messages
 from celery._bridge.publishing.stored_messages import next_attempt
@@ -78,7 +79,7 @@ from .successors import Successors
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ["MEMBER_TASK", "call_unreached", "run_job", "run_member"]
+__all__ = ["MEMBER_TASK", "call_unreached", "job_steps", "run_member"]
 
 logger = logging.getLogger("celery.worker.request")
 
@@ -90,19 +91,23 @@ REQUEST = "celery.worker.request:Request"
 """The default of ``Task.Request``."""
 
 
-def run_job(
+def job_steps(
     celery_task: Any,
     ctx: TaskContext,
     args: Iterable[Any],
     kwargs: dict[str, Any],
     exits: list[SystemExit],
-) -> Any:
+    *,
+    is_suspendable: bool,
+) -> Steps:
     """Run ``celery_task`` for one delivery; return its value or raise what the engine acts upon.
 
-    A ``SystemExit`` that comes after the outcome is decided is added to ``exits``.
+    A ``SystemExit`` that comes after the outcome is decided is added to ``exits``. With
+    ``is_suspendable``, the coroutine of an async body is yielded; the tracer must be unpatched.
     """
     trace = celery_task.__trace__ or _tracer(celery_task, ctx.worker)
-    if (call_in_pool := celery_task.app._pool_callers.get(ctx.worker)) is not None:
+    call_in_pool = celery_task.app._pool_callers.get(ctx.worker)
+    if call_in_pool is not None and not is_suspendable:
         trace = partial(call_in_pool, trace)
     request = request_dict(celery_task.app.conf, ctx.envelope, ctx.delivery, ctx.worker)
     if BODY in ctx.envelope.headers:
@@ -136,7 +141,10 @@ def run_job(
     if sends_events:
         eventer.emit("task-started", uuid=request["id"])
     try:
-        traced = trace(request["id"], list(args), kwargs, request)
+        if is_suspendable:
+            traced = yield from trace.__self__.steps(request["id"], list(args), kwargs, request)
+        else:
+            traced = trace(request["id"], list(args), kwargs, request)
     except Reject as reject:  # raised by a hook, or by deduplication
         raise _rejection(ctx, reject) from reject
     if ctx.envelope.timeout and _reached_soft_limit(ctx, traced):
@@ -161,7 +169,7 @@ def run_job(
         return _retry(ctx, celery_task, request[PENDING_RETRY][-1])
     if outcome is None:
         if traced.runtime is None:  # an error outside the task body
-            raise _exception_in(traced.retval)
+            raise raisable(_exception_in(traced.retval))
         children = [result.as_tuple() for result in additions.trail]
         encoded = encoder.encode(done[0] if done else traced.retval, children)
         return _extended(
@@ -174,7 +182,7 @@ def run_job(
         if graph is None:
             return Replacement((), NO_JOB_ID)
         return _replacement(ctx, celery_task, graph)
-    raise outcome.retval
+    raise raisable(outcome.retval)
 
 
 def _result_slot(ctx: TaskContext, *, is_observed: bool) -> ResultSlot | None:
@@ -188,9 +196,9 @@ def _result_slot(ctx: TaskContext, *, is_observed: bool) -> ResultSlot | None:
 
 
 def _reached_soft_limit(ctx: TaskContext, traced: Any) -> bool:
-    """Whether a task in a green pool reached its soft limit. The process pool reports that itself,
-    and other pools have no limits."""
-    if ctx.app.config.pool not in ("eventlet", "gevent"):
+    """Whether a greenlet or a coroutine reached its soft limit. The process pool reports that
+    itself, and threads have no limits."""
+    if ctx.app.config.pool not in ("eventlet", "gevent") and current_run.get() is None:
         return False
     error = getattr(traced.info, "retval", None)
     return isinstance(error, SoftTimeLimitExceeded) or (ctx.remaining() or 0.0) <= TIMER_SLACK

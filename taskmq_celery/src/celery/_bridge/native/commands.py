@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 __all__ = ["is_native_app", "run_celery_app", "run_native_app"]
 
-POOLS = {"processes": "prefork", "threads": "threads", "solo": "solo"}
+POOLS = {"processes": "prefork", "threads": "threads", "solo": "solo", "asyncio": "asyncio"}
 CELERY_FLAGS = {
     "concurrency": "--concurrency",
     "name": "--hostname",

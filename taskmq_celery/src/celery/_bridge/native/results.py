@@ -84,13 +84,20 @@ class CeleryResult(Result[Any]):
         try:
             self.async_result.get(timeout, propagate=False, disable_sync_subtasks=False)
         except exceptions.TimeoutError as error:
-            if error.__cause__ is not None:  # an outage
-                raise unreachable(self.id, timeout, error.__cause__) from error
-            raise timed_out(self.record, timeout) from None
+            raise self._timeout_error(error, timeout) from error.__cause__
         return self.record
 
     async def _afinished(self, timeout: float | None) -> JobRecord:
-        return await in_thread(self.wait_for_record, timeout)
+        try:
+            await self.async_result.aget(timeout, propagate=False, disable_sync_subtasks=False)
+        except exceptions.TimeoutError as error:
+            raise await in_thread(self._timeout_error, error, timeout) from error.__cause__
+        return await in_thread(lambda: self.record)
+
+    def _timeout_error(self, error: Exception, timeout: float | None) -> Exception:
+        if error.__cause__ is not None:  # an outage
+            return unreachable(self.id, timeout, error.__cause__)
+        return timed_out(self.record, timeout)
 
     def value_of(self, record: JobRecord) -> Any:
         if record.state is not JobState.SUCCEEDED:

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from typing import Any
 
 from celery import exceptions
-from celery._bridge.execution.coroutines import run_coroutine
+from celery._bridge.execution.coroutines import run_body
 from taskmq import ConfigError, JobState, Task
 from taskmq.call import Extension, Replacement
 from taskmq.context import active_context
@@ -98,7 +98,7 @@ class NativeRun:
         else:
             result = task.body(*args, **kwargs)
         if task.is_async:
-            result = run_coroutine(self._celery_task.app, result)
+            result = run_body(self._celery_task.app, result)
         if type(result) in LAZY_TYPES:
             refuse_unstarted(result, task.function)
         return result

@@ -20,7 +20,7 @@ from kombu.utils.functional import retry_over_time
 from celery import exceptions
 from taskmq.errors import TransportUnavailable
 
-__all__ = ["is_waiting", "limited_pause", "retried", "waiting"]
+__all__ = ["is_outage", "is_waiting", "limited_pause", "retried", "waiting"]
 
 logger = logging.getLogger("celery.backends.base")
 
@@ -45,6 +45,14 @@ def waiting(backend: Any, timeout: float | None) -> Iterator[Callable[[], float 
         yield lambda: None if timeout is None else max(0.0, deadline - time.monotonic())
     finally:
         _wait.reset(token)
+
+
+def is_outage(backend: Any, error: BaseException) -> bool:
+    """Whether a read failed because the backend's server or the store is unavailable."""
+    lost = TransportUnavailable, OperationalError, OSError, exceptions.BackendGetMetaError
+    if isinstance(error, (*lost, *getattr(backend, "connection_errors", ()))):
+        return True
+    return bool(backend.exception_safe_to_retry(error))
 
 
 def is_waiting() -> bool:

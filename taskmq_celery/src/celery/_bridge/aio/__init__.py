@@ -1,0 +1,1 @@
+"""Celery tasks and calls on an event loop. Import these modules lazily: they load asyncio."""

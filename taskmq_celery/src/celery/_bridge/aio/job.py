@@ -1,0 +1,89 @@
+"""The engine's side of an ``async def`` Celery task in the asyncio pool."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import Callable
+from functools import cached_property, partial, wraps
+from typing import TYPE_CHECKING, Any
+
+from celery._bridge.engine import CeleryJob
+from celery._bridge.execution.coroutines import Steps, current_run, run_body, run_steps
+from celery.app import trace
+from taskmq import JobState, TaskContext, current_task, errors
+from taskmq.execution.outcomes import Killed
+
+from .task_run import TaskRun
+from .worker_loop import threads_of
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
+__all__ = ["AsyncCeleryJob"]
+
+BLOCKING_RUN = "_waits_for_body"
+
+
+class AsyncCeleryJob(CeleryJob):
+    """Awaits a `TaskRun`. Reports that write to the backend are made in the run's threads."""
+
+    def __init__(self, app: Celery, name: str) -> None:
+        super().__init__(app, name)
+        self._checked: tuple[Any, bool] = None, False
+
+    @cached_property
+    def hooks(self) -> frozenset[str]:
+        return frozenset()  # the engine would call them on the loop
+
+    async def run(self, /, *args: Any, **kwargs: Any) -> Any:
+        ctx = current_task()
+        shared, dedicated = threads_of(asyncio.get_running_loop())
+        run = TaskRun(ctx, shared)
+        if self._needs_thread():
+            steps = self._reporting_steps(ctx, args, kwargs, is_suspendable=False)
+            run.start_blocking(partial(run_steps, self._celery_app, steps), dedicated)
+        else:
+            run.start(self._reporting_steps(ctx, args, kwargs, is_suspendable=True))
+        return await run.result()
+
+    def _reporting_steps(
+        self, ctx: TaskContext, args: Any, kwargs: dict[str, Any], *, is_suspendable: bool
+    ) -> Steps:
+        try:
+            return (yield from self.steps(ctx, args, kwargs, is_suspendable=is_suspendable))
+        except (Killed, errors.JobCancelled) as error:
+            cause = error.cause if isinstance(error, Killed) else error
+            if isinstance(cause, errors.HardTimeLimit):
+                self.on_failure(ctx, cause)
+            elif isinstance(cause, errors.JobCancelled) and not ctx.lease_lost:
+                self.after_return(ctx, JobState.REVOKED)
+            raise
+
+    def _needs_thread(self) -> bool:
+        """Whether synchronous code wraps the body, and so must wait for it in a thread: a
+        ``__call__``, a decorator, or a library that has patched the tracer."""
+        task = self._celery_app._tasks[self.name]
+        if self._checked[0] is not task:
+            has_call = trace.task_has_custom(task, "__call__")
+            is_direct = inspect.iscoroutinefunction(task.__call__ if has_call else task.run)
+            self._checked = task, trace.is_patched(task) or not is_direct
+            is_wrapped = self._checked[1] and not (has_call and is_direct)
+            if is_wrapped and not hasattr(task.run, BLOCKING_RUN):
+                task.run = _waiting_for_body(self._celery_app, task.run)
+        return self._checked[1]
+
+
+def _waiting_for_body(app: Celery, run: Callable[..., Any]) -> Callable[..., Any]:
+    """Make ``run`` return the body's result instead of its coroutine when the pool calls it, so
+    that the ``with`` and ``except`` blocks of its wrappers apply to the body."""
+
+    @wraps(run)
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
+        returned, pool_run = run(*args, **kwargs), current_run.get()
+        if pool_run is None or not pool_run.holds_this_thread():
+            return returned
+        return run_body(app, returned) if inspect.iscoroutine(returned) else returned
+
+    vars(wrapper)[BLOCKING_RUN] = True
+    return wrapper
