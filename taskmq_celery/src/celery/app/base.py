@@ -510,7 +510,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         """Monitoring events: see `celery.events`."""
         return symbol_by_name(self.events_cls)(app=self)
 
-    async def asend_task(self, name: str, *args: Any, **options: Any) -> AsyncResult:
+    async def asend_task(self, name: str, *args: Any, **options: Any) -> Any:
         """`send_task` for coroutines: it does not block the event loop."""
         return await in_thread(self, lambda: self.send_task(name, *args, **options))
 

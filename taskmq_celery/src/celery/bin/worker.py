@@ -34,7 +34,7 @@ class WorkersPool(Choice):
     name = "pool"
 
     def __init__(self) -> None:
-        super().__init__(concurrency.get_available_pool_names())
+        super().__init__((*concurrency.get_available_pool_names(), *concurrency.ADDED_POOLS))
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         if isinstance(value, type):

@@ -20,7 +20,9 @@ ALIASES = {
 # Absent if the application has blocked it.
 if sys.modules.get("concurrent.futures", ...) is not None:
     ALIASES["threads"] = "celery.concurrency.thread:TaskPool"
-    ALIASES["asyncio"] = "celery.concurrency.asyncio:TaskPool"
+
+ADDED_POOLS = {"asyncio": "celery.concurrency.asyncio:TaskPool"}
+"""The pools that Celery does not have."""
 
 CUSTOM = "custom"
 """The pool name that selects the class in ``CELERY_CUSTOM_WORKER_POOL``."""
@@ -30,9 +32,9 @@ def get_implementation(cls: Any) -> Any:
     """Resolve a pool name, a ``module:Class`` path or a class."""
     if cls == CUSTOM:
         cls = os.environ.get("CELERY_CUSTOM_WORKER_POOL") or cls
-    return symbol_by_name(cls, ALIASES)
+    return symbol_by_name(cls, {**ADDED_POOLS, **ALIASES})
 
 
 def get_available_pool_names() -> tuple[str, ...]:
-    """The names that ``-P`` takes."""
+    """The names of Celery's pools. ``-P`` also takes `ADDED_POOLS`."""
     return (*ALIASES, CUSTOM)

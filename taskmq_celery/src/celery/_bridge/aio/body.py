@@ -118,7 +118,7 @@ class Body:
 def _as_failure(error: BaseException) -> BaseException:
     """Convert a cancellation to an ``Exception``, which the tracer records as a failure."""
     cause = error
-    while len(grouped := getattr(cause, "exceptions", ())) == 1:  # from a task group
+    while len(grouped := list(getattr(cause, "exceptions", ()))) == 1:  # from a task group
         cause = grouped[0]
     if isinstance(cause, SoftLimit):
         failure: BaseException = SoftTimeLimitExceeded()
