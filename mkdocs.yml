@@ -34,6 +34,7 @@ nav:
       - celery/cloud-brokers.md
       - celery/canvas.md
       - celery/redis.md
+      - celery/redis-cluster.md
       - celery/results.md
       - celery/settings.md
       - celery/worker.md

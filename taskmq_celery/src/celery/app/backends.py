@@ -16,6 +16,7 @@ from kombu.utils.imports import symbol_by_name
 from celery._bridge.app.configured import properly_configured
 from celery._state import current_app
 from celery.exceptions import ImproperlyConfigured
+from taskmq_celery.configuration.cluster_urls import is_cluster
 from taskmq_celery.configuration.engine_config import is_native, is_wanted
 
 if TYPE_CHECKING:
@@ -49,6 +50,7 @@ BACKEND_ALIASES: dict[str, str] = {
     "gs": "celery.backends.gcs:GCSBackend",
     "mongodb": "celery.backends.mongodb:MongoBackend",
     "redis": "celery.backends.redis:RedisBackend",
+    "rediscluster": "celery.backends.redis_cluster:RedisClusterBackend",
     "rediss": "celery.backends.redis:RedisBackend",
     "rpc": "celery.backends.rpc:RPCBackend",
     "s3": "celery.backends.s3:S3Backend",
@@ -89,6 +91,8 @@ def by_url(backend: Any = None, loader: BaseLoader | None = None) -> tuple[Any, 
     url = None
     if isinstance(backend, str) and "://" in backend:
         url = backend
+        if is_cluster(url):
+            return by_name("rediscluster", loader), url
         scheme, _, rest = url.partition("://")
         backend, plus, inner = scheme.partition("+")
         if plus:

@@ -11,6 +11,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from celery import bootsteps, signals
+from celery._bridge.app.cluster_discovery import discover_clusters
 from celery._bridge.control.inspection import Inspection
 from celery._bridge.worker import EngineWorker, WorkerReport
 from celery.concurrency.custom import pool_caller
@@ -95,6 +96,7 @@ class WorkController(StartupOptions):
         self.on_before_init(**kwargs)
         self.setup_defaults(**kwargs)
         self.on_after_init(**kwargs)
+        discover_clusters(self.app)
         self.setup_instance(**self.prepare_args(**kwargs))
 
     # -- for subclasses ----------------------------------------------------------------------

@@ -9,9 +9,10 @@ from urllib.parse import parse_qsl, quote, unquote, urlencode
 from weakref import WeakValueDictionary
 
 from taskmq import ConfigError
-from taskmq.support.urls import without_passwords
+from taskmq.support.urls import CLUSTER_SCHEMES, normalized, without_passwords
 from taskmq_celery.wire.mode import DATABASE_SCHEMES, first_url
 
+from .cluster_urls import is_cluster, split_nodes
 from .local_store import local_store
 
 __all__ = [
@@ -48,7 +49,12 @@ STORES = {
 BROKERS = {"amqp": "amqp", "pyamqp": "amqp", "librabbitmq": "amqp", "amqps": "amqps"}
 """Brokers that only deliver. Their jobs are stored elsewhere (``?state=sqlite:///…``)."""
 
-RENAMED = {"virtual_host": "db", "health_check_interval": None, "socket_timeout": "timeout"}
+RENAMED = {
+    "virtual_host": "db",
+    "socket_connect_timeout": "connect_timeout",
+    "health_check_interval": None,
+    "socket_timeout": "timeout",
+}
 """Options that kombu reads from a Redis URL, and the engine's name for them, if it has one."""
 
 CERTIFICATES = {"cert_required": "required", "cert_optional": "optional", "cert_none": "none"}
@@ -76,6 +82,9 @@ def broker_url(
     options = options or {}
     if url.startswith("sentinel://"):
         return _sentinels(url, options)
+    if url.partition(":")[0] in CLUSTER_SCHEMES:
+        scheme, _, rest = normalized(url).partition("://")
+        return f"{scheme}://{_redis(rest)}"
     url, *others = url.split(";")
     scheme, separator, rest = url.partition("://")
     if not separator:
@@ -237,9 +246,12 @@ CONNECTED_APPS: WeakValueDictionary[int, Any] = WeakValueDictionary()
 
 
 def store_connection(app: Any, url: Any) -> dict[str, Any] | None:
-    """The hostname and options of a kombu connection, if ``url`` names a database store."""
+    """The hostname and options of a kombu connection, if ``url`` names a store that kombu cannot
+    open."""
     url = first_url(url)
-    if url.partition(":")[0] not in DATABASE_SCHEMES:
+    if is_cluster(url):  # kombu cannot parse several hosts
+        url = f"rediscluster://{split_nodes(url)[0].partition('://')[2]}"
+    elif url.partition(":")[0] not in DATABASE_SCHEMES:
         return None
     CONNECTED_APPS[id(app)] = app
     return {
@@ -249,7 +261,8 @@ def store_connection(app: Any, url: Any) -> dict[str, Any] | None:
 
 
 CONTROLLED = frozenset(
-    {*BROKERS, "memory", "redis", "rediss", "redis+socket", "sentinel", *DATABASE_SCHEMES},
+    {*BROKERS, "memory", "redis", "rediss", "redis+socket", "sentinel", *DATABASE_SCHEMES}
+    | CLUSTER_SCHEMES
 )
 """The schemes of brokers that also carry remote control."""
 LOSSY_CONTROL = frozenset({"filesystem", "gcpubsub", "mongodb", "mongodb+srv"})

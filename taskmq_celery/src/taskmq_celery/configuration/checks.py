@@ -9,6 +9,7 @@ from taskmq import ConfigError
 from taskmq_celery.wire.mode import broker_kind, first_url
 
 from .catalog import SETTINGS
+from .cluster_urls import TRANSPORT_OPTIONS, applies_settings
 
 __all__ = ["NOT_USED", "PREFORK_ONLY", "check_settings", "unused_settings"]
 
@@ -84,8 +85,17 @@ def unused_settings(conf: Any) -> dict[str, str]:
     return {
         name: reason
         for name, reason in BY_BROKER[broker_kind(conf)].items()
-        if conf.value_set_for(name) and _is_changed(name, conf[name])
+        if conf.value_set_for(name) and _is_changed(name, conf[name]) and not _applies(name, conf)
     }
+
+
+def _applies(name: str, conf: Any) -> bool:
+    """Whether a ``rediscluster://`` broker applies a setting that other stores do not."""
+    if not applies_settings(conf.broker_write_url):
+        return False
+    if name == "broker_transport_options":
+        return bool(conf[name].keys() <= STORE_OPTIONS | TRANSPORT_OPTIONS.keys())
+    return name == "broker_use_ssl"
 
 
 def _refused_settings(conf: Any) -> dict[str, str]:
@@ -99,9 +109,10 @@ def _refused_settings(conf: Any) -> dict[str, str]:
         for name in ("broker_user", "broker_password", "broker_port", "broker_vhost")
         if conf[name] and str(conf[name]) not in url
     }
-    if conf.broker_use_ssl and not any(word in url for word in TLS_IN_URL):
+    is_cluster = applies_settings(url)
+    if conf.broker_use_ssl and not is_cluster and not any(word in url for word in TLS_IN_URL):
         refused["broker_use_ssl"] = "turn on TLS in broker_url (rediss://, or ?sslmode=verify-full)"
-    is_isolated = "namespace=" in url or "schema=" in url
+    is_isolated = is_cluster or "namespace=" in url or "schema=" in url
     if (conf.broker_transport_options or {}).get("global_keyprefix") and not is_isolated:
         refused["global_keyprefix"] = "add ?namespace= (Redis) or ?schema= (PostgreSQL) to the URL"
     if conf.broker_read_url not in (None, conf.broker_write_url):

@@ -11,6 +11,7 @@ from taskmq.support.environment import variable_value
 from taskmq_celery.wire.mode import broker_kind, first_url
 
 from .broker_urls import UnsupportedBroker, broker_url
+from .cluster_urls import applies_settings, with_settings
 
 __all__ = [
     "SettingsError",
@@ -119,6 +120,8 @@ def _transport_url(conf: Any) -> str:
     """The store's URL. For Celery's brokers it is only a label: see `wire.opening`."""
     if broker_kind(conf) == "store":
         url = broker_url(conf.broker_write_url, conf.broker_transport_options)
+        if applies_settings(conf.broker_write_url):
+            url = with_settings(url, conf.broker_transport_options, conf.broker_use_ssl)
         if url.startswith(("redis", "unix")) and "failure_ttl=" not in url:
             url += f"{'&' if '?' in url else '?'}failure_ttl={failure_ttl(conf):f}"
         return url

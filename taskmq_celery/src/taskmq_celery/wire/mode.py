@@ -11,6 +11,7 @@ from kombu.transport import TRANSPORT_ALIASES
 
 from taskmq import ConfigError
 from taskmq.support.environment import variable_value
+from taskmq.support.urls import CLUSTER_SCHEMES
 from taskmq_celery.celery_app import CeleryApp
 
 from .scripting import detect, known
@@ -33,7 +34,9 @@ BrokerKind = Literal["store", "redis", "kombu"]
 CHOICES = ("auto", "celery", "native")
 REDIS_SCHEMES = frozenset({"redis", "rediss", "redis+socket", "sentinel"})
 DATABASE_SCHEMES = frozenset({"postgres", "postgresql", "sqlite"})
-STORE_SCHEMES = DATABASE_SCHEMES | {"memory", "redis+sentinel", "rediss+sentinel", "unix"}
+STORE_SCHEMES = DATABASE_SCHEMES.union(
+    CLUSTER_SCHEMES, {"memory", "redis+sentinel", "rediss+sentinel", "unix"}
+)
 """Broker URLs that only the engine can open."""
 
 

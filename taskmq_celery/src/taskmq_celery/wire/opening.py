@@ -6,6 +6,7 @@ from typing import Any
 
 from taskmq import Transport
 from taskmq_celery.celery_app import CeleryApp
+from taskmq_celery.configuration.cluster_urls import applies_settings
 
 from .mode import Wire
 
@@ -38,7 +39,7 @@ def open_transport(app: CeleryApp, wire: Wire) -> Transport | None:
 
 def connection_settings(conf: Any, wire: Wire) -> tuple[Any, ...]:
     """The settings that a transport was opened with. It is reopened when they change."""
-    if wire.broker == "store":
+    if wire.broker == "store" and not applies_settings(conf.broker_write_url):
         return (conf.broker_write_url,)
     counts_steps = wire.broker == "redis" and not wire.canvases
     values = (repr(getattr(conf, name)) for name in CONNECTION_SETTINGS)

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-from urllib.parse import quote
+from urllib.parse import parse_qsl, quote, urlsplit
 
 from taskmq.errors import ConfigError
 
-__all__ = ["normalized", "rename_prefix", "without_passwords"]
+__all__ = ["CLUSTER_SCHEMES", "normalized", "rename_prefix", "without_passwords"]
 
 SCHEME_ALIASES = {
     "postgresql+asyncpg": "postgresql",
@@ -18,6 +18,9 @@ SCHEME_ALIASES = {
     "valkey": "redis",
     "valkeys": "rediss",
 }
+CLUSTER_SCHEMES = frozenset({"rediscluster", "redisscluster", "redis+cluster", "rediss+cluster"})
+"""Schemes that stand for a Redis URL with ``cluster=1``."""
+NEXT_NODE = re.compile(r";(?=[\w+]+://)")
 LOGIN = re.compile(r"(?<=://)([^:/?#\[]*):")
 """Matches up to the colon after a user name or a host."""
 PORTS_THEN_QUERY = re.compile(r"\d+(?:,[^/?#@]*)?(?:/[^?#@]*)?(?:[?;]|$)")
@@ -48,6 +51,8 @@ def normalized(url: str) -> str:
 
     >>> normalized(" Valkey://:p#ss@host/0 ")
     'redis://:p%23ss@host/0'
+    >>> normalized("rediscluster://one:7000;rediscluster://two:7000")
+    'redis://one:7000,two:7000?cluster=1'
     """
     url = url.strip()
     if len(url) > 1 and url[0] == url[-1] and url[0] in "'\"":  # from an env file
@@ -55,12 +60,30 @@ def normalized(url: str) -> str:
     scheme, separator, rest = url.partition("://")
     if not separator:
         return url
+    if scheme.lower() in CLUSTER_SCHEMES:
+        return _cluster_url(url)
     url = f"{SCHEME_ALIASES.get(scheme.lower(), scheme.lower())}://{rest}"
     begin, end = _password_at(url, 0) or (0, 0)
     if url.count("://", 0, begin) != 1:  # no password, or one in a URL nested in the options
         return url
     password = quote(STRAY_PERCENT.sub("%25", url[begin:end]), safe="%")
     return url[:begin] + password + url[end:]
+
+
+def _cluster_url(url: str) -> str:
+    """Merge one URL, or a list separated by semicolons, into a Redis URL with ``cluster=1``."""
+    hosts, scheme, login, path, query = [], "redis", "", "", ""
+    for each in NEXT_NODE.split(url.rstrip(";")):
+        name, _, rest = each.partition("://")
+        if name.lower().startswith("rediss"):
+            scheme = "rediss"
+        parts = urlsplit(normalized(f"redis://{rest}"))
+        given, at, host = parts.netloc.rpartition("@")
+        hosts.append(host.replace(";", ","))
+        login, path, query = login or given + at, path or parts.path, query or parts.query
+    if any(name.startswith("ssl_") for name, _ in parse_qsl(query)):
+        scheme = "rediss"
+    return f"{scheme}://{login}{','.join(hosts)}{path}?{query}{'&' if query else ''}cluster=1"
 
 
 def without_passwords(url: str) -> str:

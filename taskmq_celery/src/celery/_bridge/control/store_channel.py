@@ -1,4 +1,4 @@
-"""A kombu transport over the job store, for remote control and events on SQLite and PostgreSQL.
+"""A kombu transport over the job store, for remote control and events where kombu has none.
 
 Bindings and messages are documents. A consumer renews its bindings; a publisher that finds an
 expired one deletes it with its messages. A message is delivered at most once. Task messages

@@ -15,10 +15,11 @@ from typing import TYPE_CHECKING, Any
 from celery._bridge.app.configured import properly_configured
 from celery._bridge.engine import engine_for
 from celery.utils.functional import maybe_list
+from taskmq_celery.configuration.cluster_urls import is_cluster
 from taskmq_celery.graph import Graph, Inherited, Place
 from taskmq_celery.message import Message, are_listed
 
-from .backend_outages import wait_for_backend
+from .backend_outages import wait_for_backend, wait_for_cluster
 from .id_reuse import free_ids
 from .job_messages import job_message, published
 from .patched_producer import is_patched, publish_patched
@@ -187,7 +188,10 @@ def _policy_with(app: Celery, options: Mapping[str, Any]) -> dict[str, Any] | No
     if not (conf.task_publish_retry if retry is None else retry):
         return None
     policy = policy_with(conf, options.get("retry_policy"))
-    if not (options.get("ignore_result") or conf.task_ignore_result):
+    if is_cluster(conf.broker_write_url):
+        if not (options.get("retry_policy") or conf.value_set_for("task_publish_retry_policy")):
+            policy[LAST_CHANCE] = partial(wait_for_cluster, app)
+    elif not (options.get("ignore_result") or conf.task_ignore_result):
         policy[LAST_CHANCE] = partial(wait_for_backend, app)
     return policy
 

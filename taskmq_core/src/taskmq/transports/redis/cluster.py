@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import Any, TypeVar
 
@@ -18,13 +18,26 @@ from .errors import FAILURES
 from .links import UNREACHABLE, RoutingLink, ServerLink
 from .options import Address, Options
 
-__all__ = ["ClusterLink"]
+__all__ = ["ClusterLink", "known_nodes", "remember_nodes"]
 
 T = TypeVar("T")
 
 REDIRECTIONS = 5
 DISCOVERY_PROTOCOL = 2
 """The protocol whose replies the cluster client parses by default."""
+
+_discovered: dict[frozenset[Address], tuple[Address, ...]] = {}
+"""By seed nodes. It is shared by all clients of the process, and inherited by forked children."""
+
+
+def known_nodes(seeds: Sequence[Address]) -> tuple[Address, ...]:
+    """The seed nodes, followed by the other nodes that this process has discovered through them."""
+    return tuple(dict.fromkeys((*seeds, *_discovered.get(frozenset(seeds), ()))))
+
+
+def remember_nodes(seeds: Sequence[Address], nodes: Iterable[Address]) -> None:
+    """Let later clients connect even if the seed nodes have failed by then."""
+    _discovered[frozenset(seeds)] = tuple(nodes)
 
 
 class ClusterLink(RoutingLink):
@@ -39,7 +52,7 @@ class ClusterLink(RoutingLink):
         self._options = options
         self._key = key
         self._nodes: dict[Address, ServerLink] = {}
-        self._known: tuple[Address, ...] = options.addresses
+        self._known: tuple[Address, ...] = known_nodes(options.addresses)
         self._owner: Address | None = None
 
     def route(self, action: Callable[[ServerLink], T]) -> T:
@@ -99,6 +112,7 @@ class ClusterLink(RoutingLink):
             )
             nodes = [(node.host, node.port) for node in cluster.get_nodes()]
             self._known = tuple(dict.fromkeys((*nodes, *self._options.addresses)))
+            remember_nodes(self._options.addresses, nodes)
             owner = cluster.get_node_from_key(self._key)
         finally:
             for pool in pools:
