@@ -62,7 +62,9 @@ class BatchDecorator(Protocol):
 
     @overload
     def __call__(
-        self, function: Callable[[list[T]], Coroutine[Any, Any, Sequence[R | BaseException]]], /
+        self,
+        function: Callable[[list[T]], Coroutine[Any, Any, Sequence[R | Exception | BaseException]]],
+        /,
     ) -> Callable[[T], Coroutine[Any, Any, R]]: ...
 
     @overload
@@ -70,7 +72,7 @@ class BatchDecorator(Protocol):
 
     @overload
     def __call__(
-        self, function: Callable[[list[T]], Sequence[R | BaseException]], /
+        self, function: Callable[[list[T]], Sequence[R | Exception | BaseException]], /
     ) -> Callable[[T], R]: ...
 
 
