@@ -145,6 +145,10 @@ async def hold(self, name):
         raise
     return name
 
+@app.task
+async def blocks():
+    while not os.path.exists("unblocked"): time.sleep(0.01)
+
 class Wrapping(Task):
     def __call__(self, *args):
         try:
@@ -298,6 +302,13 @@ def test_only_terminate_cancels_a_running_task(site):
         return progress, len(active), error, await run(notes.s("kept", 1))
         """,
     ) == [{"step": 1}, 2, "TaskRevokedError", ["started"]]
+
+
+def test_a_task_that_blocks_the_loop_is_named(site):
+    task_id = ask(site, "return (await blocks.adelay()).id")
+    site.running.wait_for(r"proj.py.*, in blocks")
+    (site.folder / "unblocked").touch()
+    assert ask(site, f"return await app.AsyncResult({task_id!r}).aget(60)") is None
 
 
 def test_a_cold_shutdown_requeues_and_a_warm_one_finishes(program):

@@ -320,7 +320,7 @@ class _ChildHook(WorkerHook):
             raise ConfigError(f"taskmq_lifespan cannot run in the {pool} pool: use -P asyncio")
         from .aio.worker_loop import worker_lifespan  # loads asyncio
 
-        return worker_lifespan(self._celery_app)
+        return worker_lifespan(self._celery_app, app.config)
 
     def on_child_start(self, app: App) -> None:
         if app.child_index is not None:
