@@ -20,7 +20,7 @@ def app(request, tmp_path):
         yield made
 
 
-def register(app, name, silent_for=0.0):
+def register(app, name, silent_for=0.0, **meta):
     at = app.clock.now() - silent_for
     record = WorkerRecord(
         id=name,
@@ -31,6 +31,7 @@ def register(app, name, silent_for=0.0):
         heartbeat_at=at,
         heartbeat_interval=5,
         tasks=("send",),
+        meta=meta,
     )
     app.transport.register(record)
 
@@ -76,6 +77,15 @@ def test_running_and_delayed_jobs_are_listed_by_worker(app):
     assert (active["args"], active["kwargs"]) == (["a"], {"copy": True})
     assert active["time_start"] > 0
     assert [each["request"]["id"] for each in CeleryInspect(app).scheduled()["w"]] == [later.id]
+
+
+def test_prefetched_jobs_are_reserved_and_not_active(app):
+    jobs = app.tasks["send"].submit_many([(n,) for n in range(3)])
+    app.transport.reserve(Reservation(queues={"mail": 1}, worker="w", lease=60.0, limit=3))
+    register(app, "w", jobs=[{"id": jobs[1].id}])
+    inspect = CeleryInspect(app)
+    assert [each["id"] for each in inspect.active()["w"]] == [jobs[1].id]
+    assert {each["id"] for each in inspect.reserved()["w"]} == {jobs[0].id, jobs[2].id}
 
 
 @pytest.mark.parametrize("url", ["redis://127.0.0.1:1", "postgresql://127.0.0.1:1/jobs"])

@@ -70,18 +70,30 @@ class CeleryInspect:
         } or None
 
     def active(self) -> Replies:
-        """The jobs that each worker holds, including the few that it has prefetched."""
-        held = self.reserved()
-        if held is not None:
-            running = JobFilter(states=(JobState.RUNNING,), limit=MAX_JOBS)
-            for job in self._app.transport.find(running):
-                if job.worker is not None and job.worker in held:
-                    held[job.worker].append(self._describe(job))
-        return held
+        """The jobs that each worker is running."""
+        return {name: jobs[0] for name, jobs in self._held().items()} or None
 
     def reserved(self) -> Replies:
-        """Empty lists: the store does not tell prefetched jobs from running ones."""
-        return {each.id: [] for each in self._workers()} or None
+        """The jobs that each worker has prefetched and has no free slot for."""
+        return {name: jobs[1] for name, jobs in self._held().items()} or None
+
+    def _held(self) -> dict[str, tuple[list[dict[str, Any]], list[dict[str, Any]]]]:
+        """Each worker's running and prefetched jobs. The store does not tell them apart. The last
+        heartbeat lists the running ones, and any free slots go to the oldest of the others."""
+        workers = {each.id: each for each in self._workers()}
+        held: dict[str, list[JobRecord]] = {name: [] for name in workers}
+        running = JobFilter(states=(JobState.RUNNING,), limit=MAX_JOBS)
+        for job in self._app.transport.find(running) if workers else ():
+            if job.worker is not None and job.worker in held:
+                held[job.worker].append(job)
+        found = {}
+        for name, jobs in held.items():
+            listed = {each["id"] for each in workers[name].meta.get("jobs", ())}
+            jobs.sort(key=lambda job: (job.id not in listed, job.started_at or 0.0, job.id))
+            slots = max(workers[name].concurrency, sum(job.id in listed for job in jobs))
+            described = list(map(self._describe, jobs))
+            found[name] = described[:slots], described[slots:]
+        return found
 
     def scheduled(self) -> Replies:
         """The delayed jobs, each under the first worker of its queue."""
