@@ -160,6 +160,14 @@ class AsyncWrapping(Task):
     async def __call__(self, *args):
         return ["awaited", await super().__call__(*args)]
 
+class OwnLoop(Task):
+    def __call__(self, *args):
+        return asyncio.run(self.run(*args))
+
+@app.task(base=OwnLoop)
+async def own_loop():
+    return shared["loop"] is asyncio.get_running_loop()
+
 async def divide(self, x):
     await asyncio.sleep(0 if x >= 0 else 600)
     assert shared["loop"] is asyncio.get_running_loop() and self.request.id == scope.get()
@@ -279,9 +287,9 @@ def test_time_limits(site):
 
 
 def test_a_base_class_call_wraps_the_body(site):
-    assert ask(
-        site, "return await asyncio.gather(*map(run, [wrapped.s(2), wrapped.s(0), awaited.s(3)]))"
-    ) == [["wrapped", 3], "handled", ["awaited", 2]]
+    calls = "wrapped.s(2), wrapped.s(0), awaited.s(3), own_loop.s()"
+    values = ask(site, f"return await asyncio.gather(*map(run, [{calls}]))")
+    assert values == [["wrapped", 3], "handled", ["awaited", 2], False]
 
 
 def test_only_terminate_cancels_a_running_task(site):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import re
 from collections.abc import Callable
 from functools import cached_property, partial, wraps
 from typing import TYPE_CHECKING, Any
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 __all__ = ["AsyncCeleryJob"]
 
 BLOCKING_RUN = "_waits_for_body"
+LOOP_NAMES = re.compile("asyncio|anyio|loop|coro|run_async|run_sync|run_until_complete")
 
 
 class AsyncCeleryJob(CeleryJob):
@@ -68,10 +70,18 @@ class AsyncCeleryJob(CeleryJob):
             has_call = trace.task_has_custom(task, "__call__")
             is_direct = inspect.iscoroutinefunction(task.__call__ if has_call else task.run)
             self._checked = task, trace.is_patched(task) or not is_direct
-            is_wrapped = self._checked[1] and not (has_call and is_direct)
+            is_wrapped = self._checked[1] and not (has_call and (is_direct or _uses_a_loop(task)))
             if is_wrapped and not hasattr(task.run, BLOCKING_RUN):
                 task.run = _waiting_for_body(self._celery_app, task.run)
         return self._checked[1]
+
+
+def _uses_a_loop(task: Any) -> bool:
+    """Whether a ``__call__`` of the task appears to run the body's coroutine itself, as programs
+    written for Celery do. It must then get the coroutine, as in other pools."""
+    calls = (inspect.unwrap(vars(each).get("__call__", len)) for each in task.__class__.__mro__)
+    codes = (call.__code__ for call in calls if inspect.isfunction(call))
+    return any(LOOP_NAMES.search(name) for code in codes for name in code.co_names)
 
 
 def _waiting_for_body(app: Celery, run: Callable[..., Any]) -> Callable[..., Any]:
