@@ -35,10 +35,14 @@ __all__ = (
 
 class _TLS(threading.local):
     current_app: Celery | None = None
+
+
+class _Helper(threading.local):
     acts_for: int | None = None
 
 
 _tls = _TLS()
+_helper = _Helper()
 _task_stack = TaskStack()
 default_app: Celery | None = None
 _last_current: weakref.ReferenceType[Celery] | None = None
@@ -52,12 +56,12 @@ _task_join_will_block = threading.local()
 
 def act_for(thread: int) -> None:
     """Make this thread a helper of another, whose ``rpc://`` reply queue it then uses."""
-    _tls.acts_for = thread
+    _helper.acts_for = thread
 
 
 def thread_id() -> int:
     """The id of this thread, or of the thread that it acts for."""
-    return _tls.acts_for or threading.get_ident()
+    return _helper.acts_for or threading.get_ident()
 
 
 def set_default_app(app: Celery | None) -> None:

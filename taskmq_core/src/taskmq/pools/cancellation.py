@@ -111,8 +111,12 @@ class CoroutineCanceller:
         if isinstance(self._cause, JobCancelled):
             return  # a revocation overrides other causes, and is delivered only once
         self._cause = cause
-        if self._context is not None and self.task is not None:
-            self.task.cancel(None if self._context.app.interrupts_coroutines else cause)
+        if self._context is None or self.task is None:
+            return
+        if self._context.app.interrupts_coroutines:
+            self.task.cancel()
+        else:
+            self.task.cancel(cause)
 
 
 def call_soon(loop: asyncio.AbstractEventLoop, call: Callable[[], None]) -> None:
