@@ -57,6 +57,7 @@ LONG = (
 SHORT = "BDEIOPQSXcflns"
 WORKER_OPTIONS = {*(f"--{name}" for name in LONG), *(f"-{letter}" for letter in SHORT)}
 """All that Celery 5.7 has."""
+OWN_OPTIONS = {"--health-port", "--health-socket", "--reload", "--stuck-after"}
 
 
 def run(*arguments: str) -> Any:
@@ -82,7 +83,9 @@ def test_help_lists_options_and_commands(arguments: tuple[str, ...]) -> None:
 def test_worker_has_every_option_of_celerys() -> None:
     done = run("worker", "--help")
     assert done.exit_code == 0
-    assert {name for param in worker.params for name in param.opts} | {"--help"} == WORKER_OPTIONS
+    assert {name for param in worker.params for name in param.opts} | {
+        "--help"
+    } == WORKER_OPTIONS | OWN_OPTIONS
     for title in ("Worker", "Pool", "Queue", "Embedded Beat", "Daemonization"):
         assert f"\n{title} Options:\n" in done.output
     assert "\nFeatures:\n" in done.output

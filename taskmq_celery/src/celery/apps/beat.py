@@ -9,6 +9,7 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 from celery import VERSION_BANNER, beat, platforms
+from celery._bridge.control.health import STARTING, Health
 from celery._state import get_current_app
 from celery.beat.service import Service
 from celery.platforms import signals as os_signals
@@ -42,6 +43,7 @@ class Beat:
 
     Service: Any = beat.Service
     app: Any = None
+    _service: Any = None
 
     def __init__(
         self,
@@ -122,6 +124,7 @@ class Beat:
                 logger.debug("Setting default socket timeout to %r", self.socket_timeout)
                 socket.setdefaulttimeout(self.socket_timeout)
             self.install_sync_handler(service)
+            self._service = service
             service.start()
         except Exception as exc:
             logger.critical("beat raised exception %s: %r", type(exc), exc, exc_info=True)
@@ -129,6 +132,11 @@ class Beat:
         finally:
             if lock is not None:
                 lock.release()
+
+    def health(self, stuck_after: float) -> Health:
+        """Liveness and readiness, for probes. Thread-safe."""
+        service = self._service
+        return service.health(stuck_after) if isinstance(service, Service) else STARTING
 
     def banner(self, service: Any) -> str:
         return f"{ART}\n{self.startup_info(service)}\n"

@@ -75,7 +75,9 @@ class Term:
 
     def before_send(self) -> None:
         """Raises `LeadershipLost` unless the store confirms the lease."""
-        if not self._lease.confirm(self._number):
+        with self.scheduler._broker_calls.call():
+            is_leader = self._lease.confirm(self._number)
+        if not is_leader:
             raise LeadershipLost
 
     def after_send(self, entry: Any) -> None:
@@ -139,6 +141,11 @@ class LeaderLoop:
     def is_ticking(self) -> bool:
         return self._lease.tick_started_at is not None
 
+    @property
+    def problem(self) -> str | None:
+        """Why this beat cannot hold the lease, if it cannot."""
+        return self._lease.problem
+
     def start(self) -> None:
         """Join the election and send ``beat_init``, which followers need too."""
         self._lease.start()
@@ -197,11 +204,11 @@ class LeaderLoop:
             term.close()
 
     def _tick(self, term: Term) -> None:
-        self._lease.tick_started_at = time.monotonic()
+        self._lease.tick_started_at = self._service._busy_since = time.monotonic()
         try:
             interval = term.tick()
         finally:
-            self._lease.tick_started_at = None
+            self._lease.tick_started_at = self._service._busy_since = None
         self._service._last_tick = time.monotonic()
         wake_at = time.monotonic() + (interval or 0)
         while term.is_current and (left := wake_at - time.monotonic()) > 0:

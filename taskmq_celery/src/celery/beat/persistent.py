@@ -91,7 +91,8 @@ class PersistentScheduler(Scheduler):
         if self._journal is None or not entries:
             return
         try:
-            found = self._journal.read(*entries)
+            with self._broker_calls.call():
+                found = self._journal.read(*entries)
         except OperationalError as exc:
             beat.warning("beat: the store is not available yet: %s", exc)
             return
@@ -161,7 +162,8 @@ class PersistentScheduler(Scheduler):
         if not due[0] or self._journal is None:
             return due
         try:
-            last = self._previous_runs[entry.name] = self._journal.read(entry)[0]
+            with self._broker_calls.call():
+                last = self._previous_runs[entry.name] = self._journal.read(entry)[0]
             if last and last.at > last_run_epoch(entry) and not self._is_in_future(entry, last.at):
                 self._adopt(entry, last)
                 due = super().is_due(entry)

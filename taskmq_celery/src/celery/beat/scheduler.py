@@ -26,6 +26,7 @@ from .entries import (
     _evaluate_entry_kwargs,
     event_t,
 )
+from .health import BrokerCalls
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -273,9 +274,10 @@ class Scheduler:
             args = _evaluate_entry_args(entry.args)
             task_kwargs = _evaluate_entry_kwargs(entry.kwargs)
             options = {**self._options(entry), "producer": producer}
-            if task is not None:
-                return task.apply_async(args, task_kwargs, **options)
-            return self.send_task(entry.task, args, task_kwargs, **options)
+            with self._broker_calls.call():
+                if task is not None:
+                    return task.apply_async(args, task_kwargs, **options)
+                return self.send_task(entry.task, args, task_kwargs, **options)
         except Exception as exc:
             message = f"Couldn't apply scheduled task {entry.name}: {exc}"
             raise SchedulingError(message).with_traceback(sys.exc_info()[2]) from exc
@@ -328,6 +330,10 @@ class Scheduler:
     # -- the broker --------------------------------------------------------------------------
 
     @cached_property
+    def _broker_calls(self) -> BrokerCalls:
+        return BrokerCalls()
+
+    @cached_property
     def connection(self) -> Any:
         """A kombu connection, for subclasses that publish directly."""
         return self.app.connection_for_write()
@@ -346,11 +352,13 @@ class Scheduler:
         """Return `connection` once it is connected."""
 
         def failed(exc: Exception, interval: float) -> None:
+            self._broker_calls.retrying()
             delay = humanize_seconds(interval, "in", " ")
             beat.error("beat: Connection error: %s. Trying again %s...", exc, delay)
 
         retries = self.app.conf.broker_connection_max_retries
-        return self.connection.ensure_connection(failed, retries)
+        with self._broker_calls.call():
+            return self.connection.ensure_connection(failed, retries)
 
 
 def _run_all(steps: Iterable[Callable[[], None]]) -> None:

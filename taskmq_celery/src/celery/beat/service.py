@@ -12,9 +12,11 @@ from kombu.utils.imports import symbol_by_name
 
 from celery import beat, platforms, signals
 from celery._bridge.control.beat_lease import wants_leader
+from celery._bridge.control.health import Health
 from celery.utils.imports import load_extension_class_names
 from celery.utils.time import humanize_seconds
 
+from .health import BrokerCalls, beat_health
 from .leader import LeaderLoop
 from .persistent import PersistentScheduler
 
@@ -35,6 +37,8 @@ class Service:
 
     scheduler_cls: Any = PersistentScheduler
     _leader_loop: LeaderLoop | None = None
+    _busy_since: float | None = None
+    """When the loop last stopped waiting (monotonic); ``None`` while it waits."""
 
     def __init__(
         self,
@@ -106,13 +110,35 @@ class Service:
     def _loop(self) -> None:
         self._last_tick = time.monotonic()
         while not self._is_shutdown.is_set():
+            self._busy_since = time.monotonic()
             interval = self.scheduler.tick()
             self._last_tick = time.monotonic()
             if interval and interval > 0.0:
                 beat.debug("beat: Waking up %s.", humanize_seconds(interval, "in ", " "))
+                self._busy_since = None
                 self._is_shutdown.wait(interval)
+                self._busy_since = time.monotonic()
                 if self.scheduler.should_sync():
                     self.scheduler._do_sync()
+
+    def health(self, stuck_after: float) -> Health:
+        """Liveness and readiness, without a call to the broker. Thread-safe."""
+        scheduler, leader = vars(self).get("scheduler"), self._leader_loop  # a follower has none
+        health = beat_health(
+            busy_since=self._busy_since,
+            has_ticked=self._last_tick is not None,
+            calls=getattr(scheduler, "_broker_calls", None) or BrokerCalls(),
+            stuck_after=stuck_after,
+        )
+        if not health.ready:
+            return health
+        if self._is_shutdown.is_set():
+            return Health(live=True, ready=False, status="stopping")
+        if leader is not None and leader.problem is not None:
+            return Health(live=True, ready=False, status=leader.problem)
+        if leader is not None and scheduler is None:
+            return Health(live=True, ready=True, status="standing by")
+        return health
 
     def sync(self) -> None:
         """Close the scheduler. With ``taskmq_beat_leader``, `start` does that as it returns."""

@@ -11,6 +11,7 @@ from kombu.utils.imports import symbol_by_name
 from celery._bridge.control.beat_lease import wants_leader
 from celery.bin.base import LOG_LEVEL, CeleryDaemonCommand, handle_preload_options, option
 from celery.bin.daemons import apply_extra_settings, apply_identity, daemonize, writable
+from celery.bin.extra_options import Probes, probe_options
 from celery.exceptions import CeleryCommandException
 from celery.platforms import EX_FAILURE
 from celery.utils.imports import load_extension_class_names
@@ -44,6 +45,7 @@ BEAT = "Beat Options"
 @option(
     "-l", "--loglevel", group=BEAT, type=LOG_LEVEL, default="WARNING", help="Minimum log level."
 )
+@probe_options
 @click.pass_context
 @handle_preload_options
 def beat(
@@ -63,6 +65,7 @@ def beat(
     """
     app, obj = ctx.obj.app, ctx.obj
     apply_extra_settings(app, ctx)
+    probes = Probes(kwargs)
     daemon = {name: kwargs.pop(name, None) for name in ("uid", "gid", "umask", "executable")}
     apply_identity(daemon)
     logfile = logfile and host_format(logfile)
@@ -74,7 +77,14 @@ def beat(
     _check_scheduler(kwargs.get("scheduler") or app.conf.beat_scheduler)
     wants_leader(app)  # refuses the setting before the banner
     create_beat = partial(app.Beat, logfile=logfile, pidfile=pidfile, no_color=obj.no_color)
-    return create_beat(quiet=obj.quiet, hostname=hostname and host_format(hostname), **kwargs).run()
+    with probes.serving():
+        program = create_beat(
+            quiet=obj.quiet, hostname=hostname and host_format(hostname), **kwargs
+        )
+        probes.check = lambda stuck_after: program.health(
+            stuck_after
+        )  # a replaced Beat may lack it
+        return program.run()
 
 
 def _check_scheduler(scheduler: Any) -> None:

@@ -33,6 +33,7 @@ from celery.bin.call import call
 from celery.bin.control import control, inspect, status
 from celery.bin.doctor import doctor
 from celery.bin.events import events
+from celery.bin.extra_options import ReloadRequest, yield_to
 from celery.bin.graph import graph
 from celery.bin.list import list_
 from celery.bin.logtool import logtool
@@ -71,6 +72,7 @@ class CeleryGroup(DYMGroup):  # type: ignore[misc]  # click-didyoumean carries n
     """Reports errors that the user can fix as one line and an exit code."""
 
     def invoke(self, ctx: click.Context) -> Any:
+        ctx.meta["celery.reload"] = ReloadRequest.of(ctx)
         try:
             return super().invoke(ctx)
         except NoSuchOption as error:
@@ -113,6 +115,7 @@ class AppPath(ParamType):
 
 def _change_directory(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
     if value:
+        ctx.meta["celery.started_in"] = pathlib.Path.cwd()
         os.chdir(value)
     return value
 
@@ -163,15 +166,24 @@ def celery(ctx: click.Context, /, app: str | None, **options: Any) -> None:
         if options[name]:
             # The app reads these itself, and so do the processes that it starts.
             os.environ[variable] = "true" if options[name] is True else str(options[name])
-    _check("configuration module", options["config"], import_from_cwd)
-    _check("loader", options["loader"], get_loader_cls)
-    loaded = _load(app, ctx) if app is not None else None
+    reload = ctx.meta.get("celery.reload") if ctx.invoked_subcommand == "worker" else None
+    try:
+        _check("configuration module", options["config"], import_from_cwd)
+        _check("loader", options["loader"], get_loader_cls)
+        loaded = _load(app, ctx) if app is not None else None
+    except Exception:
+        if reload is not None:
+            reload.supervise()  # its child reports the error, and an edit may fix it
+        raise
     ctx.obj = CLIContext(
         app=loaded,
         no_color=options["no_color"],
         workdir=options["workdir"],
         quiet=options["quiet"],
     )
+    if reload is not None:
+        user_options = ctx.obj.app.user_options
+        reload.supervise([*user_options.get("worker", ()), *user_options.get("preload", ())])
     _add_user_options(ctx.obj.app)
 
 
@@ -254,6 +266,7 @@ def _add_user_options(app: Celery) -> None:
     preload = list(app.user_options.get("preload", ()))
     for name, command in celery.commands.items():
         wanted = [*preload, *extra.get(name, ())]
+        yield_to(command, wanted)
         command.params.extend(parameter for parameter in wanted if parameter not in command.params)
         if preload and command.callback and not handles_preload_options(command.callback):
             command.callback = with_preload_options(command.callback)  # a plugin's

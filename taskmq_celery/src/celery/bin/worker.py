@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import os
-from typing import Any
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -19,11 +20,16 @@ from celery.bin.daemons import C_FAKEFORK as C_FAKEFORK
 from celery.bin.daemons import apply_extra_settings, apply_identity, restart_detached, writable
 from celery.bin.daemons import detach as detach
 from celery.bin.daemons import logger as logger
+from celery.bin.extra_options import Probes, probe_options, reload_option
 from celery.bin.types import AUTOSCALE, CONCURRENCY, Choice, ParamType
 from celery.bin.types import Autoscale as Autoscale
 from celery.exceptions import CeleryCommandException, SecurityError
 from celery.platforms import EX_FAILURE, IS_WINDOWS
 from celery.utils.nodenames import default_nodename, host_format, node_format
+
+if TYPE_CHECKING:
+    from celery._bridge.control.health import Health
+    from celery.worker import WorkController
 
 __all__ = ["worker"]
 
@@ -208,6 +214,8 @@ UNUSED = "Accepted for compatibility; has no effect."
 )
 @option("-s", "--schedule-filename", "--schedule", group=BEAT, help="As for `celery beat -s`.")
 @option("--scheduler", group=BEAT, help="As for `celery beat -S`.")
+@reload_option
+@probe_options
 @click.pass_context
 @handle_preload_options
 def worker(
@@ -230,6 +238,11 @@ def worker(
     app, obj = ctx.obj.app, ctx.obj
     apply_extra_settings(app, ctx)
     name = hostname or host_format(default_nodename(None))
+    probes = Probes(kwargs)
+    if kwargs.pop("taskmq_reload", False):
+        from celery._bridge.control.reloading import was_restarted
+
+        kwargs["purge"] = kwargs["purge"] and not was_restarted()
     apply_identity(kwargs)
     if kwargs.pop("detach"):
         files = [path and node_format(path, name) for path in (logfile, pidfile)]
@@ -239,17 +252,32 @@ def worker(
     if kwargs.pop("disable_prefetch"):
         app.conf.worker_disable_prefetch = True
     try:
-        instance = app.Worker(
-            hostname=name,
-            pool_cls=kwargs.pop("pool"),
-            loglevel=loglevel,
-            logfile=logfile,
-            pidfile=pidfile,
-            no_color=obj.no_color,
-            quiet=obj.quiet,
-            **kwargs,
-        )
-        instance.start()
+        with probes.serving():
+            instance = app.Worker(
+                hostname=name,
+                pool_cls=kwargs.pop("pool"),
+                loglevel=loglevel,
+                logfile=logfile,
+                pidfile=pidfile,
+                no_color=obj.no_color,
+                quiet=obj.quiet,
+                **kwargs,
+            )
+            probes.check = partial(_health, instance)
+            instance.start()
     except SecurityError as error:
         raise CeleryCommandException(" ".join(str(error).split()), EX_FAILURE) from None
     ctx.exit(instance.exitcode)
+
+
+def _health(instance: WorkController, stuck_after: float) -> Health:
+    from celery._bridge.control.health import (  # `celery --help` does not load the engine
+        STARTING,
+        Health,
+    )
+
+    health = instance.inspection.health(stuck_after) if instance.runs else STARTING
+    is_receiving = getattr(instance.consumer, "_is_receiving", None)  # it may be a user's class
+    if health.ready and is_receiving is not None and not is_receiving():
+        return Health(live=True, ready=False, status="not connected to the broker")
+    return health

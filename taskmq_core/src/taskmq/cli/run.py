@@ -7,6 +7,7 @@ import os
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 from taskmq import App, Config, __version__
@@ -23,6 +24,8 @@ from .worker_process import WorkerProcess
 
 __all__ = ["dev", "worker"]
 
+RELOAD_SHUTDOWN_TIMEOUT = 86_400.0
+"""Seconds that running jobs get with ``--reload``, so that a restart does not interrupt one."""
 SETTINGS = (
     "concurrency",
     "pool",
@@ -40,6 +43,8 @@ SETTINGS = (
 
 def worker(arguments: argparse.Namespace) -> int:
     """Run a worker until it is stopped, or with ``--until-idle`` until no job is left."""
+    if arguments.reload and (code := _supervise()) is not None:
+        return code
     if (code := run_front_end("worker", arguments)) is not None:
         return code
     return _run(open_app(arguments), arguments, arguments.queues)
@@ -47,12 +52,21 @@ def worker(arguments: argparse.Namespace) -> int:
 
 def dev(arguments: argparse.Namespace) -> int:
     """Run a development worker, which consumes every queue and logs verbosely."""
+    if arguments.reload and (code := _supervise()) is not None:
+        return code
     app = open_app(arguments)
     tasks = ", ".join(app.tasks.names()) or "no tasks"
     url = without_passwords(app.config.transport)
     _note(f"taskmq {__version__}, development: one worker on {url} for {tasks}")
-    _note("Ctrl-C stops it; restart it after changing code")
+    _note("Ctrl-C stops it" + ("" if arguments.reload else "; --reload restarts it on each edit"))
     return _run(app, arguments, arguments.queues)
+
+
+def _supervise() -> int | None:
+    """Run this command in a child, again after each edit. In that child, return ``None``."""
+    from .reload import Supervisor, is_supervised, own_command  # imported only if needed
+
+    return None if is_supervised() else Supervisor(own_command(), Path.cwd()).run()
 
 
 def _run(app: App, arguments: argparse.Namespace, queues: Sequence[str] | None) -> int:
@@ -66,10 +80,12 @@ def _run(app: App, arguments: argparse.Namespace, queues: Sequence[str] | None) 
         stuck_after=arguments.stuck_after,
     )
     made = Worker(app, queues=queues, name=arguments.name, config=config, hook=worker_process)
-    if arguments.health_socket is not None:
-        from .probe import HealthServer  # imported lazily: it loads socketserver
+    if arguments.health_socket is not None or arguments.health_port is not None:
+        from .probe import servers_for  # imported lazily: it loads socketserver
 
-        worker_process.probe = HealthServer(arguments.health_socket, worker_process.health)
+        worker_process.probes = servers_for(
+            arguments.health_socket, arguments.health_port, worker_process.health
+        )
     for warning in _warnings(app, made.queues):
         _note(f"warning: {warning}")
     with app, worker_process.managing(made), _scheduler(app, arguments, worker_process):
@@ -96,6 +112,8 @@ def _scheduler(
 def _settings(app: App, arguments: argparse.Namespace) -> dict[str, Any]:
     given = {name: getattr(arguments, name) for name in SETTINGS}
     settings = {name: value for name, value in given.items() if value is not None}
+    if arguments.reload:
+        settings.setdefault("shutdown_timeout", RELOAD_SHUTDOWN_TIMEOUT)
     lease = settings.get("lease", app.config.lease)
     if 0 < lease < app.config.heartbeat_interval:
         settings["heartbeat_interval"] = lease / 3  # the heartbeat must fit within the lease

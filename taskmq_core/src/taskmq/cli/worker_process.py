@@ -72,7 +72,7 @@ class WorkerProcess(WorkerHook):
         self._stuck_after = stuck_after
         self._end_process = end_process
         self._worker: Worker
-        self.probe: HealthServer | None = None
+        self.probes: list[HealthServer] = []
         self.on_stopping: Callable[[], object] = lambda: None
         """Called at the first signal, in a thread of its own."""
 
@@ -112,8 +112,8 @@ class WorkerProcess(WorkerHook):
             self._report_at = 0.0
         self._manager.ready(self.health().status)
         self._thread.start()
-        if self.probe is not None:
-            self.probe.start()
+        for probe in self.probes:
+            probe.start()
 
     def leave(self, report: WorkerReport) -> int:
         """Return the exit code of a run. If jobs are still running, release them and exit the
@@ -209,8 +209,8 @@ class WorkerProcess(WorkerHook):
             self._reader.settimeout(None)
             self._wake_thread(STOP_THREAD)
             self._thread.join()
-        if self.probe is not None:
-            self.probe.stop()
+        for probe in self.probes:
+            probe.stop()
         self._reader.close()
         self._writer.close()
 

@@ -44,6 +44,7 @@ from .periodic import PeriodicRunner
 from .prefetch import Prefetch
 from .rate_limits import Throttle
 from .solo_watchdog import Watchdog
+from .stall_detection import STORE_TIMEOUT
 from .timing import REAL, Timing
 from .wakeups import WakeupWatcher
 from .withdrawal import Recall
@@ -400,7 +401,8 @@ class Session:
             return Health(live=True, ready=False, status="stopping")
         if not self.heartbeat.registered:
             return Health(live=True, ready=False, status="starting")
-        if not self.fetcher.is_store_available:
+        is_blocked = self.loop.stall_detector.in_store_for() > STORE_TIMEOUT
+        if is_blocked or not self.fetcher.is_store_available:
             return Health(live=True, ready=False, status="the store is unavailable")
         running, processed = self._load()
         return Health(

@@ -5,12 +5,14 @@ from __future__ import annotations
 import time
 from enum import Enum
 
-__all__ = ["STUCK_AFTER", "LoopPhase", "StallDetector"]
+__all__ = ["MAX_STORE_CALL", "STORE_TIMEOUT", "STUCK_AFTER", "LoopPhase", "StallDetector"]
 
 STUCK_AFTER = 30.0
 """The default limit in seconds for one step of the loop, which normally takes milliseconds."""
 MAX_WAIT = 60.0
 """The loop itself waits for ten seconds at most."""
+STORE_TIMEOUT = 10.0
+"""A worker is not ready while one call to the store has taken more seconds than this."""
 MAX_STORE_CALL = 300.0
 """An unavailable store is no reason to restart a worker. But store clients have timeouts, so a call
 that has not returned after this many seconds never will.
@@ -18,6 +20,7 @@ that has not returned after this many seconds never will.
 
 
 class LoopPhase(Enum):
+    STARTING = "starting"  # it may wait for the store or for hooks, without a limit
     WORKING = "working"
     WAITING = "waiting"
     STORE = "in a call to the store"
@@ -28,7 +31,7 @@ class StallDetector:
     """The loop records its phase, and any thread can ask how long that phase has lasted."""
 
     def __init__(self) -> None:
-        self._last = (LoopPhase.WORKING, time.monotonic())  # one value: read without a lock
+        self._last = (LoopPhase.STARTING, time.monotonic())  # one value: read without a lock
 
     def at(self, phase: LoopPhase) -> None:
         """Record that the loop enters ``phase`` now."""

@@ -81,7 +81,7 @@ class BeatLease:
         self._leadership = leader.Leadership(self._leases, SystemClock(), self.name)
         self._terms = itertools.count(1)
         self._term: int | None = None
-        self._problem: str | None = None
+        self.problem: str | None = None
         self._stopping = threading.Event()
         self._thread = threading.Thread(target=self._run, name="beat-lease", daemon=True)
 
@@ -130,13 +130,13 @@ class BeatLease:
         except Exception as error:  # if this thread ended, the beat would never lead again
             self._report("cannot reach the leader lease, and sends nothing without it", error)
             return
-        if self._problem is not None:
-            self._problem = None
+        if self.problem is not None:
+            self.problem = None
             logger.info("beat: the leader lease is reachable again")
         if is_held and self._term is None:
             self._term = next(self._terms)
 
     def _report(self, problem: str, error: Exception | None = None) -> None:
-        if problem != self._problem:
-            self._problem = problem
+        if problem != self.problem:
+            self.problem = problem
             logger.warning("beat: %s%s", problem, "" if error is None else f": {error}")

@@ -12,7 +12,7 @@ from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError
 from taskmq.records import JobFilter, JobRecord
 from taskmq.transport import Delivery, prefetched
-from taskmq.worker import Worker
+from taskmq.worker import Health, Worker
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import delivery_of
 from taskmq_celery.wire.job_pages import pages
@@ -39,6 +39,10 @@ class Inspection:
     def __init__(self, engine: App, worker: Worker) -> None:
         self._engine = engine
         self._worker = worker
+
+    def health(self, stuck_after: float) -> Health:
+        """See `taskmq.worker.Worker.health`."""
+        return self._worker.health(stuck_after)
 
     def active(self) -> list[Active]:
         """The running jobs, oldest first."""

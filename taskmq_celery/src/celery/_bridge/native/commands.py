@@ -24,11 +24,16 @@ CELERY_FLAGS = {
     "name": "--hostname",
     "max_jobs_per_child": "--max-tasks-per-child",
     "log_level": "--loglevel",
+    "health_socket": "--health-socket",
+    "health_port": "--health-port",
 }
 NATIVE_FLAGS = {
     "concurrency": "--concurrency",
     "hostname": "--name",
     "max_tasks_per_child": "--max-jobs-per-child",
+    "taskmq_health_socket": "--health-socket",
+    "taskmq_health_port": "--health-port",
+    "taskmq_stuck_after": "--stuck-after",
 }
 NATIVE_ONLY = (
     "start_method",
@@ -37,7 +42,6 @@ NATIVE_ONLY = (
     "events",
     "log_format",
     "shutdown_timeout",
-    "health_socket",
     "lease",
     "plugins",
 )
@@ -59,6 +63,8 @@ def run_celery_app(app: Celery, command: str, arguments: argparse.Namespace) -> 
     argv = [f"{flag}={given[name]}" for name, flag in CELERY_FLAGS.items() if name in given]
     if command == "beat":
         return _start(app, ["beat", *argv])
+    if "health_socket" in given or "health_port" in given:
+        argv.append(f"--stuck-after={arguments.stuck_after}")
     if "metrics" in given:
         os.environ["TASKMQ_METRICS"] = given["metrics"]
     if "queues" in given:
@@ -116,6 +122,8 @@ def _native_arguments(name: str, value: Any) -> list[str]:
         return []
     if name in NATIVE_FLAGS:
         return [f"{NATIVE_FLAGS[name]}={value}"]
+    if name == "taskmq_reload":
+        return ["--reload"]
     if name == "loglevel":
         levels = {logging.DEBUG: "debug", logging.INFO: "info", logging.WARNING: "warning"}
         return [f"--log-level={levels.get(value, 'error')}"]

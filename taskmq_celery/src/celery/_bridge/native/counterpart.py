@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import inspect
+import logging
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from celery.app.task import Task as CeleryTask
 from taskmq import Task
+from taskmq.batching import batch_policy_of
 
 from .options import native_options, policy_needs_store, task_options
 from .run import NativeRun, hooks_after
@@ -18,6 +20,8 @@ if TYPE_CHECKING:
 
 __all__ = ["counterpart_of", "register_counterpart"]
 
+logger = logging.getLogger("celery.app")
+
 
 def counterpart_of(app: Celery, task: Task[..., Any]) -> Any:
     """The counterpart of ``task`` in a Celery app, registered on first use."""
@@ -27,6 +31,8 @@ def counterpart_of(app: Celery, task: Task[..., Any]) -> Any:
 def register_counterpart(app: Celery, task: Task[..., Any]) -> Any:
     """Register the counterpart of ``task`` in a Celery app. An existing task of that name is
     kept."""
+    if batch_policy_of(task) is not None:
+        logger.warning("Task %s gets one item per call: batches need a taskmq.App", task.name)
     options = task_options(app, task.policy)
     base = task.celery_base or app.Task
     if task.converter is not None or policy_needs_store(task.policy):

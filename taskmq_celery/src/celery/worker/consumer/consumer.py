@@ -88,6 +88,9 @@ class Consumer(MessageHandling):
     _pending_operations: tuple[()] = ()
     """Always empty: operations run immediately instead of waiting for the connection."""
 
+    _is_receiving: Callable[[], bool] | None = None
+    """Whether the task consumer is connected. The `Tasks` step sets it."""
+
     def __init__(
         self,
         on_task_request: Callable[..., Any],

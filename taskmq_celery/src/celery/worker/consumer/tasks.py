@@ -26,6 +26,7 @@ class Tasks(bootsteps.StartStopStep):
     def __init__(self, c: Any, **kwargs: Any) -> None:
         super().__init__(c, **kwargs)
         c.strategies = c.Strategies()
+        c._is_receiving = lambda: False  # for the readiness probe
         if is_plain_broker(c.app.conf):
             c.app._confirm_publishes()
 
@@ -33,6 +34,8 @@ class Tasks(bootsteps.StartStopStep):
         """Returns when the queues are declared and consumed, or the worker stops."""
         c.update_strategies()
         kind = broker_kind(c.app.conf)
+        if kind in ("store", "redis"):
+            c._is_receiving = lambda: True  # the engine notices an outage by itself
         if kind == "store" or getattr(c.controller, "runs", False) is not True:
             return
         transport: Any = engine_for(c.app).transport
@@ -40,6 +43,7 @@ class Tasks(bootsteps.StartStopStep):
             transport.intake.on_outage = partial(stop_if_out_of_retries, c)
             return
         consumer = transport.queues.consume(c.hostname, BrokerLink(c))
+        c._is_receiving = lambda: consumer.is_connected
         # A job store delivers without the broker, so its worker does not wait for long.
         consumer.started.wait(STORE_START_TIMEOUT if transport.chosen else None)
 

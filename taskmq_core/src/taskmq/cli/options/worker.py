@@ -120,6 +120,16 @@ def _worker_arguments(parser: argparse.ArgumentParser, *, log_level: str) -> Non
         help="Unix socket on which to answer taskmq health",
     )
     parser.add_argument(
+        "--health-port",
+        metavar="[HOST:]PORT",
+        help="serve /live and /ready on this TCP port (default host: all interfaces)",
+    )
+    parser.add_argument(
+        "--reload",
+        action="store_true",
+        help="restart when a Python file in the current directory changes (needs watchfiles)",
+    )
+    parser.add_argument(
         "--stuck-after",
         type=seconds,
         default=STUCK_AFTER,
@@ -188,9 +198,9 @@ def _process_pool_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def _health_arguments(parser: argparse.ArgumentParser) -> None:
-    parser.add_argument(
-        "--socket", type=Path, required=True, metavar="PATH", help="the worker's --health-socket"
-    )
+    address = parser.add_mutually_exclusive_group(required=True)
+    address.add_argument("--socket", type=Path, metavar="PATH", help="the worker's --health-socket")
+    address.add_argument("--port", metavar="[HOST:]PORT", help="the worker's --health-port")
     parser.add_argument(
         "--ready", action="store_true", help="check readiness (accepting jobs) instead of liveness"
     )
