@@ -38,6 +38,7 @@ nav:
       - celery/results.md
       - celery/settings.md
       - celery/worker.md
+      - celery/probes.md
       - compatibility.md
   - Converting a repository:
       - migrate/README.md
@@ -67,6 +68,8 @@ nav:
       - howto/pydantic.md
       - howto/transactions.md
       - howto/flow-control.md
+      - howto/batches.md
+      - howto/reload.md
       - howto/large-payloads.md
       - howto/logging-and-events.md
       - howto/metrics.md
@@ -136,3 +139,4 @@ nav:
       - adr/0028-django-celery-tables.md
       - adr/0030-celery-base-classes.md
       - adr/0031-dashboard-follows-events.md
+      - adr/0034-a-batch-is-one-delivery.md
