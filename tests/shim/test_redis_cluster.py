@@ -10,6 +10,7 @@ from tests import services
 from tests.waiting import PATIENCE, wait_for
 
 from celery import Celery, chord, group
+from celery.exceptions import ImproperlyConfigured
 from celery.exceptions import TimeoutError as ResultTimeout
 from celery.result import GroupResult
 
@@ -170,6 +171,17 @@ def test_nothing_is_lost_in_a_slot_move(start_service, deploy, program):
     assert results.get(PATIENCE) == list(range(10))
     assert app.AsyncResult(sent[0]).get(PATIENCE) == 5
     assert len(app.control.ping(timeout=PATIENCE, limit=1)) == 1
+
+
+def test_a_redis_url_on_a_cluster_node_is_explained(stable, program):
+    url = next(node for node in stable.masters if node is not stable.owner(STORE_KEY)).url
+    assert "write rediscluster://" in program.celery("-A", "proj", "-b", url, "doctor").stdout
+    refused = program.celery("-A", "proj", "-b", url, "call", "proj.add")
+    assert "write rediscluster:// in broker_url" in refused.stderr
+    other = next(node for node in stable.masters if node is not stable.owner("celery-task-meta-a"))
+    app = Celery(broker="memory://", backend=other.url, set_as_current=False)
+    with app, pytest.raises(ImproperlyConfigured, match="write rediscluster://"):
+        app.AsyncResult("a").get(timeout=PATIENCE)
 
 
 def test_get_keeps_its_timeout_while_no_node_answers():

@@ -111,7 +111,14 @@ def test_a_new_leader_without_state_neither_skips_nor_repeats_a_run(
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize("server", ["redis_url", "redis_without_lua_url", "postgres_url", "state"])
+@pytest.mark.parametrize(
+    "server",
+    [
+        "redis_url",
+        "redis_without_lua_url",
+        *(pytest.param(each, marks=pytest.mark.extended) for each in ("postgres_url", "state")),
+    ],
+)
 def test_one_beat_leads_on_each_store(start, now, server, request, tmp_path):
     if server == "state":
         options = {"state": f"sqlite:///{tmp_path}/state.db"}

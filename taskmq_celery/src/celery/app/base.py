@@ -57,6 +57,14 @@ __all__ = ("Celery",)
 logger = logging.getLogger(__name__)
 
 DJANGO_FIXUP = "celery.fixups.django:fixup"
+REDIS_BACKENDS = (
+    "redis://",
+    "rediss://",
+    "rediscluster:",
+    "redisscluster:",
+    "redis+cluster:",
+    "rediss+cluster:",
+)
 
 
 @lru_cache(maxsize=1024)
@@ -535,7 +543,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         # One per thread, as in Celery: third-party backends may not be thread-safe.
         spec = self.backend_cls or self.conf.result_backend
         shared = self.conf.get("result_backend_thread_safe", False)
-        if self._is_green_worker and str(spec).startswith(("redis://", "rediss://")):
+        if self._is_green_worker and str(spec).startswith(REDIS_BACKENDS):
             shared = True  # or each task would build a client and connect
         holder: Any = self._shared_backend if shared else self._backends
         if getattr(holder, "key", None) != (os.getpid(), spec):

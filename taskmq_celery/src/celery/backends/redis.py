@@ -46,6 +46,7 @@ E_REDIS_SENTINEL_MISSING = (
     "You need to install the redis library with support of sentinel in order to use the Redis "
     "result store backend."
 )
+E_CLUSTER_NODE = "result_backend names one node of a Redis Cluster: write rediscluster:// instead"
 E_LOST = "Connection to Redis lost: Retry (%s/%s) %s."
 W_DECODED = (
     "result_compression is ignored: with decode_responses, Redis cannot return binary values"
@@ -75,6 +76,7 @@ def _module(name: str) -> Any:
 
 _redis = _module("redis")
 SSL_CONNECTION = _redis.connection.SSLConnection if _redis else None
+MOVED: Any = _redis.exceptions.MovedError if _redis else ()
 
 
 class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
@@ -216,7 +218,10 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
         """Return ``fun(*args)``, retrying on connection errors."""
         policy = {**self.retry_policy, **policy}
         on_error = partial(self.on_connection_error, policy.get("max_retries"))
-        return retry_over_time(fun, self.connection_errors, args, {}, on_error, **policy)
+        try:
+            return retry_over_time(fun, self.connection_errors, args, {}, on_error, **policy)
+        except MOVED as error:
+            raise ImproperlyConfigured(E_CLUSTER_NODE) from error
 
     def on_connection_error(
         self, max_retries: int | None, exc: BaseException, intervals: Any, retries: int
@@ -233,6 +238,8 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
             return self.ensure(command, args)
         try:
             return command(*args)
+        except MOVED as error:
+            raise ImproperlyConfigured(E_CLUSTER_NODE) from error
         except _redis.ConnectionError:
             self.client.connection_pool.disconnect(inuse_connections=False)
             return command(*args)

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import logging
-from contextlib import closing, suppress
+from contextlib import closing
+
+from redis.exceptions import MovedError
 
 from taskmq.errors import SchemaMismatch, TransportError
 from taskmq.transports.redis.server import Server
@@ -31,8 +33,17 @@ def probe(app: CeleryApp) -> Scripting:
             return "denied"
         except TransportError as error:  # the caller's own commands report it
             logger.debug("cannot ask whether Redis runs Lua scripts: %s", error)
+            _report_cluster_node(error, server.where)
             return "unknown"
-        with suppress(TransportError):  # an ACL may hide the key
+        try:
             if server.call("EXISTS", options.key_prefix + OWNERS):
                 return "mixed"
+        except TransportError as error:  # an ACL may hide the key
+            _report_cluster_node(error, server.where)
     return "allowed"
+
+
+def _report_cluster_node(error: TransportError, where: str) -> None:
+    """Explain a redirection, since kombu's error shows only a slot and an address."""
+    if isinstance(error.__cause__, MovedError):
+        logger.error("%s is one node of a cluster: write rediscluster:// in broker_url", where)
