@@ -173,6 +173,7 @@ def test_nothing_is_lost_in_a_slot_move(start_service, deploy, program):
     assert len(app.control.ping(timeout=PATIENCE, limit=1)) == 1
 
 
+@pytest.mark.extended
 def test_a_redis_url_on_a_cluster_node_is_explained(stable, program):
     url = next(node for node in stable.masters if node is not stable.owner(STORE_KEY)).url
     assert "write rediscluster://" in program.celery("-A", "proj", "-b", url, "doctor").stdout
@@ -182,6 +183,12 @@ def test_a_redis_url_on_a_cluster_node_is_explained(stable, program):
     app = Celery(broker="memory://", backend=other.url, set_as_current=False)
     with app, pytest.raises(ImproperlyConfigured, match="write rediscluster://"):
         app.AsyncResult("a").get(timeout=PATIENCE)
+
+
+@pytest.mark.extended
+def test_the_backend_works_beside_rabbitmq(stable, deploy, rabbitmq_url):
+    _, app = deploy(rabbitmq_url, url_of(*stable.masters))
+    assert sum_of(app, [add(app, n, n) for n in range(10)]).delay().get(PATIENCE) == 90
 
 
 def test_get_keeps_its_timeout_while_no_node_answers():

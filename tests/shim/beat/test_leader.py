@@ -135,6 +135,21 @@ def test_one_beat_leads_on_each_store(start, now, server, request, tmp_path):
     assert second.app.control.purge() == 1
 
 
+def test_an_entry_without_a_last_run_is_left_to_its_scheduler(start):
+    class Unscheduled(Recording):
+        def setup_schedule(self):
+            super().setup_schedule()
+            self.schedule["a"].last_run_at = None
+
+        def tick(self):
+            self._heap = []
+            return 0.01
+
+    beat = start(Unscheduled)
+    beat.idle()
+    assert beat.scheduler.schedule["a"].last_run_at is None
+
+
 def test_a_follower_opens_no_schedule_file(start, tmp_path):
     start(PersistentScheduler)
     start(PersistentScheduler).stop()
@@ -162,6 +177,7 @@ def test_a_run_that_falls_due_in_an_outage_is_sent_afterwards(start, now, monkey
     assert beat.app.control.purge() == 1
     assert beat.scheduler is not old
     assert old.syncs == syncs
+    assert old.schedule["a"].total_run_count == 0
     assert not old.at_exit.still_active()
 
 

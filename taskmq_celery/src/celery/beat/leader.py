@@ -50,7 +50,11 @@ class Term:
 
     def catch_up(self) -> None:
         """Adopt the runs of earlier leaders. Raises ``OperationalError``."""
-        entries = [each for each in self.scheduler.schedule.values() if self._is_static(each)]
+        entries = [
+            entry
+            for entry in self.scheduler.schedule.values()
+            if self._is_static(entry) and entry.last_run_at  # None: the scheduler decides
+        ]
         for entry, last in zip(entries, self._journal.read(*entries), strict=True):
             if last is None:
                 # Without this, each new leader would restart the wait for the first run.

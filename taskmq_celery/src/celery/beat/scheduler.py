@@ -227,6 +227,7 @@ class Scheduler:
             return min(self._wait_for(heap[0]), self.max_interval)
         heappop(heap)
         if is_due:
+            self._confirm_leadership()
             entry = self.reserve(entry)
             self.apply_entry(event[2], producer=self.producer)
             heappush(heap, event_t(self._when(entry, wait), event[1], entry))
@@ -265,8 +266,7 @@ class Scheduler:
         self, entry: Any, producer: Any = None, advance: bool = True, **kwargs: Any
     ) -> Any:
         """Send an entry's task, after `reserve` if ``advance`` is set. Raises `SchedulingError`."""
-        if self._term is not None:
-            self._term.before_send()
+        self._confirm_leadership()  # again: connecting takes time, and subclasses override `tick`
         if advance:
             entry = self.reserve(entry)
         task = self.app.tasks.get(entry.task)
@@ -287,6 +287,11 @@ class Scheduler:
                 self._term.after_send(entry)
             if self.should_sync():
                 self._do_sync()
+
+    def _confirm_leadership(self) -> None:
+        """With ``taskmq_beat_leader``, abandon the tick unless this beat still leads."""
+        if self._term is not None:
+            self._term.before_send()
 
     def _options(self, entry: Any) -> dict[str, Any]:
         return dict(entry.options or {})
