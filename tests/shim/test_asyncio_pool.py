@@ -339,10 +339,8 @@ def test_a_cold_shutdown_requeues_and_a_warm_one_finishes(program):
 def test_prefork_runs_async_tasks_on_the_loop_of_the_lifespan(program):
     program.add_to_tasks(TASKS)
     program.ready_worker("-c", "1")
-    assert ask(program, "return [await run(each) for each in (double.s(2), soft.s(True))]") == [
-        4,
-        "caught",
-    ]
+    calls = "double.s(2), soft.s(True).set(soft_time_limit=2)"
+    assert ask(program, f"return [await run(each) for each in ({calls})]") == [4, "caught"]
 
 
 def test_a_lifespan_that_is_no_context_manager_stops_the_worker(program):
@@ -398,17 +396,23 @@ def test_django_orm_in_tasks_hooks_and_result_backend(program):
         """
         import asyncio, django
         from asgiref.sync import sync_to_async
-        from django.db import connection
+        from django.db import connections
         django.setup()
         from django_celery_results.models import TaskResult
 
+        async def report_closing(connection):
+            while connection.connection is not None:
+                await asyncio.sleep(0.01)
+            logger.warning("the connection is closed")
+
         @app.task(bind=True)
         async def query(self):
-            was_open = await sync_to_async(lambda: connection.connection is not None)()
             self.update_state(state="HALF")
             while not await TaskResult.objects.filter(status="HALF").aexists():
                 await asyncio.sleep(0.01)
-            return was_open
+            connection = await sync_to_async(lambda: connections["default"])()
+            self.watching = asyncio.create_task(report_closing(connection))
+            return connection.connection is not None
         """
     )
     program.environment |= {"DJANGO_SETTINGS_MODULE": "settings"}
@@ -417,6 +421,6 @@ def test_django_orm_in_tasks_hooks_and_result_backend(program):
         "import proj\nfrom django.core.management import call_command\n"
         "call_command('migrate')\nprint(0)"
     )
-    program.ready_worker("-P", "asyncio", "-c", "1")
-    body = "return [await (await query.adelay()).aget(60) for _ in range(2)]"
-    assert ask(program, body) == [False, False]
+    worker = program.ready_worker("-P", "asyncio")
+    assert ask(program, "return await (await query.adelay()).aget(60)") is True
+    worker.wait_for("the connection is closed")
