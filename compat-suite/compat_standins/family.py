@@ -15,6 +15,10 @@ from pathlib import Path
 
 VARIABLE = "COMPAT_STANDIN"
 POLL_SECONDS = 0.01
+EXEC_SECONDS = 1.0
+"""How long to wait for a process that is in ``exec``."""
+VIRTUAL_SIZE, START_CODE, ENVIRONMENT_START, ENVIRONMENT_END = 20, 23, 47, 48
+"""Positions in ``/proc/PID/stat``, counted from the state."""
 
 
 def members(name: str) -> list[int]:
@@ -23,9 +27,26 @@ def members(name: str) -> list[int]:
     found = []
     for path in Path("/proc").glob("[0-9]*/environ"):
         with contextlib.suppress(OSError):
-            if wanted in path.read_bytes().split(b"\0"):
+            if wanted in _environment(path).split(b"\0"):
                 found.append(int(path.parent.name))
     return found
+
+
+def _environment(path: Path) -> bytes:
+    """Read ``/proc/PID/environ``, which reads as empty while the process is in ``exec``."""
+    deadline = time.monotonic() + EXEC_SECONDS
+    while not (data := path.read_bytes()) and _may_have_environment(path.parent):
+        if time.monotonic() > deadline:
+            break
+        time.sleep(POLL_SECONDS)
+    return data
+
+
+def _may_have_environment(process: Path) -> bool:
+    """Whether a process has one, or is in ``exec``: it has memory, but no start of its code yet."""
+    fields = (process / "stat").read_text(errors="replace").rpartition(")")[2].split()
+    is_in_exec = int(fields[VIRTUAL_SIZE]) > 0 and int(fields[START_CODE]) == 0
+    return is_in_exec or int(fields[ENVIRONMENT_END]) > int(fields[ENVIRONMENT_START])
 
 
 def send(name: str, number: signal.Signals) -> None:
