@@ -69,6 +69,7 @@ CAPABILITIES = (
     "limits",
     "capacity",
     "fair_turns",
+    "unique",
     "transactional",
 )
 """Valid names for ``require``: the boolean fields of `taskmq.transport.Capabilities`."""

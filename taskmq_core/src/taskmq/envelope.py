@@ -17,7 +17,7 @@ import msgspec
 
 from .codec import Payload, refuse_non_finite
 from .errors import EncodeError, MalformedEnvelope, MessageTooLarge, UnsupportedVersion
-from .model.limits import Capacity, Fair, Limit
+from .model.limits import Capacity, Fair, Limit, Unique
 from .model.payload_references import OFFLOADED, Reference
 
 __all__ = [
@@ -33,6 +33,7 @@ __all__ = [
     "extract",
     "fingerprint",
     "has_arguments",
+    "is_debounced",
     "load",
     "seal",
     "seal_alike",
@@ -97,6 +98,7 @@ class Envelope(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc
     fail_fast: bool = False
     limits: tuple[Limit, ...] = ()
     fair: Fair | None = None
+    unique: Unique | None = None
     dedup: str | None = None
     dedup_ttl: float = DAY
     compression: str | None = None
@@ -195,6 +197,11 @@ def without_arguments(envelope: Envelope) -> Envelope:
 def has_arguments(envelope: Envelope) -> bool:
     """False after `without_arguments`."""
     return envelope.args != NOT_KEPT
+
+
+def is_debounced(envelope: Envelope) -> bool:
+    """Whether the envelope may replace that of a waiting job."""
+    return envelope.unique is not None and envelope.unique.debounce
 
 
 def fingerprint(envelope: Envelope) -> bytes:

@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     from .app import App
     from .client.routing import Router
     from .envelope import AckPolicy
-    from .model.limits import Rate, RateScope
+    from .model.limits import Rate, RateScope, UniqueUntil
     from .result import Result
     from .retry import Retry
     from .states import JobState
@@ -118,6 +118,10 @@ class Task(Generic[P, R]):
     concurrency_key: ClassVar[str | None] = None
     concurrency_limit: ClassVar[int | None] = None
     fair_key: ClassVar[str | None] = None
+    unique: ClassVar[str | None] = None
+    unique_until: ClassVar[UniqueUntil] = "started"
+    debounce: ClassVar[float | None] = None
+    debounce_max_wait: ClassVar[float | None] = None
     dedup: ClassVar[str | None] = None
     dedup_ttl: ClassVar[float | None] = None
     throws: ClassVar[tuple[type[BaseException], ...]] = ()

@@ -71,6 +71,11 @@ Rules that all stores follow:
 * *Keys.* An idempotency key maps to its job for ``key_ttl`` seconds from the enqueue, whatever
   happens to the job; only `purge` frees keys early. `taskmq.envelope.fingerprint` defines which
   calls are the same.
+* *Unique keys.* A call with `Envelope.unique` is merged into the last job that was stored with its
+  task and key, if that job is QUEUED with no deliveries and has not expired. With ``until``
+  ``finished``, it is also merged into a started job that has neither ended nor been asked to stop.
+  A debounced call also replaces the job's envelope, and makes the job visible at the call's ``eta``
+  or the job's deadline, whichever is earlier. Ids and idempotency keys are checked first.
 * *Limits.* A job that one of its limits blocks is held without changing state. It uses no delivery,
   and jobs that are not under that limit are reserved in the same exchange. A concurrency limit
   counts leases; a rate limit counts reservations minus releases. The step that frees capacity also
@@ -216,6 +221,8 @@ class Capabilities(msgspec.Struct, frozen=True, kw_only=True):
     """Supports fair queueing between keys (`Envelope.fair`)."""
     workflow_pauses: bool = False
     """Pauses workflows (`WorkflowControl`)."""
+    unique: bool = False
+    """Merges calls that have the same unique key (`Envelope.unique`)."""
     transactional: bool = False
     """Stores jobs within a transaction of the caller's (`TransactionalProducer`)."""
     limitations: tuple[str, ...] = ()
@@ -259,7 +266,7 @@ class Producer(Protocol):
 
         An id that is already stored is left unchanged (``created=False``), so a call can be
         repeated after an ambiguous failure. If a ``key`` belongs to a job with the same task and
-        arguments, that job's id is returned.
+        arguments, or the call is merged by its unique key, that job's id is returned.
 
         `Sealed.capacity` limits the ready, delayed and held jobs of the queue, not those that wait
         for dependencies. Over the limit, the call raises `QueueFull`, or dead-letters the oldest

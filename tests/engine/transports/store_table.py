@@ -56,6 +56,7 @@ WORDS = {
     "limits": "rate and concurrency limits over all workers",
     "capacity": "queues of a limited length",
     "fair_turns": "fair queuing (`fair_key`)",
+    "unique": "unique and debounced jobs",
     "transactional": "enqueue in the caller's transaction",
 }
 BROKERS = ("RabbitMQ", "other brokers")

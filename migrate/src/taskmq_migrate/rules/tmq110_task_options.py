@@ -32,6 +32,7 @@ WHY_NOT = {
     "compression": 'write "zlib", "gzip", "bzip2" or "lzma"; a native task has no other method',
     "exchange": "native tasks have no exchanges; use queue=",
     "routing_key": "native tasks have no routing keys; use queue=",
+    "taskmq": "a native task takes these options as keywords; its canvases must become workflows",
     "pydantic": "annotate the parameters; a native task converts arguments to their annotations",
 }
 WITH_APP = DROPPED - {"task_track_started", "trail"} | {"serializer"}

@@ -12,6 +12,7 @@ from typing import Protocol
 from taskmq.config import QueueConfig
 from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError
+from taskmq.model.policy import TaskPolicy
 from taskmq.model.task_limits import Rules
 from taskmq.transport import WITHOUT_LUA, Capabilities
 
@@ -36,6 +37,7 @@ CONSEQUENCES = {
     "limits": "it does not enforce rate or concurrency limits",
     "capacity": "it does not enforce queue capacity",
     "fair_turns": "it does not support fair queueing",
+    "unique": "it does not support unique keys",
     "transactional": "it cannot enqueue within a transaction",
 }
 """What the lack of a capability means, in words."""
@@ -51,6 +53,8 @@ class LimitedTask(Protocol):
 
     @property
     def name(self) -> str: ...
+    @property
+    def policy(self) -> TaskPolicy: ...
     @property
     def flow(self) -> Rules | None: ...
 
@@ -73,7 +77,8 @@ def check_tasks_and_queues(
 
 def check_jobs(batch: Sequence[Sealed], store: str, has: Capabilities) -> None:
     """Raises `ConfigError` for the first job that needs what the store lacks."""
-    if has.limits and has.capacity and has.fair_turns and has.dependencies and has.workflows:
+    has_flow_control = has.limits and has.capacity and has.fair_turns
+    if has_flow_control and has.unique and has.dependencies and has.workflows:
         return
     _require(_of_jobs(batch), store, has)
 
@@ -90,6 +95,8 @@ def check_workflow_pauses(store: str, has: Capabilities) -> None:
 
 def _of_tasks(tasks: Iterable[LimitedTask]) -> Iterator[Requirement]:
     for task in tasks:
+        if task.policy.unique is not None:
+            yield f"task {task.name!r} has a unique key", "unique"
         rules = task.flow
         if rules is None:
             continue
@@ -120,6 +127,8 @@ def _of_jobs(batch: Sequence[Sealed]) -> Iterator[Requirement]:
             yield f"{job} has a {sealed.envelope.limits[0].kind} limit", "limits"
         if sealed.envelope.fair is not None:
             yield f"{job} has a fair_key", "fair_turns"
+        if sealed.envelope.unique is not None:
+            yield f"{job} has a unique key", "unique"
         if sealed.envelope.after:
             yield f"{job} waits for other jobs", "dependencies"
         if sealed.envelope.run_if != "succeeded" or sealed.envelope.fail_fast:

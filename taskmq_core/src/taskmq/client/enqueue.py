@@ -7,7 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from taskmq.config import Config
-from taskmq.envelope import Sealed
+from taskmq.envelope import Sealed, is_debounced
 from taskmq.errors import ConfigError, WrongDatabase
 from taskmq.events import Emitter, JobSubmitted
 from taskmq.model.documents import DocumentChange
@@ -133,7 +133,8 @@ def _store_within(
 
 
 def _discard_unused(offload: Offload, sealed: Sequence[Sealed], stored: Sequence[Enqueued]) -> None:
-    """Delete the payloads of jobs whose idempotency key matched an existing job."""
+    """Delete the payloads of calls that matched an existing job, unless that job now uses them."""
     for job, known in zip(sealed, stored, strict=True):
-        if known.job_id != job.envelope.id and job.envelope.codec == OFFLOADED:
+        is_unused = known.job_id != job.envelope.id and not is_debounced(job.envelope)
+        if is_unused and job.envelope.codec == OFFLOADED:
             offload.discard(job.envelope)

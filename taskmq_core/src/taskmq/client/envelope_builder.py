@@ -27,7 +27,7 @@ from taskmq.model.ids import new_id, new_ids, new_uuid, new_uuids
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.model.task_limits import depends_on_arguments
 
-from .job_limits import dedup_of, limits_of_call
+from .job_limits import dedup_of, limits_of_call, unique_of
 
 if TYPE_CHECKING:
     from taskmq.payloads import Offload
@@ -179,13 +179,16 @@ class EnvelopeBuilder:
         dedup = None
         if policy.dedup is not None or options.dedup is not None:
             dedup = dedup_of(call)
+        unique, eta = None, None if options.eta is None else instant("eta", options.eta, now)
+        if policy.unique is not None or options.unique is not None:
+            unique, eta = unique_of(call, eta, now)
         pattern = Envelope(
             v=VERSION,
             id="",
             task=task.name,
             queue=queue,
             priority=_or(options.priority, policy.priority),
-            eta=None if options.eta is None else instant("eta", options.eta, now),
+            eta=eta,
             expires_at=None if expires is None else instant("expires", expires, now),
             timeout=_or(options.timeout, _or(policy.timeout, config.task_timeout)),
             hard_timeout=_or(
@@ -203,6 +206,7 @@ class EnvelopeBuilder:
             fail_fast=call.fail_fast,
             limits=limits,
             fair=fair,
+            unique=unique,
             dedup=dedup,
             dedup_ttl=DAY if dedup is None else self._dedup_ttl(call),
             compression=policy.compression,

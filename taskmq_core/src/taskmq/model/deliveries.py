@@ -291,7 +291,7 @@ class LeaseStatus(Enum):
 
 
 class Enqueued(msgspec.Struct, frozen=True, gc=False):
-    """``created`` is false if the idempotency key already belonged to ``job_id``."""
+    """``created`` is false if the id, idempotency key or unique key belonged to ``job_id``."""
 
     job_id: str
     created: bool

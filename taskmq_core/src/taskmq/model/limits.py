@@ -25,6 +25,8 @@ __all__ = [
     "Limit",
     "Rate",
     "RateScope",
+    "Unique",
+    "UniqueUntil",
     "check_rate",
     "check_template",
     "concurrency_gate",
@@ -44,6 +46,8 @@ MAX_KEY_LENGTH = 500
 
 RateScope = Literal["fleet", "worker"]
 """Where a rate is enforced: in the store for all workers, or in each worker separately."""
+UniqueUntil = Literal["started", "finished"]
+"""How long a job absorbs further calls with its unique key."""
 
 
 class Limit(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -83,6 +87,16 @@ class Fair(msgspec.Struct, frozen=True, omit_defaults=True):
 
     key: str
     weight: float = 1.0
+
+
+class Unique(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A job's unique key. With ``debounce``, a call replaces the waiting job, and delays it until
+    that job's ``deadline`` at most."""
+
+    key: str
+    until: UniqueUntil = "started"
+    debounce: bool = False
+    deadline: float | None = None
 
 
 def concurrency_gate(limits: Iterable[Limit]) -> str | None:

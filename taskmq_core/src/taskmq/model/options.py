@@ -5,7 +5,7 @@ from __future__ import annotations
 import datetime
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
-from typing import Any, Union, get_args
+from typing import Any, Literal, Union, get_args
 
 from taskmq.envelope import AckPolicy
 from taskmq.errors import ConfigError
@@ -55,6 +55,11 @@ def _headers(name: str, value: object) -> None:
         raise ConfigError(f"{name} must be a dict with str keys, got {value!r}")
 
 
+def _unique(name: str, value: object) -> None:
+    if value is not False:
+        identifier(name, value)
+
+
 _CHECKS: tuple[tuple[str, Check], ...] = (
     ("queue", name_of),
     ("eta", _when),
@@ -76,6 +81,7 @@ _CHECKS: tuple[tuple[str, Check], ...] = (
     ("rate_key", text),
     ("concurrency_key", text),
     ("fair_key", text),
+    ("unique", _unique),
     ("dedup", text),
     ("dedup_ttl", positive),
 )
@@ -116,6 +122,8 @@ class Options:
     ``fair_key``."""
     concurrency_key: str | None = None
     fair_key: str | None = None
+    unique: str | Literal[False] | None = None
+    """A literal unique key, or ``False`` to store the job whatever the task's ``unique`` says."""
     dedup: str | None = None
     """A literal dedup key: the job is skipped if another job with this key ran or is running."""
     dedup_ttl: float | None = None

@@ -21,7 +21,7 @@ from taskmq.support.validation import (
     priority,
 )
 
-from .limits import Rate, RateScope, check_rate, check_template
+from .limits import Rate, RateScope, UniqueUntil, check_rate, check_template
 from .routes import Router, check_router
 
 __all__ = ["TaskPolicy"]
@@ -47,6 +47,11 @@ class TaskPolicy:
     shared fairly between ``fair_key`` values. Of jobs with the same ``dedup`` key one runs, and the
     others are skipped until ``dedup_ttl`` seconds after it succeeds.
 
+    ``unique`` is such a template too: while a job with its key waits to start, or with
+    ``unique_until="finished"`` until it ends, a call stores nothing and returns that job. With
+    ``debounce`` (seconds), each call replaces the waiting job's arguments and restarts its delay,
+    for at most ``debounce_max_wait`` seconds after the first call.
+
     With ``convert=False`` annotations are ignored: values arrive as the codec decodes them, and
     calls are not checked against the signature of a decorated function. ``router`` is consulted
     before the app's (`taskmq.client.routing.Router`).
@@ -70,6 +75,10 @@ class TaskPolicy:
     concurrency_key: str | None = None
     concurrency_limit: int | None = None
     fair_key: str | None = None
+    unique: str | None = None
+    unique_until: UniqueUntil = "started"
+    debounce: float | None = None
+    debounce_max_wait: float | None = None
     dedup: str | None = None
     dedup_ttl: float | None = None
     throws: tuple[type[BaseException], ...] = ()
@@ -88,6 +97,23 @@ class TaskPolicy:
             raise ConfigError("rate_key needs a rate_limit, such as rate_limit='100/m'")
         if self.rate_key is not None and self.rate_scope == "worker":
             raise ConfigError("rate_key needs rate_scope='fleet': a worker limits only whole tasks")
+        self._check_uniqueness()
+
+    def _check_uniqueness(self) -> None:
+        if self.unique is None and (self.debounce is not None or self.unique_until != "started"):
+            name = "unique_until" if self.debounce is None else "debounce"
+            raise ConfigError(f"{name} needs a unique key, such as unique='{{shop}}'")
+        if self.debounce is not None and self.unique_until == "finished":
+            raise ConfigError(
+                "debounce cannot be combined with unique_until='finished': the last call would be "
+                "lost while a job runs. To run one job at a time, add concurrency_key"
+            )
+        longest = self.debounce_max_wait
+        if longest is not None and (self.debounce is None or longest < self.debounce):
+            raise ConfigError(
+                f"debounce_max_wait={longest!r} needs a debounce of at most that many seconds, "
+                f"got debounce={self.debounce!r}"
+            )
 
 
 def _exception_classes(value: object) -> tuple[type[BaseException], ...]:
@@ -121,6 +147,10 @@ _CHECKS: dict[str, Check] = {
     "concurrency_key": optional(check_template),
     "concurrency_limit": optional(count),
     "fair_key": optional(check_template),
+    "unique": optional(check_template),
+    "unique_until": one_of(*get_args(UniqueUntil)),
+    "debounce": optional(positive),
+    "debounce_max_wait": optional(positive),
     "dedup": optional(check_template),
     "dedup_ttl": optional(positive),
     "convert": boolean,

@@ -13,7 +13,7 @@ from .policy import TaskPolicy
 
 __all__ = ["Rules", "depends_on_arguments", "rules_of"]
 
-TEMPLATES = ("rate_key", "concurrency_key", "fair_key", "dedup")
+TEMPLATES = ("rate_key", "concurrency_key", "fair_key", "unique", "dedup")
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,10 +59,11 @@ def _check_templates(name: str, policy: TaskPolicy, signature: inspect.Signature
 
 
 def depends_on_arguments(policy: TaskPolicy) -> bool:
-    """Whether the limits, fairness key or dedup key of a task's jobs depend on their arguments."""
+    """Whether the limits or keys of a task's jobs depend on their arguments."""
     return (
         policy.rate_key is not None
         or policy.concurrency_key is not None
         or policy.fair_key is not None
+        or policy.unique is not None
         or policy.dedup is not None
     )

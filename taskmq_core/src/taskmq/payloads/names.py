@@ -12,11 +12,22 @@ from urllib.parse import quote, unquote
 
 from taskmq.errors import EncodeError
 
-__all__ = ["Kind", "is_name", "job_of", "kind_of", "name_of", "shard_of", "workflow_of"]
+__all__ = [
+    "DEBOUNCED",
+    "Kind",
+    "is_name",
+    "job_of",
+    "kind_of",
+    "name_of",
+    "shard_of",
+    "workflow_of",
+]
 
 MAX_ID_LENGTH = 100
 ID = rf"[A-Za-z0-9_%~-]{{1,{MAX_ID_LENGTH}}}"
 NAME = re.compile(rf"{ID}\.[ar]\.[0-9a-f]{{32}}(\.{ID})?")
+DEBOUNCED = "debounced"
+"""In place of the workflow: these arguments may belong to a job with another id."""
 
 
 class Kind(Enum):

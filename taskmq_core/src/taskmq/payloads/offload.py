@@ -10,11 +10,11 @@ from collections.abc import Callable
 import msgspec
 
 from taskmq.codec import Payload
-from taskmq.envelope import Envelope, fingerprint
+from taskmq.envelope import Envelope, fingerprint, is_debounced
 from taskmq.errors import DecodeError, EncodeError, PayloadLost, PayloadUnavailable
 from taskmq.model.payload_references import OFFLOADED, Reference, dump_reference, load_reference
 
-from .names import Kind, is_name, name_of
+from .names import DEBOUNCED, Kind, is_name, name_of
 from .store import PayloadStore
 
 __all__ = ["Offload"]
@@ -71,7 +71,9 @@ class Offload:
         mark = fingerprint(envelope).hex() if envelope.key is not None else ""
         data = _encode(_Arguments(envelope.args, envelope.kwargs))
         digest = hashlib.sha256(data).hexdigest()
-        name = name_of(envelope.id, Kind.ARGUMENTS, digest)
+        name = name_of(
+            envelope.id, Kind.ARGUMENTS, digest, DEBOUNCED if is_debounced(envelope) else None
+        )
         reference = self._put(name, digest, data, envelope.codec, mark)
         return msgspec.structs.replace(
             envelope,

@@ -2,12 +2,14 @@
 
 A payload is kept while its job is stored, in any state. A result can outlive its job, so it is also
 kept while its workflow has any job, while a job that may still run depends on it, and while it is
-the result of another job (by delegation).
+the result of another job (by delegation). The arguments of a debounced call are kept while the job
+that absorbed the call has them.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from itertools import islice
 
 import msgspec
@@ -19,7 +21,8 @@ from taskmq.records import JobFilter, JobRecord
 from taskmq.states import JobState
 from taskmq.transport import Transport
 
-from .names import Kind, job_of, kind_of, workflow_of
+from .names import DEBOUNCED, Kind, job_of, kind_of, workflow_of
+from .offload import reference_of
 from .store import PayloadStore, StoredPayload
 
 __all__ = ["SweepReport", "sweep"]
@@ -53,7 +56,9 @@ def sweep(
 ) -> SweepReport:
     """Delete up to ``limit`` payloads that no job refers to.
 
-    If any is a result, this reads all jobs once, in pages. ``older_than`` (seconds) protects
+    If any is a result or of a debounced call, this reads all jobs once, in pages.
+
+    ``older_than`` (seconds) protects
     payloads that are stored but not yet submitted, so it must exceed the longest submit, including
     waits for a full queue. The payload store must not be shared with another job store. Concurrent
     sweeps are safe. Raises `ConfigError` and `taskmq.errors.TransportError`.
@@ -72,7 +77,7 @@ def sweep(
         garbage += gone
     cut = len(garbage) > limit
     garbage = garbage[:limit]
-    used = _still_used(transport, [each for each in garbage if _is_result(each)])
+    used = _still_used(transport, [each for each in garbage if _may_be_shared(each)])
     kept += len(used)
     garbage = [each for each in garbage if each.name not in used]
     if garbage and not dry_run:
@@ -87,8 +92,8 @@ def sweep(
     )
 
 
-def _is_result(payload: StoredPayload) -> bool:
-    return kind_of(payload.name) is Kind.RESULT
+def _may_be_shared(payload: StoredPayload) -> bool:
+    return kind_of(payload.name) is Kind.RESULT or workflow_of(payload.name) == DEBOUNCED
 
 
 def _without_job(transport: Transport, payloads: Sequence[StoredPayload]) -> list[StoredPayload]:
@@ -99,7 +104,7 @@ def _without_job(transport: Transport, payloads: Sequence[StoredPayload]) -> lis
 
 
 def _still_used(transport: Transport, results: Sequence[StoredPayload]) -> set[str]:
-    """The results of deleted jobs that other jobs may still need. No new job can come to depend on
+    """The payloads of deleted jobs that other jobs may still need. No new job can come to depend on
     a deleted one, so this check cannot race."""
     if not results:
         return set()
@@ -116,6 +121,7 @@ def _still_used(transport: Transport, results: Sequence[StoredPayload]) -> set[s
         for record in page:
             jobs.update(_dependencies(record))
             names.update(_own_result(record))
+            names.update(_own_arguments(record))
         after = page[-1].id
     if after is not None and transport.get([after])[0] is None:
         # Paging stops at a job that was deleted meanwhile, so the scan may be incomplete.
@@ -133,6 +139,12 @@ def _dependencies(record: JobRecord) -> Iterator[str]:
         yield from (dependency.job for dependency in load(record.envelope).after)
     except MessageError:
         return  # an unreadable job can never run
+
+
+def _own_arguments(record: JobRecord) -> Iterator[str]:
+    with suppress(MessageError):
+        if record.envelope and (envelope := load(record.envelope)).codec == OFFLOADED:
+            yield reference_of(envelope).name
 
 
 def _own_result(record: JobRecord) -> Iterator[str]:

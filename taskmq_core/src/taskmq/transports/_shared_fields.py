@@ -10,10 +10,11 @@ __all__ = ["all_plain", "is_unconstrained"]
 
 
 def is_unconstrained(sealed: Sealed) -> bool:
-    """Whether a job has no key, limits or fair key, and its queue has no capacity."""
+    """Whether a job has no key of any kind and no limits, and its queue has no capacity."""
     envelope = sealed.envelope
     return not (
         envelope.key is not None
+        or envelope.unique is not None
         or envelope.limits
         or envelope.fair is not None
         or sealed.capacity is not None

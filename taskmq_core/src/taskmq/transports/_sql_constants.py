@@ -10,6 +10,8 @@ import re
 
 from taskmq.transport import MAX_BATCH_BYTES
 
+from ._unique import CHECK_INTERVAL, KEY_PREFIX
+
 __all__ = [
     "DEAD",
     "DELAYED",
@@ -38,6 +40,9 @@ CONSTANTS = {
     "EDGE_UNMET": 0,
     "EDGE_MET": 1,
     "EDGE_LOST": 2,  # the dependency did not succeed, and the job runs anyway
+    # keys
+    "UNIQUE_KEY_PREFIX": KEY_PREFIX,
+    "UNIQUE_CHECK_INTERVAL": CHECK_INTERVAL,
     # PostgreSQL: the outcome of a settlement
     "SETTLED": 0,
     "REPEATED": 1,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 
 import msgspec
 
@@ -11,8 +12,9 @@ from taskmq.errors import IdempotencyConflict, UnknownDependency
 from taskmq.transport import Enqueued
 from taskmq.transports._capacity import DROPPED, make_room
 from taskmq.transports._fair import FairScheduler, Line
+from taskmq.transports._unique import UniquePlan
 
-from . import dependencies, terminal_states
+from . import dependencies, terminal_states, unique
 from .fair import MemoryFairState
 from .gates import open_gates, refill
 from .job import Job
@@ -24,28 +26,29 @@ __all__ = ["check", "enqueue"]
 class _Plan(msgspec.Struct):
     """The changes that a batch would make. Nothing is stored until all of it is validated."""
 
+    unique: UniquePlan
     jobs: dict[str, Sealed] = {}
     keys: dict[str, Key] = {}
 
 
 def enqueue(store: Store, batch: Sequence[Sealed], now: float) -> list[Enqueued]:
     """See `taskmq.transport.Producer.enqueue`."""
-    plan = _Plan()
+    plan = _Plan(UniquePlan(partial(unique.holder_of, store), now))
     answers = [_accept(store, plan, sealed, now) for sealed in batch]
     _check_dependencies(store, plan.jobs)
     make_room(MemoryRoom(store, now), plan.jobs.values())
     for name, key in plan.keys.items():
-        store.keys[name] = key
-        store.key_ends.put(name, key.until)
+        store.put_key(name, key)
     added = _add(store, plan.jobs.values(), now)
     dependencies.link(store, added, now)
+    unique.apply(store, plan.unique, now)
     return answers
 
 
 def check(store: Store, batch: Sequence[Sealed], now: float) -> None:
     """Raises `IdempotencyConflict` or `UnknownDependency` as `enqueue` would, and changes
     nothing."""
-    plan = _Plan()
+    plan = _Plan(UniquePlan(partial(unique.holder_of, store), now))
     for sealed in batch:
         _accept(store, plan, sealed, now)
     _check_dependencies(store, plan.jobs)
@@ -106,18 +109,20 @@ def _accept(store: Store, plan: _Plan, sealed: Sealed, now: float) -> Enqueued:
     if envelope.id in store.jobs or envelope.id in plan.jobs:
         return Enqueued(envelope.id, created=False)
     if envelope.key is not None:
-        key = Key(envelope.id, fingerprint(envelope), now + envelope.key_ttl)
         held = plan.keys.get(envelope.key) or store.keys.get(envelope.key)
         if held is not None and now < held.until:
-            _check_fingerprint(envelope, key, held)
+            _check_fingerprint(envelope, held)
             return Enqueued(held.job_id, created=False)
-        plan.keys[envelope.key] = key
-    plan.jobs[envelope.id] = sealed
-    return Enqueued(envelope.id, created=True)
+    job_id = plan.unique.resolve(sealed)
+    if envelope.key is not None:
+        plan.keys[envelope.key] = Key(job_id, fingerprint(envelope), now + envelope.key_ttl)
+    if job_id == envelope.id:
+        plan.jobs[job_id] = sealed
+    return Enqueued(job_id, created=job_id == envelope.id)
 
 
-def _check_fingerprint(envelope: Envelope, key: Key, held: Key) -> None:
-    if key.fingerprint != held.fingerprint:
+def _check_fingerprint(envelope: Envelope, held: Key) -> None:
+    if fingerprint(envelope) != held.fingerprint:
         raise IdempotencyConflict(
             f"key {envelope.key!r} is in use by job {held.job_id} with another task or other "
             f"arguments than this call of {envelope.task}; nothing was stored",

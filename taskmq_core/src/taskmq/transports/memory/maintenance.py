@@ -17,6 +17,7 @@ from . import terminal_states
 from .job import Job
 from .reserve import drop_expired, dropped_of, reclaim
 from .store import Store
+from .unique import retire_keys
 
 __all__ = ["find", "maintain", "matches", "record_of", "stats_of"]
 
@@ -40,15 +41,12 @@ def maintain(store: Store, now: float, limit: int) -> MaintenanceReport:
     store.fair.prune_served()
     for name in [name for name, held in store.leases.items() if held.until <= now]:
         del store.leases[name]
-    ended_keys = store.key_ends.due(now, limit)
-    for key in ended_keys:
-        del store.keys[key]
     return MaintenanceReport(
         reclaimed=len(reclaimed),
         expired=len(expired),
         dead=len(parked_too_long) + sum(job.dead_reason is not None for job in reclaimed),
         purged=len(past),
-        keys_purged=len(ended_keys),
+        keys_purged=retire_keys(store, store.key_ends.due(now, limit), now),
         workers_forgotten=_forget_workers(store, now - WORKER_MEMORY),
         dropped=tuple(dropped),
     )

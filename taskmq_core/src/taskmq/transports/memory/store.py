@@ -186,6 +186,11 @@ class Store:
                 self.paused_workflows.pop(job.workflow, None)
         self.signals.job_ended(job.id)
 
+    def put_key(self, name: str, key: Key) -> None:
+        """Store or replace the entry of an idempotency key or a unique key."""
+        self.keys[name] = key
+        self.key_ends.put(name, key.until)
+
     def free_key(self, job: Job) -> None:
         """Release a job's idempotency key."""
         key = None if job.key is None else self.keys.get(job.key)

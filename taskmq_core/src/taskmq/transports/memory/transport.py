@@ -66,6 +66,7 @@ CAPABILITIES = Capabilities(
     durable=False,
     shared=False,
     workflows=True,
+    unique=True,
     workflow_pauses=True,
     limitations=("jobs live in this process and are lost with it",),
 )

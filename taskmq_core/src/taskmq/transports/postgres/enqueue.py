@@ -25,6 +25,7 @@ LINKED = (
     "SELECT taskmq.enqueue_linked(%s::float8, %s::text[], %s::int[], %s::json, %s::int[], "
     "%s::bytea, %s::json, %s::int[], %s::text[], %s::bool)"
 )
+UNIQUE = LINKED.replace("enqueue_linked", "enqueue_unique")
 ONE = (
     "SELECT taskmq.enqueue_one(%s::float8, %s::text, %s::text, %s::smallint, %s::text, %s::float8, "
     "%s::float8, %s::float8, %s::bool, %s::bool, %s::int, %s::text, %s::bytea)"
@@ -55,11 +56,12 @@ def enqueue(
         if answer != TURNS_NEEDED:
             return _plain(sealed, None if answer is None else _decode(answer))
     values = (now, *batch.values, *links_of(sealed))
+    statement = UNIQUE if any(one.envelope.unique for one in sealed) else LINKED
     if execute is None:
         exclusive = _needs_exclusive_lock(sealed)
-        rows = database.call_with_lock(LINKED, lambda again: (*values, exclusive or again))
+        rows = database.call_with_lock(statement, lambda again: (*values, exclusive or again))
     else:
-        rows = execute(LINKED, (*values, None))
+        rows = execute(statement, (*values, None))
     if rows[0][0] is None:
         return _plain(sealed, None)
     answer = _decode(rows[0][0])

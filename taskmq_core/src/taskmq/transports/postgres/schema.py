@@ -29,8 +29,8 @@ __all__ = ["VERSION", "check", "for_schema", "migrate", "migrate_schema"]
 PACKAGE = __package__
 FUNCTIONS = (
     "base", "rows", "dependencies", "gates", "fair",
-    "enqueue", "workflows", "settle", "sweep", "queue_head", "claim", "exchange", "reserve",
-    "upkeep",
+    "unique", "enqueue", "workflows", "settle", "sweep", "queue_head", "claim", "exchange",
+    "reserve", "upkeep",
 )  # fmt: skip
 OLDEST_USER = 1
 """Programs with an older schema version than this cannot use the current schema."""

@@ -52,13 +52,14 @@ if TYPE_CHECKING:
 __all__ = ["PostgresTransport", "from_url"]
 
 CAPABILITIES = Capabilities(
-    durable=True, shared=True, transactional=True, workflows=True, workflow_pauses=True
+    durable=True, shared=True, transactional=True, workflows=True, workflow_pauses=True, unique=True
 )
 BEHIND_A_POOLER = Capabilities(
     durable=True,
     shared=True,
     transactional=True,
     workflows=True,
+    unique=True,
     workflow_pauses=True,
     wakeups=False,
     limitations=(

@@ -14,6 +14,7 @@ import msgspec
 
 from taskmq.envelope import Envelope, Sealed, fingerprint
 from taskmq.transports._shared_fields import is_unconstrained
+from taskmq.transports._unique import ID_PREFIX, after_id, deadline_text, entry_name
 
 __all__ = ["Batch", "array", "batch_of", "is_plain", "links_of", "numbers", "replacement", "texts"]
 
@@ -152,13 +153,20 @@ NO_LINKS: dict[str, Any] = {}
 
 def _links(one: Sealed) -> dict[str, Any]:
     envelope = one.envelope
-    if envelope.key is None and envelope.fair is None and one.capacity is None:
+    if is_unconstrained(one):
         return NO_LINKS
     links: dict[str, Any] = {}
     if envelope.key is not None:
         links["key"] = envelope.key
         links["key_ttl"] = envelope.key_ttl
         links["fingerprint"] = fingerprint(envelope).hex()
+    if (unique := envelope.unique) is not None:
+        links["unique"] = entry_name(envelope.task, unique)
+        links["deadline"] = deadline_text(unique).decode()
+        links["until_finished"] = unique.until == "finished"
+        if unique.debounce:
+            links["id_prefix"], links["after_id"] = ID_PREFIX, after_id(one)
+            links["eta"], links["replacement"] = envelope.eta or 0.0, replacement(one)
     if envelope.fair is not None:
         links["fair_key"], links["fair_weight"] = envelope.fair.key, envelope.fair.weight
     if one.capacity is not None:

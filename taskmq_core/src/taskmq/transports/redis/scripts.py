@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from taskmq.states import TERMINAL, TRANSITIONS, JobState
 from taskmq.transport import MOST_READIED
 from taskmq.transports._files import read_text
+from taskmq.transports._unique import CHECK_INTERVAL, ID_PREFIX, KEY_PREFIX
 
 from .receipts import RECEIPT_TTL
 
@@ -22,16 +23,17 @@ READING = ("modules", "store")
 INDEXING = (*READING, "jobs", "signals", "gates", "admission", "fair", "indexes", "transitions")
 ALL = (*INDEXING, "dependencies", "endings", "sweep")
 COMMANDS: dict[str, tuple[str, ...]] = {
-    "enqueue": (*ALL, "capacity", "intake", "inbound"),
+    "enqueue": (*ALL, "capacity", "unique", "intake", "inbound"),
     "enqueue_one": (),
     "enqueue_plain": (),
     "stage": READING,
-    "apply_slice": (*ALL, "intake", "inbound"),
+    "apply_slice": (*ALL, "unique", "intake", "inbound"),
     "exchange": (
         "plain_records",
         "exchange_one",
         *ALL,
         "capacity",
+        "unique",
         "intake",
         "plain",
         "settle",
@@ -54,7 +56,7 @@ COMMANDS: dict[str, tuple[str, ...]] = {
     "purge": ALL,
     "replay": ALL,
     "unpark": ALL,
-    "maintain": (*ALL, "marker", "failures"),
+    "maintain": (*ALL, "unique", "marker", "failures"),
     "reclaim": ALL,
     "register": READING,
     "workers": READING,
@@ -165,6 +167,11 @@ def _terminal() -> str:
     return f"local TERMINAL = {{{', '.join(f'{state} = true' for state in ends)}}}"
 
 
+def _unique_constants() -> str:
+    values = f"'{KEY_PREFIX}', '{ID_PREFIX}', {CHECK_INTERVAL}"
+    return f"local KEY_PREFIX, ID_PREFIX, CHECK_INTERVAL = {values}"
+
+
 MODULES: dict[str, Callable[[], str] | None] = {
     "jobs": None,
     "signals": None,
@@ -177,6 +184,7 @@ MODULES: dict[str, Callable[[], str] | None] = {
     "endings": None,
     "sweep": None,
     "capacity": None,
+    "unique": _unique_constants,
     "intake": None,
     "plain": None,
     "settle": None,

@@ -67,6 +67,7 @@ CAPABILITIES = Capabilities(
     durable=True,
     shared=True,
     workflows=True,
+    unique=True,
     workflow_pauses=True,
     limitations=("jobs cannot be stored within the caller's transaction",),
 )

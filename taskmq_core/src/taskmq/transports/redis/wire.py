@@ -17,6 +17,7 @@ from taskmq.model.limits import Limit
 from taskmq.records import Failure, Held, HistoryEntry, JobRecord, WorkerRecord
 from taskmq.states import JobState
 from taskmq.transports._fair import UNIT
+from taskmq.transports._unique import after_id, deadline_text, entry_name
 
 __all__ = [
     "Arguments",
@@ -136,6 +137,13 @@ def entry_of(sealed: Sealed) -> Arguments:
     if envelope.key is not None:
         entry["key_print"] = raw_bytes(fingerprint(envelope))
         entry["key_ttl"] = envelope.key_ttl
+    if (unique := envelope.unique) is not None:
+        entry["unique"] = {
+            "name": entry_name(envelope.task, unique),
+            "deadline": raw_bytes(deadline_text(unique)),
+            "until_finished": unique.until == "finished",
+            "after_id": unique.debounce and after_id(sealed),
+        }
     if envelope.fair is not None:
         entry["fair"] = (envelope.fair.key, max(1, round(UNIT / envelope.fair.weight)))
     if sealed.capacity is not None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any, NamedTuple, cast
 
 import msgspec
@@ -14,8 +15,9 @@ from taskmq.model.ids import random_bits
 from taskmq.transport import Enqueued
 from taskmq.transports._capacity import make_room
 from taskmq.transports._shared_fields import all_plain, is_unconstrained
+from taskmq.transports._unique import UniquePlan
 
-from . import fair, gates, patterns
+from . import fair, gates, patterns, unique
 from .capacity import SqliteRoom
 from .dependency_links import Node, Stored, insert_links, link, look_up
 from .rows import (
@@ -39,6 +41,8 @@ class _Key(msgspec.Struct):
 
     job_id: str
     fingerprint: bytes
+    ttl: float | None = None
+    """Set for a key that this batch assigns."""
 
 
 def enqueue(connection: sqlite3.Connection, batch: Sequence[Sealed], now: float) -> list[Enqueued]:
@@ -196,7 +200,8 @@ def _enqueue_linked(
     stored = look_up(connection, names)
     keys = _keys(connection, batch, now)
     new: dict[str, Sealed] = {}
-    answers = [_accept(sealed, stored, keys, new) for sealed in batch]
+    plan = UniquePlan(partial(unique.holder_of, connection), now)
+    answers = [_accept(sealed, stored, keys, plan, new) for sealed in batch]
     nodes = link(_envelopes(new), stored)
     if make_room(SqliteRoom(connection, now), new.values()):
         stored = look_up(connection, names)
@@ -208,11 +213,14 @@ def _enqueue_linked(
         fair.enter(connection, placed)
     if any(envelope.limits for _, envelope in placed):
         gates.place(connection, placed, now, in_turns=in_turns)
-    connection.executemany(
-        SQL["insert_key"],
-        [(e.key, e.id, fingerprint(e), now + e.key_ttl) for e in _envelopes(new) if e.key],
-    )
+    assigned = [
+        (name, key.job_id, key.fingerprint, now + key.ttl)
+        for name, key in keys.items()
+        if key.ttl is not None
+    ]
+    connection.executemany(SQL["insert_key"], assigned)
     insert_links(connection, placed, nodes, stored)
+    unique.apply(connection, plan, now)
     return answers
 
 
@@ -226,23 +234,25 @@ def _accept(
     sealed: Sealed,
     stored: Mapping[str, Stored],
     keys: dict[str, _Key],
+    plan: UniquePlan,
     new: dict[str, Sealed],
 ) -> Enqueued:
     envelope = sealed.envelope
     if envelope.id in stored or envelope.id in new:
         return Enqueued(envelope.id, False)
+    if envelope.key is not None and (held := keys.get(envelope.key)) is not None:
+        _check_fingerprint(envelope, held)
+        return Enqueued(held.job_id, False)
+    job_id = plan.resolve(sealed)
     if envelope.key is not None:
-        key = _Key(envelope.id, fingerprint(envelope))
-        held = keys.setdefault(envelope.key, key)
-        if held is not key:
-            _check_fingerprint(envelope, key, held)
-            return Enqueued(held.job_id, False)
-    new[envelope.id] = sealed
-    return Enqueued(envelope.id, True)
+        keys[envelope.key] = _Key(job_id, fingerprint(envelope), envelope.key_ttl)
+    if job_id == envelope.id:
+        new[job_id] = sealed
+    return Enqueued(job_id, job_id == envelope.id)
 
 
-def _check_fingerprint(envelope: Envelope, key: _Key, held: _Key) -> None:
-    if key.fingerprint != held.fingerprint:
+def _check_fingerprint(envelope: Envelope, held: _Key) -> None:
+    if fingerprint(envelope) != held.fingerprint:
         raise IdempotencyConflict(
             f"key {envelope.key!r} is in use by job {held.job_id}, which has another task or other "
             f"arguments than this call of {envelope.task}; nothing was stored",

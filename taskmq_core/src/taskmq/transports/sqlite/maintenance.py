@@ -76,12 +76,18 @@ def maintain(connection: sqlite3.Connection, now: float, limit: int) -> Maintena
         expired=len(expired),
         dead=len(parked_too_long) + sum(row.dead_reason is not None for row in reclaimed),
         purged=purged,
-        keys_purged=connection.execute(SQL["retire_keys"], (now, limit)).rowcount,
+        keys_purged=_retire_keys(connection, now, limit),
         workers_forgotten=connection.execute(
             REGISTRY["delete_stale_workers"], (now - WORKER_MEMORY,)
         ).rowcount,
         dropped=(*dropped_of(reclaimed), *expired, *dropped_of(parked_too_long)),
     )
+
+
+def _retire_keys(connection: sqlite3.Connection, now: float, limit: int) -> int:
+    values = {"now": now, "limit": limit}
+    connection.execute(SQL["renew_keys"], values)
+    return connection.execute(SQL["retire_keys"], values).rowcount
 
 
 def _dead_letter_parked(connection: sqlite3.Connection, now: float, limit: int) -> list[Row]:

@@ -110,8 +110,13 @@ class Row(msgspec.Struct, kw_only=False):
         elif state is JobState.WAITING:
             self.phase, self.due_at = WAITING, None
         else:
-            self.phase = READY if self.visible_at <= now else DELAYED
-            self.due_at = None if self.phase == READY else self.visible_at
+            self.reschedule(self.visible_at, now)
+
+    def reschedule(self, visible_at: float, now: float) -> None:
+        """Make a queued job visible at a time. Its limits are checked again then."""
+        self.visible_at, self.gate = visible_at, None
+        self.phase = READY if visible_at <= now else DELAYED
+        self.due_at = None if self.phase == READY else visible_at
 
     def unpark(self) -> None:
         """Clear the parking columns."""

@@ -59,6 +59,7 @@ CAPABILITIES = Capabilities(
     shared=True,
     transactional=True,
     workflows=True,
+    unique=True,
     workflow_pauses=True,
     limitations=("one machine: every process needs the file on a local disk",),
 )

@@ -1,8 +1,8 @@
 -- Store new jobs. Everything is validated before anything is written.
 --
 -- An entry has the "job" record and its envelope ("data"). Optional fields are "after" (ids),
--- "key_print" and "key_ttl", "fair" (key, length) and "capacity" (limit, drops). "pending" is set
--- if more dependencies follow in later slices: see apply_slice.lua.
+-- "key_print" and "key_ttl", "unique" (see unique.lua), "fair" (key, length) and "capacity" (limit,
+-- drops). "pending" is set if more dependencies follow in later slices: see apply_slice.lua.
 
 local planned, keys = {}, {}  -- accepted by this call: job ids, and idempotency keys
 
@@ -42,12 +42,16 @@ function Intake.accept(batch)
     local job = entry.job
     local known, refusal = find_duplicate(entry)
     if refusal then return nil, refusal end
+    if not known then
+      local runs_as = entry.unique and Unique.resolve(entry) or job.id
+      if job.key then keys[job.key] = {runs_as, entry.key_print, NOW + entry.key_ttl} end
+      known = runs_as ~= job.id and runs_as
+    end
     if known then
       others[#others + 1] = {index, known}
     else
       planned[job.id] = true
       entries[#entries + 1] = entry
-      if job.key then keys[job.key] = {job.id, entry.key_print, NOW + entry.key_ttl} end
     end
   end
   for _, entry in ipairs(entries) do
@@ -87,12 +91,12 @@ function Intake.store(entries, seq)
     Store.write('HSET', 'envelopes', job.id, entry.data)
     Store.write('ZADD', 'order', seq, job.id)
     if job.workflow then Store.write('ZADD', 'workflow:' .. job.workflow, seq, job.id) end
-    if job.key then
-      local key = keys[job.key]
-      Store.write('HSET', 'keys', job.key, cmsgpack.pack(key))
-      Store.write('ZADD', 'key_ends', key[3], job.key)
-    end
+  end
+  for name, key in pairs(keys) do
+    Store.write('HSET', 'keys', name, cmsgpack.pack(key))
+    Store.write('ZADD', 'key_ends', key[3], name)
   end
   if pass and has_turns then pass:refill() end
   if #waiting > 0 then Dependencies.link(waiting) end
+  if is_loaded(Unique) then Unique.apply() end
 end

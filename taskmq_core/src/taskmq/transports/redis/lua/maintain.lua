@@ -59,7 +59,7 @@ for _, job in ipairs(past_retention) do Endings.discard(job) end
 if #failures > 0 then Failures.trim_log(limit) end
 Fair.prune_served()
 Store.call('ZREMRANGEBYSCORE', 'rates', '-inf', NOW)
-local keys = delete_entries('keys', due('key_ends'), 'key_ends')
+local keys = delete_entries('keys', Unique.renew(due('key_ends')), 'key_ends')
 for _, list in ipairs(due('list_ends')) do
   redis.pcall('UNLINK', list)  -- outside the namespace, so this user may lack the permission
   Store.write('ZREM', 'list_ends', list)

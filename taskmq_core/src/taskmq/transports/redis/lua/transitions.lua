@@ -57,6 +57,15 @@ function Transitions.reschedule(job, visible_at)
   Indexes.add(job)
 end
 
+-- Reschedule a queued job, and take it out of its lane. Its limits are checked again when it is due.
+function Transitions.postpone(job, visible_at)
+  Indexes.remove(job)
+  if job.limits then Gates.departed(job) end
+  job.held, job.gate, job.visible_at = nil, nil, visible_at
+  Jobs.save(job)
+  Indexes.add(job)
+end
+
 local REPLACED = {
   'task', 'priority', 'queue', 'expires_at', 'on_receipt', 'max_deliveries', 'drops_result',
   'result_ttl', 'limits',

@@ -9,6 +9,7 @@ from taskmq.records import WORKER_MEMORY, Dropped, MaintenanceReport
 from taskmq.states import Event
 from taskmq.transports.memory import terminal_states
 from taskmq.transports.memory.reserve import PROMOTED_AT_ONCE, dropped_of, reclaim_job
+from taskmq.transports.memory.unique import retire_keys
 
 from . import registry
 from .keys import Keys
@@ -130,10 +131,8 @@ def _free_ended_keys(store: WorkingSet, limit: int) -> int:
     page = ("-inf", repr(now), "LIMIT", "0", str(limit))
     (due,) = transaction.read([("ZRANGEBYSCORE", transaction.keys.index("key_ends"), *page)])
     store.load_keys(name.decode() for name in due)
-    ended = [name for name, key in store.keys.items() if key.until <= now]
-    for name in ended:
-        del store.keys[name]
-    return len(ended)
+    store.load_key_holders()
+    return retire_keys(store, [name for name, key in store.keys.items() if key.until <= now], now)
 
 
 def _forget_empty_queues(database: Database) -> None:

@@ -22,8 +22,8 @@ __all__ = ["check_supported", "enqueue"]
 def enqueue(database: Database, batch: Sequence[Sealed]) -> list[Enqueued]:
     """See `taskmq.transport.Producer.enqueue`.
 
-    A small batch without dependencies changes no stored job. It takes no lock, so producers do not
-    wait for workers or for each other.
+    A small batch without dependencies or unique keys does not depend on the state of a stored job.
+    It takes no lock, so producers do not wait for workers or for each other.
     """
     check_supported(batch)
     check_batch_size(batch, database.server.max_batch)
@@ -42,6 +42,7 @@ def _store(database: Database, batch: Sequence[Sealed], receipt: Receipt | None)
     names = [envelope.key for envelope in envelopes if envelope.key is not None]
     edges = sum(len(envelope.after) for envelope in envelopes)
     is_small = len(ids) + len(names) <= MAX_WATCHED
+    is_independent = is_small and not edges and not any(each.unique for each in envelopes)
     reads: list[Command] = [("INCRBY", keys.sequence, str(len(batch)))]
     if is_small:
         watched = [*map(keys.job, ids), *map(keys.idempotency, names)]
@@ -58,7 +59,7 @@ def _store(database: Database, batch: Sequence[Sealed], receipt: Receipt | None)
         if is_small:
             store.accept(ids, transaction.replies[2][: len(ids)])
             store.accept_keys(names, transaction.replies[2][len(ids) :])
-        if edges or not is_small:
+        if not is_independent:
             store.load_for(batch)
         answers = rules.enqueue(store, batch, transaction.now)
         store.save()
@@ -67,7 +68,7 @@ def _store(database: Database, batch: Sequence[Sealed], receipt: Receipt | None)
         return answers
 
     size = len(batch) + edges
-    return database.transact(step, reads, size=size, try_unlocked=is_small and not edges)
+    return database.transact(step, reads, size=size, try_unlocked=is_independent)
 
 
 def check_supported(batch: Iterable[Sealed]) -> None:

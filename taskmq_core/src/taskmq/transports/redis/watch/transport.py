@@ -49,6 +49,7 @@ CAPABILITIES = Capabilities(
     durable=True,
     shared=True,
     workflows=True,
+    unique=True,
     limits=False,
     capacity=False,
     fair_turns=False,

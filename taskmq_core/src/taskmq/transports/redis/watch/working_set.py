@@ -9,6 +9,7 @@ from typing import Any, cast
 import msgspec
 
 from taskmq.envelope import Sealed
+from taskmq.transports._unique import KEY_PREFIX, entry_name
 from taskmq.transports.memory.job import Job
 from taskmq.transports.memory.lanes import READY_STATES
 from taskmq.transports.memory.store import Key, Store
@@ -84,6 +85,12 @@ class WorkingSet(Store):
         self.load([envelope.id for envelope in envelopes], guarded=True)
         self.load({need.job for envelope in envelopes for need in envelope.after})
         self.load_keys(envelope.key for envelope in envelopes)
+        self.load_keys(entry_name(each.task, each.unique) for each in envelopes if each.unique)
+        self.load_key_holders()
+
+    def load_key_holders(self) -> None:
+        """Read the jobs that the loaded unique keys name."""
+        self.load({key.job_id for name, key in self.keys.items() if name.startswith(KEY_PREFIX)})
 
     def load_dependents(self, jobs: Iterable[StoredJob]) -> None:
         """Read the jobs that wait for these, and their edges to these."""

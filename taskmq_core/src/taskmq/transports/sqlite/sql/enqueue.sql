@@ -83,6 +83,12 @@ FROM json_each(?) AS wanted
 JOIN keys ON keys.key = wanted.value
 WHERE keys.expires_at > ?;
 
+-- name: key_holder
+-- The job that a unique key names.
+SELECT jobs.id, keys.fingerprint, jobs.state, jobs.deliveries, jobs.expires_at, jobs.cancel_requested
+FROM keys JOIN jobs ON jobs.id = keys.job_id
+WHERE keys.key = ?;
+
 -- name: insert_key
 -- Assign an idempotency key to a job, replacing any earlier assignment.
 INSERT OR REPLACE INTO keys (key, job_id, fingerprint, expires_at) VALUES (?, ?, ?, ?);

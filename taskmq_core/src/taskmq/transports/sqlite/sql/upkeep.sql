@@ -61,9 +61,19 @@ DELETE FROM jobs WHERE seq IN (
 );
 
 -- name: retire_keys
--- Delete expired idempotency keys.
+-- Of the first expired keys, delete all but the unique keys of unfinished jobs.
 DELETE FROM keys WHERE key IN (
-    SELECT key FROM keys WHERE expires_at <= ? ORDER BY expires_at LIMIT ?
+    SELECT key FROM keys WHERE expires_at <= :now ORDER BY expires_at LIMIT :limit
+) AND NOT (instr(key, '{UNIQUE_KEY_PREFIX}') = 1 AND EXISTS (
+    SELECT 1 FROM jobs WHERE jobs.id = keys.job_id AND jobs.finished_at IS NULL
+));
+
+-- name: renew_keys
+-- Of the first expired keys, renew the unique keys of unfinished jobs.
+UPDATE keys SET expires_at = :now + {UNIQUE_CHECK_INTERVAL} WHERE key IN (
+    SELECT key FROM keys WHERE expires_at <= :now ORDER BY expires_at LIMIT :limit
+) AND instr(key, '{UNIQUE_KEY_PREFIX}') = 1 AND EXISTS (
+    SELECT 1 FROM jobs WHERE jobs.id = keys.job_id AND jobs.finished_at IS NULL
 );
 
 -- name: retire_rates

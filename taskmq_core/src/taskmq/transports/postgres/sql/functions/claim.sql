@@ -197,6 +197,7 @@ BEGIN
             WHERE phase = {READY} AND queue = p_queue AND (p_level IS NULL OR priority = p_level)
             AND (expires_at IS NULL OR expires_at > p_now)
             ORDER BY priority DESC, rank, seq
+            FOR UPDATE SKIP LOCKED  -- a caller's transaction may hold a unique job
         LOOP
             -- Stop after about 50 ms of holding jobs, so that other transactions get the lock.
             EXIT WHEN v_is_stale OR cardinality(seqs) >= p_count OR held >= {MAX_HELD};

@@ -186,6 +186,33 @@ BEGIN
     END;
 END $$;
 
+-- Assign an idempotency key to job `p_id`, unless it is in use. Returns the job that has it, and
+-- raises TQ001 if that is another call. `p_new_ids` are the jobs that the batch is about to store.
+CREATE OR REPLACE FUNCTION taskmq.resolve_key(
+    p_now double precision, p_id text, p_link json, p_new_ids text[]
+) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+    k taskmq.keys;
+BEGIN
+    INSERT INTO taskmq.keys AS held (key, job_id, fingerprint, expires_at) VALUES (
+        p_link->>'key', p_id, p_link->>'fingerprint', p_now + (p_link->>'key_ttl')::double precision
+    )
+    ON CONFLICT (key) DO UPDATE SET
+        job_id = excluded.job_id, fingerprint = excluded.fingerprint,
+        expires_at = excluded.expires_at
+    -- A key with a TTL of 0 still deduplicates within its batch.
+    WHERE held.expires_at <= p_now AND NOT held.job_id = ANY (p_new_ids);
+    IF FOUND THEN
+        RETURN p_id;
+    END IF;
+    SELECT * INTO k FROM taskmq.keys WHERE key = p_link->>'key';
+    IF k.fingerprint <> p_link->>'fingerprint' THEN
+        RAISE EXCEPTION 'taskmq: key in use' USING ERRCODE = 'TQ001',
+            DETAIL = json_build_array(p_id, k.job_id)::text;
+    END IF;
+    RETURN k.job_id;
+END $$;
+
 -- The body of `enqueue_linked`. Raises TQ001 for a key conflict, TQ002 for an unknown dependency and
 -- TQ003 for a full queue. `p_has_lock` is false in a caller's transaction.
 CREATE OR REPLACE FUNCTION taskmq.store_batch(
@@ -196,6 +223,8 @@ DECLARE
     v_new integer[];  -- positions in the batch
     v_new_ids text[];
     v_duplicates jsonb := '{}';  -- by position: the job that already has the key
+    v_merged jsonb := '{}';  -- by position: the job that a unique call is merged into
+    v_holder text;
     v_children integer[] := p_children;  -- only of new jobs
     v_parents text[] := p_parents;
     v_stored text[];
@@ -206,13 +235,13 @@ DECLARE
     v_seqs bigint[];  -- their `seq` values
     v_lanes taskmq.lane[] := '{}';
     -- Skip the per-job checks for features that the batch does not use.
-    v_any_key CONSTANT boolean := coalesce(strpos(p_links::text, '"key"') > 0, false);
+    v_any_key CONSTANT boolean := coalesce(
+        strpos(p_links::text, '"key"') > 0 OR strpos(p_links::text, '"unique"') > 0, false);
     v_any_capacity CONSTANT boolean := coalesce(strpos(p_links::text, '"capacity"') > 0, false);
     v_any_turn CONSTANT boolean :=
         coalesce(strpos(p_links::text, '"fair_key"') > 0, false) OR EXISTS (SELECT 1 FROM taskmq.lines);
     v_any_limit CONSTANT boolean := EXISTS (
         SELECT 1 FROM json_array_elements(p_shapes) WHERE value->>'limits' IS NOT NULL);
-    k taskmq.keys;
     r record;
 BEGIN
     p_shape := coalesce(p_shape, array_fill(1, ARRAY[coalesce(cardinality(p_ids), 0)]));
@@ -233,28 +262,28 @@ BEGIN
     FOR r IN
         SELECT n, id, link FROM unnest(v_new, v_new_ids) AS g (n, id)
         JOIN json_array_elements(p_links) WITH ORDINALITY AS l (link, place) ON place = n
-        WHERE v_any_key AND link->>'key' IS NOT NULL ORDER BY n
+        WHERE v_any_key AND coalesce(link->>'key', link->>'unique') IS NOT NULL ORDER BY n
     LOOP
-        INSERT INTO taskmq.keys AS held (key, job_id, fingerprint, expires_at) VALUES (
-            r.link->>'key', r.id, r.link->>'fingerprint',
-            p_now + (r.link->>'key_ttl')::double precision
-        )
-        ON CONFLICT (key) DO UPDATE SET
-            job_id = excluded.job_id, fingerprint = excluded.fingerprint,
-            expires_at = excluded.expires_at
-        -- A key with a TTL of 0 still deduplicates within its batch.
-        WHERE held.expires_at <= p_now AND NOT held.job_id = ANY (v_new_ids);
-        CONTINUE WHEN FOUND;
-        SELECT * INTO k FROM taskmq.keys WHERE key = r.link->>'key';
-        IF k.fingerprint <> r.link->>'fingerprint' THEN
-            RAISE EXCEPTION 'taskmq: key in use' USING ERRCODE = 'TQ001',
-                DETAIL = json_build_array(r.id, k.job_id)::text;
+        v_holder := r.id;
+        IF r.link->>'key' IS NOT NULL THEN
+            v_holder := taskmq.resolve_key(p_now, r.id, r.link, v_new_ids);
         END IF;
-        v_duplicates := v_duplicates || jsonb_build_object(r.n, k.job_id);
+        IF v_holder = r.id AND r.link->>'unique' IS NOT NULL THEN
+            v_holder := taskmq.resolve_unique(p_now, r.id, r.link, v_new_ids);
+            IF v_holder <> r.id THEN
+                v_merged := v_merged || jsonb_build_object(r.n, v_holder);
+                UPDATE taskmq.keys SET job_id = v_holder WHERE key = r.link->>'key';
+            END IF;
+        END IF;
+        CONTINUE WHEN v_holder = r.id;
+        v_duplicates := v_duplicates || jsonb_build_object(r.n, v_holder);
         v_new := array_remove(v_new, r.n);
         v_new_ids := array_remove(v_new_ids, r.id);
     END LOOP;
     IF coalesce(cardinality(v_new), 0) = 0 THEN
+        IF v_merged <> '{}' THEN
+            PERFORM taskmq.debounce_jobs(p_now, v_merged, p_ends, p_data, p_links);
+        END IF;
         RETURN (SELECT json_agg(json_build_array(coalesce(v_duplicates->>n::text, id), false) ORDER BY n)
                 FROM unnest(p_ids) WITH ORDINALITY AS g (id, n));
     END IF;
@@ -412,6 +441,9 @@ BEGIN
             FROM json_array_elements(limits::json) WITH ORDINALITY AS e (value, n) ORDER BY n DESC LIMIT 1
         )
         WHERE id = ANY (v_new_ids) AND limits IS NOT NULL AND phase + 0 = {READY} AND dependencies = 0;
+    END IF;
+    IF v_merged <> '{}' THEN
+        PERFORM taskmq.debounce_jobs(p_now, v_merged, p_ends, p_data, p_links);
     END IF;
     PERFORM taskmq.announce(
         'w', v_queues || ARRAY(SELECT value->>'queue' FROM json_array_elements(p_shapes)), v_ended

@@ -63,10 +63,7 @@ BEGIN
     DELETE FROM taskmq.served WHERE ends <= (
         SELECT present FROM taskmq.lines
         WHERE lines.queue = served.queue AND lines.priority = served.priority);
-    DELETE FROM taskmq.keys WHERE key = ANY (ARRAY(
-        SELECT key FROM taskmq.keys WHERE expires_at <= p_now
-        ORDER BY expires_at LIMIT p_limit FOR UPDATE SKIP LOCKED));
-    GET DIAGNOSTICS v_keys = ROW_COUNT;
+    v_keys := taskmq.retire_keys(p_now, p_limit);
     DELETE FROM taskmq.workers WHERE heartbeat_at <= p_now - 86400;
     GET DIAGNOSTICS v_workers = ROW_COUNT;
     DELETE FROM taskmq.inputs

@@ -1,0 +1,112 @@
+"""Merge calls that have the same unique key. See `taskmq.transport`, under "Unique keys".
+
+A unique key is an entry in the table of idempotency keys. It names the last job that was stored
+with the key, and that job's state decides whether the key is taken, so reserving and settling do
+not touch it. The entry's expiry only tells maintenance when to check the job again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import NamedTuple
+
+import msgspec
+
+from taskmq.envelope import VERSION, Envelope, Sealed
+from taskmq.model.limits import Unique
+from taskmq.states import TERMINAL, JobState
+
+__all__ = [
+    "CHECK_INTERVAL",
+    "ID_PREFIX",
+    "KEY_PREFIX",
+    "Holder",
+    "Replacement",
+    "UniquePlan",
+    "after_id",
+    "deadline_text",
+    "entry_name",
+]
+
+KEY_PREFIX = "taskmq-unique:"
+"""The start of the entries' names. It is part of the stored format."""
+CHECK_INTERVAL = 600.0
+"""Seconds after which maintenance deletes an entry, or renews it if its job is unfinished."""
+ID_PREFIX = f'{{"v":{VERSION},"id":'
+"""The bytes of a sealed envelope before its id."""
+
+_encode = msgspec.json.Encoder().encode
+
+
+class Holder(NamedTuple):
+    """The job that a unique key names. ``deadline`` is in the form of `deadline_text`."""
+
+    job_id: str
+    deadline: bytes
+    state: JobState = JobState.QUEUED
+    deliveries: int = 0
+    expires_at: float | None = None
+    cancel_requested: bool = False
+
+    def absorbs(self, unique: Unique, now: float) -> bool:
+        """Whether a call with this key is merged into the job."""
+        if self.state is JobState.QUEUED and self.deliveries == 0:
+            return self.expires_at is None or now < self.expires_at
+        is_live = self.state not in TERMINAL and not self.cancel_requested
+        return unique.until == "finished" and is_live
+
+
+class Replacement(NamedTuple):
+    """A debounced job's new envelope, which has the job's id, and its new visibility."""
+
+    sealed: Sealed
+    visible_at: float
+
+
+class UniquePlan:
+    """The effect of a batch on unique keys. The store applies it after it has stored the new
+    jobs."""
+
+    def __init__(self, holder_of: Callable[[str], Holder | None], now: float) -> None:
+        self.entries: dict[str, Holder] = {}
+        """The entries to write, by name."""
+        self._holder_of, self._now = holder_of, now
+        self._last_calls: dict[str, tuple[Sealed, bytes]] = {}
+
+    def resolve(self, sealed: Sealed) -> str:
+        """The id of the job that runs this call: its own, unless it is merged into another."""
+        envelope, unique = sealed.envelope, sealed.envelope.unique
+        if unique is None:
+            return envelope.id
+        name = entry_name(envelope.task, unique)
+        holder = self.entries.get(name) or self._holder_of(name)
+        if holder is None or not holder.absorbs(unique, self._now):
+            holder = Holder(envelope.id, deadline_text(unique))
+        elif unique.debounce:
+            self._last_calls[holder.job_id] = sealed, holder.deadline
+        self.entries[name] = holder
+        return holder.job_id
+
+    def replacements(self) -> Iterator[Replacement]:
+        """The changes of debounced jobs."""
+        for job_id, (sealed, deadline) in self._last_calls.items():
+            eta = sealed.envelope.eta or self._now
+            envelope: Envelope = msgspec.structs.replace(sealed.envelope, id=job_id)
+            data = ID_PREFIX.encode() + _encode(job_id) + sealed.data[after_id(sealed) :]
+            visible_at = min(eta, float(deadline)) if deadline else eta
+            yield Replacement(Sealed(envelope, data), max(self._now, visible_at))
+
+
+def entry_name(task: str, unique: Unique) -> str:
+    """The name of a key's entry. Each task has its own keys."""
+    return f"{KEY_PREFIX}{len(task)}:{task}:{unique.key}"
+
+
+def deadline_text(unique: Unique) -> bytes:
+    """`Unique.deadline` as an entry stores it, in place of a fingerprint; empty if it has none."""
+    return b"" if unique.deadline is None else repr(unique.deadline).encode()
+
+
+def after_id(sealed: Sealed) -> int:
+    """The offset of the first byte after the id in a sealed envelope."""
+    return len(ID_PREFIX) + len(_encode(sealed.envelope.id))

@@ -1,0 +1,52 @@
+"""Unique keys in the memory store. `taskmq.transports._unique` has the rules."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+import msgspec
+
+from taskmq.states import TERMINAL
+from taskmq.transports._unique import CHECK_INTERVAL, KEY_PREFIX, Holder, UniquePlan
+
+from .gates import Departure
+from .store import Key, Store
+
+__all__ = ["apply", "holder_of", "retire_keys"]
+
+
+def holder_of(store: Store, name: str) -> Holder | None:
+    """The job that an entry names, if both exist."""
+    key = store.keys.get(name)
+    job = None if key is None else store.jobs.get(key.job_id)
+    if key is None or job is None:
+        return None
+    return Holder(
+        job.id, key.fingerprint, job.state, job.deliveries, job.expires_at, job.cancel_requested
+    )
+
+
+def apply(store: Store, plan: UniquePlan, now: float) -> None:
+    """Write a batch's entries, and change its debounced jobs."""
+    for name, holder in plan.entries.items():
+        store.put_key(name, Key(holder.job_id, holder.deadline, now + CHECK_INTERVAL))
+    for sealed, visible_at in plan.replacements():
+        job = store.jobs[sealed.envelope.id]
+        if job.limits:
+            store.departures.append(Departure(job.limits, job.queue, job.priority))
+        store.replace(job, sealed, now)
+        store.reschedule(job, now, visible_at=visible_at)
+
+
+def retire_keys(store: Store, names: Iterable[str], now: float) -> int:
+    """Delete expired entries, except the unique keys of unfinished jobs. Returns their number."""
+    deleted = 0
+    for name in names:
+        holder = holder_of(store, name) if name.startswith(KEY_PREFIX) else None
+        if holder is None or holder.state in TERMINAL:
+            del store.keys[name]
+            deleted += 1
+        else:
+            renewed = msgspec.structs.replace(store.keys[name], until=now + CHECK_INTERVAL)
+            store.put_key(name, renewed)
+    return deleted

@@ -1,0 +1,71 @@
+-- Merge calls that have the same unique key. See taskmq.transports._unique for the design.
+--
+-- An entry's "unique" has the key's "name", "deadline" and "until_finished". A debounced call also
+-- has "after_id", the offset of the rest of its envelope. KEY_PREFIX, ID_PREFIX and CHECK_INTERVAL
+-- come from that module.
+
+local holders = {}  -- by name: the job id and deadline that this call will write
+local last_calls, debounced = {}, {}  -- by job id; and those ids, in order
+
+local function stored_entry(name)
+  local data = Store.call('HGET', 'keys', name)
+  return data and cmsgpack.unpack(data)
+end
+
+local function put_entry(name, id, deadline)
+  Store.write('HSET', 'keys', name, cmsgpack.pack({id, deadline, NOW + CHECK_INTERVAL}))
+  Store.write('ZADD', 'key_ends', NOW + CHECK_INTERVAL, name)
+end
+
+local function absorbs(job, unique)
+  if job.state == 'QUEUED' and job.deliveries == 0 then
+    return not job.expires_at or NOW < job.expires_at
+  end
+  return unique.until_finished and not Indexes.is_finished(job) and not job.cancel_requested
+end
+
+-- The id of the job that runs this call: its own, unless it is merged into another.
+function Unique.resolve(entry)
+  local unique = entry.unique
+  local holder = holders[unique.name]
+  if not holder then
+    holder = stored_entry(unique.name)
+    local job = holder and Jobs.get(holder[1])
+    if not (job and absorbs(job, unique)) then holder = {entry.job.id, unique.deadline} end
+    holders[unique.name] = holder
+  end
+  local id = holder[1]
+  if id ~= entry.job.id and unique.after_id then
+    if not last_calls[id] then debounced[#debounced + 1] = id end
+    last_calls[id] = {entry, tonumber(holder[2])}
+  end
+  return id
+end
+
+-- Write the entries and change the debounced jobs. Call it after the new jobs are stored.
+function Unique.apply()
+  for name, holder in pairs(holders) do put_entry(name, holder[1], holder[2]) end
+  for _, id in ipairs(debounced) do
+    local job, entry, deadline = Jobs.get(id), last_calls[id][1], last_calls[id][2]
+    local envelope = ID_PREFIX .. cjson.encode(id) .. string.sub(entry.data, entry.unique.after_id + 1)
+    local visible_at = math.min(entry.job.eta or NOW, deadline or math.huge)
+    Transitions.postpone(job, math.max(NOW, visible_at))
+    Transitions.replace(job, entry.job, envelope)
+  end
+  holders, last_calls, debounced = {}, {}, {}
+end
+
+-- Renew the expired entries that are unique keys of unfinished jobs. Returns the other names.
+function Unique.renew(names)
+  local others = {}
+  for _, name in ipairs(names) do
+    local entry = string.sub(name, 1, #KEY_PREFIX) == KEY_PREFIX and stored_entry(name)
+    local job = entry and Jobs.get(entry[1])
+    if job and not Indexes.is_finished(job) then
+      put_entry(name, entry[1], entry[2])
+    else
+      others[#others + 1] = name
+    end
+  end
+  return others
+end

@@ -1,0 +1,49 @@
+"""Unique keys in SQLite. `taskmq.transports._unique` has the rules."""
+
+from __future__ import annotations
+
+import sqlite3
+
+from taskmq.states import JobState
+from taskmq.transports._unique import CHECK_INTERVAL, Holder, UniquePlan
+
+from .gates import refill
+from .rows import load, save
+from .statements import ENQUEUE as SQL
+from .terminal_states import departures_of, places_of, replace
+
+__all__ = ["apply", "holder_of"]
+
+
+def holder_of(connection: sqlite3.Connection, name: str) -> Holder | None:
+    """The job that an entry names, if both exist."""
+    row = connection.execute(SQL["key_holder"], (name,)).fetchone()
+    if row is None:
+        return None
+    job_id, deadline, state, deliveries, expires_at, cancel_requested = row
+    return Holder(job_id, deadline, JobState(state), deliveries, expires_at, bool(cancel_requested))
+
+
+def apply(connection: sqlite3.Connection, plan: UniquePlan, now: float) -> None:
+    """Write a batch's entries, and change its debounced jobs.
+
+    A merged call writes its entry too. In a caller's transaction that takes the write lock, so the
+    job cannot start before the caller's changes are committed.
+    """
+    if not plan.entries:
+        return
+    connection.executemany(
+        SQL["insert_key"],
+        [(name, h.job_id, h.deadline, now + CHECK_INTERVAL) for name, h in plan.entries.items()],
+    )
+    changes = {change.sealed.envelope.id: change for change in plan.replacements()}
+    if not changes:
+        return
+    places = places_of(connection, list(changes)).values()
+    rows = load(connection, [place.seq for place in places]).values()
+    departures = departures_of(rows)
+    for row in rows:
+        replace(connection, row, changes[row.id].sealed)
+        row.reschedule(changes[row.id].visible_at, now)
+    save(connection, rows)
+    refill(connection, departures, now)
