@@ -37,6 +37,7 @@ nav:
       - celery/redis-cluster.md
       - celery/results.md
       - celery/settings.md
+      - celery/task-options.md
       - celery/worker.md
       - celery/probes.md
       - compatibility.md

@@ -12,7 +12,7 @@ import os
 import sys
 import threading
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from .local import Proxy
@@ -174,3 +174,13 @@ def enable_trace() -> None:
 
 
 disable_trace = enable_trace
+
+
+_taskmq_options_seen = threading.Event()
+"""Set once a task was declared with ``taskmq={...}``, though it may not be registered yet."""
+
+
+def note_task_options(options: Mapping[str, Any]) -> None:
+    """Record the options of a task decorator."""
+    if options.get("taskmq"):
+        _taskmq_options_seen.set()

@@ -183,6 +183,8 @@ class Message:
     expires: Any = None
     store_result: bool | None = None
     errbacks: list[Any] = field(default_factory=list)
+    may_merge: bool = False
+    """Whether the task's unique key applies: nothing else refers to this message's id."""
 
     @property
     def ignore_result(self) -> bool:
@@ -248,6 +250,7 @@ def call_of(
             store_result=message.store_result,
             result_ttl=result_ttl,
             codec=codec_name(message.serializer),
+            unique=None if message.may_merge or task.policy.unique is None else False,
         ),
         after=after,
         feeds=feeds,

@@ -28,10 +28,12 @@ from taskmq.execution.builtin_tasks import COLLECT, MAP
 from taskmq.model.deliveries import ReleaseInPlace
 from taskmq.pools.forking import flush_standard_streams
 from taskmq.records import JobRecord
+from taskmq.support.annotations import signature_of
 from taskmq.transport import Delivery
 from taskmq_celery.codec import JsonCodec, KombuCodec, StoredResult, codec_name
 from taskmq_celery.configuration.checks import check_settings
 from taskmq_celery.configuration.engine_config import native_config
+from taskmq_celery.configuration.task_options import check_store, has_options, policy_options
 from taskmq_celery.execution.rate_limits import rate_of_task
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.worker_lost import worker_lost_message
@@ -61,6 +63,10 @@ __all__ = [
 logger = logging.getLogger("celery.worker.request")
 
 RAISED = "Task handler raised error: %r"
+SENT_WITHOUT_LIMITS = (
+    "Task %s[%s] runs without the limits of its taskmq={...} options, because its sender did not "
+    "know them. Import the task in every process that sends it. This is logged once."
+)
 
 
 class CeleryJob(taskmq.Task[..., Any]):
@@ -72,8 +78,15 @@ class CeleryJob(taskmq.Task[..., Any]):
     def __init__(self, app: Celery, name: str) -> None:
         self.name = name
         self.rate_limit = rate_of_task(app, name)  # type: ignore[misc]  # per task
+        task = app._tasks.get(name)
+        if has_options(task):
+            options = policy_options(task)
+            if "rate_limit" in options:
+                options.setdefault("rate_scope", "fleet")
+            vars(self).update(options, declared_signature=signature_of(task.run))
         super().__init__()
         self._celery_app = app
+        self._is_limited = self.flow is not None
         self._late: set[str] = set()
         self._losses: dict[str, Exception] = {}
 
@@ -91,6 +104,9 @@ class CeleryJob(taskmq.Task[..., Any]):
         """`run` as a generator; see `celery._bridge.execution.run_job.job_steps`."""
         from .execution.run_job import job_steps
 
+        if self._is_limited and not (ctx.envelope.limits or ctx.envelope.fair):
+            self._is_limited = False
+            logger.warning(SENT_WITHOUT_LIMITS, self.name, ctx.id)
         wait = remaining_countdown(ctx)
         if wait is None:
             self._late.add(ctx.id)
@@ -291,6 +307,8 @@ class CeleryEngine(taskmq.App):
         super().load()
         self._celery_app.finalize(auto=True)
         self._register_all()
+        for task in filter(has_options, self._celery_app._tasks.values()):
+            check_store(self._celery_app, task)
 
     @cached_property
     def runs_in_parallel(self) -> bool:

@@ -103,6 +103,8 @@ def shared_task(*args: Any, **kwargs: Any) -> Any:
     """
 
     def share(**options: Any) -> Callable[[Callable[..., Any]], Any]:
+        _state.note_task_options(options)
+
         def decorate(function: Callable[..., Any]) -> Any:
             if type(function) is Proxy:  # isinstance() would resolve the proxy too early
                 raise TypeError("shared_task is applied more than once to one function")

@@ -24,6 +24,7 @@ from celery._bridge.app.configuration import Configured
 from celery._bridge.app.connections import Connected
 from celery._bridge.app.declared import Declared
 from celery._bridge.execution.coroutines import in_thread
+from celery._bridge.publishing.message_builder import INDEPENDENT
 from celery._bridge.publishing.reply_queues import reply_queue_name
 from celery._state import (
     _deregister_app,
@@ -32,6 +33,7 @@ from celery._state import (
     connect_on_app_finalize,
     get_current_task,
     get_current_worker_task,
+    note_task_options,
     set_default_app,
     thread_id,
 )
@@ -322,6 +324,8 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         shared = opts.pop("shared", True)
         apply_filter = opts.pop("filter", None) or (lambda task: task)
 
+        note_task_options(opts)
+
         def decorate(function: Callable[..., Any]) -> Any:
             if shared:
                 connect_on_app_finalize(_shared_with(self, function, opts))
@@ -419,6 +423,9 @@ class Celery(Configured, Connected, Declared, Subscriptable):
             parent_id = parent_id or request.id
             if self.conf.task_inherit_parent_priority and options.get("priority") is None:
                 options["priority"] = request.delivery_info.get("priority")
+        if self._has_taskmq_options(name, task_type):
+            has_callbacks = link or link_error or chain or chord
+            options[INDEPENDENT] = not (task_id or group_id or has_callbacks)
         task_id = task_id or uuid()
         if connection:
             producer = self.amqp.Producer(connection, auto_declare=False)
@@ -460,7 +467,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         result.ignored = sent.ignored
         if sent.is_message:
             result._checked_at = time.monotonic()
-        if sent.id != task_id:  # a header has overridden the id
+        if sent.id != task_id:  # a header has overridden the id, or the call was merged
             result.id = sent.id
         if add_to_parent and parent is not None:
             parent.add_trail(result)

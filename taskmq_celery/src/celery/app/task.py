@@ -108,6 +108,8 @@ class Task(Subscriptable):
     expires: Any = None
     priority: int | None = None
     resultrepr_maxsize = 1024
+    taskmq: Mapping[str, object] | None = None
+    """Options that Celery lacks: unique keys, debouncing and fleet-wide limits."""
 
     request_stack: LocalStack = TaskStack()
     _default_request: Context | None = None
@@ -137,6 +139,9 @@ class Task(Subscriptable):
     @classmethod
     def bind(cls, app: Celery) -> Celery:
         """Bind the task to ``app``, and fill in its unset options from the settings."""
+        given: object = cls.taskmq
+        if not (given is None or isinstance(given, Mapping)):
+            raise TypeError(f"task {cls.name!r}: taskmq= must be a dict of options, got {given!r}")
         was_bound = "__bound__" in vars(cls) and cls.__bound__ and cls._app is app
         cls._app = app
         cls._exec_options = None

@@ -26,6 +26,7 @@ __all__ = [
     "is_redis_without_lua",
     "is_signed",
     "named_store",
+    "wire_choice",
     "wire_of",
 ]
 
@@ -58,12 +59,7 @@ def wire_of(app: CeleryApp) -> Wire:
     The first call connects to a Redis broker, to see whether it runs Lua.
     """
     conf = app.conf
-    named = (variable_value(os.environ, "TASKMQ_WIRE") or "").lower()
-    choice = named or conf.get("taskmq_wire") or "auto"
-    if choice not in CHOICES:
-        raise ConfigError(
-            f"taskmq_wire (or TASKMQ_WIRE) must be one of {', '.join(CHOICES)}, got {choice!r}"
-        )
+    choice = wire_choice(conf)
     broker, scripting = _kind_of_url(conf), "allowed"
     if broker == "redis":
         scripting = known(conf)
@@ -83,6 +79,17 @@ def wire_of(app: CeleryApp) -> Wire:
     if named_store(conf) is None:
         return Wire(broker, True, True, "the broker cannot hold a job store")
     return Wire(broker, False, False, "the settings name a job store beside the broker")
+
+
+def wire_choice(conf: Any) -> str:
+    """``taskmq_wire``, which the environment overrides. Raises `ConfigError`."""
+    named = (variable_value(os.environ, "TASKMQ_WIRE") or "").lower()
+    choice: str = named or conf.get("taskmq_wire") or "auto"
+    if choice not in CHOICES:
+        raise ConfigError(
+            f"taskmq_wire (or TASKMQ_WIRE) must be one of {', '.join(CHOICES)}, got {choice!r}"
+        )
+    return choice
 
 
 def named_store(conf: Any) -> str | None:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from kombu.utils.imports import symbol_by_name
 
-from celery._state import _announce_app_finalized
+from celery._state import _announce_app_finalized, _taskmq_options_seen
 from celery.app.annotations import prepare as prepare_annotations
 from celery.app.autoretry import add_autoretry_behaviour
 from celery.app.registry import TaskRegistry
@@ -97,6 +97,15 @@ class Declared:
         kind.bind(self)  # type: ignore[attr-defined]  # a class method of Task
         add_autoretry_behaviour(task, **options)
         return task
+
+    def _has_taskmq_options(self, name: str, task: object) -> bool:
+        """Whether the task of a call has ``taskmq={...}``, also if it is sent by name."""
+        if task is None:
+            if _taskmq_options_seen.is_set() and self.autofinalize and not self.finalized:
+                self.finalize()
+            task = self._tasks.get(name)
+        options = getattr(task, "taskmq", None)  # any object may be registered
+        return bool(options) and isinstance(options, Mapping)
 
     def register_task(self, task: Any, **options: Any) -> Any:
         """Register a class-based task, given as an instance or a class, and return it."""

@@ -30,6 +30,7 @@ STORE_POLICY = (
     "concurrency_key",
     "concurrency_limit",
     "fair_key",
+    "unique",
     "dedup",
     "codec",
     "result_ttl",

@@ -16,7 +16,7 @@ from taskmq_celery.wire.messages import EMBEDDED
 from taskmq_celery.wire.priorities import engine_priority
 
 from .destinations import destination
-from .message_builder import build_message
+from .message_builder import INDEPENDENT, build_message
 from .republishing import policy_with
 
 if TYPE_CHECKING:
@@ -89,6 +89,7 @@ def job_message(
         expires=amqp.moment(fields.get("expires")),
         store_result=False if _is_ignored(headers["ignore_result"], app._tasks.get(name)) else None,
         errbacks=fields["errbacks"] or [],
+        may_merge=bool(options.get(INDEPENDENT)),
     )
     shown = {name: headers[name] for name in ("argsrepr", "kwargsrepr") if headers[name]}
     if signals.before_task_publish.receivers:

@@ -26,7 +26,15 @@ from .patched_producer import is_patched, publish_patched
 from .republishing import policy_with
 from .route import Form
 from .sent_events import send_sent_events
-from .submission import LAST_CHANCE, Policy, from_template, job_template, submit, submit_call
+from .submission import (
+    LAST_CHANCE,
+    Policy,
+    call_for,
+    from_template,
+    job_template,
+    submit,
+    submit_call,
+)
 from .templates import Sent, keep_template
 
 if TYPE_CHECKING:
@@ -50,9 +58,13 @@ def publish_job(app: Celery, name: str, args: Any, kwargs: Any, options: dict[st
     collecting = _collecting.get()
     graph = _new_graph(app, starts=_start_of(app)) if collecting is None else collecting
     head = job_message(app, name, args, kwargs, options)
+    merged_into: str | None = None
 
     def store(message: Message) -> None:
-        nonlocal head
+        nonlocal head, merged_into
+        if message.may_merge and collecting is None:
+            head, merged_into = message, _store_independent(app, message, options)
+            return
         head = graph.head(message, links, chain)
         if collecting is None:
             _store(app, graph, _policy_of(app, options), producer=options.get("producer"))
@@ -61,7 +73,17 @@ def publish_job(app: Celery, name: str, args: Any, kwargs: Any, options: dict[st
         publish_patched(app, head, head.headers, store)
     else:
         store(head)
-    return Sent(published(head).headers["id"], head.ignore_result)
+    task_id = published(head).headers["id"]
+    return Sent(merged_into or task_id, head.ignore_result)
+
+
+def _store_independent(app: Celery, message: Message, options: Mapping[str, Any]) -> str | None:
+    """Store a call that may be merged, and return as `submit_call` does."""
+    engine = engine_for(app)
+    merged_into = submit_call(engine, call_for(app, engine, message), _policy_of(app, options))
+    if app.conf.task_send_sent_event and merged_into is None:
+        send_sent_events(app, [message], options.get("producer"))
+    return merged_into
 
 
 def publish_repeatable_job(

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
     from celery.app.amqp import task_message
     from celery.app.base import Celery
 
-__all__ = ("BuiltMessage", "arguments_of", "build_message")
+__all__ = ("INDEPENDENT", "BuiltMessage", "arguments_of", "build_message")
 
 MESSAGE_FIELDS = (
     "chain",
@@ -32,6 +32,10 @@ MESSAGE_FIELDS = (
     "time_limit",
 )
 """Options of a call that go into the message. The others are for the router and the producer."""
+
+INDEPENDENT = "taskmq_independent"
+"""An option that ``send_task`` adds for a task with ``taskmq={...}``: whether the call has no
+``task_id`` of the caller's, and no callbacks. Only such a call may be merged into another."""
 
 
 class BuiltMessage(NamedTuple):
@@ -56,6 +60,7 @@ def build_message(
     routing = dict(options)
     task_id, task = routing.pop("task_id"), routing.pop("task_type", None)
     routing.pop("producer", None)
+    routing.pop(INDEPENDENT, None)
     fields = {key: routing.pop(key) for key in MESSAGE_FIELDS if key in routing}
     fields["callbacks"] = maybe_list(routing.pop("link", None))
     fields["errbacks"] = maybe_list(routing.pop("link_error", None))

@@ -8,9 +8,11 @@ from contextvars import ContextVar
 from enum import Enum
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from taskmq_celery.wire.mode import wire_of
+from taskmq_celery.configuration.task_options import check_store, has_options
+from taskmq_celery.wire.mode import is_signed, wire_of
 
 from .hooks import publish_hook
+from .message_builder import INDEPENDENT
 from .stepwise import in_steps
 
 if TYPE_CHECKING:
@@ -20,6 +22,7 @@ __all__ = ("AFTER_MESSAGE", "AFTER_STEP", "Form", "Route", "as_messages", "in_me
 
 AFTER_STEP = "it continues a stepwise canvas"
 AFTER_MESSAGE = "it continues a canvas that travels in messages"
+HAS_OPTIONS = "its taskmq={...} options need the job store"
 
 
 class Form(Enum):
@@ -54,6 +57,16 @@ def as_messages() -> Iterator[None]:
 
 def route_of(app: Celery, name: str, options: Mapping[str, Any]) -> Route:
     """The route of one task and the successors in its options. Raises `taskmq.ConfigError`."""
+    route, task = _usual_route(app, name, options), app._tasks.get(name)
+    if not has_options(task):
+        return route
+    check_store(app, task)
+    if options.get(INDEPENDENT) and not is_signed(app.conf):
+        return Route(Form.JOB, HAS_OPTIONS)
+    return Route(Form.STEP, HAS_OPTIONS) if route.form is Form.MESSAGE else route
+
+
+def _usual_route(app: Celery, name: str, options: Mapping[str, Any]) -> Route:
     wire = wire_of(app)
     if wire.canvases:
         return Route(Form.MESSAGE, wire.reason)

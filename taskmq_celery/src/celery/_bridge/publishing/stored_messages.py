@@ -7,13 +7,15 @@ from typing import TYPE_CHECKING
 from kombu.utils.uuid import uuid
 from msgspec.structs import replace
 
-from celery._bridge.engine import engine_for, translated
-from taskmq import TaskContext
-from taskmq.envelope import Sealed
+from celery._bridge.engine import engine_for, job_named, translated
+from taskmq import Call, TaskContext
+from taskmq.client.job_limits import limits_of_call
+from taskmq.envelope import Envelope, Sealed
 from taskmq.states import TERMINAL
+from taskmq_celery.configuration.task_options import has_options
 from taskmq_celery.graph.pauses import through_pauses
-from taskmq_celery.message import REVOKED_HEADER, job_priority
-from taskmq_celery.wire.messages import BrokerMessage, MessageReader
+from taskmq_celery.message import BODY, REVOKED_HEADER, job_priority
+from taskmq_celery.wire.messages import BrokerMessage, MessageReader, decode_body
 from taskmq_celery.wire.priorities import engine_priority
 
 if TYPE_CHECKING:
@@ -72,4 +74,18 @@ def _job(
         result_ttl=max(envelope.result_ttl, MIN_STEP_TTL),
         headers={**envelope.headers, REVOKED_HEADER: True} if revoked else envelope.headers,
     )
-    return engine_for(app).seal_envelope(envelope)
+    return engine_for(app).seal_envelope(_with_limits(app, envelope))
+
+
+def _with_limits(app: Celery, envelope: Envelope) -> Envelope:
+    """Add the limits and the fair key of the task's ``taskmq={...}`` options."""
+    engine = engine_for(app)
+    if not has_options(app._tasks.get(envelope.task)):
+        return envelope
+    if BODY in envelope.headers:
+        args, kwargs, _ = decode_body(app.conf, envelope)
+    else:
+        args, kwargs = engine.arguments_of(envelope)
+    call = Call(job_named(app, engine, envelope.task), tuple(args), kwargs)
+    limits, fair = limits_of_call(call, envelope.queue, None)
+    return replace(envelope, limits=limits, fair=fair)

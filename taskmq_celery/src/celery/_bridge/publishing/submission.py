@@ -84,27 +84,35 @@ def from_template(
     return msgspec.structs.replace(template, id=job_id, args=tuple(args), kwargs=kwargs)
 
 
-def submit_call(engine: CeleryEngine, call: taskmq.Call[Any], policy: Policy = once) -> None:
-    """Store one job that waits for no other, in one round trip. Raises as `submit` does."""
+def submit_call(engine: CeleryEngine, call: taskmq.Call[Any], policy: Policy = once) -> str | None:
+    """Store one job that waits for no other, in one round trip. If its unique key has merged it
+    into another job, return that job's id. Raises as `submit` does."""
     store = partial(through_pauses, engine.celery_conf, partial(engine.submit, call))
     with translated():
         try:
-            created = store().created
+            stored = store()
         except TransportUnavailable as error:
             # After a retry, "not new" proves nothing: the first attempt may have stored it.
-            _retry(store, error, policy)
+            stored = _retry(store, error, policy)
         except IdempotencyConflict:  # another producer has stored it, possibly with other arguments
             if not call.with_.key:
                 raise
+            return None
         else:
-            if not created and not call.with_.key:
+            if not stored.created and not call.with_.key and stored.id == _id_of(call):
                 _submit_reused_id(engine, call)
+    is_merged = call.task.policy.unique is not None and stored.id != _id_of(call)
+    return stored.id if is_merged else None
+
+
+def _id_of(call: taskmq.Call[Any]) -> str:
+    return str(call.id or call.with_.id)
 
 
 def _submit_reused_id(engine: taskmq.App, call: taskmq.Call[Any]) -> None:
     """Handle a reused task id. As in Celery the task runs again: it replaces a finished job, and
     runs beside an unfinished one."""
-    store, given = engine.transport, str(call.id or call.with_.id)
+    store, given = engine.transport, _id_of(call)
     (record,) = store.get([given])
     if record is None or record.state in TERMINAL:
         if not store.forget([given]):

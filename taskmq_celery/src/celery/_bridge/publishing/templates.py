@@ -4,8 +4,8 @@ Most calls have no options, or the same ones each time. Each task keeps one temp
 such call, until one of its inputs changes. A template is filled into a job for the store
 (`job_publishing`) or into a message for a Redis list (`redis_publishing`).
 
-A call has no template if it has successors, a router function, or an option that is not a plain
-value.
+A call has no template if it has successors, a router function, ``taskmq={...}`` options, or an
+option that is not a plain value.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from celery._bridge.engine import engine_for
 
 from .hooks import has_router_function
+from .message_builder import INDEPENDENT
 from .route import Form, in_messages
 
 if TYPE_CHECKING:
@@ -93,7 +94,7 @@ def can_have_template(app: Celery, options: Mapping[str, Any], form: Form) -> bo
         return False
     if options["eta"] is not None or isinstance(options["expires"], str):
         return False  # a point in time, possibly in the app's zone
-    if has_router_function(app):
+    if has_router_function(app) or INDEPENDENT in options:
         return False
     return app.amqp.makes_usual_messages and not app.conf.task_send_sent_event
 

@@ -85,7 +85,8 @@ class BrokerTransport(MergedTransport):
             candidate for candidate in self.implicit if candidate.may_create or candidate.probe()
         )
         enqueued = store.enqueue(sealed)
-        if not self._has_warned:
+        # On Redis, the store is in the broker, where every worker finds it.
+        if not (self._has_warned or self._is_redis):
             self._has_warned = True
             sys.stderr.write(FALLBACK_WARNING.format(store.name))
         return enqueued

@@ -41,7 +41,8 @@ def enqueue(store: Store, batch: Sequence[Sealed], now: float) -> list[Enqueued]
         store.put_key(name, key)
     added = _add(store, plan.jobs.values(), now)
     dependencies.link(store, added, now)
-    unique.apply(store, plan.unique, now)
+    if plan.unique.entries:
+        unique.apply(store, plan.unique, now)
     return answers
 
 

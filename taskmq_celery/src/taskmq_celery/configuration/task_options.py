@@ -1,0 +1,94 @@
+"""The engine's options on a Celery task: ``@app.task(taskmq={...})``."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, Protocol, TypeGuard
+
+from taskmq import ConfigError, Rate
+from taskmq.model.policy import TaskPolicy
+from taskmq.support.validation import nearest
+from taskmq_celery.celery_app import CeleryApp
+from taskmq_celery.execution.rate_limits import rate_for
+from taskmq_celery.wire.mode import is_plain_broker, is_signed, named_store, wire_choice
+
+__all__ = ["OPTIONS", "check_store", "has_options", "policy_options"]
+
+OPTIONS = (
+    "unique",
+    "unique_until",
+    "debounce",
+    "debounce_max_wait",
+    "rate_limit",
+    "rate_scope",
+    "rate_key",
+    "concurrency_key",
+    "concurrency_limit",
+    "fair_key",
+)
+
+
+class CeleryTask(Protocol):
+    """The parts of a Celery task that decide its policy."""
+
+    name: str
+    rate_limit: str | float | None
+    taskmq: Mapping[str, object] | None
+    run: Callable[..., object]
+
+
+def has_options(task: object) -> TypeGuard[CeleryTask]:
+    """Whether a task, which may be missing or a third party's stand-in, has opted in."""
+    options = getattr(task, "taskmq", None)
+    return bool(options) and isinstance(options, Mapping)
+
+
+def policy_options(task: CeleryTask) -> dict[str, Any]:
+    """The fields of `TaskPolicy` that the task sets. Raises `ConfigError`."""
+    try:
+        options = _with_rate(task, _known(task.taskmq or {}))
+        TaskPolicy(**options)
+    except (ConfigError, ValueError) as error:
+        raise ConfigError(f"task {task.name!r}, in taskmq={{...}}: {error}") from None
+    return options
+
+
+def _known(given: Mapping[str, object]) -> dict[str, Any]:
+    for name in given:
+        if name not in OPTIONS:
+            hint = nearest(str(name), OPTIONS) or f"; the options are {', '.join(OPTIONS)}"
+            raise ConfigError(f"no option {name!r}{hint}")
+    return dict(given)
+
+
+def _with_rate(task: CeleryTask, options: dict[str, Any]) -> dict[str, Any]:
+    """A task has one rate. ``rate_scope`` or ``rate_key`` alone apply to Celery's option."""
+    if "rate_limit" in options and task.rate_limit:
+        raise ConfigError(
+            f"the task also has Celery's rate_limit {task.rate_limit!r}, perhaps from "
+            "task_default_rate_limit. Set one of them; rate_limit=0 turns Celery's off"
+        )
+    if "rate_limit" in options or not options.keys() & {"rate_scope", "rate_key"}:
+        return options
+    rate: Rate | None = rate_for(task.rate_limit)
+    if rate is None:
+        raise ConfigError("rate_scope and rate_key need a rate_limit, such as '100/m'")
+    return {**options, "rate_limit": rate}
+
+
+def check_store(app: CeleryApp, task: CeleryTask) -> None:
+    """Raises `ConfigError` if the app's settings give the task's options no job store."""
+    conf, options = app.conf, task.taskmq or {}
+    subject = f"task {task.name!r} sets {', '.join(options)} in taskmq={{...}}"
+    if is_plain_broker(conf) and named_store(conf) is None:
+        raise ConfigError(
+            f"{subject}, which needs a job store beside this broker. Set "
+            'broker_transport_options={"state": "postgresql://..."}, or a redis:// URL'
+        )
+    if wire_choice(conf) == "celery":
+        raise ConfigError(
+            f"{subject}, which Celery's own workers cannot honour. Once they are gone, remove "
+            "taskmq_wire='celery' (or TASKMQ_WIRE)"
+        )
+    if is_signed(conf) and "unique" in options:
+        raise ConfigError(f"{subject}, but signed messages cannot be merged. Remove unique")
