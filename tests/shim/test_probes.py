@@ -93,7 +93,7 @@ def probe(program):
     [
         "prefork",
         "solo",
-        *(pytest.param(p, marks=pytest.mark.extended) for p in ("threads", "gevent")),
+        *(pytest.param(p, marks=pytest.mark.extended) for p in ("threads", "gevent", "asyncio")),
     ],
 )
 def test_a_long_task_is_live_and_draining_is_not_ready(program, probe, pool):

@@ -14,6 +14,7 @@ import pytest
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import (
+    INJECTED,
     App,
     Config,
     ConfigError,
@@ -21,6 +22,7 @@ from taskmq import (
     Middleware,
     RemoteError,
     Retry,
+    Task,
     batch,
     current_batch,
     current_task,
@@ -343,6 +345,61 @@ def test_middleware_wraps_the_call_once_and_sees_each_job(make_app):
     submit(task, ["refused", "bad", "good"])
     drain(app)
     assert seen == [("refused", "FAILED"), "commit", ("bad", "FAILED"), ("good", "SUCCEEDED")]
+
+
+def test_a_base_class_and_injection_apply_once_per_call(make_app):
+    app, wrapped = make_app(), []
+
+    class Sessions(Middleware):
+        def injects(self, task):
+            return {"session"} & set(task.declared_signature.parameters)
+
+        def provide(self, task, stack):
+            return {"session": "open"}
+
+    class Counted(Task):
+        def run(self, *args, **kwargs):
+            wrapped.append(args)
+            return super().run(*args, **kwargs)
+
+    app.add_middleware(Sessions())
+
+    @app.task(base=Counted)
+    @batch(3)
+    def save(rows: list[Row], *, session=INJECTED) -> list[str]:
+        return [f"{session} {row.day.day}" for row in rows]
+
+    jobs = submit(save, [Row(date(2030, 1, day)) for day in (1, 2, 3)])
+    drain(app)
+    assert [job.get(0) for job in jobs] == ["open 1", "open 2", "open 3"]
+    assert len(wrapped) == 1
+
+
+@pytest.mark.parametrize("pool", ["processes", "asyncio"])
+def test_the_shutdown_timeout_releases_every_job_of_a_running_batch(make_app, pool):
+    app = make_app(pool, shutdown_timeout=0.1)
+
+    async def sleep(items):
+        await asyncio.sleep(LONG)
+
+    body = sleep if pool == "asyncio" else lambda items: time.sleep(LONG)
+    jobs, worker = submit(app.task(name="sleep")(batch(3, wait=LONG)(body)), range(3)), Worker(app)
+    thread = threading.Thread(
+        target=lambda: wait_for(lambda: len(worker.running()) == 3) and worker.stop()
+    )
+    thread.start()
+    assert worker.run().interrupted == 3
+    thread.join()
+    assert {job.state for job in jobs} == {JobState.QUEUED}
+
+
+def test_pausing_a_queue_releases_its_collected_jobs(make_app, run_worker):
+    app = make_app()
+    jobs = submit(sizes_task(app), range(3))
+    worker = run_worker(app).worker
+    wait_for(lambda: len(worker.in_flight()) == 3)
+    app.pause("default")
+    wait_for(lambda: {job.state for job in jobs} == {JobState.QUEUED})
 
 
 def test_eager_mode_and_direct_calls_pass_one_item():
