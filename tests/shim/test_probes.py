@@ -92,8 +92,10 @@ def probe(program):
     "pool",
     [
         "prefork",
-        "solo",
-        *(pytest.param(p, marks=pytest.mark.extended) for p in ("threads", "gevent", "asyncio")),
+        *(
+            pytest.param(p, marks=pytest.mark.extended)
+            for p in ("solo", "threads", "gevent", "asyncio")
+        ),
     ],
 )
 def test_a_long_task_is_live_and_draining_is_not_ready(program, probe, pool):
@@ -122,7 +124,7 @@ def test_a_hung_worker_loop_is_not_live(program, probe):
     probe.wait(live=True, ready=True)
 
 
-@pytest.mark.parametrize("command", ["worker", "beat"])
+@pytest.mark.parametrize("command", ["worker", pytest.param("beat", marks=pytest.mark.extended)])
 @pytest.mark.parametrize("broker", ["redis", pytest.param("rabbitmq", marks=pytest.mark.extended)])
 def test_a_broker_outage_is_live_but_not_ready(
     program, probe, start_service, request, command, broker

@@ -86,6 +86,7 @@ def test_edits_restart_the_worker_without_losing_a_task(program, command, stop):
     assert supervisor.output.count("changed;") == 1
 
 
+@pytest.mark.extended
 @pytest.mark.skipif(sys.platform != "linux", reason="needs prctl")
 def test_the_worker_stops_when_its_supervisor_is_killed(program):
     program.write(NATIVE)
