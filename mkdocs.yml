@@ -28,6 +28,7 @@ nav:
   - From Celery:
       - celery/getting-started.md
       - celery/swap.md
+      - opt-ins.md
       - celery/differences.md
       - celery/beat.md
       - celery/brokers.md
