@@ -114,11 +114,13 @@ NEW_STDLIB = ("annotationlib",)  # Python 3.14
 WITH_EXTRAS = (
     "celery.backends.database",
     "celery.backends.redis",
+    "celery.backends.redis_cluster_client",
     "celery.concurrency.gevent",
     "celery.contrib.django",
     "celery.contrib.pytest",
     "celery.contrib.sphinx",
     "celery.fixups.django",
+    "celery.fixups.django_async",
     "celery.security",
 )
 """Modules for those who have another package, which they import."""

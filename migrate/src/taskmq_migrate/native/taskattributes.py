@@ -6,17 +6,17 @@ OF_CELERY = frozenset(
     """
     AsyncResult MaxRetriesExceededError OperationalError Request Strategy _app _as_sent _backend
     _default_request _dump_pydantic_arguments _exec_options _get_app _get_exec_options _get_request
-    _orig_run abstract acks_late acks_on_failure acks_on_failure_or_timeout acks_on_timeout
-    add_around add_to_chord add_trail after_return annotate app apply apply_async
-    apply_async_on_commit autoretry_for backend before_start bind chunks compression
+    _orig_run aapply_async abstract acks_late acks_on_failure acks_on_failure_or_timeout
+    acks_on_timeout add_around add_to_chord add_trail adelay after_return annotate app apply
+    apply_async apply_async_on_commit autoretry_for backend before_start bind chunks compression
     default_retry_delay delay delay_on_commit delivery_mode dont_autoretry_for exchange expires
     from_config ignore_result immediate mandatory map max_retries name on_bound on_failure
     on_replace on_retry on_success override_max_retries pop_request priority push_request pydantic
     queue rate_limit reject_on_worker_lost replace request request_stack resultrepr_maxsize retry
-    retry_backoff retry_backoff_max retry_jitter retry_kwargs retry_on_worker_lost routing_key run
-    s send_event send_events serializer shadow_name si signature signature_from_request
+    retry_backoff retry_backoff_max retry_jitter retry_kwargs retry_on_worker_lost routing_key run s
+    send_event send_events serializer shadow_name si signature signature_from_request
     soft_time_limit starmap start_strategy store_eager_result store_errors_even_if_ignored subtask
-    subtask_from_request throws time_limit track_started trail typing update_state
+    subtask_from_request taskmq throws time_limit track_started trail typing update_state
     """.split()  # noqa: SIM905  # one name a line would be hard to scan
 )
 OF_NATIVE = frozenset(
