@@ -55,6 +55,7 @@ nav:
       - howto/dead-letters.md
       - howto/schedules.md
       - howto/workflows.md
+      - howto/steps.md
       - howto/streams.md
       - howto/async.md
       - howto/control.md

@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 196, "redis": 183, "postgres": 178}
+MODULES = {"sqlite": 200, "redis": 185, "postgres": 180}
 """The most taskmq modules that a worker may import."""
 
 

@@ -23,13 +23,16 @@ from .errors import (
     HardTimeLimit,
     IdempotencyConflict,
     JobExpired,
+    JobFinished,
     JobRevoked,
     JobSkipped,
     MessageTooLarge,
     RemoteError,
     ResultError,
     ResultTimeout,
+    SignalTimeout,
     SoftTimeLimit,
+    StepError,
     TaskmqError,
     TransportError,
     UnknownJob,
@@ -41,6 +44,7 @@ from .model.progress import Progress
 from .result import Result
 from .retry import Retry
 from .states import JobState
+from .steps.methods import Signal
 from .tasks import Task
 from .transport import Transport
 
@@ -56,6 +60,7 @@ __all__ = [
     "HardTimeLimit",
     "IdempotencyConflict",
     "JobExpired",
+    "JobFinished",
     "JobRevoked",
     "JobSkipped",
     "JobState",
@@ -70,7 +75,10 @@ __all__ = [
     "ResultTimeout",
     "Retry",
     "Run",
+    "Signal",
+    "SignalTimeout",
     "SoftTimeLimit",
+    "StepError",
     "Task",
     "TaskContext",
     "TaskmqError",

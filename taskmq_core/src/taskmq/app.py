@@ -427,6 +427,10 @@ class App(QueueOperations, PoolSettings):
             for one, call in zip(stored, calls, strict=True)
         ]
 
+    def child_call(self, given: object) -> Call[Any] | None:
+        """The call that an argument of `TaskContext.run` stands for, if it is one."""
+        return given if isinstance(given, Call) else None
+
     def before_submit(self, calls: Sequence[Call[Any]]) -> Sequence[Call[Any]]:
         """Pass calls through the routers and then `MiddlewareChain.before_submit`."""
         if self.routing.active:

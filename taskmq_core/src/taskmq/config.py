@@ -70,6 +70,7 @@ CAPABILITIES = (
     "capacity",
     "fair_turns",
     "unique",
+    "steps",
     "transactional",
 )
 """Valid names for ``require``: the boolean fields of `taskmq.transport.Capabilities`."""
@@ -267,6 +268,7 @@ class Config:
     eager_propagates: bool = False
     """In eager mode, submitting a job raises the exception that it fails with."""
     eager_nested: bool = False
+    restart_after_steps: bool = False
     """In eager mode, a job that a task submits runs at once, not after that task."""
     history: bool = True
     """Workers store outcomes and timings by task, for the dashboard and ``taskmq stats``."""
@@ -593,6 +595,7 @@ _CHECKS: dict[str, Check] = {
     "eager": boolean,
     "eager_propagates": boolean,
     "eager_nested": boolean,
+    "restart_after_steps": boolean,
     "history": boolean,
     "job_logs": boolean,
     "job_log_bytes": count,

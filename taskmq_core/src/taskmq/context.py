@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import threading
 from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, TypeVar, overload
@@ -17,6 +18,7 @@ from .model.dependency_inputs import inject
 from .model.ids import child_id, new_id
 from .model.progress import Report
 from .retry import DEFAULT_RETRY, policy_of_job
+from .steps.methods import StepMethods
 from .support.to_thread import in_thread
 from .support.validation import name_of
 from .transport import Delivery
@@ -24,6 +26,7 @@ from .transport import Delivery
 if TYPE_CHECKING:
     from .app import App
     from .result import Result
+    from .steps.journal import Journal
     from .tasks import Task
 
 __all__ = [
@@ -38,6 +41,7 @@ __all__ = [
 D = TypeVar("D")
 active_context: ContextVar[TaskContext | None] = ContextVar("taskmq_context", default=None)
 """The context of the task that runs in this thread or coroutine; set by the executor."""
+_creating_journal = threading.Lock()
 
 
 @overload
@@ -68,7 +72,7 @@ def current_app() -> App:
     return current_task().app
 
 
-class TaskContext:
+class TaskContext(StepMethods):
     """The delivery that a task is running. The executor creates it; tests can too.
 
     ``attempt`` starts at 1 and increases with each retry. ``deliveries`` counts how often a worker
@@ -82,12 +86,14 @@ class TaskContext:
 
     __slots__ = (
         "_extend",
+        "_is_stopping",
         "app",
         "cancelled",
         "clock",
         "deadline",
         "delivery",
         "envelope",
+        "journal",
         "lease_lost",
         "started_at",
         "worker",
@@ -102,6 +108,7 @@ class TaskContext:
         worker: str = "",
         clock: Clock,
         extend: Callable[[Delivery], bool] | None = None,
+        is_stopping: Callable[[], bool] = bool,
     ) -> None:
         self.app = app
         self.delivery = delivery
@@ -112,7 +119,23 @@ class TaskContext:
         self.lease_lost = False
         self.started_at = clock.now()
         self.deadline = None if envelope.timeout is None else self.started_at + envelope.timeout
+        self.journal: Journal | None = None
+        """The job's steps, once the task has used one."""
         self._extend = extend
+        self._is_stopping = is_stopping
+
+    @property
+    def _steps(self) -> Journal:
+        from .steps.journal import Journal  # imported lazily: most tasks have no steps
+
+        with _creating_journal:
+            self.journal = self.journal or Journal(self)
+            return self.journal
+
+    @property
+    def is_stopping(self) -> bool:
+        """Whether the worker is shutting down, and waits for this job to end."""
+        return self._is_stopping()
 
     @property
     def id(self) -> str:
@@ -236,7 +259,7 @@ class TaskContext:
             str(call.id): child_id(self.id, str(call.id)) for call in calls if call.with_.id is None
         }
         return Replacement(
-            tuple(self._with_trace(_renamed(call, ids)) for call in calls), ids.get(to, to)
+            tuple(self.with_trace(_renamed(call, ids)) for call in calls), ids.get(to, to)
         )
 
     def extend(self, *calls: Call[Any], result: Any = None) -> Extension:
@@ -255,9 +278,9 @@ class TaskContext:
             )
             for call, job_id in zip(calls, ids, strict=True)
         ]
-        return Extension(tuple(self._with_trace(call) for call in members), result)
+        return Extension(tuple(self.with_trace(call) for call in members), result)
 
-    def _with_trace(self, call: Call[Any]) -> Call[Any]:
+    def with_trace(self, call: Call[Any]) -> Call[Any]:
         """Add this job's trace to the call, unless the call has its own."""
         if call.with_.trace is not None or not self.trace:
             return call

@@ -62,8 +62,10 @@ __all__ = [
     "Interrupted",
     "JobCancelled",
     "JobExpired",
+    "JobFinished",
     "JobRevoked",
     "JobSkipped",
+    "JobSuspended",
     "LeaseLost",
     "MalformedEnvelope",
     "MessageError",
@@ -78,7 +80,9 @@ __all__ = [
     "ResultTimeout",
     "RetryJob",
     "SchemaMismatch",
+    "SignalTimeout",
     "SoftTimeLimit",
+    "StepError",
     "StoreCorrupt",
     "StoreFull",
     "TaskNotBound",
@@ -315,6 +319,18 @@ class UnknownJob(ResultError):
     """The job is not in the store: it was never stored, or its retention has ended."""
 
 
+class JobFinished(ResultError):
+    """A signal was not sent, because its job has finished."""
+
+
+class StepError(TaskmqError):
+    """A step or a signal is used wrongly: its name, its arguments, or their number."""
+
+
+class SignalTimeout(TaskmqError, TimeoutError):
+    """``wait_for`` got no signal within its timeout. The timeout is recorded like a signal."""
+
+
 class ResultTimeout(ResultError, TimeoutError):
     """The job did not finish within the timeout. The job itself is unaffected."""
 
@@ -377,6 +393,13 @@ class RejectJob(ControlSignal):
         super().__init__(reason)
         self.reason = reason
         self.error = error
+
+
+class JobSuspended(ControlSignal):
+    """Leaves a task that has to wait, for ``sleep``, ``wait_for`` or ``run``. The job is suspended
+    even if the task catches it."""
+
+    delay = 0.0
 
 
 class JobCancelled(ControlSignal):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, cast, overload
 
 from .admin.control import author
@@ -27,10 +28,11 @@ from .model.ids import timestamp_of
 from .model.progress import Progress
 from .records import JobRecord
 from .states import TERMINAL, JobState
-from .support.to_thread import in_thread
+from .support.to_thread import in_thread, submit_in_thread
 from .support.validation import positive
 
 if TYPE_CHECKING:
+    from .admin.steps import JobSteps
     from .app import App
     from .tasks import Task
 
@@ -174,7 +176,56 @@ class Result(Generic[R]):
         With ``terminate``, a job in the processes pool has its child process killed; in other pools
         it is only asked to stop.
         """
-        return self.app.job_store.revoke([self.id], terminate=terminate, by=author(by))[0]
+        is_revoked = self.app.job_store.revoke([self.id], terminate=terminate, by=author(by))[0]
+        if is_revoked and self.app.transport.capabilities.steps:
+            from .steps.internal_jobs import revoke_children
+
+            # A worker would do it a moment later, when a child may have started.
+            with suppress(TransportUnavailable):
+                revoke_children(self.app, self.id, terminate=terminate)
+        return is_revoked
+
+    def signal(
+        self,
+        name: str,
+        value: object = None,
+        *,
+        key: str | None = None,
+        connection: object | None = None,
+    ) -> None:
+        """Send a signal to the job's ``wait_for``. It is kept if the job is not waiting yet.
+
+        Of the job's signals with the same ``key``, only the first counts. With ``connection``, the
+        signal is part of that transaction, as in `Task.submit`. Raises `JobFinished`, `UnknownJob`,
+        `EncodeError` and `TransportError`.
+        """
+        from .steps.signals import send_signal
+
+        send_signal(self.app, self.id, name, value, key=key, connection=connection)
+
+    async def asignal(
+        self,
+        name: str,
+        value: object = None,
+        *,
+        key: str | None = None,
+        connection: object | None = None,
+    ) -> None:
+        """`signal` for asyncio callers, like `Task.asubmit`."""
+        await submit_in_thread(self.signal, name, value, key=key, connection=connection)
+
+    @property
+    def steps(self) -> JobSteps:
+        """The job's recorded steps, and what it waits for."""
+        from .admin.steps import steps_of
+
+        return steps_of(self.app.transport, self.id, self.app.clock.now())
+
+    def run_now(self) -> bool:
+        """Make a delayed, retrying or sleeping job run now. False if it is finished or unknown."""
+        from .admin.steps import run_now
+
+        return run_now(self.app.transport, self.id)
 
     def forget(self) -> bool:
         """Delete the finished job and its value from the store; false if there was none."""

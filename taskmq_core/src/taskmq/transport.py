@@ -99,11 +99,12 @@ Rules that all stores follow:
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Protocol, runtime_checkable
+from typing import Any, Protocol, cast, runtime_checkable
 
 import msgspec
 
 from .envelope import Sealed
+from .errors import ConfigError
 from .model.deliveries import (
     MAX_BATCH_BYTES,
     MAX_TEXT,
@@ -146,6 +147,7 @@ __all__ = [
     "WITHOUT_LUA",
     "Ack",
     "Capabilities",
+    "Checkpoints",
     "DeadLetter",
     "DeadLetters",
     "Defer",
@@ -181,6 +183,7 @@ __all__ = [
     "Transport",
     "WorkerRegistry",
     "WorkflowControl",
+    "checkpoints_of",
     "keeps_jobs",
     "known_capabilities",
     "memory_limit",
@@ -223,6 +226,8 @@ class Capabilities(msgspec.Struct, frozen=True, kw_only=True):
     """Pauses workflows (`WorkflowControl`)."""
     unique: bool = False
     """Merges calls that have the same unique key (`Envelope.unique`)."""
+    steps: bool = False
+    """Implements `Checkpoints` and `Defer.suspends`."""
     transactional: bool = False
     """Stores jobs within a transaction of the caller's (`TransactionalProducer`)."""
     limitations: tuple[str, ...] = ()
@@ -491,6 +496,25 @@ ReopenSpec = tuple[str, Any]
 """``module:function`` and its one argument, in plain values: it opens a store a second time."""
 
 
+@runtime_checkable
+class Checkpoints(Protocol):
+    """A store that keeps a job's own documents (`Capabilities.steps`). They have the kind
+    `taskmq.model.documents.job_kind`, and are deleted with their job."""
+
+    def checkpoint(self, delivery: Delivery, changes: Mapping[str, bytes | None]) -> LeaseStatus:
+        """Write a job's documents by name, all or none; ``None`` deletes one. Nothing is written
+        if the lease is lost. The job has made progress: its ``reclaims`` become 0, and it no longer
+        expires."""
+
+    def wake(self, job_id: str, added: Mapping[str, bytes], *, any_delay: bool = False) -> bool:
+        """Add the documents that the job does not have yet, and make it visible if it is suspended.
+
+        If it is running, a suspension of that delivery has no delay. With ``any_delay``, a job that
+        is delayed for another reason becomes visible too. Returns false, and changes nothing, if
+        the job is finished or unknown.
+        """
+
+
 class KnowsCapabilities(Protocol):
     """A transport that has to ask its server for its capabilities."""
 
@@ -551,6 +575,16 @@ def known_capabilities(transport: Transport) -> Capabilities:
         knowing: KnowsCapabilities = transport  # type: ignore[assignment]  # checked above
         return knowing.known_capabilities
     return transport.capabilities
+
+
+def checkpoints_of(transport: Transport) -> Checkpoints:
+    """The transport's `Checkpoints`. Raises `ConfigError` if it has none."""
+    if not known_capabilities(transport).steps:
+        raise ConfigError(
+            "steps and signals need a job store that supports them: SQLite, Redis or PostgreSQL. "
+            "Beside a broker, name one with state="
+        )
+    return cast("Checkpoints", transport)
 
 
 def reopen_specs(transport: object) -> list[ReopenSpec]:

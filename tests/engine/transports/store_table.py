@@ -57,6 +57,7 @@ WORDS = {
     "capacity": "queues of a limited length",
     "fair_turns": "fair queuing (`fair_key`)",
     "unique": "unique and debounced jobs",
+    "steps": "steps, sleeps and signals",
     "transactional": "enqueue in the caller's transaction",
 }
 BROKERS = ("RabbitMQ", "other brokers")

@@ -24,7 +24,7 @@ import taskmq
 from celery._bridge.execution.coroutines import Steps, is_async_task, run_steps
 from taskmq import JobState, current_task, errors
 from taskmq.codec import Payload
-from taskmq.execution.builtin_tasks import COLLECT, MAP
+from taskmq.execution.builtin_tasks import BUILTIN_TASKS
 from taskmq.model.deliveries import ReleaseInPlace
 from taskmq.pools.forking import flush_standard_streams
 from taskmq.records import JobRecord
@@ -189,7 +189,7 @@ def lost_error(detail: object, ctx: taskmq.TaskContext) -> Exception:
     return error
 
 
-OWN_TASKS = frozenset({ERRBACKS_TASK, MEMBER_TASK, COLLECT, MAP})
+OWN_TASKS = BUILTIN_TASKS | {ERRBACKS_TASK, MEMBER_TASK}
 """Internal tasks that hold canvases together. They send no signals or events."""
 
 

@@ -88,8 +88,12 @@ class DeadLetterBox:
         args: Sequence[Any] | None = None,
         kwargs: Mapping[str, Any] | None = None,
         queue: str | None = None,
+        from_step: str | None = None,
     ) -> None:
         """Queue a dead letter again with the same id, as attempt 1. Its history is kept.
+
+        So are its steps, except the one named ``from_step`` and those recorded after it. Raises
+        `StepError` if there is no such step.
 
         ``args``, ``kwargs`` and ``queue`` replace the job's own. An ``expires`` that has passed is
         removed. Raises `UnknownJob`, `EncodeError` and `MessageTooLarge`, and `DecodeError` if only
@@ -102,7 +106,12 @@ class DeadLetterBox:
                 f"the arguments of dead letter {job_id} were too large to keep: give both args "
                 "and kwargs to replay it"
             )
-        if not self._replay([letter], edit):
+        edited = self._envelopes([letter], edit)
+        if from_step is not None:
+            from .steps import drop_steps
+
+            drop_steps(self._app.transport, job_id, from_step)
+        if not self._app.transport.replay([job_id], edited)[0]:
             raise UnknownJob(f"no dead letter {job_id}")
 
     def replay_all(self, *, queue: str | None = None, task: str | None = None) -> int:
@@ -118,8 +127,7 @@ class DeadLetterBox:
         if skipped := len(letters) - len(whole):
             logger.warning("%d dead letters stay: their arguments were too large to keep", skipped)
         return sum(
-            self._replay(whole[start : start + PAGE], NO_EDIT)
-            for start in range(0, len(whole), PAGE)
+            self._replay(whole[start : start + PAGE]) for start in range(0, len(whole), PAGE)
         )
 
     def purge(self, *, queue: str | None = None, task: str | None = None) -> int:
@@ -143,14 +151,17 @@ class DeadLetterBox:
                 break
         return transport.bury(expired) if expired else 0
 
-    def _replay(self, letters: Sequence[JobRecord], edit: _Edit) -> int:
+    def _replay(self, letters: Sequence[JobRecord]) -> int:
+        edited = self._envelopes(letters, NO_EDIT)
+        return sum(self._app.transport.replay([letter.id for letter in letters], edited))
+
+    def _envelopes(self, letters: Sequence[JobRecord], edit: _Edit) -> dict[str, Sealed]:
         now = self._app.clock.now()
-        edited = {
+        return {
             letter.id: self._edited(letter, edit, now)
             for letter in letters
             if edit != NO_EDIT or _has_expired(letter, now)
         }
-        return sum(self._app.transport.replay([letter.id for letter in letters], edited))
 
     def _edited(self, letter: JobRecord, edit: _Edit, now: float) -> Sealed:
         envelope = load(letter.envelope)

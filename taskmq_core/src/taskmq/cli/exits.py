@@ -14,6 +14,8 @@ from taskmq.errors import (
     ResultError,
     ResultTimeout,
     SchemaMismatch,
+    SignalTimeout,
+    StepError,
     StoreCorrupt,
     StoreFull,
     TransportError,
@@ -60,6 +62,8 @@ class Exit(IntEnum):
 # The first match counts, so subclasses come before their base.
 _CODES: tuple[tuple[type[BaseException], Exit], ...] = (
     (ConfigError, Exit.USAGE),
+    (StepError, Exit.USAGE),
+    (SignalTimeout, Exit.FAILED),
     (UnknownTask, Exit.UNKNOWN),
     (UnknownSchedule, Exit.UNKNOWN),
     (UnknownWorkflow, Exit.UNKNOWN),

@@ -38,6 +38,7 @@ CONSEQUENCES = {
     "capacity": "it does not enforce queue capacity",
     "fair_turns": "it does not support fair queueing",
     "unique": "it does not support unique keys",
+    "steps": "it cannot record steps",
     "transactional": "it cannot enqueue within a transaction",
 }
 """What the lack of a capability means, in words."""

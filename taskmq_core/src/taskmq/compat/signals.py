@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 
 from taskmq.app import App
 from taskmq.call import Call
-from taskmq.execution.builtin_tasks import COLLECT, MAP
+from taskmq.execution.builtin_tasks import BUILTIN_TASKS
 from taskmq.middleware import Middleware, Run
 from taskmq.states import JobState
 from taskmq.support.validation import one_of
@@ -122,7 +122,7 @@ class SignalMiddleware(Middleware):
         self._call(signal, run.task.name, run.task, arguments)
 
     def _call(self, signal: str, task: str, sender: object, arguments: Mapping[str, Any]) -> None:
-        if task in (COLLECT, MAP):
+        if task in BUILTIN_TASKS:
             return
         for handler, wanted in self.handlers[signal]:
             if wanted is None or wanted == sender:

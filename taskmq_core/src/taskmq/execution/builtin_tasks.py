@@ -1,4 +1,4 @@
-"""The built-in tasks ``taskmq.map`` and ``taskmq.collect``, which workflows use."""
+"""The built-in tasks, which workflows and steps use."""
 
 from __future__ import annotations
 
@@ -12,15 +12,17 @@ from taskmq.context import current_task
 from taskmq.envelope import Dependency
 from taskmq.model.ids import child_id, new_id
 from taskmq.model.policy import TaskPolicy
+from taskmq.steps.methods import STEP_TASKS
 from taskmq.tasks import FunctionTask
 
 if TYPE_CHECKING:
     from taskmq.app import App
 
-__all__ = ["COLLECT", "MAP", "builtin_tasks"]
+__all__ = ["BUILTIN_TASKS", "COLLECT", "MAP", "builtin_tasks"]
 
 MAP = "taskmq.map"
 COLLECT = "taskmq.collect"
+BUILTIN_TASKS = frozenset({MAP, COLLECT, *STEP_TASKS})
 MAX_DELIVERIES = 20
 """High, because they run no user code: a crash of their worker is usually caused by another job."""
 
@@ -31,10 +33,18 @@ def builtin_tasks(app: App) -> list[FunctionTask[..., Any]]:
     tasks: list[FunctionTask[..., Any]] = [
         FunctionTask(map_items, name=MAP, policy=policy),
         FunctionTask(collect, name=COLLECT, policy=policy),
+        *(FunctionTask(act_on_steps, name=name, policy=policy) for name in STEP_TASKS),
     ]
     for task in tasks:
         task.bind(app)
     return tasks
+
+
+def act_on_steps(*args: str, **_from_middleware: Any) -> None:
+    """See `taskmq.steps.internal_jobs`."""
+    from taskmq.steps.internal_jobs import run_internal_job
+
+    run_internal_job(current_task(), *args)
 
 
 def collect(results: list[Any], **_from_middleware: Any) -> list[Any]:

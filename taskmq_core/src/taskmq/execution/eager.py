@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from taskmq.clock import Clock
 from taskmq.middleware import Middleware, Run
+from taskmq.model.deliveries import INDEFINITELY
 from taskmq.plugins import open_transport
 from taskmq.states import TERMINAL, JobState
 from taskmq.transport import Reservation, Transport
@@ -114,7 +115,8 @@ class EagerRunner:
         if exchange.deliveries:
             return True
         unfinished = any(s.delayed > s.parked for s in transport.stats())
-        if unfinished and exchange.next_due_at is not None:
-            self._clock.skip_to(exchange.next_due_at)
+        due_at = exchange.next_due_at
+        if unfinished and due_at is not None and due_at - self._clock.now() < INDEFINITELY / 2:
+            self._clock.skip_to(due_at)
             return True
         return False

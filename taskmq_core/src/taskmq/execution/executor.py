@@ -43,6 +43,7 @@ from taskmq.events import (
 )
 from taskmq.middleware import Run
 from taskmq.model.dependency_inputs import inject
+from taskmq.model.documents import job_kind
 from taskmq.model.failures import describe
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.states import JobState
@@ -140,6 +141,8 @@ class Executor:
         dedup: Dedup | None = None,
     ) -> None:
         self.running: dict[str, TaskContext] = {}
+        self.is_stopping: Callable[[], bool] = bool
+        """Tells tasks whether the worker is shutting down. The worker replaces it."""
         self._app = app
         self._worker = worker
         self._extend = extend
@@ -183,7 +186,7 @@ class Executor:
             return Outcome(DeadLetter(delivery, "malformed", describe(error)))
         except UnsupportedVersion:
             return self._park(delivery, "unsupported_version")
-        if envelope.expires_at is not None and self._clock.now() >= envelope.expires_at:
+        if envelope.expires_at is not None and self._has_expired(delivery, envelope.expires_at):
             self._drop(delivery, "expired", envelope)
             return Outcome(Expire(delivery))
         task = self._find(envelope.task) if self._app.foreign is None else self._task_of(envelope)
@@ -214,6 +217,18 @@ class Executor:
         if task.shares_context:
             return then(delivery, envelope, task, args, kwargs)
         return copy_context().run(then, delivery, envelope, task, args, kwargs)
+
+    def _has_expired(self, delivery: Delivery, expires_at: float) -> bool:
+        """The store has removed the expiry of a job that has recorded a step."""
+        if self._clock.now() < expires_at:
+            return False
+        capabilities = self._app.capabilities
+        if capabilities is None or not capabilities.steps:
+            return True
+        try:
+            return not self._app.transport.documents(job_kind(delivery.job_id))
+        except TransportError:
+            return delivery.deliveries == 1
 
     def _task_of(self, envelope: Envelope) -> Task[..., Any] | None:
         foreign = self._app.foreign
@@ -290,6 +305,8 @@ class Executor:
                     result = task.body(*args, **kwargs)
             if task.is_async:
                 result = run_to_completion(result, self._app)
+            if context.journal is not None:
+                context.journal.check_not_suspended()
             settlement = self._outcomes.on_result(result, delivery, envelope, task, context)
             if self._offload is not None:
                 settlement = self._offload_result(settlement, envelope)
@@ -300,7 +317,8 @@ class Executor:
                 if envelope.dedup is not None:
                     self._dedup.give_up(delivery, envelope)
                 return self._park(delivery, "arguments_do_not_fit", envelope)
-            settlement = self._outcomes.on_raise(error, delivery, envelope, task, context, run)
+            cause = error if context.journal is None else context.journal.close(error)
+            settlement = self._outcomes.on_raise(cause, delivery, envelope, task, context, run)
         finally:
             runtime = self._clock.monotonic() - started
             active_context.reset(token)
@@ -355,6 +373,7 @@ class Executor:
             worker=self._worker,
             clock=self._clock,
             extend=self._extend,
+            is_stopping=self.is_stopping,
         )
         if self._emitter.active:
             self._emit(JobStarted, delivery, envelope, attempt=delivery.attempt)
@@ -392,6 +411,8 @@ class Executor:
                     result = await task.body(*attempt.args, **attempt.kwargs)
                 finally:
                     interrupter.release()
+            if context.journal is not None:
+                context.journal.check_not_suspended()
             settlement = self._outcomes.on_result(result, delivery, envelope, task, context)
             if self._offload is not None:
                 settlement = await in_thread(self._offload_result, settlement, envelope)
@@ -402,9 +423,10 @@ class Executor:
                 if envelope.dedup is not None:
                     await in_thread(self._dedup.give_up, delivery, envelope)
                 return self._park(delivery, "arguments_do_not_fit", envelope)
-            settlement = self._outcomes.on_raise(
-                interrupter.explain(error), delivery, envelope, task, context, run
-            )
+            cause = interrupter.explain(error)
+            if context.journal is not None:
+                cause = await in_thread(context.journal.close, cause)
+            settlement = self._outcomes.on_raise(cause, delivery, envelope, task, context, run)
         finally:
             runtime = self._clock.monotonic() - started
             self.running.pop(delivery.job_id, None)
@@ -513,7 +535,8 @@ class Executor:
                     JobRetrying, delivery, envelope, attempt=attempt, next_visible_at=visible
                 )
         elif isinstance(settlement, Defer):
-            self._emit(JobDeferred, delivery, envelope, reason="deferred", parked=False)
+            why = "suspended" if settlement.suspends else "deferred"
+            self._emit(JobDeferred, delivery, envelope, reason=why, parked=False)
         elif isinstance(settlement, Revoke):
             self._drop(delivery, reason, envelope)
 

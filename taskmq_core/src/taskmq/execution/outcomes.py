@@ -20,6 +20,7 @@ from taskmq.errors import (
     ControlSignal,
     EncodeError,
     JobCancelled,
+    JobSuspended,
     MessageTooLarge,
     PayloadUnavailable,
     RejectJob,
@@ -167,6 +168,8 @@ class OutcomeResolver:
     ) -> Settlement:
         if isinstance(signal, RetryJob):
             return self._on_retry(signal, delivery, envelope, task, context)
+        if isinstance(signal, JobSuspended):
+            return Defer(delivery, signal.delay, suspends=True)
         if isinstance(signal, JobCancelled):
             return Revoke(delivery)
         if isinstance(signal, ReleaseJob):

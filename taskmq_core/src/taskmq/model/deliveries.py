@@ -15,6 +15,7 @@ from taskmq.records import Dropped, Failure, Loss, Readied
 from taskmq.support.text import storable
 
 __all__ = [
+    "INDEFINITELY",
     "MAX_BATCH_BYTES",
     "MAX_TEXT",
     "MAX_YIELDS",
@@ -50,6 +51,9 @@ MOST_READIED = 1000
 """The maximum length of `Exchange.readied`, so that a reply does not grow with a fan-out."""
 MAX_BATCH_BYTES = 4 << 20
 """An exchange reserves no further job once its envelopes have this size."""
+
+INDEFINITELY = 100 * 365 * 86_400.0
+"""The delay of a suspension without a deadline."""
 
 MAX_TEXT = 1000
 """Characters of a settlement's reason or detail that are stored."""
@@ -225,7 +229,8 @@ class Defer(msgspec.Struct, frozen=True):
 
     With ``park`` the job is marked as waiting for a worker that can run it: `unpark` makes it
     visible at once, and ``park_ttl`` after it was first parked it becomes a dead letter with
-    that reason. With ``behind`` it gives up its position, as a retry does.
+    that reason. With ``behind`` it gives up its position, as a retry does. With ``suspends`` the
+    delivery stays counted, since the job has started, and `Checkpoints.wake` ends the delay.
     """
 
     delivery: Delivery
@@ -233,6 +238,7 @@ class Defer(msgspec.Struct, frozen=True):
     park: str | None = None
     park_ttl: float | None = None
     behind: bool = False
+    suspends: bool = False
 
     def __post_init__(self) -> None:
         _check_delay(self)

@@ -7,10 +7,25 @@ from __future__ import annotations
 
 import msgspec
 
-__all__ = ["JOB_LOG_KINDS", "Document", "DocumentChange"]
+__all__ = [
+    "JOB_KIND_PREFIX",
+    "JOB_LOG_KINDS",
+    "JOB_REVISION",
+    "Document",
+    "DocumentChange",
+    "job_kind",
+]
 
 JOB_LOG_KINDS = "job_log"
 """The prefix of the kinds that hold job logs and their index."""
+JOB_KIND_PREFIX = "steps:"
+JOB_REVISION = "1"
+"""The revision of a job's own documents. The job's lease guards them, so it never changes."""
+
+
+def job_kind(job_id: str) -> str:
+    """The kind of a job's own documents: see `taskmq.transport.Checkpoints`."""
+    return JOB_KIND_PREFIX + job_id
 
 
 class Document(msgspec.Struct, frozen=True, kw_only=True):

@@ -35,6 +35,7 @@ from taskmq.transport import (
     TransactionalDocuments,
     TransactionalProducer,
     Transport,
+    checkpoints_of,
     keeps_jobs,
     known_capabilities,
     memory_limit,
@@ -181,6 +182,12 @@ class ForwardingTransport:
 
     def prefetched(self, worker: str) -> list[Delivery]:
         return prefetched(self.inner, worker)
+
+    def checkpoint(self, delivery: Delivery, changes: Mapping[str, bytes | None]) -> LeaseStatus:
+        return checkpoints_of(self.inner).checkpoint(delivery, changes)
+
+    def wake(self, job_id: str, added: Mapping[str, bytes], *, any_delay: bool = False) -> bool:
+        return checkpoints_of(self.inner).wake(job_id, added, any_delay=any_delay)
 
     def scan(self, wanted: JobScan) -> ScanPage | None:
         return scan_of(self.inner, wanted)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from taskmq.errors import ConfigError
 from taskmq.execution.executor import Executor, Outcome
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from taskmq.model.job_logs import LogLine
 
 __all__ = [
+    "AnnouncesShutdown",
     "Done",
     "Execute",
     "InProcess",
@@ -147,6 +148,14 @@ class Pool(Protocol):
         Returns false if a job is still running. That job continues, and its outcome still goes to
         ``done``.
         """
+
+
+@runtime_checkable
+class AnnouncesShutdown(Protocol):
+    """A pool whose jobs cannot see for themselves that the worker is stopping."""
+
+    def announce_shutdown(self) -> None:
+        """Make `taskmq.TaskContext.is_stopping` true for running jobs."""
 
 
 class InProcess:

@@ -28,6 +28,7 @@ from taskmq.transport import (
     Settled,
     Settlement,
     Transport,
+    checkpoints_of,
     known_capabilities,
 )
 
@@ -169,6 +170,14 @@ class TransportWrapper:
 
     def write(self, changes: Sequence[DocumentChange]) -> list[bool]:
         return self.around("write", lambda: self.inner.write(changes))
+
+    def checkpoint(self, delivery: Delivery, changes: Mapping[str, bytes | None]) -> LeaseStatus:
+        store = checkpoints_of(self.inner)
+        return self.around("checkpoint", lambda: store.checkpoint(delivery, changes))
+
+    def wake(self, job_id: str, added: Mapping[str, bytes], *, any_delay: bool = False) -> bool:
+        store = checkpoints_of(self.inner)
+        return self.around("wake", lambda: store.wake(job_id, added, any_delay=any_delay))
 
     def maintain(self, limit: int = 1000) -> MaintenanceReport:
         return self.around("maintain", lambda: self.inner.maintain(limit))

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import re
 
+from taskmq.model.documents import JOB_KIND_PREFIX, JOB_REVISION
 from taskmq.transport import MAX_BATCH_BYTES
 
+from ._suspension import SUSPENDED, WOKEN
 from ._unique import CHECK_INTERVAL, KEY_PREFIX
 
 __all__ = [
@@ -40,6 +42,11 @@ CONSTANTS = {
     "EDGE_UNMET": 0,
     "EDGE_MET": 1,
     "EDGE_LOST": 2,  # the dependency did not succeed, and the job runs anyway
+    # jobs.settled_as, and a job's own documents
+    "SUSPENDED": SUSPENDED,
+    "WOKEN": WOKEN,
+    "JOB_KIND_PREFIX": JOB_KIND_PREFIX,
+    "JOB_REVISION": JOB_REVISION,
     # keys
     "UNIQUE_KEY_PREFIX": KEY_PREFIX,
     "UNIQUE_CHECK_INTERVAL": CHECK_INTERVAL,

@@ -24,6 +24,7 @@ from taskmq.execution.executor import Outcome
 from taskmq.model.progress import prune as prune_progress
 from taskmq.model.workflow_plans import prune as prune_plans
 from taskmq.pools import Pool, RunningJob
+from taskmq.pools.base import AnnouncesShutdown
 from taskmq.transport import MAX_YIELDS, Defer, Delivery, Exchange, Release
 
 from .fetcher import Fetcher
@@ -480,6 +481,8 @@ class Loop:
             timeout = self._shutdown_timeout if within is None else within
             deadline = self._monotonic() + timeout - min(CLEANUP_TIME, timeout / 10)
             self._shutdown_deadline = min(deadline, self._shutdown_deadline or FOREVER)
+        if isinstance(self._pool, AnnouncesShutdown):
+            self._pool.announce_shutdown()
         self._release(self._pool.withdraw(), STOPPING)
         self._release_collected()
         self._defer_surplus(0)

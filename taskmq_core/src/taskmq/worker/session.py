@@ -109,6 +109,7 @@ class Session:
 
             executor = BatchExecutor
         self._executor = executor(app, worker=name, extend=self._extend, dedup=self._dedup)
+        self._executor.is_stopping = lambda: inbox.stop
         self._logs = _job_logs_of(app, config, self._executor)
         keep_log = None if self._logs is None else self._logs[1].add
         setting = Setting(app, config, name, hooks, self._executor, lambda: inbox.stop, keep_log)

@@ -152,6 +152,8 @@ class Child:
             interrupt=self._soft_limit,
             dedup=Dedup(app, lease=settings.config.lease, closes=False),
         )
+        self._is_stopping = False
+        self._executor.is_stopping = lambda: self._is_stopping
         if settings.config.job_logs:
             from taskmq.execution.log_capture import LogCapture  # imported only if configured
 
@@ -268,6 +270,8 @@ class Child:
         work = self._running
         if command == Command.SET_INDEX:
             self._settings.app.child_index = value
+        elif command == Command.STOPPING:
+            self._is_stopping = True
         elif work is None or work.seq != seq:
             return
         elif command == Command.CANCEL:

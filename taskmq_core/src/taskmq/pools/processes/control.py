@@ -17,3 +17,4 @@ class Command(IntEnum):
     SIGNAL = 3  # value: the signal to raise
     SET_INDEX = 4  # value: the child's index in the pool
     SIGNAL_GROUP = 5  # like SIGNAL, and to the child's process group if it leads one
+    STOPPING = 6  # the worker is shutting down

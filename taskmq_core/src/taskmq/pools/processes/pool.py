@@ -137,6 +137,11 @@ class ProcessPool:
             signum = self._setting.app.termination_signal(self.remote[job_id].delivery)
             self._started.terminate(job_id, signum or signal.SIGKILL)
 
+    def announce_shutdown(self) -> None:
+        """See `taskmq.pools.base.AnnouncesShutdown`."""
+        if self._supervisor is not None:
+            self._supervisor.announce_shutdown()
+
     def restart(self) -> None:
         """Replace every child once it has finished its running job."""
         self._started.restart()

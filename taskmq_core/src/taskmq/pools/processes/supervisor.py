@@ -26,6 +26,7 @@ from taskmq.pools.base import Done
 from taskmq.transport import Defer, Delivery, Nack
 
 from .child_state import ChildState, RemoteJob, is_at_most_once
+from .control import Command
 from .dispatcher import LONG_JOB, Dispatcher
 from .forkserver_client import (
     ChildExited,
@@ -166,6 +167,12 @@ class Supervisor:
     def withdraw(self) -> list[Delivery]:
         with self.lock:
             return self._dispatcher.withdraw()
+
+    def announce_shutdown(self) -> None:
+        """Let the children's tasks see `taskmq.TaskContext.is_stopping`."""
+        with self.lock:
+            for child in self._children.values():
+                child.channel.send_command(Command.STOPPING, 0)
 
     def resize(self, slots: int) -> None:
         with self.lock:

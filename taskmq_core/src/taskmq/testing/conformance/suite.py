@@ -14,6 +14,7 @@ from taskmq.model.ids import new_id
 from taskmq.transport import Capabilities
 
 from . import (
+    checkpoints,
     concurrency,
     control,
     deadletter,
@@ -76,6 +77,7 @@ FACETS: tuple[ModuleType, ...] = (
     revoke,
     leader,
     documents,
+    checkpoints,
     workers,
     idempotency,
     unique,

@@ -218,6 +218,8 @@ def _notices_of(settlement: Settlement, now: float) -> Iterator[Notice]:
     match settlement:
         case Release():
             yield Notice(delivery.job_id, delivery.queue, delivery.priority)
+        case Defer(suspends=True):
+            pass  # the state store wakes the workers, at the deadline or for a signal
         case RetryLater(delay=delay, envelope=Sealed(envelope=changed)):
             due = _later(now + delay, now)
             yield Notice(delivery.job_id, changed.queue, changed.priority, due)

@@ -20,6 +20,7 @@ from taskmq.transport import (
     Settled,
     Settlement,
 )
+from taskmq.transports._suspension import SUSPENDED, WOKEN, after_wake
 
 from . import dependencies, terminal_states
 from .enqueue import check, enqueue
@@ -37,9 +38,12 @@ def settle(store: Store, settlement: Settlement, now: float) -> Settled:
     if job is None or job.token != settlement.delivery.token:
         return Settled.LEASE_LOST
     kind = type(settlement)
+    name = SUSPENDED if type(settlement) is Defer and settlement.suspends else kind.__name__
     if job.state is not JobState.RUNNING:
-        return Settled.REPEATED if job.settled_as == kind.__name__ else Settled.LEASE_LOST
-    job.settled_as = kind.__name__
+        return Settled.REPEATED if job.settled_as == name else Settled.LEASE_LOST
+    is_woken, job.settled_as = job.settled_as == WOKEN, name
+    if is_woken:
+        settlement = after_wake(settlement)
     if not (isinstance(settlement, Defer) and settlement.park):
         job.parked_reason = job.parked_at = job.park_ttl = None
     _APPLY[kind](store, job, settlement, now)
@@ -120,7 +124,7 @@ def _dead_letter(store: Store, job: Job, settlement: DeadLetter, now: float) -> 
 
 
 def _defer(store: Store, job: Job, settlement: Defer, now: float) -> None:
-    job.deliveries -= 1
+    job.deliveries -= not settlement.suspends
     if settlement.park:
         job.parked_reason = settlement.park
         job.park_ttl = settlement.park_ttl

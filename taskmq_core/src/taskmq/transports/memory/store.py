@@ -9,7 +9,7 @@ from collections.abc import Iterable
 import msgspec
 
 from taskmq.envelope import Sealed
-from taskmq.model.documents import Document
+from taskmq.model.documents import JOB_KIND_PREFIX, JOB_REVISION, Document, job_kind
 from taskmq.model.limits import concurrency_gate
 from taskmq.records import PausedQueue, PausedWorkflow, WorkerRecord
 from taskmq.states import TERMINAL, Event, JobState, next_state
@@ -179,12 +179,22 @@ class Store:
         self._unindex(job)
         del self.jobs[job.id]
         self.dependents.pop(job.id, None)
+        self.documents.pop(JOB_KIND_PREFIX + job.id, None)
         if job.workflow is not None:
             del self.workflows[job.workflow][job.id]
             if not self.workflows[job.workflow]:
                 del self.workflows[job.workflow]
                 self.paused_workflows.pop(job.workflow, None)
         self.signals.job_ended(job.id)
+
+    def put_job_document(self, job_id: str, name: str, data: bytes | None) -> None:
+        """Store or delete one of a job's own documents."""
+        kind = job_kind(job_id)
+        documents = self.documents.setdefault(kind, {})
+        if data is None:
+            documents.pop(name, None)
+        else:
+            documents[name] = Document(kind=kind, name=name, data=data, revision=JOB_REVISION)
 
     def put_key(self, name: str, key: Key) -> None:
         """Store or replace the entry of an idempotency key or a unique key."""

@@ -12,7 +12,7 @@ from taskmq.clock import Clock
 from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError
 from taskmq.model.deliveries import is_full
-from taskmq.model.documents import Document, DocumentChange
+from taskmq.model.documents import Document, DocumentChange, job_kind
 from taskmq.model.scans import JobScan, ScanPage, page_of
 from taskmq.model.weighted_turns import Turns
 from taskmq.records import (
@@ -40,7 +40,7 @@ from taskmq.transport import (
 )
 from taskmq.transports._gates import pause_gate
 
-from . import maintenance, terminal_states
+from . import checkpoints, maintenance, terminal_states
 from .enqueue import enqueue
 from .gates import refill
 from .job import lease_status
@@ -67,6 +67,7 @@ CAPABILITIES = Capabilities(
     shared=False,
     workflows=True,
     unique=True,
+    steps=True,
     workflow_pauses=True,
     limitations=("jobs live in this process and are lost with it",),
 )
@@ -371,6 +372,22 @@ class MemoryTransport:
                 kind=change.kind, name=change.name, data=change.data, revision=change.revision
             )
         self._store.signals.documents_changed(change.kind)
+        return True
+
+    @_atomic
+    def checkpoint(self, delivery: Delivery, changes: Mapping[str, bytes | None]) -> LeaseStatus:
+        status = checkpoints.record_progress(self._store, delivery)
+        if status is not LeaseStatus.LOST:
+            for name, data in changes.items():
+                self._store.put_job_document(delivery.job_id, name, data)
+        return status
+
+    @_atomic
+    def wake(self, job_id: str, added: Mapping[str, bytes], *, any_delay: bool = False) -> bool:
+        if not checkpoints.wake(self._store, job_id, self._clock.now(), any_delay=any_delay):
+            return False
+        for name in added.keys() - self._store.documents.get(job_kind(job_id), {}).keys():
+            self._store.put_job_document(job_id, name, added[name])
         return True
 
     # -- upkeep ------------------------------------------------------------------------------

@@ -30,6 +30,7 @@ from taskmq.transport import (
     Settled,
     Settlement,
 )
+from taskmq.transports._suspension import SUSPENDED
 
 from .database import Database, Rows
 from .enqueue import REFUSALS, refusal
@@ -233,6 +234,8 @@ def _document(settlement: Settlement) -> tuple[dict[str, Any], bytes]:
             return {"kind": "nack", "delay": delay, "detail": _text(detail)}, b""
         case DeadLetter(_, reason, failure):
             return {"kind": "dead", "reason": reason, **_failure(failure, f"{reason}: ")}, b""
+        case Defer(_, delay, suspends=True):
+            return {"kind": SUSPENDED, "delay": delay}, b""
         case Defer(_, delay, park, park_ttl, behind):
             document = {"kind": "defer", "delay": delay, "behind": behind}
             if park:

@@ -30,7 +30,7 @@ PACKAGE = __package__
 FUNCTIONS = (
     "base", "rows", "dependencies", "gates", "fair",
     "unique", "enqueue", "workflows", "settle", "sweep", "queue_head", "claim", "exchange",
-    "reserve", "upkeep",
+    "reserve", "checkpoints", "upkeep",
 )  # fmt: skip
 OLDEST_USER = 1
 """Programs with an older schema version than this cannot use the current schema."""

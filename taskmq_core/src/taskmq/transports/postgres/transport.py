@@ -42,7 +42,7 @@ from .exchange import Exchanger
 from .listener import Hub
 from .options import Options, parse
 from .schema import migrate_schema
-from .wire import encode, replacement, texts
+from .wire import array, encode, replacement, texts
 
 if TYPE_CHECKING:
     from taskmq.model.scans import JobScan, ScanPage
@@ -52,7 +52,13 @@ if TYPE_CHECKING:
 __all__ = ["PostgresTransport", "from_url"]
 
 CAPABILITIES = Capabilities(
-    durable=True, shared=True, transactional=True, workflows=True, workflow_pauses=True, unique=True
+    durable=True,
+    shared=True,
+    transactional=True,
+    workflows=True,
+    workflow_pauses=True,
+    unique=True,
+    steps=True,
 )
 BEHIND_A_POOLER = Capabilities(
     durable=True,
@@ -60,6 +66,7 @@ BEHIND_A_POOLER = Capabilities(
     transactional=True,
     workflows=True,
     unique=True,
+    steps=True,
     workflow_pauses=True,
     wakeups=False,
     limitations=(
@@ -294,6 +301,15 @@ class PostgresTransport:
 
     def write(self, changes: Sequence[DocumentChange]) -> list[bool]:
         return control.write(self.database, changes) if changes else []
+
+    def checkpoint(self, delivery: Delivery, changes: Mapping[str, bytes | None]) -> LeaseStatus:
+        values = (delivery.job_id, delivery.token, texts(list(changes)), array(changes.values()))
+        how = self._call("checkpoint", "text int8 text[] bytea[]", *values)
+        return LeaseStatus.LOST if how is None else query.LEASE_STATUSES[int(how)]
+
+    def wake(self, job_id: str, added: Mapping[str, bytes], *, any_delay: bool = False) -> bool:
+        values = (self._now, job_id, texts(list(added)), array(added.values()), any_delay)
+        return bool(self._call("wake", "float8 text text[] bytea[] bool", *values))
 
     # -- upkeep ------------------------------------------------------------------------------
 

@@ -95,6 +95,8 @@ class Copies:
 
     def settle(self, copy: Delivered, settlement: Settlement, step: int, now: float) -> None:
         """Update the copies after an accepted settlement."""
+        if isinstance(settlement, Defer) and settlement.suspends:
+            return  # a copy would lack the job's steps, and would not know when the job is woken
         if not isinstance(settlement, (RetryLater, Nack, Defer, Release)):
             self.ended.append((copy.delivery.job_id, copy.delivery.token, step))
             if copy.dependents and isinstance(settlement, Ack):

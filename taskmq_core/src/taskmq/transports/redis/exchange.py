@@ -77,6 +77,8 @@ def settlement_of(settlement: Settlement, max_batch: int | None) -> tuple[Any, .
         case DeadLetter(reason=reason, failure=failure):
             detail = f"{reason}: {_summary(failure)}"[:MAX_DETAIL]
             return ("dead", job_id, token, reason, detail, _failure(failure))
+        case Defer(delay=delay, suspends=True):
+            return ("suspend", job_id, token, delay)
         case Defer(delay=delay, park=park, park_ttl=park_ttl, behind=behind):
             return ("defer", job_id, token, delay, park or None, park_ttl, behind)
         case Release():

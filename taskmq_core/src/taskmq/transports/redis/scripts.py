@@ -56,6 +56,8 @@ COMMANDS: dict[str, tuple[str, ...]] = {
     "purge": ALL,
     "replay": ALL,
     "unpark": ALL,
+    "checkpoint": (*READING, "jobs"),
+    "wake": ALL,
     "maintain": (*ALL, "unique", "marker", "failures"),
     "reclaim": ALL,
     "register": READING,
@@ -74,6 +76,7 @@ WHEN_FULL = frozenset(
     {
         "acquire",
         "apply_slice",
+        "checkpoint",
         "delete",
         "extend",
         "maintain",
@@ -87,6 +90,7 @@ WHEN_FULL = frozenset(
         "resume_workflow",
         "revoke",
         "unpark",
+        "wake",
         "write",
     }
 )

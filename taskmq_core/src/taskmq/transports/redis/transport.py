@@ -68,6 +68,7 @@ CAPABILITIES = Capabilities(
     shared=True,
     workflows=True,
     unique=True,
+    steps=True,
     workflow_pauses=True,
     limitations=("jobs cannot be stored within the caller's transaction",),
 )
@@ -368,6 +369,13 @@ class RedisTransport:
         """The server's ``maxmemory`` at the first connection."""
         return self._server.memory_limit
 
+    def checkpoint(self, delivery: Delivery, changes: Mapping[str, bytes | None]) -> LeaseStatus:
+        return STATUSES[documents.checkpoint(self._server, delivery, changes)]
+
+    def wake(self, job_id: str, added: Mapping[str, bytes], *, any_delay: bool = False) -> bool:
+        options = {"now": self._now(), "any_delay": any_delay}
+        return documents.wake(self._server, job_id, added, options)
+
     def maintain(self, limit: int = 1000) -> MaintenanceReport:
         arguments: Arguments = {"now": self._now(), "limit": limit, "memory": WORKER_MEMORY}
         *counts, dropped, abandoned = _decode_report(self._server.run("maintain", arguments))
@@ -464,5 +472,7 @@ class DualModeTransport(RedisTransport):
     resume = _in_selected_mode("resume")
     pause_workflow = _in_selected_mode("pause_workflow")
     resume_workflow = _in_selected_mode("resume_workflow")
+    checkpoint = _in_selected_mode("checkpoint")
+    wake = _in_selected_mode("wake")
     write = _in_selected_mode("write")
     maintain = _in_selected_mode("maintain")

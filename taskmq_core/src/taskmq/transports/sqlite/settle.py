@@ -25,6 +25,7 @@ from taskmq.transport import (
     Settled,
     Settlement,
 )
+from taskmq.transports._suspension import SUSPENDED, WOKEN, after_wake
 
 from . import dependencies, fair, workflows
 from .gates import Departure, refill
@@ -109,7 +110,7 @@ def _settle_together(
             continue
         seq, _, phase, _, settled_as, keep_result, result_ttl, parents, limits, is_apart = row
         if phase != RUNNING or job_id in earlier:
-            same = earlier.get(job_id, settled_as) == kind
+            same = earlier.get(job_id, settled_as) == _kind_of(settlement)
             outcomes.append(Settled.REPEATED if same else Settled.LEASE_LOST)
             continue
         outcomes.append(Settled.DONE)
@@ -123,7 +124,7 @@ def _settle_together(
             earlier[job_id] = kind if result_ttl > 0 else ""  # "": deleted
         else:
             others.append((seq, settlement))
-            earlier[job_id] = kind
+            earlier[job_id] = _kind_of(settlement)
     if acked:
         if limited:
             connection.executemany(GATES["set_running_gate"], [(None, seq) for seq, _ in limited])
@@ -237,13 +238,13 @@ def _settle_others(
     departures = departures_of(rows.values())
     for seq, settlement in settlements:
         row = rows[seq]
-        row.settled_as = KINDS[type(settlement)]
+        is_woken, row.settled_as = row.settled_as == WOKEN, _kind_of(settlement)
         if not (isinstance(settlement, Defer) and settlement.park):
             row.unpark()
         if isinstance(settlement, RetryLater) and settlement.envelope is not None:
             replace(connection, row, settlement.envelope)
             departures += departures_of([row])
-        _APPLY[type(settlement)](row, settlement, now)
+        _APPLY[type(settlement)](row, after_wake(settlement) if is_woken else settlement, now)
         if row.limits and isinstance(settlement, Release) and row.state == JobState.QUEUED:
             departures.append(Departure(row.limits, row.queue, row.priority, refunded=True))
     readied = write_back(connection, rows.values(), now)
@@ -253,6 +254,11 @@ def _settle_others(
         elif goes_behind(settlement) and rows[seq].phase in (READY, DELAYED):
             _move_to_end(connection, seq)
     return readied, departures
+
+
+def _kind_of(settlement: Settlement) -> str:
+    is_suspension = isinstance(settlement, Defer) and settlement.suspends
+    return SUSPENDED if is_suspension else KINDS[type(settlement)]
 
 
 def _move_to_end(connection: sqlite3.Connection, seq: int) -> None:
@@ -283,7 +289,7 @@ def _dead_letter(row: Row, settlement: DeadLetter, now: float) -> None:
 
 
 def _defer(row: Row, settlement: Defer, now: float) -> None:
-    row.deliveries -= 1
+    row.deliveries -= not settlement.suspends
     if settlement.park:
         row.parked_reason = settlement.park
         row.parked_at = now if row.parked_at is None else row.parked_at

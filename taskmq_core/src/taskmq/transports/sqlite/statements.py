@@ -5,6 +5,7 @@ from __future__ import annotations
 from taskmq.transports._files import load_blocks
 
 __all__ = [
+    "CHECKPOINTS",
     "CONTROL",
     "DEPENDENCIES",
     "DOCUMENTS",
@@ -24,6 +25,7 @@ def _load(name: str) -> dict[str, str]:
     return load_blocks(__package__, f"sql/{name}.sql")
 
 
+CHECKPOINTS = _load("checkpoints")
 CONTROL = _load("control")
 DEPENDENCIES = _load("dependencies")
 DOCUMENTS = _load("documents")

@@ -38,7 +38,7 @@ from taskmq.transport import (
     Settlement,
 )
 
-from . import control, documents, maintenance, query, registry
+from . import checkpoints, control, documents, maintenance, query, registry
 from .database import Database
 from .enqueue import enqueue, single_row
 from .listener import Hub
@@ -60,6 +60,7 @@ CAPABILITIES = Capabilities(
     transactional=True,
     workflows=True,
     unique=True,
+    steps=True,
     workflow_pauses=True,
     limitations=("one machine: every process needs the file on a local disk",),
 )
@@ -261,6 +262,13 @@ class SqliteTransport:
         return self._database.write(documents.write, changes) if changes else []
 
     # -- upkeep ------------------------------------------------------------------------------
+
+    def checkpoint(self, delivery: Delivery, changes: Mapping[str, bytes | None]) -> LeaseStatus:
+        return self._database.write(checkpoints.checkpoint, delivery, changes)
+
+    def wake(self, job_id: str, added: Mapping[str, bytes], *, any_delay: bool = False) -> bool:
+        now = self._clock.now()
+        return self._database.write(checkpoints.wake, job_id, added, any_delay, now)
 
     def maintain(self, limit: int = 1000) -> MaintenanceReport:
         now = self._clock.now()

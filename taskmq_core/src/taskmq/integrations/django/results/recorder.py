@@ -18,7 +18,7 @@ from django.utils import timezone
 from taskmq import App, JobState, Middleware
 from taskmq.compat import FAILURE, RETRY, REVOKED, STARTED, SUCCESS
 from taskmq.compat.signals import arguments_repr
-from taskmq.execution.builtin_tasks import COLLECT, MAP
+from taskmq.execution.builtin_tasks import BUILTIN_TASKS
 from taskmq.hooks import WorkerHook
 from taskmq.middleware import Run
 from taskmq.records import Dropped
@@ -77,7 +77,7 @@ class ResultRecorder(Middleware, WorkerHook):
 
     def _record(self, run: Run, **values: Any) -> None:
         context = run.context
-        if not context.envelope.store_result or context.task in (COLLECT, MAP):
+        if not context.envelope.store_result or context.task in BUILTIN_TASKS:
             return
         if self._app.is_eager and not _setting("TASK_STORE_EAGER_RESULT"):
             return

@@ -104,6 +104,7 @@ end
 -- Turn a job that has no history back into its message. False if it has to stay a job.
 function Inbound.return_to_list(job)
   if not job.list or job.attempt > 1 or job.reclaims > 0 or job.cancel_requested then return false end
+  if job.documents then return false end
   local envelope = Store.call('HGET', 'envelopes', job.id)
   if string.sub(envelope, 1, #HEAD) ~= HEAD then return false end
   returned[#returned + 1] = {job.list, string.sub(envelope, string.find(envelope, '\n') + 1, -3)}

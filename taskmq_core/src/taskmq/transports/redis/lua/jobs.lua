@@ -74,6 +74,7 @@ function Jobs.delete(job)
   if job.has_failure then Store.write('HDEL', 'failures', id) end
   if job.has_history then Store.write('HDEL', 'history', id) end
   if job.has_more then Store.call('UNLINK', 'dependents:' .. id) end
+  if job.documents then Store.call('UNLINK', job.documents) end
   if job.joins then Store.call('UNLINK', 'edges:' .. id) end
   if job.workflow then
     Store.write('ZREM', 'workflow:' .. job.workflow, id)

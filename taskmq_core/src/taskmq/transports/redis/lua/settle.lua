@@ -90,6 +90,10 @@ function APPLY.defer(job, settlement)
   Endings.requeue(job, 'defer', NOW + delay)
 end
 
+function APPLY.suspend(job, settlement)
+  Endings.requeue(job, 'defer', job.woken == job.token and NOW or NOW + settlement[4])
+end
+
 function APPLY.release(job)
   if ARGS.lists and Inbound.return_to_list(job) then return end
   job.deliveries = job.deliveries - 1

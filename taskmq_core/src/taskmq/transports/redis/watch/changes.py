@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Mapping
 
+from taskmq.model.documents import job_kind
 from taskmq.states import TERMINAL, JobState
 from taskmq.transports.memory.store import Key
 
@@ -43,7 +44,7 @@ class Changes:
                 self._removed[name].append(member)
             had = had if is_same else {}
         if job is None or data is None:
-            self._deleted.append(self._keys.job(job_id))
+            self._deleted += self._keys.job(job_id), self._keys.documents(job_kind(job_id))
             self._ended.append(job_id)
             return
         self._values += self._keys.job(job_id), data

@@ -9,7 +9,7 @@ import msgspec
 from taskmq.model.documents import DocumentChange
 from taskmq.records import Reclaimed, WorkerRecord
 from taskmq.transports.memory.reserve import dropped_of, reclaim_job
-from taskmq.transports.redis.documents import document_of
+from taskmq.transports.redis.documents import document_of, stored_form
 from taskmq.transports.redis.wire import encode_record
 
 from .records import encode
@@ -145,5 +145,4 @@ def write_documents(database: Database, changes: Sequence[DocumentChange]) -> li
 def _write(key: str, change: DocumentChange) -> Command:
     if change.data is None:
         return ("HDEL", key, change.name)
-    revision = change.revision.encode()
-    return ("HSET", key, change.name, b"%d:%b%b" % (len(revision), revision, change.data))
+    return ("HSET", key, change.name, stored_form(change.revision, change.data))

@@ -30,7 +30,7 @@ from taskmq.transport import (
     Reservation,
     Settlement,
 )
-from taskmq.transports.memory import terminal_states
+from taskmq.transports.memory import checkpoints, terminal_states
 from taskmq.transports.memory.job import lease_status
 from taskmq.transports.redis.server import Server
 
@@ -50,6 +50,7 @@ CAPABILITIES = Capabilities(
     shared=True,
     workflows=True,
     unique=True,
+    steps=True,
     limits=False,
     capacity=False,
     fair_turns=False,
@@ -212,6 +213,24 @@ class WatchTransport:
 
     def write(self, changes: Sequence[DocumentChange]) -> list[bool]:
         return registry.write_documents(self._database, changes) if changes else []
+
+    def checkpoint(self, delivery: Delivery, changes: Mapping[str, bytes | None]) -> LeaseStatus:
+        def change(store: WorkingSet, now: float) -> LeaseStatus:
+            status = checkpoints.record_progress(store, delivery)
+            if status is not LeaseStatus.LOST:
+                store.write_job_documents(delivery.job_id, changes, "HSET")
+            return status
+
+        return self._change([delivery.job_id], change)
+
+    def wake(self, job_id: str, added: Mapping[str, bytes], *, any_delay: bool = False) -> bool:
+        def change(store: WorkingSet, now: float) -> bool:
+            is_unfinished = checkpoints.wake(store, job_id, now, any_delay=any_delay)
+            if is_unfinished:
+                store.write_job_documents(job_id, added, "HSETNX")
+            return is_unfinished
+
+        return self._change([job_id], change)
 
     def pause(self, queue: str, *, by: str, reason: str = "") -> bool:
         pause = encode((by, self._database.now(), reason))

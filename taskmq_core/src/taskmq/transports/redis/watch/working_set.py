@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
-from typing import Any, cast
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Literal, cast
 
 import msgspec
 
 from taskmq.envelope import Sealed
+from taskmq.model.documents import JOB_REVISION, job_kind
 from taskmq.transports._unique import KEY_PREFIX, entry_name
 from taskmq.transports.memory.job import Job
 from taskmq.transports.memory.lanes import READY_STATES
 from taskmq.transports.memory.store import Key, Store
+from taskmq.transports.redis.documents import stored_form
 
 from .changes import Changes
 from .edges import MAX_INLINE_EDGES, EdgeTable, write_edges
@@ -163,6 +165,18 @@ class WorkingSet(Store):
         """`save` finds the index entries to remove."""
 
     # -- writing -----------------------------------------------------------------------------
+
+    def write_job_documents(
+        self, job_id: str, changes: Mapping[str, bytes | None], command: Literal["HSET", "HSETNX"]
+    ) -> None:
+        """Write or delete a job's own documents."""
+        key = self.transaction.keys.documents(job_kind(job_id))
+        for name, data in changes.items():
+            self.transaction.writes.append(
+                ("HDEL", key, name)
+                if data is None
+                else (command, key, name, stored_form(JOB_REVISION, data))
+            )
 
     def save(self) -> None:
         changes = Changes(self.transaction.keys)

@@ -146,6 +146,12 @@ BEGIN
         AND (SELECT true FROM taskmq.edges WHERE edges.parent = jobs.id AND edges.met = {EDGE_MET} LIMIT 1)
         ON CONFLICT (parent) DO NOTHING;
     END IF;
+    IF (SELECT starts_with(kind, '{JOB_KIND_PREFIX}') FROM taskmq.documents
+        WHERE kind >= '{JOB_KIND_PREFIX}' ORDER BY kind LIMIT 1)
+    THEN
+        DELETE FROM taskmq.documents WHERE kind = ANY (ARRAY(
+            SELECT '{JOB_KIND_PREFIX}' || id FROM taskmq.jobs WHERE seq = ANY (p_seqs)));
+    END IF;
     WITH gone AS (
         DELETE FROM taskmq.jobs WHERE seq = ANY (p_seqs) RETURNING workflow, seq
     ), deleted_members AS (

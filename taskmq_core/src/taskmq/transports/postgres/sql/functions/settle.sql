@@ -121,6 +121,7 @@ DECLARE
     s json;
     r taskmq.jobs;
     v_kind text;
+    v_is_woken boolean;
     v_lost text[] := '{}';
     v_delegating json[] := '{}';  -- processed after all others
     v_one record;
@@ -161,6 +162,7 @@ BEGIN
         IF r.limits IS NOT NULL THEN
             lanes := lanes || taskmq.lanes_to_refill(r.limits, r.queue, r.priority);
         END IF;
+        v_is_woken := r.settled_as = '{WOKEN}';
         r.settled_as := v_kind;
         freed := freed || r.handout;
         IF s->>'park' IS NULL THEN
@@ -194,6 +196,9 @@ BEGIN
                     r.park_until := r.parked_at + (s->>'park_ttl')::double precision;
                 END IF;
                 r := taskmq.requeue_job(r, 'QUEUED', p_now + (s->>'delay')::double precision, p_now);
+            WHEN '{SUSPENDED}' THEN
+                r := taskmq.requeue_job(r, 'QUEUED',
+                    p_now + CASE WHEN v_is_woken THEN 0 ELSE (s->>'delay')::double precision END, p_now);
             WHEN 'release' THEN
                 r.deliveries := r.deliveries - 1;
                 r.yields := r.yields + 1;

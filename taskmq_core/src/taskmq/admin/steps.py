@@ -1,0 +1,108 @@
+"""Show a job's steps, run a delayed job now, and drop steps before a replay."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import msgspec
+
+from taskmq.codec import Payload
+from taskmq.errors import StepError
+from taskmq.model import step_records as records
+from taskmq.model.documents import JOB_REVISION, DocumentChange, job_kind
+from taskmq.model.ids import new_id
+from taskmq.model.step_records import Kind, Records, Step
+from taskmq.support.validation import nearest
+from taskmq.transport import Transport, checkpoints_of
+
+__all__ = ["JobSteps", "StepInfo", "drop_steps", "run_now", "steps_of"]
+
+State = Literal["done", "waiting", "timed out", "in progress"]
+
+
+class StepInfo(msgspec.Struct, frozen=True, kw_only=True):
+    """One step, for people. ``value`` is its value, its cursor or its signal's value, encoded."""
+
+    kind: Kind
+    name: str
+    state: State
+    at: float
+    value: Payload | None
+    until: float | None
+    count: int
+    signals: tuple[str, ...]
+    """The signals that a wait accepts, or the one that it has consumed."""
+    children: tuple[str, ...]
+
+
+class JobSteps(msgspec.Struct, frozen=True):
+    """A job's steps in the order of recording, and the names of its unconsumed signals."""
+
+    steps: list[StepInfo]
+    pending_signals: list[str]
+
+    @property
+    def waiting(self) -> list[StepInfo]:
+        """The sleeps, waits and runs that have not ended."""
+        return [step for step in self.steps if step.state == "waiting"]
+
+
+def steps_of(store: Transport, job_id: str, now: float) -> JobSteps:
+    """Read a job's steps; none on a store without them. Raises `TransportError`."""
+    if not store.capabilities.steps:
+        return JobSteps([], [])
+    known = records.read(store, job_id)
+    steps = sorted(known.steps.values(), key=lambda step: step.number)
+    pending = [signal.name for signal in known.unconsumed_signals().values()]
+    return JobSteps([_info(known, step, now) for step in steps], pending)
+
+
+def run_now(store: Transport, job_id: str) -> bool:
+    """Make a delayed job visible now, and end its sleeps. A wait for a signal or for children
+    goes on. Returns false if the job is finished or unknown."""
+    checkpoints = checkpoints_of(store)
+    sleeps = [step for step in records.read(store, job_id).steps.values() if step.kind == "sleep"]
+    skips = {records.outcome_name(str(step.outcome)): records.encode([]) for step in sleeps}
+    return checkpoints.wake(job_id, skips, any_delay=True)
+
+
+def drop_steps(store: Transport, job_id: str, name: str) -> None:
+    """Delete the first step with this name, and all that were recorded after it. The job must not
+    be able to run meanwhile. Raises `StepError` if it has no such step."""
+    known = records.read(store, job_id)
+    numbers = [step.number for step in known.steps.values() if name in (step.name, *step.names)]
+    if not numbers:
+        hint = nearest(name, {step.name for step in known.steps.values()})
+        raise StepError(f"job {job_id} has recorded no step {name!r}{hint}")
+    first, kind = min(numbers), job_kind(job_id)
+    dropped = known.documents_of(key for key, step in known.steps.items() if step.number >= first)
+    store.write(
+        [
+            DocumentChange(kind=kind, name=key, data=None, revision=new_id(), expected=JOB_REVISION)
+            for key in dropped
+        ]
+    )
+
+
+def _info(known: Records, step: Step, now: float) -> StepInfo:
+    signal = None if step.signal is None else known.signals.get(step.signal)
+    return StepInfo(
+        kind=step.kind,
+        name=step.name,
+        state=_state(known, step, now),
+        at=step.at,
+        value=step.value if signal is None else signal.value,
+        until=step.until,
+        count=step.count,
+        signals=step.names if signal is None else (signal.name,),
+        children=step.children,
+    )
+
+
+def _state(known: Records, step: Step, now: float) -> State:
+    if step.is_done:
+        return "timed out" if step.kind == "wait" and step.signal is None else "done"
+    if step.kind == "iterate":
+        return "in progress"
+    has_slept = step.kind == "sleep" and step.until is not None and step.until <= now
+    return "done" if has_slept or known.outcome_of(step) is not None else "waiting"

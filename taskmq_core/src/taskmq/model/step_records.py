@@ -1,0 +1,124 @@
+"""The stored form of a job's steps, signals and outcomes: MessagePack, in the job's documents."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Literal
+
+import msgspec
+
+from taskmq.codec import Payload
+from taskmq.model.documents import job_kind
+from taskmq.records import Loss
+from taskmq.transport import Documents
+
+__all__ = [
+    "OUTCOME",
+    "SIGNAL",
+    "ChildOutcome",
+    "Kind",
+    "Records",
+    "SentSignal",
+    "Step",
+    "encode",
+    "outcome_name",
+    "read",
+]
+
+Kind = Literal["step", "sleep", "wait", "run", "iterate"]
+SIGNAL, OUTCOME = "signal:", "outcome:"
+"""The prefixes of the documents that others add to a job. Steps are named after their `Kind`."""
+
+
+class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """One recorded operation. ``number`` is its place in the order of recording."""
+
+    kind: Kind
+    name: str
+    number: int
+    at: float
+    is_done: bool = False
+    """A sleep or a run is never marked: its deadline or its outcome shows that it has ended."""
+    value: Payload | None = None
+    """The value of a step, or the cursor of an iteration."""
+    count: int = 0
+    """The finished items of an iteration."""
+    until: float | None = None
+    """The deadline of a sleep or a wait."""
+    names: tuple[str, ...] = ()
+    """The signals that a wait accepts."""
+    signal: str | None = None
+    """The document of the signal that a wait has consumed; ``None`` after a timeout."""
+    children: tuple[str, ...] = ()
+    outcome: str | None = None
+    """The id of the outcome that ends a run, or skips a sleep."""
+
+
+class SentSignal(msgspec.Struct, frozen=True):
+    """A signal. ``order`` is the sender's time in nanoseconds. ``value`` is ``None`` once it was
+    consumed and its wait is no longer recorded."""
+
+    name: str
+    order: int
+    value: Payload | None
+
+
+class ChildOutcome(msgspec.Struct, frozen=True):
+    """How a child ended: with a result, if it keeps one, or without success."""
+
+    result: Payload | None = None
+    loss: Loss | None = None
+
+
+class Records(msgspec.Struct):
+    """All documents of one job, by name."""
+
+    steps: dict[str, Step] = {}
+    signals: dict[str, SentSignal] = {}
+    """In the order in which they were sent."""
+    outcomes: dict[str, list[ChildOutcome]] = {}
+
+    def outcome_of(self, step: Step) -> list[ChildOutcome] | None:
+        """The outcome of a run or of a skipped sleep, if it has arrived."""
+        return self.outcomes.get(outcome_name(step.outcome or ""))
+
+    def unconsumed_signals(self) -> dict[str, SentSignal]:
+        """The signals that no wait has taken, oldest first."""
+        taken = {step.signal for step in self.steps.values()}
+        return {key: each for key, each in self.signals.items() if each.value and key not in taken}
+
+    def awaited_children(self) -> list[str]:
+        """The children of the runs that have no outcome yet."""
+        runs = (step for step in self.steps.values() if step.children)
+        return [child for run in runs if self.outcome_of(run) is None for child in run.children]
+
+    def documents_of(self, keys: Iterable[str]) -> list[str]:
+        """The documents of these steps, with their outcomes."""
+        keys = list(keys)
+        outcomes = (outcome_name(self.steps[key].outcome or "") for key in keys)
+        return [*keys, *(name for name in outcomes if name in self.outcomes)]
+
+
+encode = msgspec.msgpack.Encoder().encode
+_decode_step = msgspec.msgpack.Decoder(Step).decode
+_decode_signal = msgspec.msgpack.Decoder(SentSignal).decode
+_decode_outcome = msgspec.msgpack.Decoder(list[ChildOutcome]).decode
+
+
+def outcome_name(outcome_id: str) -> str:
+    """The name of an outcome's document."""
+    return OUTCOME + outcome_id
+
+
+def read(store: Documents, job_id: str) -> Records:
+    """Load a job's documents in one round trip. Raises `TransportError`."""
+    records, signals = Records(), {}
+    for document in store.documents(job_kind(job_id)):
+        if document.name.startswith(SIGNAL):
+            signals[document.name] = _decode_signal(document.data)
+        elif document.name.startswith(OUTCOME):
+            records.outcomes[document.name] = _decode_outcome(document.data)
+        else:
+            records.steps[document.name] = _decode_step(document.data)
+    records.signals = dict(sorted(signals.items(), key=lambda item: item[1].order))
+    return records

@@ -1,0 +1,75 @@
+"""The built-in jobs that act on another job's steps. `taskmq.execution.builtin_tasks` registers
+them."""
+
+from __future__ import annotations
+
+import base64
+from typing import TYPE_CHECKING, Any
+
+from taskmq.call import Call, Options
+from taskmq.codec import JSON
+from taskmq.errors import PayloadUnavailable, ReleaseJob, StoreFull, TransportUnavailable
+from taskmq.model import step_records as records
+from taskmq.model.payload_references import OFFLOADED
+from taskmq.states import JobState
+from taskmq.transport import checkpoints_of
+
+from .methods import DELIVER_OUTCOME, DELIVER_SIGNAL, REVOKE_CHILDREN
+
+if TYPE_CHECKING:
+    from taskmq.app import App
+    from taskmq.context import TaskContext
+
+__all__ = [
+    "DELIVER_OUTCOME",
+    "DELIVER_SIGNAL",
+    "REVOKE_CHILDREN",
+    "internal_call",
+    "revoke_children",
+    "run_internal_job",
+]
+
+TOP_PRIORITY = 9
+OUTAGE_DELAY = 5.0
+
+
+def internal_call(app: App, task: str, queue: str, *args: str) -> Call[Any]:
+    """A built-in job that goes ahead of the queue's other jobs, and leaves no record."""
+    options = Options(
+        queue=queue, priority=TOP_PRIORITY, store_result=False, result_ttl=0.0, codec=JSON
+    )
+    return Call(app.tasks[task], args, {}, options)
+
+
+def run_internal_job(context: TaskContext, job_id: str, *args: str) -> None:
+    """Do the work of the running built-in job for the job ``job_id``."""
+    try:
+        if context.task == DELIVER_OUTCOME:
+            _deliver_outcome(context, job_id)
+        elif context.task == DELIVER_SIGNAL:
+            name, data = args
+            checkpoints_of(context.app.transport).wake(job_id, {name: base64.b64decode(data)})
+        elif (context.delivery.losses or {})[job_id].state != JobState.FAILED:
+            revoke_children(context.app, job_id)  # a dead letter may be replayed, and need them
+    except (PayloadUnavailable, StoreFull, TransportUnavailable) as error:
+        raise ReleaseJob(str(error), delay=OUTAGE_DELAY) from error
+
+
+def revoke_children(app: App, job_id: str, *, terminate: bool = False) -> None:
+    """Revoke the children that a job waits for. Raises `TransportError`."""
+    children = records.read(app.transport, job_id).awaited_children()
+    if children:
+        app.transport.revoke(children, terminate=terminate, by=f"job {job_id}")
+
+
+def _deliver_outcome(context: TaskContext, parent: str) -> None:
+    app, inputs, losses = context.app, context.delivery.inputs or {}, context.delivery.losses or {}
+    outcomes = []
+    for child in context.envelope.after:
+        result = inputs.get(child.job)
+        if result is not None and result.codec == OFFLOADED and app.offload is not None:
+            # The child's payload is deleted with the child, so the parent needs its own.
+            result = app.offload.send_result(parent, app.offload.fetch_result(result))
+        outcomes.append(records.ChildOutcome(result, losses.get(child.job)))
+    document = {records.outcome_name(context.id): records.encode(outcomes)}
+    checkpoints_of(app.transport).wake(parent, document)

@@ -1,0 +1,297 @@
+"""The steps of one job during one run: what is recorded, and what remains to be written."""
+
+from __future__ import annotations
+
+import logging
+import math
+import threading
+import time
+from collections.abc import Callable, Iterable
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, NoReturn, TypeVar
+
+from msgspec.structs import replace
+
+from taskmq.codec import Payload
+from taskmq.errors import (
+    ControlSignal,
+    JobSuspended,
+    RejectJob,
+    StepError,
+    StoreFull,
+    TaskmqError,
+    TransportUnavailable,
+)
+from taskmq.model import step_records as records
+from taskmq.model.deliveries import INDEFINITELY, ReleaseInPlace
+from taskmq.model.step_records import Kind, Records, SentSignal, Step
+from taskmq.transport import LeaseStatus, checkpoints_of
+
+from .values import encode_value, within_limit
+
+if TYPE_CHECKING:
+    from taskmq.context import TaskContext
+
+__all__ = ["MAX_STEPS", "Journal", "Scope", "active_scope", "active_step", "check_name"]
+
+logger = logging.getLogger("taskmq.steps")
+
+T = TypeVar("T")
+
+MAX_STEPS = 10_000
+"""Each resumption reads all steps of its job."""
+MAX_NAME_LENGTH = 200
+VERIFY_AFTER = 0.25
+"""Seconds without a reply from the store after which the lease is checked before a step runs. A
+worker that was frozen must not repeat what its successor has recorded."""
+FIRST_PAUSE, MAX_PAUSE = 0.05, 1.0
+OUTAGE_DELAY = 5.0
+
+
+@dataclass(eq=False)
+class Scope:
+    """One item of an iteration. The steps inside it are counted apart, and end with it."""
+
+    journal: Journal
+    label: Callable[[], str]
+    """Identifies the item. It is computed only for items that have steps."""
+    outer: Scope | None
+    is_open: bool = True
+    counts: dict[tuple[Kind, str], int] = field(default_factory=dict)
+    keys: list[str] = field(default_factory=list)
+
+
+active_scope: ContextVar[Scope | None] = ContextVar("taskmq_scope", default=None)
+active_step: ContextVar[tuple[Journal, str] | None] = ContextVar("taskmq_step", default=None)
+"""The journal and key of the step whose function is running."""
+
+
+class Journal:
+    """Methods that may reach the store block; `key` does not. Only the holder of the job's lease
+    can write, so what is read at the start stays valid for the whole run."""
+
+    def __init__(self, context: TaskContext) -> None:
+        self.context = context
+        self.app = context.app
+        self.suspension: JobSuspended | None = None
+        """Set once a wait has left the function, which may have caught it."""
+        self.in_flight = 0
+        """The async operations that have begun and are not waiting."""
+        self.cursors: dict[str, Callable[[], None]] = {}
+        """By key, for each iteration that has advanced: puts its cursor."""
+        self._store = checkpoints_of(context.app.transport)
+        self._records: Records | None = None
+        self._unconsumed: dict[str, SentSignal] | None = None
+        self._counts: dict[tuple[Kind, str], int] = {}
+        self._changes: dict[str, bytes | None] = {}
+        self._next_number = 0
+        self._resume_at = math.inf
+        self._verified_at = context.clock.monotonic()
+        self._lock = threading.RLock()
+
+    # -- identity ----------------------------------------------------------------------------
+
+    def key(self, kind: Kind, name: str) -> str:
+        """The key of the next occurrence of an operation. Raises `StepError`."""
+        check_name("a step's name", name)
+        if self.running_step is not None:
+            raise StepError(
+                f"{kind} {name!r} is inside the step {self.running_step.rpartition(':')[2]!r}. "
+                "Steps cannot be nested: call it from the task itself"
+            )
+        self.check_not_suspended()
+        scope = self.scope
+        counts = self._counts if scope is None else scope.counts
+        occurrence = counts[kind, name] = counts.get((kind, name), 0) + 1
+        key = f"{kind}:{'' if scope is None else scope.label()}:{occurrence}:{name}"
+        if scope is not None:
+            scope.keys.append(key)
+        return key
+
+    @property
+    def running_step(self) -> str | None:
+        """The key of the step that the caller is inside."""
+        active = active_step.get()
+        return active[1] if active is not None and active[0] is self else None
+
+    @property
+    def scope(self) -> Scope | None:
+        """The innermost item of an iteration that the caller is inside."""
+        scope = active_scope.get()
+        while scope is not None and not scope.is_open:
+            scope = scope.outer
+        return scope if scope is not None and scope.journal is self else None
+
+    # -- reading -----------------------------------------------------------------------------
+
+    @property
+    def records(self) -> Records:
+        """The job's documents, read on first use."""
+        if self._records is None:
+            with self._lock:
+                if self._records is None:
+                    self._records = self._read()
+                    numbers = [step.number for step in self._records.steps.values()]
+                    self._next_number = max(numbers, default=-1) + 1
+        return self._records
+
+    def refresh(self) -> None:
+        """Read the signals and outcomes that have arrived since the run began."""
+        with self._lock:
+            known, latest = self.records, self._read()
+            known.signals = {key: known.signals.get(key, s) for key, s in latest.signals.items()}
+            known.outcomes, self._unconsumed = latest.outcomes, None
+
+    def take_signal(self, key: str, wait: Step) -> Step | None:
+        """End a wait with the oldest signal that it accepts, if there is one."""
+        with self._lock:
+            known = self.records
+            if self._unconsumed is None:
+                self._unconsumed = known.unconsumed_signals()
+            for document, signal in self._unconsumed.items():
+                if signal.name in wait.names:
+                    del self._unconsumed[document]
+                    known.steps[key] = replace(wait, is_done=True, signal=document)
+                    return known.steps[key]
+            return None
+
+    def _read(self) -> Records:
+        return self.through_outage(lambda: records.read(self.app.transport, self.context.id))
+
+    # -- writing -----------------------------------------------------------------------------
+
+    def begin(self, kind: Kind, name: str) -> Step:
+        """The record of an operation that is about to have its first effect.
+
+        Raises `JobCancelled`, and `RejectJob` if the job has too many steps.
+        """
+        context = self.context
+        if context.clock.monotonic() - self._verified_at > VERIFY_AFTER:
+            check = self.app.transport.check
+            self._note(self.through_outage(lambda: check([context.delivery])[0]))
+        context.check_cancelled()
+        with self._lock:
+            if len(self.records.steps) >= MAX_STEPS:
+                problem = (
+                    f"{kind} {name!r} is over the limit of {MAX_STEPS:,} steps in one job. Loop "
+                    "with iterate(), or continue in a new job with ctx.replace()"
+                )
+                raise RejectJob("too_many_steps", error=StepError(problem))
+            self._next_number += 1
+            return Step(kind=kind, name=name, number=self._next_number - 1, at=context.clock.now())
+
+    def encode(self, what: str, value: object, hint: object = None) -> Payload:
+        """A value as it is stored. Raises `EncodeError` and `MessageTooLarge`."""
+        payload = encode_value(self.app, what, value, hint=hint, codec=self.context.envelope.codec)
+        return within_limit(self.app, self.context.id, what, payload)
+
+    def put(self, key: str, step: Step) -> None:
+        """Add a record to the next write."""
+        with self._lock:
+            self.records.steps[key] = step
+            self._changes[key] = records.encode(step)
+
+    def record(self, key: str, step: Step) -> Step:
+        """Store a record now. Raises as `save` does."""
+        self.put(key, step)
+        self.save()
+        return step
+
+    def finish_item(self, key: str, put_cursor: Callable[[], None], scope: Scope) -> None:
+        """Advance an iteration with the next write, which also deletes the steps of the item."""
+        if not scope.counts:
+            self.cursors[key] = put_cursor
+            return
+        with self._lock:
+            self.cursors[key] = put_cursor
+            for inner in scope.keys:
+                self.cursors.pop(inner, None)
+            self._forget([inner for inner in scope.keys if inner in self.records.steps])
+
+    def _forget(self, keys: Iterable[str]) -> None:
+        """The signals that these steps consumed stay consumed."""
+        known = self.records
+        for name in known.documents_of(keys):
+            step = known.steps.pop(name, None)
+            known.outcomes.pop(name, None)
+            self._changes[name] = None
+            if step is not None and step.signal is not None:
+                used = known.signals[step.signal] = replace(known.signals[step.signal], value=None)
+                self._changes[step.signal] = records.encode(used)
+
+    def save(self) -> None:
+        """Write all changes atomically. Raises `JobCancelled` if the lease is lost."""
+        with self._lock:
+            for key in list(self.cursors):
+                self.cursors.pop(key)()
+            if not self._changes:
+                return
+            delivery, changes = self.context.delivery, self._changes
+            self._note(self.through_outage(lambda: self._store.checkpoint(delivery, changes)))
+            self._changes = {}
+        if self.context.lease_lost:
+            self.context.check_cancelled()
+
+    def _note(self, status: LeaseStatus) -> None:
+        self._verified_at = self.context.clock.monotonic()
+        if status is not LeaseStatus.HELD:
+            self.context.lease_lost = self.context.lease_lost or status is LeaseStatus.LOST
+            self.context.cancelled = True
+
+    def through_outage(self, call: Callable[[], T]) -> T:
+        """Retry a call for as long as a lease lasts, then give the job back uncounted."""
+        deadline, pause = time.monotonic() + self.app.config.lease, FIRST_PAUSE
+        while True:
+            try:
+                return call()
+            except (TransportUnavailable, StoreFull) as error:
+                context = self.context
+                if context.lease_lost or context.is_stopping or time.monotonic() > deadline:
+                    logger.warning("job %s is deferred: %s", context.id, error)
+                    raise ReleaseInPlace("unavailable", delay=OUTAGE_DELAY) from error
+            time.sleep(pause)
+            pause = min(MAX_PAUSE, 2 * pause)
+
+    # -- leaving the function ----------------------------------------------------------------
+
+    def resume_by(self, deadline: float | None) -> None:
+        """Note an unfinished wait. The job resumes at the earliest of their deadlines."""
+        if deadline is not None:
+            self._resume_at = min(self._resume_at, deadline)
+
+    def suspend(self) -> NoReturn:
+        """Leave the function."""
+        self.suspension = self.suspension or JobSuspended()
+        raise self.suspension
+
+    def restart(self) -> NoReturn:
+        """Leave the function, and return the job to its queue at once."""
+        self.resume_by(0.0)
+        self.suspend()
+
+    def check_not_suspended(self) -> None:
+        """For a function that has returned: raise the suspension that it has caught, if any."""
+        if self.suspension is not None:
+            raise self.suspension
+
+    def close(self, raised: BaseException) -> BaseException:
+        """Save the cursors of a run that has raised, and return the cause of its end. A suspension
+        stands even if the function has wrapped or replaced it."""
+        try:
+            self.save()
+        except (ControlSignal, TaskmqError) as error:
+            if not self.context.lease_lost:
+                logger.warning("the cursor of job %s is not saved: %s", self.context.id, error)
+        if self.suspension is not None:
+            left = self._resume_at - self.context.clock.now()
+            self.suspension.delay = max(0.0, min(left, INDEFINITELY))
+        return self.suspension or raised
+
+
+def check_name(what: str, name: object) -> None:
+    """Raises `StepError` unless every store can keep the name."""
+    if not (isinstance(name, str) and 0 < len(name) <= MAX_NAME_LENGTH and name.isprintable()):
+        raise StepError(
+            f"{what} must be printable text of 1 to {MAX_NAME_LENGTH} characters, got {name!r}"
+        )

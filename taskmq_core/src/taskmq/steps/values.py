@@ -1,0 +1,46 @@
+"""Encode and decode the values that steps, cursors and signals store."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from taskmq.codec import Payload
+from taskmq.errors import EncodeError, MessageTooLarge
+from taskmq.model.argument_conversion import convert
+
+if TYPE_CHECKING:
+    from taskmq.app import App
+
+__all__ = ["decode_value", "encode_value", "within_limit"]
+
+
+def encode_value(
+    app: App, what: str, value: object, *, hint: object = None, codec: str | None = None
+) -> Payload:
+    """Encode a value that `decode_value` converts to ``hint``. Raises `EncodeError`."""
+    try:
+        return (app.codecs if hint is None else app.codecs.for_annotated).encode(value, codec)
+    except EncodeError as error:
+        raise EncodeError(f"cannot store {what}: {error}") from error
+
+
+def within_limit(app: App, job_id: str, what: str, payload: Payload) -> Payload:
+    """The payload, or a reference to it if it is offloaded. Raises `MessageTooLarge`."""
+    if app.offload is not None:
+        payload = app.offload.send_result(job_id, payload)
+    limit = app.config.max_message_bytes
+    if len(payload.data) > limit:
+        raise MessageTooLarge(
+            f"{what} is {len(payload.data):,} bytes, over the limit of {limit:,} "
+            "(max_message_bytes); store a reference to the data, or set payload_store and "
+            "offload_above"
+        )
+    return payload
+
+
+def decode_value(app: App, payload: Payload | None, hint: object = None) -> Any:
+    """A stored value. Raises `DecodeError` and `PayloadUnavailable`."""
+    if payload is None:
+        return None
+    value = app.codecs.decode(payload)
+    return value if hint is None else convert(value, hint, app.codecs.adapters)

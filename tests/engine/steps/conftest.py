@@ -1,0 +1,40 @@
+"""An app on a fake clock, and a worker that runs when it is told to."""
+
+import pytest
+
+from taskmq import App, Config
+from taskmq.testing import FakeClock, worker_for
+
+
+@pytest.fixture
+def config():
+    return {}
+
+
+@pytest.fixture
+def app(config):
+    with App(Config(**config), clock=FakeClock()) as made:
+        yield made
+
+
+@pytest.fixture
+def worker(app):
+    with worker_for(app) as made:
+        yield made
+
+
+@pytest.fixture
+def async_worker(app):
+    with worker_for(app, pool="asyncio", concurrency=1) as made:
+        yield made
+
+
+@pytest.fixture
+def effects():
+    return Effects()
+
+
+class Effects(list):
+    def add(self, value):
+        self.append(value)
+        return value
