@@ -130,6 +130,7 @@ class Deferred(msgspec.Struct, frozen=True, array_like=True, gc=False, tag="defe
     park: str | None
     park_ttl: float | None
     behind: bool
+    suspends: bool
 
 
 class Released(msgspec.Struct, frozen=True, array_like=True, gc=False, tag="release"):
@@ -168,7 +169,13 @@ def verdict_of(settlement: Settlement) -> Verdict:
     if isinstance(settlement, DeadLetter):
         return DeadLettered(settlement.reason, settlement.failure)
     if isinstance(settlement, Defer):
-        return Deferred(settlement.delay, settlement.park, settlement.park_ttl, settlement.behind)
+        return Deferred(
+            settlement.delay,
+            settlement.park,
+            settlement.park_ttl,
+            settlement.behind,
+            settlement.suspends,
+        )
     if isinstance(settlement, Release):
         return Released()
     return Expired() if isinstance(settlement, Expire) else Revoked()
@@ -189,7 +196,14 @@ def settlement_of(verdict: Verdict, delivery: Delivery) -> Settlement:
     if isinstance(verdict, DeadLettered):
         return DeadLetter(delivery, verdict.reason, verdict.failure)
     if isinstance(verdict, Deferred):
-        return Defer(delivery, verdict.delay, verdict.park, verdict.park_ttl, verdict.behind)
+        return Defer(
+            delivery,
+            verdict.delay,
+            verdict.park,
+            verdict.park_ttl,
+            verdict.behind,
+            verdict.suspends,
+        )
     if isinstance(verdict, Released):
         return Release(delivery)
     return Expire(delivery) if isinstance(verdict, Expired) else Revoke(delivery)
