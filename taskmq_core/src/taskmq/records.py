@@ -130,6 +130,12 @@ class JobRecord(msgspec.Struct, frozen=True, kw_only=True):
     """Set while one of its limits keeps it from running."""
     history: tuple[HistoryEntry, ...] = ()
 
+    @property
+    def has_suspended(self) -> bool:
+        """Whether the job is queued after a suspension. It then has a counted delivery that was
+        neither a failed attempt nor lost."""
+        return self.state is JobState.QUEUED and self.deliveries >= self.attempt + self.reclaims
+
 
 class JobFilter(msgspec.Struct, frozen=True, kw_only=True):
     """Selects jobs that match every given field, oldest first."""

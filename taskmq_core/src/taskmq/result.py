@@ -5,10 +5,9 @@ from __future__ import annotations
 import itertools
 import time
 from collections.abc import Callable
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, cast, overload
 
-from .admin.control import author
+from .admin.control import author, revoke_ids
 from .client.result_watcher import outage_pause, timed_out, unknown, unreachable
 from .codec import SKIPPED
 from .envelope import Envelope, load
@@ -176,14 +175,7 @@ class Result(Generic[R]):
         With ``terminate``, a job in the processes pool has its child process killed; in other pools
         it is only asked to stop.
         """
-        is_revoked = self.app.job_store.revoke([self.id], terminate=terminate, by=author(by))[0]
-        if is_revoked and self.app.transport.capabilities.steps:
-            from .steps.internal_jobs import revoke_children
-
-            # A worker would do it a moment later, when a child may have started.
-            with suppress(TransportUnavailable):
-                revoke_children(self.app, self.id, terminate=terminate)
-        return is_revoked
+        return revoke_ids(self.app.job_store, [self.id], terminate=terminate, by=author(by))[0]
 
     def signal(
         self,

@@ -1,19 +1,21 @@
-"""Revoke jobs by filter, and record who paused or revoked something."""
+"""Revoke jobs, and record who paused or revoked something."""
 
 from __future__ import annotations
 
 import os
 import socket
+from collections.abc import Sequence
+from contextlib import suppress
 
 import msgspec
 
-from taskmq.errors import ConfigError
+from taskmq.errors import ConfigError, TransportUnavailable
 from taskmq.records import JobFilter, PausedWorkflow
 from taskmq.states import TERMINAL, JobState
 from taskmq.support.text import storable
-from taskmq.transport import MAX_TEXT, JobStore, Transport
+from taskmq.transport import MAX_TEXT, Transport
 
-__all__ = ["author", "note", "paused_workflows", "revoke_where", "whoami"]
+__all__ = ["author", "note", "paused_workflows", "revoke_ids", "revoke_where", "whoami"]
 
 BATCH = 500
 MAX_RUNNING = 1_000_000
@@ -49,8 +51,23 @@ def paused_workflows(store: Transport) -> list[PausedWorkflow]:
     return store.paused_workflows() if store.capabilities.workflow_pauses else []
 
 
+def revoke_ids(
+    store: Transport, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
+) -> list[bool]:
+    """`JobStore.revoke`, which also revokes awaited children and releases dedup keys."""
+    answers = store.revoke(job_ids, terminate=terminate, by=by)
+    if any(answers) and store.capabilities.steps:
+        from .revoked_jobs import release_revoked  # most processes never revoke
+
+        # A built-in job would do it a moment later, when a child may have started.
+        with suppress(TransportUnavailable):
+            revoked = [job_id for job_id, done in zip(job_ids, answers, strict=True) if done]
+            release_revoked(store, revoked, terminate=terminate)
+    return answers
+
+
 def revoke_where(
-    store: JobStore, wanted: JobFilter, *, terminate: bool = False, by: str = ""
+    store: Transport, wanted: JobFilter, *, terminate: bool = False, by: str = ""
 ) -> int:
     """Revoke every unfinished job that matches, in batches. Return the count (see
     `JobStore.revoke`).
@@ -64,19 +81,20 @@ def revoke_where(
     count = 0
     if terminate:  # include jobs that were already revoked without terminate
         running = msgspec.structs.replace(wanted, states=(JobState.RUNNING,), limit=MAX_RUNNING)
-        count += sum(store.revoke([job.id for job in store.find(running)], terminate=True, by=by))
+        ids = [job.id for job in store.find(running)]
+        count += sum(revoke_ids(store, ids, terminate=True, by=by))
     page = msgspec.structs.replace(wanted, states=OPEN, stopping=False, limit=BATCH, after=None)
     while revoked := _revoke_pages(store, page, terminate=terminate, by=by):
         count += revoked
     return count
 
 
-def _revoke_pages(store: JobStore, page: JobFilter, *, terminate: bool, by: str) -> int:
+def _revoke_pages(store: Transport, page: JobFilter, *, terminate: bool, by: str) -> int:
     """One pass through the store. It can end early if a page's last job is deleted, so the caller
     repeats it."""
     count = 0
     while found := store.find(page):
         ids = [job.id for job in found]
-        count += sum(store.revoke(ids, terminate=terminate, by=by))
+        count += sum(revoke_ids(store, ids, terminate=terminate, by=by))
         page = msgspec.structs.replace(page, after=ids[-1])
     return count

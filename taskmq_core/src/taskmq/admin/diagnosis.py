@@ -2,16 +2,22 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+from taskmq.model.deliveries import INDEFINITELY
 from taskmq.records import Held, JobRecord, PausedQueue, PausedWorkflow, QueueStats, WorkerRecord
-from taskmq.states import JobState
+from taskmq.states import TERMINAL, JobState
 from taskmq.support.validation import nearest
 
-__all__ = ["Finding", "Situation", "diagnose", "format_duration"]
+from .steps import JobSteps, StepInfo
+
+__all__ = ["Finding", "Situation", "diagnose", "format_duration", "is_indefinite"]
 
 UNITS = ((86_400.0, "d"), (3600.0, "h"), (60.0, "min"))
+MAX_WAITS = 5
+"""Waits of a suspended job, and unfinished children, that get a finding each."""
 PARKED = {
     "unknown_task": "no worker that took it knows the task",
     "arguments_do_not_fit": "its arguments do not fit the task's signature on the worker",
@@ -22,8 +28,8 @@ PARKED = {
 
 @dataclass(frozen=True, slots=True)
 class Situation:
-    """The store's state around a job. ``now`` is epoch seconds; ``dependencies`` is keyed by job
-    id."""
+    """The store's state around a job. ``now`` is epoch seconds; ``dependencies`` has the jobs
+    that it waits for, by id."""
 
     now: float
     workers: Sequence[WorkerRecord] = ()
@@ -31,6 +37,7 @@ class Situation:
     dependencies: Mapping[str, JobRecord | None] = field(default_factory=dict)
     paused: Sequence[PausedQueue] = ()
     paused_workflows: Sequence[PausedWorkflow] = ()
+    steps: JobSteps = field(default_factory=lambda: JobSteps([], []))
 
     def live(self) -> list[WorkerRecord]:
         return [worker for worker in self.workers if not worker.is_stale(self.now)]
@@ -68,6 +75,11 @@ def format_duration(seconds: float) -> str:
     return f"{seconds:.0f} s" if seconds >= 10 else f"{seconds:.1f} s"
 
 
+def is_indefinite(visible_at: float, now: float) -> bool:
+    """Whether a job's delay stands for a wait without a deadline."""
+    return visible_at - now > INDEFINITELY / 2
+
+
 # -- waiting for a worker ------------------------------------------------------------------------
 
 
@@ -83,6 +95,8 @@ def _queued(job: JobRecord, situation: Situation) -> list[Finding]:
         findings.append(_held(job.held))
     elif job.parked_reason is not None:
         findings += _parked(job, situation)
+    elif job.visible_at > now and job.has_suspended and situation.steps.waiting:
+        findings += _suspended(job, situation)
     elif job.visible_at > now:
         findings.append(_delayed(job, now))
     findings += _no_worker(job, situation)
@@ -117,7 +131,37 @@ def _held(held: Held) -> Finding:
     return Finding("held", text)
 
 
+def _suspended(job: JobRecord, situation: Situation) -> list[Finding]:
+    waits = situation.steps.waiting
+    findings = [_wait(job, step, situation.now) for step in waits[:MAX_WAITS]]
+    if len(waits) > MAX_WAITS:
+        findings.append(Finding("more_waits", f"it has {len(waits) - MAX_WAITS:,} more waits"))
+    children = [
+        Finding("child", f"its child {child.id} ({child.task}) is {child.state}")
+        for child in situation.dependencies.values()
+        if child is not None and child.state not in TERMINAL
+    ]
+    return findings + children[:MAX_WAITS]
+
+
+def _wait(job: JobRecord, step: StepInfo, now: float) -> Finding:
+    left = "" if step.until is None else format_duration(step.until - now)
+    if step.kind == "sleep":
+        text = f"it sleeps in step {step.name!r} for another {left}"
+        return Finding("sleeping", f"{text}; to end the sleep: taskmq run-now {job.id}")
+    if step.kind == "run":
+        count = len(step.children)
+        children = "its child job" if count == 1 else f"its {count:,} child jobs"
+        return Finding("awaits_children", f"it waits for {children} in step {step.name!r}")
+    text = f"it waits for the signal {' or '.join(map(repr, step.signals))}"
+    text += f" for another {left}" if left else ", without a timeout"
+    command = f"taskmq signal {job.id} {shlex.quote(step.signals[0])}"
+    return Finding("awaits_signal", f"{text}; to send it: {command}")
+
+
 def _delayed(job: JobRecord, now: float) -> Finding:
+    if job.has_suspended and is_indefinite(job.visible_at, now):
+        return Finding("suspended", "it is suspended")  # its wait ended after the job was read
     wait = f"for another {format_duration(job.visible_at - now)}"
     if job.state is JobState.RETRYING:
         text = f"attempt {job.attempt - 1} failed; attempt {job.attempt} is delayed {wait}"

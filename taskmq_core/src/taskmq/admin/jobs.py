@@ -16,6 +16,7 @@ from taskmq.transport import Transport
 
 from .control import paused_workflows
 from .diagnosis import Situation
+from .steps import JobSteps, steps_of
 
 __all__ = ["MAX_TESTED", "SearchPage", "dependencies_of", "look_up", "search", "situation_of"]
 
@@ -25,6 +26,8 @@ MAX_TESTED = 2000
 """Jobs that one page of a search passes to its ``accept`` function."""
 MAX_REVERSED = 5000
 """A store that cannot scan is listed newest first if at most this many jobs match."""
+MAX_CHILDREN = 100
+"""Awaited children whose state is read to explain their parent."""
 
 Accept = Callable[[JobRecord], bool]
 
@@ -129,6 +132,9 @@ def situation_of(
 ) -> Situation:
     """Read what `diagnose` needs. ``queues`` are depths that the caller has read already."""
     ids = dependencies_of(job) if job is not None and job.state is JobState.WAITING else []
+    steps = JobSteps([], []) if job is None else steps_of(store, job.id, now)
+    if job is not None and job.has_suspended:
+        ids = [child for step in steps.waiting for child in step.children][:MAX_CHILDREN]
     return Situation(
         now,
         store.workers(),
@@ -136,4 +142,5 @@ def situation_of(
         dict(zip(ids, store.get(ids), strict=True)) if ids else {},
         store.paused(),
         paused_workflows(store),
+        steps,
     )

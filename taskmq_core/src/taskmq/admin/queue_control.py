@@ -9,7 +9,7 @@ from taskmq.errors import ConfigError
 from taskmq.records import JobFilter, JobRecord, PausedQueue, WorkerRecord
 from taskmq.transport import Transport
 
-from .control import BATCH, author, note, revoke_where, whoami
+from .control import BATCH, author, note, revoke_ids, revoke_where, whoami
 
 __all__ = ["QueueOperations"]
 
@@ -108,9 +108,9 @@ class QueueOperations:
         given = ids if isinstance(ids, Iterable) and not isinstance(ids, str | bytes) else [ids]
         wanted = [each.decode() if isinstance(each, bytes) else str(each) for each in given if each]
         wanted, name = list(dict.fromkeys(wanted)), author(by)
+        batches = (wanted[start : start + BATCH] for start in range(0, len(wanted), BATCH))
         return sum(
-            sum(self.job_store.revoke(wanted[start : start + BATCH], terminate=terminate, by=name))
-            for start in range(0, len(wanted), BATCH)
+            sum(revoke_ids(self.job_store, ids, terminate=terminate, by=name)) for ids in batches
         )
 
     def revoked(

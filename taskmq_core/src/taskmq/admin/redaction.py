@@ -100,6 +100,11 @@ class Redaction:
         """Whether the arguments can be read, and with them the secrets to mask."""
         return bool(self._arguments())
 
+    @cached_property
+    def lacks_secrets(self) -> bool:
+        """Whether there is a hook, but the arguments whose secrets it would mask are gone."""
+        return self._hook is not None and not self.has_arguments
+
     def value(self, field: str, value: Any) -> Any:
         """A field's JSON value or text, as it may be shown."""
         if self._hook is None:

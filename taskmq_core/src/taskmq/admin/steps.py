@@ -7,15 +7,25 @@ from typing import Literal
 import msgspec
 
 from taskmq.codec import Payload
-from taskmq.errors import StepError
+from taskmq.errors import JobFinished, StepError, UnknownJob
 from taskmq.model import step_records as records
 from taskmq.model.documents import JOB_REVISION, DocumentChange, job_kind
 from taskmq.model.ids import new_id
 from taskmq.model.step_records import Kind, Records, Step
+from taskmq.records import JobRecord
+from taskmq.states import TERMINAL, JobState
 from taskmq.support.validation import nearest
 from taskmq.transport import Transport, checkpoints_of
 
-__all__ = ["JobSteps", "StepInfo", "drop_steps", "run_now", "steps_of"]
+__all__ = [
+    "JobSteps",
+    "StepInfo",
+    "drop_steps",
+    "run_delayed",
+    "run_now",
+    "steps_of",
+    "why_not_run_now",
+]
 
 State = Literal["done", "waiting", "timed out", "in progress"]
 
@@ -64,6 +74,31 @@ def run_now(store: Transport, job_id: str) -> bool:
     sleeps = [step for step in records.read(store, job_id).steps.values() if step.kind == "sleep"]
     skips = {records.outcome_name(str(step.outcome)): records.encode([]) for step in sleeps}
     return checkpoints.wake(job_id, skips, any_delay=True)
+
+
+def why_not_run_now(job: JobRecord, steps: JobSteps, now: float) -> str:
+    """Why `run_now` would not move the job on; empty if it would."""
+    if job.state not in (JobState.QUEUED, JobState.RETRYING) or job.visible_at <= now:
+        return f"is not delayed ({job.state})"
+    kinds = {step.kind for step in steps.waiting} if job.has_suspended else set()
+    if kinds and "sleep" not in kinds:
+        return "waits for a signal" if "wait" in kinds else "waits for its child jobs"
+    return ""
+
+
+def run_delayed(store: Transport, job_id: str, now: float) -> str:
+    """`run_now` for an operator: return `why_not_run_now`, and change nothing unless it is empty.
+    Raises `UnknownJob` and `JobFinished`."""
+    checkpoints_of(store)
+    (job,) = store.get([job_id])
+    if job is None:
+        raise UnknownJob(f"job {job_id} is not in the store")
+    if job.state in TERMINAL:
+        raise JobFinished(f"job {job_id} has finished ({job.state})")
+    reason = why_not_run_now(job, steps_of(store, job_id, now), now)
+    if not reason and not run_now(store, job_id):
+        raise JobFinished(f"job {job_id} has finished")
+    return reason
 
 
 def drop_steps(store: Transport, job_id: str, name: str) -> None:

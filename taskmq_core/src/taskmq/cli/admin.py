@@ -10,12 +10,14 @@ from taskmq.admin.diagnosis import Finding, diagnose
 from taskmq.admin.job_logs import log_of
 from taskmq.admin.jobs import look_up, situation_of
 from taskmq.admin.redaction import load_hook
+from taskmq.admin.step_display import shown_steps
 from taskmq.records import JobRecord, QueueStats
 
 from .app_loading import open_store
 from .exits import CommandFailed, Exit
 from .job import as_document, progress_of, redaction_of, show_facts, show_history, show_log
 from .output import Printer
+from .steps import show_steps
 from .values import counted
 
 __all__ = ["confirm", "inspect", "purge"]
@@ -26,7 +28,8 @@ def inspect(arguments: argparse.Namespace) -> int:
     app = open_store(arguments)
     job = look_up(app.transport, arguments.job)
     readable = job and redaction_of(app, job).with_errors()
-    findings = diagnose(readable, situation_of(app.transport, job, app.clock.now()))
+    situation = situation_of(app.transport, job, app.clock.now())
+    findings = diagnose(readable, situation)
     if job is None and app.outbox is not None:
         job, findings = _in_outbox(app, arguments.job) or (job, findings)
     if job is None:
@@ -35,10 +38,16 @@ def inspect(arguments: argparse.Namespace) -> int:
     redaction = redaction_of(app, job)
     findings = [Finding(each.code, redaction.without_secrets(each.text)) for each in findings]
     log = log_of(app, load_hook(app.config), job)
+    steps = shown_steps(job, situation.steps, redaction, arguments.steps)
     if arguments.json:
         shown = [{"code": each.code, "text": each.text} for each in findings]
         document = as_document(redaction.record())
-        fields = {"job": document, "progress": progress_of(app, job), "findings": shown}
+        fields: dict[str, object] = {
+            "job": document,
+            "progress": progress_of(app, job),
+            "findings": shown,
+        }
+        fields["steps"] = steps
         printer.json(fields if log is None else {**fields, "log": log.as_document()})
         return Exit.OK
     show_facts(job, printer, app)
@@ -46,6 +55,7 @@ def inspect(arguments: argparse.Namespace) -> int:
     printer.heading("How it stands" if job.finished_at is None else "How it ended")
     for finding in findings:
         printer.line(f"  {finding.text}")
+    show_steps(steps, printer)
     show_history(redaction.with_errors(), printer)
     show_log(log, printer)
     return Exit.OK

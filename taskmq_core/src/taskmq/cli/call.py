@@ -152,6 +152,8 @@ def _describe_settlement(settlement: Settlement, redaction: Redaction) -> str:
         return f"it failed; a worker would make it a dead letter ({settlement.reason})"
     if isinstance(settlement, Defer) and settlement.park:
         return f"a worker would park it: {settlement.park}"
+    if isinstance(settlement, Defer) and settlement.suspends:
+        return "it reached a wait; a worker would suspend it"
     if isinstance(settlement, Defer):
         return f"the job deferred itself for {settlement.delay:.1f} s"
     return f"it ended without a value ({type(settlement).__name__.lower()})"

@@ -6,7 +6,7 @@ import argparse
 import sys
 
 from taskmq import App, ConfigError
-from taskmq.admin.control import whoami
+from taskmq.admin.control import revoke_ids, whoami
 from taskmq.admin.diagnosis import format_duration
 from taskmq.support.validation import nearest
 
@@ -65,7 +65,7 @@ def revoke(arguments: argparse.Namespace) -> int:
     app, printer = open_store(arguments), Printer()
     terminate: bool = arguments.terminate
     if arguments.jobs:
-        answers = app.job_store.revoke(arguments.jobs, terminate=terminate, by=whoami())
+        answers = revoke_ids(app.job_store, arguments.jobs, terminate=terminate, by=whoami())
         for job_id, done in zip(arguments.jobs, answers, strict=True):
             printer.line(f"{job_id} {'revoked' if done else 'is finished or unknown'}")
         return Exit.OK if all(answers) else Exit.FAILED

@@ -6,6 +6,8 @@ import argparse
 
 from taskmq import ConfigError
 from taskmq.admin.diagnosis import format_duration
+from taskmq.admin.step_display import shown_steps
+from taskmq.admin.steps import steps_of
 from taskmq.records import JobRecord
 
 from .admin import confirm
@@ -13,6 +15,7 @@ from .app_loading import open_store
 from .exits import CommandFailed, Exit
 from .job import as_document, redaction_of, show_facts, show_history
 from .output import Printer
+from .steps import show_steps
 from .values import counted, parse_json, shorten
 
 __all__ = ["list_letters", "purge_letters", "replay", "show"]
@@ -56,11 +59,15 @@ def show(arguments: argparse.Namespace) -> int:
     app = open_store(arguments)
     letter = app.dead_letters.get(arguments.job)
     printer = Printer(timezone=app.display_timezone)
-    shown = redaction_of(app, letter).record()
+    redaction = redaction_of(app, letter)
+    shown = redaction.record()
+    recorded = steps_of(app.transport, letter.id, app.clock.now())
+    steps = shown_steps(letter, recorded, redaction, arguments.steps)
     if arguments.json:
-        printer.json(as_document(shown))
+        printer.json({**as_document(shown), "steps": steps})
         return Exit.OK
     show_facts(letter, printer, app)
+    show_steps(steps, printer)
     show_history(shown, printer)
     return Exit.OK
 
@@ -72,6 +79,8 @@ def replay(arguments: argparse.Namespace) -> int:
         raise ConfigError("name the dead letters to replay, or pass --all")
     if arguments.all and any(edits):
         raise ConfigError("--args and --kwargs change one dead letter: name it")
+    if arguments.from_step is not None and len(arguments.jobs) != 1:
+        raise ConfigError("--from-step applies to one dead letter: name exactly one")
     if arguments.task and not arguments.all:
         raise ConfigError("--task requires --all")
     app, printer = open_store(arguments), Printer()
@@ -84,7 +93,9 @@ def replay(arguments: argparse.Namespace) -> int:
     args = parse_json("--args", arguments.args, list)
     kwargs = parse_json("--kwargs", arguments.kwargs, dict)
     for job_id in arguments.jobs:
-        app.dead_letters.replay(job_id, args=args, kwargs=kwargs, queue=arguments.queue)
+        app.dead_letters.replay(
+            job_id, args=args, kwargs=kwargs, queue=arguments.queue, from_step=arguments.from_step
+        )
         printer.line(f"{job_id} queued again")
     return Exit.OK
 

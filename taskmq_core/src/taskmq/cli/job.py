@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from taskmq import App, Progress
-from taskmq.admin.diagnosis import format_duration
+from taskmq.admin.diagnosis import format_duration, is_indefinite
 from taskmq.admin.job_logs import ShownLog
 from taskmq.admin.progress import report_of
 from taskmq.admin.redaction import Redaction, load_hook
@@ -50,10 +50,15 @@ def show_facts(stored: JobRecord, printer: Printer, app: App) -> None:
     if envelope is not None:
         envelope, where = shown_envelope(app, envelope)
     result = None if job.result is None else shown_result(app, job.result)
+    is_suspended = job.has_suspended and job.visible_at > now
+    has_no_time = job.finished_at is not None or (
+        is_suspended and is_indefinite(job.visible_at, now)
+    )
+    remark = ", asked to stop" if job.cancel_requested else ", suspended" if is_suspended else ""
     printer.heading(f"{job.id}  {job.task}")
     printer.facts(
         {
-            "state": job.state + (", asked to stop" if job.cancel_requested else ""),
+            "state": job.state + remark,
             "queue": f"{job.queue}, priority {job.priority}",
             "attempt": job.attempt,
             "deliveries": job.deliveries,
@@ -66,7 +71,7 @@ def show_facts(stored: JobRecord, printer: Printer, app: App) -> None:
             "headers": envelope.headers or "" if envelope else "",
             "raw bytes": "" if envelope or not job.envelope else repr(job.envelope[:MAX_RAW_BYTES]),
             "enqueued": instant(job.enqueued_at),
-            "visible": instant(job.visible_at) if job.finished_at is None else "",
+            "visible": "" if has_no_time else instant(job.visible_at),
             "expires": instant(job.expires_at),
             "started": instant(job.started_at),
             "finished": instant(job.finished_at),

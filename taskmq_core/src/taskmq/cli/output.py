@@ -11,6 +11,7 @@ from typing import IO, Any
 import msgspec
 
 from taskmq.support.text import CONTROL, printable, printable_line
+from taskmq.support.time_zones import zone_of
 
 __all__ = ["Printer", "wants_color"]
 
@@ -25,14 +26,6 @@ def wants_color(stream: IO[str], environ: Mapping[str, str] = os.environ) -> boo
     return stream.isatty() and not environ.get("NO_COLOR") and environ.get("TERM") != "dumb"
 
 
-def _zone(name: str) -> datetime.tzinfo:
-    if name == "UTC":
-        return datetime.timezone.utc
-    import zoneinfo  # as in `taskmq.config`
-
-    return zoneinfo.ZoneInfo(name)
-
-
 class Printer:
     """Writes to one stream. Without colour, `style` changes nothing."""
 
@@ -41,7 +34,7 @@ class Printer:
     ) -> None:
         self.stream = stream or sys.stdout
         self._color = wants_color(self.stream) if color is None else color
-        self._zone = _zone(timezone)
+        self._zone = zone_of(timezone)
 
     def line(self, text: str = "") -> None:
         """Write a line. Control characters in it are shown as escapes."""

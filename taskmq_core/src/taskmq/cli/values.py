@@ -11,17 +11,22 @@ from taskmq.codec import BUILT_IN, SKIPPED, Payload
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.support.units import parse_duration
 
-__all__ = ["counted", "parse_instant", "parse_json", "payload_text", "shorten"]
+__all__ = ["counted", "parse_instant", "parse_json", "parse_value", "payload_text", "shorten"]
 
 EXAMPLES = {list: '[1, "a"]', dict: '{"name": 1}'}
 
 
+def parse_value(option: str, text: str | None) -> Any:
+    """Any JSON value; ``None`` without text. Raises `ConfigError`."""
+    try:
+        return None if text is None else json.loads(text)
+    except (ValueError, RecursionError) as error:
+        raise ConfigError(f"{option} is not valid JSON ({error}), got {text!r}") from None
+
+
 def parse_json(option: str, text: str | None, kind: type[list[Any]] | type[dict[str, Any]]) -> Any:
     """A JSON list or object. Raises `ConfigError` with an example."""
-    try:
-        value = None if text is None else json.loads(text)
-    except ValueError as error:
-        raise ConfigError(f"{option} is not valid JSON ({error}), got {text!r}") from None
+    value = parse_value(option, text)
     if text is not None and not isinstance(value, kind):
         raise ConfigError(f"{option} must look like {EXAMPLES[kind]}, got {text!r}")
     return value

@@ -40,7 +40,8 @@ def unknown(job_id: str) -> UnknownJob:
 
 def timed_out(record: JobRecord, timeout: float | None) -> ResultTimeout:
     """The error of a wait that ended before the job did."""
-    return ResultTimeout(f"job {record.id} is {record.state} after {timeout:g} s")
+    why = "; it was suspended, and has not resumed" if record.has_suspended else ""
+    return ResultTimeout(f"job {record.id} is {record.state} after {timeout:g} s{why}")
 
 
 def unreachable(job_id: str, timeout: float | None, error: BaseException) -> ResultTimeout:

@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from datetime import datetime, timezone
 from typing import TYPE_CHECKING, Any
 
+from taskmq.admin.diagnosis import is_indefinite
 from taskmq.envelope import load
 from taskmq.errors import MessageError
 from taskmq.records import JobFilter, JobRecord, WorkerRecord
@@ -104,7 +105,9 @@ class CeleryInspect:
             states = (JobState.QUEUED, JobState.RETRYING)
             wanted = JobFilter(states=states, queue=stats.queue, limit=MAX_JOBS)
             for job in self._app.transport.find(wanted) if stats.delayed else ():
-                if job.visible_at > now:
+                if job.visible_at > now and not (
+                    job.has_suspended and is_indefinite(job.visible_at, now)
+                ):
                     eta = datetime.fromtimestamp(job.visible_at, timezone.utc).isoformat()
                     entry = {"eta": eta, "priority": job.priority, "request": self._describe(job)}
                     found[owners[job.queue]].append(entry)

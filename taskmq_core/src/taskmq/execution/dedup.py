@@ -1,9 +1,10 @@
 """Deduplicate runs: of the jobs with one dedup key, only one runs within a time window.
 
 A claim is a named lease owned by the job, so its own retries and redeliveries pass. It is taken
-just before the task runs, renewed while the job runs or awaits a retry, and extended to the window
-after a success. A permanent failure releases it. A job that the store ends by itself (after too
-many lost workers) cannot release its claim, so an unrenewed claim expires after two job leases.
+just before the task runs, renewed while the job runs, awaits a retry or is suspended, and extended
+to the window after a success. A permanent failure or a revocation releases it. A job that the store
+ends by itself (after too many lost workers) cannot release its claim, so an unrenewed claim expires
+after two job leases.
 """
 
 from __future__ import annotations
@@ -18,6 +19,7 @@ import msgspec
 from taskmq.codec import SKIPPED, Payload
 from taskmq.envelope import Envelope, load
 from taskmq.errors import MessageError, TransportError
+from taskmq.model.deliveries import DEDUP_PREFIX
 from taskmq.transport import (
     Ack,
     DeadLetter,
@@ -30,11 +32,10 @@ from taskmq.transport import (
     Settlement,
 )
 
-__all__ = ["Dedup", "skipped"]
+__all__ = ["Dedup", "is_final", "skipped"]
 
 logger = logging.getLogger("taskmq.dedup")
 
-PREFIX = "dedup:"
 KEY_MARKER = b'"dedup":"'
 """Present in every envelope with a dedup key, so most others need no decoding."""
 
@@ -147,7 +148,7 @@ class Dedup:
             try:
                 if isinstance(settlement, (Ack, Delegate)):
                     self._acquire(delivery, envelope, envelope.dedup_ttl)
-                elif _is_final(settlement, envelope):
+                elif is_final(settlement, envelope):
                     self._owner.transport.surrender(_name(envelope), delivery.job_id)
                 else:
                     delay = getattr(settlement, "delay", 0.0)
@@ -165,7 +166,7 @@ class Dedup:
         return self._owner.transport.acquire(_name(envelope), delivery.job_id, ttl)
 
 
-def _is_final(settlement: Settlement, envelope: Envelope) -> bool:
+def is_final(settlement: Settlement, envelope: Envelope) -> bool:
     """Whether the settlement ends the job without success."""
     if isinstance(settlement, Nack):  # the store dead-letters it at max_deliveries
         reclaims = settlement.delivery.reclaims + 1
@@ -174,7 +175,7 @@ def _is_final(settlement: Settlement, envelope: Envelope) -> bool:
 
 
 def _name(envelope: Envelope) -> str:
-    return f"{PREFIX}{envelope.dedup}"
+    return f"{DEDUP_PREFIX}{envelope.dedup}"
 
 
 def _load(delivery: Delivery) -> Envelope | None:

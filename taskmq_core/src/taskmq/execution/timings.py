@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import msgspec
 
 from taskmq.envelope import Envelope
+from taskmq.steps.methods import STEP_TASKS
 from taskmq.transport import Ack, Settlement
 
 from .executor import Outcome
@@ -47,7 +48,7 @@ def _header(envelope: bytes) -> Header:
 
 def add_times(times: Times, outcomes: Sequence[Outcome], now: float) -> list[tuple[Outcome, str]]:
     """Add the times of the outcomes whose task ran. Return all but the timed successes, each with
-    the name of its task."""
+    the name of its task. A successful built-in job of steps is not counted at all."""
     others = []
     queue = task = None
     for outcome in outcomes:
@@ -58,6 +59,8 @@ def add_times(times: Times, outcomes: Sequence[Outcome], now: float) -> list[tup
                 header = _decode_header(delivery.envelope)
             except UNREADABLE:
                 header = Header()
+        if header.task in STEP_TASKS and type(outcome.settlement) is Ack:
+            continue
         if type(outcome.settlement) is not Ack or not runtime:
             others.append((outcome, header.task))
             if not runtime:
@@ -66,9 +69,10 @@ def add_times(times: Times, outcomes: Sequence[Outcome], now: float) -> list[tup
             queue, task = delivery.queue, header.task
             runs, waits = times.get((queue, task)) or times.setdefault((queue, task), ([], []))
         runs.append(runtime)
-        # The envelope does not say when a retry or a dependent job became ready.
+        # The envelope does not say when a retry, a resumed job or a dependent job became ready.
         ready_at = header.enqueued_at
-        if ready_at and delivery.attempt == 1 and not delivery.reclaims and not header.after:
+        is_first = delivery.attempt == 1 and delivery.deliveries <= 1 and not delivery.reclaims
+        if ready_at and is_first and not header.after:
             if header.eta is not None and header.eta > ready_at:
                 ready_at = header.eta
             waits.append(now - runtime - ready_at)

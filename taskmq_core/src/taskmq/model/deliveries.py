@@ -15,6 +15,7 @@ from taskmq.records import Dropped, Failure, Loss, Readied
 from taskmq.support.text import storable
 
 __all__ = [
+    "DEDUP_PREFIX",
     "INDEFINITELY",
     "MAX_BATCH_BYTES",
     "MAX_TEXT",
@@ -51,6 +52,9 @@ MOST_READIED = 1000
 """The maximum length of `Exchange.readied`, so that a reply does not grow with a fan-out."""
 MAX_BATCH_BYTES = 4 << 20
 """An exchange reserves no further job once its envelopes have this size."""
+
+DEDUP_PREFIX = "dedup:"
+"""Precedes a dedup key in the name of its lease."""
 
 INDEFINITELY = 100 * 365 * 86_400.0
 """The delay of a suspension without a deadline."""

@@ -15,6 +15,7 @@ from opentelemetry.trace import Link, Span, SpanContext, StatusCode, Tracer
 from taskmq.call import Call
 from taskmq.middleware import Middleware, Run
 from taskmq.states import JobState
+from taskmq.steps.methods import STEP_TASKS
 
 from .spans import job_attributes, record_error, start_consumer_span, start_producer_span
 
@@ -49,6 +50,8 @@ class SubmitTracing(Middleware):
         self._open = _OpenSpans()
 
     def before_submit(self, call: Call[Any]) -> Call[Any]:
+        if call.task.name in STEP_TASKS:
+            return call
         carrier = dict(call.with_.trace or {})
         parent = context.get_current()
         if not trace.get_current_span(parent).get_span_context().is_valid:
@@ -119,6 +122,9 @@ class RunTracing(Middleware):
 
     @contextmanager
     def around_run(self, run: Run) -> Iterator[None]:
+        if run.context.task in STEP_TASKS:
+            yield
+            return
         parent = propagate.extract(run.context.trace)
         span = run.data[self] = self._start(run, parent)
         token = context.attach(trace.set_span_in_context(span, parent))
@@ -128,12 +134,16 @@ class RunTracing(Middleware):
             context.detach(token)
 
     def after_run(self, run: Run, state: JobState) -> None:
+        if run.context.task in STEP_TASKS and run.error is None:
+            return
         span = run.data.pop(self, None)
         if span is None:  # The task's process died, or it failed before this middleware ran.
             span = self._start(run, propagate.extract(run.context.trace))
         span.set_attribute("taskmq.state", state.value)
         if state is JobState.QUEUED and not run.killed:
-            span.add_event("task.deferred")
+            journal = run.context.journal
+            is_suspended = journal is not None and journal.suspension is not None
+            span.add_event("task.suspended" if is_suspended else "task.deferred")
         elif state is JobState.SUCCEEDED:
             span.set_status(StatusCode.OK)
         elif run.error is not None:

@@ -20,6 +20,7 @@ from taskmq.execution.executor import Outcome, never_ran
 from taskmq.execution.timings import Times, add_times, headers_of
 from taskmq.hooks import Worker, WorkerHook
 from taskmq.records import Dropped
+from taskmq.steps.methods import STEP_TASKS
 from taskmq.transport import (
     Ack,
     DeadLetter,
@@ -112,7 +113,7 @@ class WorkerMetrics(WorkerHook):
         (counted, counts), self._successes = self._successes, ([], {})
         if settlements != counted:
             counts = Counter(
-                (each.delivery.queue, header.task, _outcome(each))
+                (each.delivery.queue, header.task, _outcome(each, header.task))
                 for each, header in zip(settlements, headers_of(settlements), strict=True)
             )
         with self._lock:
@@ -162,8 +163,13 @@ class WorkerMetrics(WorkerHook):
         yield GaugeMetricFamily("taskmq_worker_in_flight_jobs", "Jobs leased here.", held)
 
 
-def _outcome(settlement: Settlement) -> str | None:
-    """The ``outcome`` label; ``None`` for a job that was released or is counted as dropped."""
+def _outcome(settlement: Settlement, task: str) -> str | None:
+    """The ``outcome`` label. ``None`` for a job that was released or suspended, or is counted as
+    dropped, and for a successful built-in job of steps."""
+    if isinstance(settlement, Defer) and settlement.suspends:
+        return None
+    if task in STEP_TASKS and isinstance(settlement, Ack):
+        return None
     if isinstance(settlement, DeadLetter) and never_ran(settlement):
         return None
     if isinstance(settlement, Delegate) and settlement.is_retry:

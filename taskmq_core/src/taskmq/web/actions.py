@@ -8,9 +8,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any
 
-from taskmq.admin.control import note
+from taskmq.admin.control import note, revoke_ids
 from taskmq.admin.dead_letters import bury_with_logs
 from taskmq.admin.schedules import external_schedules
+from taskmq.admin.steps import run_delayed
 from taskmq.codec import Payload
 from taskmq.errors import ConfigError, UnknownSchedule
 from taskmq.records import JobFilter, JobRecord
@@ -24,8 +25,8 @@ __all__ = ["ACTIONS", "Outcome", "perform"]
 
 logger = logging.getLogger("taskmq.web.audit")
 
-TARGETS = ("queue", "name", "id", "ids", "task", "error", "all")
-"""The fields that are logged. Edited arguments are not, because they may hold secrets."""
+TARGETS = ("queue", "name", "id", "ids", "task", "error", "all", "from_step")
+"""The fields that are logged. Edited arguments and signal values may hold secrets."""
 
 
 @dataclass(frozen=True)
@@ -68,9 +69,25 @@ def revoke_jobs(context: Context, fields: Fields, user: str) -> Outcome:
         monitor.source.revoke(ids)
         asked = f"Asked the workers to revoke {_counted(len(ids), 'job')}."
         return Outcome(f"{asked} A job that has started runs to its end.", len(ids))
-    count = sum(context.app.transport.revoke(ids, by=note("by", user)))
+    count = sum(revoke_ids(context.app.transport, ids, by=note("by", user)))
     rest = "" if count == len(ids) else " The others had already finished."
     return Outcome(f"Revoked {_counted(count, 'job')}.{rest}", count)
+
+
+def signal_job(context: Context, fields: Fields, user: str) -> Outcome:
+    """The API passes ``value``, and the form passes it as text in ``value_json``."""
+    job_id, name = fields.required("id"), fields.required("name")
+    text = fields.text("value_json").strip()
+    value = _parsed("the value", text) if text else fields.values.get("value")
+    context.app.result(job_id).signal(name, value, key=fields.text("key") or None)
+    return Outcome(f"Sent the signal {name}.", 1)
+
+
+def run_job_now(context: Context, fields: Fields, user: str) -> Outcome:
+    app = context.app
+    if reason := run_delayed(app.transport, fields.required("id"), app.clock.now()):
+        return Outcome(f"Nothing was changed: the job {reason}.", 0)
+    return Outcome("The job is ready to run.", 1)
 
 
 def replay_letters(context: Context, fields: Fields, user: str) -> Outcome:
@@ -91,6 +108,7 @@ def edit_letter(context: Context, fields: Fields, user: str) -> Outcome:
         args=_edited(context, "args", fields.values.get("args"), stored["args"]),
         kwargs=_edited(context, "kwargs", fields.values.get("kwargs"), stored["kwargs"]),
         queue=None if fields.text("queue").strip() in ("", letter.queue) else fields.text("queue"),
+        from_step=fields.text("from_step") or None,
     )
     return Outcome("Replayed the dead letter with your changes.", 1)
 
@@ -140,6 +158,8 @@ ACTIONS: dict[str, Callable[[Context, Fields, str], Outcome]] = {
     "queues/pause": pause_queue,
     "queues/resume": resume_queue,
     "jobs/revoke": revoke_jobs,
+    "jobs/signal": signal_job,
+    "jobs/run-now": run_job_now,
     "dead-letters/replay": replay_letters,
     "dead-letters/delete": delete_letters,
     "dead-letters/edit": edit_letter,
@@ -170,10 +190,7 @@ def _edited(context: Context, name: str, given: object, stored: Value) -> Any:
         return None
     if not stored.editable:
         raise ConfigError(f"{name} cannot be edited here. {stored.note}")
-    try:
-        value = json.loads(given) if isinstance(given, str) else given
-    except (ValueError, RecursionError) as error:
-        raise ConfigError(f"{name} is not valid JSON: {error}") from None
+    value = _parsed(name, given) if isinstance(given, str) else given
     kind, example = (list, '[1, "a"]') if name == "args" else (dict, '{"name": 1}')
     if not isinstance(value, kind):
         raise ConfigError(f"{name} must look like {example}")
@@ -181,6 +198,13 @@ def _edited(context: Context, name: str, given: object, stored: Value) -> Any:
         return None
     # The job's own JSON codec restores tagged values, such as datetimes.
     return context.app.codecs.decode(Payload(stored.codec, json.dumps(value).encode()))
+
+
+def _parsed(name: str, text: str) -> Any:
+    try:
+        return json.loads(text)
+    except (ValueError, RecursionError) as error:
+        raise ConfigError(f"{name} is not valid JSON: {error}") from None
 
 
 def _counted(count: int, noun: str) -> str:

@@ -10,7 +10,6 @@ from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
-from zoneinfo import ZoneInfo
 
 import msgspec
 from starlette.applications import Starlette
@@ -26,6 +25,7 @@ from taskmq import errors
 from taskmq.admin.redaction import load_hook
 from taskmq.app import App
 from taskmq.model.event_source import event_source_of
+from taskmq.support.time_zones import zone_of
 from taskmq.support.urls import without_passwords
 from taskmq.transport import keeps_jobs
 
@@ -58,6 +58,8 @@ VIEWS: dict[str, View] = {
     "/workflows/{id:path}": workflows.workflow,
 }
 """A view's template has the name of its function."""
+API_VIEWS: dict[str, View] = {"/tasks": tasks.tasks_with_series}
+"""The views whose JSON has more than their page."""
 STATIC = Path(__file__).parent / "static"
 NOT_FOUND = (errors.UnknownJob, errors.UnknownSchedule, errors.UnknownWorkflow)
 TITLES = {403: "Not allowed", 404: "Not found", 503: "The store is unavailable"}
@@ -114,8 +116,7 @@ class Endpoints:
 
     def __init__(self, context: Context) -> None:
         self._context = context
-        name = context.app.display_timezone
-        self._zone = timezone.utc if name == "UTC" else ZoneInfo(name)
+        self._zone = zone_of(context.app.display_timezone)
         self._renderer = Renderer(self._zone)
         self.routes = self._routes()
 
@@ -143,6 +144,7 @@ class Endpoints:
         for path, view in VIEWS.items():
             page = partial(self._view, view)
             routes.append(Route(path, page))
+            page = partial(self._view, API_VIEWS.get(path, view))
             routes.append(Route("/api/overview" if path == "/" else f"/api{path}", page))
         return routes
 
@@ -153,6 +155,7 @@ class Endpoints:
             message = str(error)
             code = 503 if isinstance(error, errors.TransportError) else 400
             code = 404 if isinstance(error, NOT_FOUND) else code
+            code = 409 if isinstance(error, errors.JobFinished) else code
         if _wants_json(request):
             return _json({"error": message}, code)
         title = TITLES.get(code, "The request was not accepted")

@@ -18,6 +18,8 @@ from .sampler import Sampler
 
 __all__ = ["Context", "Fields"]
 
+MAX_DIGITS = 18
+
 
 @dataclass(frozen=True)
 class Context:
@@ -59,6 +61,13 @@ class Fields:
         if not self.text(name):
             raise ConfigError(f"{name} is missing")
         return self.text(name)
+
+    def number(self, name: str) -> int | None:
+        """A field's non-negative integer; ``None`` if it is absent."""
+        text = self.text(name)
+        if text and not (text.isascii() and text.isdigit() and len(text) <= MAX_DIGITS):
+            raise ConfigError(f"{name} must be a whole number, got {text!r}")
+        return int(text) if text else None
 
     def ids(self) -> list[str]:
         ids = self.values.get("ids")

@@ -58,6 +58,16 @@ def publish(images: list[int], index: int) -> str:
     return f"{len(images)} images published"
 
 
+def fulfil_order(order: int) -> str:
+    """Waits for an ``approval`` signal: send it from the job's page."""
+    job = current_task()
+    job.step("reserve stock", lambda: {"order": order, "warehouse": "north"})
+    job.run("report", job.app.tasks["shop.sales_report"].call())
+    approval = job.wait_for("approval", timeout="3d")
+    job.sleep("cool-off", "1h")
+    return f"order {order} shipped, approval: {approval}"
+
+
 def sales_report() -> str:
     return "report written"
 
@@ -68,6 +78,7 @@ def make_app(url: str) -> App:
         ("email", 1, [send_receipt]),
         ("payments", 2, [charge_card]),
         ("media", 1, [fetch_catalog, resize_image, build_index, publish]),
+        ("orders", 1, [fulfil_order]),
         ("default", 1, [sales_report]),
     )
     for queue, attempts, functions in queues:
@@ -83,6 +94,7 @@ def make_app(url: str) -> App:
 
 def send_traffic(app: App, stopped: threading.Event) -> None:
     """Submit orders in waves, and a workflow every 20 seconds, until ``stopped`` is set."""
+    app.tasks["shop.fulfil_order"].delay(999)
     orders = itertools.count(1000)
     for tick in itertools.count():
         if tick % 40 == 0:

@@ -112,7 +112,7 @@ def _nodes(plan: Plan, jobs: Sequence[JobRecord]) -> dict[str, _Node]:
         after, inferred = dependencies_of(job), False
         if not after and origin_of(job.id) != job.id:
             after = [origin_of(job.id)]
-        elif not job.envelope and job.attempt == 1 and job.visible_at > job.enqueued_at:
+        elif not job.envelope and job.deliveries == 1 and job.visible_at > job.enqueued_at:
             # A success loses its envelope, but it became visible when its last dependency ended.
             place = bisect_right(ended, job.visible_at, key=lambda each: each[0])
             earlier = [job_id for _, job_id in ended[max(0, place - 2) : place] if job_id != job.id]

@@ -53,6 +53,7 @@ class JobData:
         fields = {name: getattr(job, name) for name in (*names, *instants)}
         return {
             **fields,
+            "suspended": job.has_suspended and job.visible_at > self._app.clock.now(),
             "error": error_kind(job),
             "message": message.partition("\n")[0][:MAX_MESSAGE_IN_LIST],
         }

@@ -8,7 +8,9 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from taskmq.clock import Clock
-from taskmq.errors import TransportError, TransportUnavailable, WorkerLost
+from taskmq.envelope import load
+from taskmq.errors import MessageError, TransportError, TransportUnavailable, WorkerLost
+from taskmq.execution.dedup import is_final
 from taskmq.execution.executor import Outcome, never_ran
 from taskmq.execution.timings import Times, add_times
 from taskmq.history.figures import ErrorGroup, Figures, Histogram
@@ -108,6 +110,14 @@ class HistoryRecorder:
         self._minute = MINUTE.period(now).start
 
 
+def _is_dead_lettered(lost: Nack) -> bool:
+    """Whether the store makes a dead letter of the job, instead of delivering it again."""
+    try:
+        return is_final(lost, load(lost.delivery.envelope))
+    except MessageError:
+        return False
+
+
 def _count(figures: Figures, outcome: Outcome, now: float) -> None:
     """A job that was deferred or released made no attempt. One that never ran is a dropped job."""
     settlement = outcome.settlement
@@ -126,7 +136,9 @@ def _count(figures: Figures, outcome: Outcome, now: float) -> None:
     elif isinstance(settlement, Delegate):
         figures.succeeded += 1
     elif isinstance(settlement, Nack):
-        figures.lost += 1
+        is_dead = _is_dead_lettered(settlement)
+        figures.failed += is_dead
+        figures.lost += not is_dead
         figures.add_errors(LOST, ErrorGroup(1, int(now), int(now)))
     elif isinstance(settlement, Revoke) and outcome.runtime:
         figures.cancelled += 1

@@ -13,6 +13,7 @@ __all__ = [
     "add_filters",
     "add_job_filters",
     "add_json",
+    "add_steps",
     "add_yes",
     "count",
     "duration",
@@ -40,6 +41,12 @@ def add_job_filters(parser: argparse.ArgumentParser) -> None:
 
 def add_json(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--json", action="store_true", help="print JSON")
+
+
+def add_steps(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--steps", type=count, default=20, metavar="N", help="show the last N steps (default: 20)"
+    )
 
 
 def add_yes(parser: argparse.ArgumentParser) -> None:

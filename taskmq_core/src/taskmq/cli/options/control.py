@@ -1,4 +1,4 @@
-"""Options of ``taskmq pause``, ``resume``, ``revoke`` and ``revoked``."""
+"""Options of ``taskmq pause``, ``resume``, ``revoke``, ``revoked``, ``signal`` and ``run-now``."""
 
 from __future__ import annotations
 
@@ -56,3 +56,28 @@ def add_control_commands(commands: Any, add: AddCommand) -> None:
         "--limit", type=count, default=50, metavar="N", help="list at most N (default: 50)"
     )
     add_json(revoked)
+    _add_step_commands(commands, add)
+
+
+def _add_step_commands(commands: Any, add: AddCommand) -> None:
+    signal = add(
+        commands,
+        "signal",
+        "steps.signal",
+        "send a signal to a job's wait_for",
+        """taskmq signal 01HF7YAT00P1RHENHKJCXP1W2M approval --value '{"ok": true}' --key k81""",
+    )
+    signal.add_argument("job", metavar="JOB", help="the job's id")
+    signal.add_argument("name", metavar="NAME", help="the signal's name")
+    signal.add_argument(
+        "--value", metavar="JSON", help="""what wait_for returns, e.g. '"yes"' (default: null)"""
+    )
+    signal.add_argument("--key", help="idempotency key: only the first signal with it counts")
+    run_now = add(
+        commands,
+        "run-now",
+        "steps.run_now",
+        "run a delayed, retrying or sleeping job now",
+        "taskmq run-now 01HF7YAT00P1RHENHKJCXP1W2M",
+    )
+    run_now.add_argument("job", metavar="JOB", help="the job's id")

@@ -8,6 +8,7 @@ from .common import (
     AddCommand,
     add_filters,
     add_json,
+    add_steps,
     add_yes,
     count,
 )
@@ -36,6 +37,7 @@ def add_dlq_commands(actions: Any, add: AddCommand) -> None:
         "taskmq dlq show 01HF7YAT00P1RHENHKJCXP1W2M",
     )
     show.add_argument("job", metavar="ID")
+    add_steps(show)
     add_json(show)
     replay = add(
         actions,
@@ -44,6 +46,7 @@ def add_dlq_commands(actions: Any, add: AddCommand) -> None:
         "enqueue dead letters again, optionally with new arguments",
         "taskmq dlq replay 01HF7YAT00P1RHENHKJCXP1W2M",
         """taskmq dlq replay 01HF7YAT00P1RHENHKJCXP1W2M --args '["right@b.com"]'""",
+        "taskmq dlq replay 01HF7YAT00P1RHENHKJCXP1W2M --from-step charge",
         "taskmq dlq replay --all --queue email",
     )
     replay.add_argument("jobs", metavar="ID", nargs="*")
@@ -56,6 +59,9 @@ def add_dlq_commands(actions: Any, add: AddCommand) -> None:
     replay.add_argument("--task", help="with --all: filter by task")
     replay.add_argument("--args", metavar="JSON", help="new positional arguments")
     replay.add_argument("--kwargs", metavar="JSON", help="new keyword arguments")
+    replay.add_argument(
+        "--from-step", metavar="NAME", help="run this step and all later ones again"
+    )
     purge = add(
         actions,
         "purge",

@@ -9,6 +9,7 @@ from .common import (
     AddCommand,
     add_filters,
     add_json,
+    add_steps,
     seconds,
 )
 
@@ -56,6 +57,7 @@ def add_job_commands(commands: Any, add: AddCommand) -> None:
         "taskmq inspect 01HF7YAT00P1RHENHKJCXP1W2M",
     )
     inspect.add_argument("job", metavar="JOB", help="the job's id")
+    add_steps(inspect)
     add_json(inspect)
 
 

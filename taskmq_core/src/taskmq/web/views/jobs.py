@@ -6,13 +6,16 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from taskmq.admin.diagnosis import diagnose
+from taskmq.admin.diagnosis import Situation, diagnose
 from taskmq.admin.jobs import MAX_TESTED, SearchPage, look_up, search, situation_of
+from taskmq.admin.step_display import shown_steps
+from taskmq.admin.steps import why_not_run_now
 from taskmq.errors import ConfigError, TransportUnavailable, UnknownJob
 from taskmq.model import job_logs
 from taskmq.model.scans import JobScan
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL, JobState
+from taskmq.steps.methods import STEP_TASKS
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_data import error_kind
 
@@ -24,6 +27,7 @@ PAGE = 50
 MAX_GROUPED_LETTERS = 500
 """Dead letters that one page reads and groups."""
 MAX_FINDINGS = 20
+STEPS_PER_PAGE = 50
 STATES = {state.value: state for state in JobState if state is not JobState.UNKNOWN}
 
 
@@ -51,9 +55,10 @@ def jobs(context: Context, fields: Fields) -> dict[str, Any]:
     else:
         accept = partial(context.data.has_argument, text=argument) if argument else None
         page = search(store, wanted, fields.text("cursor"), accept)
-    tasks.update(each.task for each in page.jobs)
+    listed = page.jobs if job_id or task else [each for each in page.jobs if _is_listed(each)]
+    tasks.update(each.task for each in listed)
     return {
-        "jobs": [context.data.row(each) for each in page.jobs],
+        "jobs": [context.data.row(each) for each in listed],
         "cursor": page.cursor,
         "newest_first": page.newest_first,
         "note": page.note,
@@ -61,6 +66,11 @@ def jobs(context: Context, fields: Fields) -> dict[str, Any]:
         "known_queues": [queue.queue for queue in snapshot.queues],
         "known_tasks": sorted(tasks),
     }
+
+
+def _is_listed(job: JobRecord) -> bool:
+    """The built-in jobs of steps are listed only if they failed, or if a search names them."""
+    return job.task not in STEP_TASKS or job.state is JobState.FAILED
 
 
 def _is_task_name(context: Context, text: str) -> bool:
@@ -83,13 +93,17 @@ def job(context: Context, fields: Fields) -> dict[str, Any]:
     now = context.app.clock.now()
     if observed is None:
         queues = context.sampler.snapshot().queues
-        findings = diagnose(shown, situation_of(store, shown, now, queues))
+        situation = situation_of(store, shown, now, queues)
+        findings = diagnose(shown, situation)
     else:
+        situation = Situation(now)
         findings = findings_of(shown, now)
     findings = [replace(each, text=redaction.without_secrets(each.text)) for each in findings]
     if len(findings) > MAX_FINDINGS:
         more = f"and {len(findings) - MAX_FINDINGS:,} more"
         findings[MAX_FINDINGS:] = [replace(findings[-1], text=more)]
+    steps = situation.steps
+    can_wake = observed is None and store.capabilities.steps and found.state not in TERMINAL
     details = ("deliveries", "reclaims", "visible_at", "expires_at", "dead_reason", "revoked_by")
     return {
         "job": {
@@ -99,10 +113,15 @@ def job(context: Context, fields: Fields) -> dict[str, Any]:
             "result": data.result(found),
             "progress": data.progress(found),
             "log": data.log(found),
+            "steps": shown_steps(
+                found, steps, redaction, STEPS_PER_PAGE, fields.number("steps_before")
+            ),
             "finished": found.state in TERMINAL,
             "from_events": observed is not None,
         },
         "findings": findings,
+        "can_signal": can_wake,
+        "can_run_now": can_wake and not why_not_run_now(found, steps, now),
         "can_keep_logs": job_logs.can_keep(store),
         "keeps_logs": context.app.config.job_logs
         or any(worker.meta.get("job_logs") for worker in context.sampler.snapshot().workers),

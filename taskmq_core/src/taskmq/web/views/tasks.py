@@ -10,13 +10,17 @@ from taskmq.history.report import SORT_KEYS, Window, report_of, series_of
 from taskmq.support.units import parse_duration
 from taskmq.web.context import Context, Fields
 
-__all__ = ["RANGES", "history_of", "task", "tasks"]
+__all__ = ["RANGES", "history_of", "task", "tasks", "tasks_with_series"]
 
 RANGES = ("1h", "6h", "24h", "7d", "30d")
 MAX_ERROR_GROUPS = 100
 
 
 def tasks(context: Context, fields: Fields) -> dict[str, Any]:
+    return history_of(context, fields, None, with_series=False)
+
+
+def tasks_with_series(context: Context, fields: Fields) -> dict[str, Any]:
     return history_of(context, fields, None)
 
 
@@ -25,7 +29,9 @@ def task(context: Context, fields: Fields) -> dict[str, Any]:
     return {**history_of(context, fields, name), "name": name}
 
 
-def history_of(context: Context, fields: Fields, name: str | None) -> dict[str, Any]:
+def history_of(
+    context: Context, fields: Fields, name: str | None, *, with_series: bool = True
+) -> dict[str, Any]:
     """The figures of the range that ``fields`` ask for: of one task, or of all."""
     store, now = context.history, context.app.clock.now()
     length, sort = fields.text("range") or "24h", fields.text("sort") or SORT_KEYS[0]
@@ -46,7 +52,7 @@ def history_of(context: Context, fields: Fields, name: str | None) -> dict[str, 
         "total": report.total,
         "tasks": report.tasks,
         "errors": report.errors[:MAX_ERROR_GROUPS],
-        "series": series_of(store, window, task=name, queue=queue),
+        "series": series_of(store, window, task=name, queue=queue) if with_series else [],
     }
 
 
