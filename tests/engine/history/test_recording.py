@@ -9,11 +9,14 @@ from starlette.testclient import TestClient
 from taskmq import App, Config, Retry, current_task
 from taskmq.cli.main import main
 from taskmq.errors import StoreFull
+from taskmq.execution.executor import Outcome
 from taskmq.history.documents import KIND
 from taskmq.history.report import Window, report_of
 from taskmq.testing import FakeClock
+from taskmq.transport import Nack, Reservation
 from taskmq.web import create_app
 from taskmq.worker import Worker
+from taskmq.worker.history import HistoryRecorder
 
 MARKUP = "<script>alert(1)</script>/x"
 
@@ -64,6 +67,20 @@ def test_each_attempt_is_counted_once_by_its_outcome(worked):
     }
     assert counts == {"slow": (1, 0, 0, 1), MARKUP: (0, 1, 1, 0), "second try": (1, 0, 1, 0)}
     assert (tasks["slow"].p95, tasks["slow"].wait_p50, tasks["slow"].queues) == (2, 5, ["reports"])
+
+
+def test_the_crash_that_makes_a_dead_letter_counts_as_failed():
+    with shop("memory://") as app:
+        app.task(name="crash", max_deliveries=2)(lambda: None).delay()
+        recorder = HistoryRecorder(app.transport, app.clock)
+        wanted = Reservation(worker="w", queues=("default",), limit=1, lease=60)
+        for _ in range(2):
+            lost = Nack(*app.transport.reserve(wanted), 0.0, "killed")
+            app.transport.settle([lost])
+            recorder.on_outcomes([Outcome(lost)])
+        recorder.flush()
+        assert len(list(app.dead_letters.list())) == 1
+        assert (by_task(app)["crash"].lost, by_task(app)["crash"].failed) == (1, 1)
 
 
 def test_the_pages_show_what_happened_hours_ago(worked):

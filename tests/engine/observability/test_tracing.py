@@ -125,6 +125,20 @@ def tree_of_program(folder, program, *arguments):
     return paths((s["context"]["span_id"], s["parent_id"], s["name"]) for s in spans)
 
 
+def test_a_suspension_is_no_error_and_its_built_in_jobs_have_no_spans(tracer, exporter):
+    app = App(Config())
+    app.add_sink(OtelEventSink(tracer))
+    child = app.task(name="child")(lambda: None)
+    app.task(name="parent")(lambda: current_task().run("child", child.call())).delay()
+    Worker(app, pool="solo").run_until_idle()
+    parent = "send default > task parent"
+    sent = f"{parent} > send default"
+    assert tree(exporter) == ["send default", parent, parent, sent, f"{sent} > task child"]
+    first = next(span for span in exporter.get_finished_spans() if span.name == "task parent")
+    assert [event.name for event in first.events] == ["task.suspended"]
+    assert first.status.status_code is StatusCode.UNSET
+
+
 @pytest.mark.parametrize("pool", ["solo", "threads", "asyncio"])
 def test_the_attempts_of_a_retry_are_children_of_the_send(pool, tracer, exporter):
     app = App(Config(pool=pool))

@@ -69,6 +69,7 @@ def sealed(**fields: Any) -> Sealed:
         Nack(DELIVERY, 2.0, "why"),
         DeadLetter(DELIVERY, "error", FAILURE),
         Defer(DELIVERY, 3.0, "unknown_task", 60.0),
+        Defer(DELIVERY, 3.0, suspends=True),
         Release(DELIVERY),
         Expire(DELIVERY),
         Revoke(DELIVERY),

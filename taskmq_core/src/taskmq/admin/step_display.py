@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter
+from collections.abc import Sequence
 
 import msgspec
 
@@ -14,6 +15,7 @@ from taskmq.records import JobRecord
 from taskmq.states import TERMINAL
 
 from .redaction import JSON_CODECS, Redaction
+from .secret_masking import MASK
 from .steps import JobSteps, StepInfo
 
 __all__ = ["ShownStep", "ShownSteps", "shown_steps"]
@@ -61,14 +63,14 @@ def shown_steps(
     end = total if before is None else max(0, min(total, before - 1))
     start = max(0, end - limit)
     awaited = [] if is_finished else [name for step in recorded.waiting for name in step.signals]
-    pending = Counter(redaction.without_secrets(recorded.pending_signals))
+    pending = Counter(_names(recorded.pending_signals, redaction))
     return ShownSteps(
         total=total,
         steps=[
             _shown(number, step, redaction, is_finished=is_finished)
             for number, step in enumerate(recorded.steps[start:end], start + 1)
         ],
-        awaited_signals=redaction.without_secrets(list(dict.fromkeys(awaited))[:MAX_LISTED]),
+        awaited_signals=_names(list(dict.fromkeys(awaited))[:MAX_LISTED], redaction),
         pending_signals=dict(pending.most_common(MAX_LISTED)),
     )
 
@@ -79,17 +81,22 @@ def _shown(number: int, step: StepInfo, redaction: Redaction, *, is_finished: bo
     return ShownStep(
         number=number,
         kind=step.kind,
-        name=redaction.without_secrets(step.name),
+        name=_names([step.name], redaction)[0],
         state="unfinished" if is_open and is_finished else step.state,
         at=step.at,
         until=step.until,
         items_done=step.count,
-        signals=redaction.without_secrets(list(step.signals[:MAX_LISTED])),
+        signals=_names(step.signals[:MAX_LISTED], redaction),
         children=list(step.children[:MAX_LISTED]),
         child_count=len(step.children),
         value=value,
         note=note,
     )
+
+
+def _names(names: Sequence[str], redaction: Redaction) -> list[str]:
+    """A task may build a name from its arguments."""
+    return [MASK if redaction.lacks_secrets else redaction.without_secrets(name) for name in names]
 
 
 def _value(payload: Payload, redaction: Redaction) -> tuple[str, str]:
