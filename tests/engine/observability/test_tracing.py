@@ -126,11 +126,11 @@ def tree_of_program(folder, program, *arguments):
 
 
 def test_a_suspension_is_no_error_and_its_built_in_jobs_have_no_spans(tracer, exporter):
-    app = App(Config())
+    app = App(Config(pool="solo"))
     app.add_sink(OtelEventSink(tracer))
     child = app.task(name="child")(lambda: None)
     app.task(name="parent")(lambda: current_task().run("child", child.call())).delay()
-    Worker(app, pool="solo").run_until_idle()
+    Worker(app).run_until_idle()
     parent = "send default > task parent"
     sent = f"{parent} > send default"
     assert tree(exporter) == ["send default", parent, parent, sent, f"{sent} > task child"]

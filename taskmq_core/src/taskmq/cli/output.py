@@ -11,7 +11,7 @@ from typing import IO, Any
 import msgspec
 
 from taskmq.support.text import CONTROL, printable, printable_line
-from taskmq.support.time_zones import zone_of
+from taskmq.support.units import zone_of
 
 __all__ = ["Printer", "wants_color"]
 

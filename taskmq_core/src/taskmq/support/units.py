@@ -1,10 +1,18 @@
-"""Parse sizes and durations as people type them."""
+"""Parse sizes, durations and time zone names as people type them."""
 
 from __future__ import annotations
 
+import datetime
 import re
 
-__all__ = ["DURATION_EXAMPLE", "SIZE_EXAMPLE", "format_measured", "parse_duration", "parse_size"]
+__all__ = [
+    "DURATION_EXAMPLE",
+    "SIZE_EXAMPLE",
+    "format_measured",
+    "parse_duration",
+    "parse_size",
+    "zone_of",
+]
 
 DURATION_EXAMPLE = "a duration such as 90, 30s, 5m or 1h30m"
 SIZE_EXAMPLE = "a size such as 65536, 300M or 1.5GiB"
@@ -58,3 +66,12 @@ def format_measured(seconds: float | None) -> str:
     size, unit = next((each for each in units if seconds >= each[0]), (0.001, "ms"))
     value = seconds / size
     return f"{value:,.0f} {unit}" if value >= 10 else f"{value:.2g} {unit}"
+
+
+def zone_of(name: str) -> datetime.tzinfo:
+    """UTC needs no time zone database, which slim containers lack."""
+    if name == "UTC":
+        return datetime.timezone.utc
+    import zoneinfo  # imported lazily: it costs half a MiB
+
+    return zoneinfo.ZoneInfo(name)

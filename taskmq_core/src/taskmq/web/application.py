@@ -25,7 +25,7 @@ from taskmq import errors
 from taskmq.admin.redaction import load_hook
 from taskmq.app import App
 from taskmq.model.event_source import event_source_of
-from taskmq.support.time_zones import zone_of
+from taskmq.support.units import zone_of
 from taskmq.support.urls import without_passwords
 from taskmq.transport import keeps_jobs
 
