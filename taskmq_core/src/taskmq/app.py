@@ -50,14 +50,17 @@ from .result import Result
 from .support.imports import import_optional, import_task_module
 from .support.to_thread import submit_in_thread
 from .tasks import CoroutineTask, FunctionTask, Task
-from .transport import Capabilities, Transport
+from .transport import Capabilities, Transport, checkpoints_of
 
 if TYPE_CHECKING:
+    from .context import TaskContext
     from .outbox import Outbox
     from .payloads import Offload, PayloadStore
+    from .records import Loss
     from .schedule import Schedule
     from .schedule.source import ScheduleSource
     from .spool import Spool
+    from .steps.journal import Journal
 
 __all__ = ["App", "task"]
 
@@ -430,6 +433,21 @@ class App(QueueOperations, PoolSettings):
     def child_call(self, given: object) -> Call[Any] | None:
         """The call that an argument of `TaskContext.run` stands for, if it is one."""
         return given if isinstance(given, Call) else None
+
+    def child_error(self, child_id: str, loss: Loss) -> BaseException | None:
+        """What `TaskContext.run` raises for a child that did not succeed, unless it is the usual
+        error."""
+        return None
+
+    def open_journal(self, context: TaskContext) -> Journal:
+        """The steps of a running job, when its task first uses one. It must not block."""
+        from .steps.journal import Journal  # imported lazily: most tasks have no steps
+
+        return Journal(context)
+
+    def add_signal(self, job_id: str, document: str, data: bytes) -> bool:
+        """Store an encoded signal and wake its job. False if the job is finished or unknown."""
+        return checkpoints_of(self.transport).wake(job_id, {document: data})
 
     def before_submit(self, calls: Sequence[Call[Any]]) -> Sequence[Call[Any]]:
         """Pass calls through the routers and then `MiddlewareChain.before_submit`."""

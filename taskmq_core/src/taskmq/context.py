@@ -126,10 +126,8 @@ class TaskContext(StepMethods):
 
     @property
     def _steps(self) -> Journal:
-        from .steps.journal import Journal  # imported lazily: most tasks have no steps
-
         with _creating_journal:
-            self.journal = self.journal or Journal(self)
+            self.journal = self.journal or self.app.open_journal(self)
             return self.journal
 
     @property

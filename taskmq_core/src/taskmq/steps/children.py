@@ -101,7 +101,7 @@ def _start(
 
 def _value(journal: Journal, child_id: str, outcome: ChildOutcome, hint: object) -> Any:
     if outcome.loss is not None:
-        raise _error_of(child_id, outcome.loss)
+        raise journal.app.child_error(child_id, outcome.loss) or _error_of(child_id, outcome.loss)
     return decode_value(journal.app, outcome.result, outcome.result and hint)
 
 

@@ -48,7 +48,7 @@ def run_internal_job(context: TaskContext, job_id: str, *args: str) -> None:
             _deliver_outcome(context, job_id)
         elif context.task == DELIVER_SIGNAL:
             name, data = args
-            checkpoints_of(context.app.transport).wake(job_id, {name: base64.b64decode(data)})
+            context.app.add_signal(job_id, name, base64.b64decode(data))
         elif (context.delivery.losses or {})[job_id].state != JobState.FAILED:
             revoke_children(context.app, job_id)  # a dead letter may be replayed, and need them
     except (PayloadUnavailable, StoreFull, TransportUnavailable) as error:

@@ -57,8 +57,8 @@ def send_signal(
     payload = within_limit(app, job_id, what, encode_value(app, what, value))
     document = records.SIGNAL + (new_id() if key is None else f"key:{key}")
     data = records.encode(records.SentSignal(name, _order.next(), payload))
-    store = checkpoints_of(app.transport)
-    if connection is None and store.wake(job_id, {document: data}):
+    checkpoints_of(app.transport)  # refuses a store without steps
+    if connection is None and app.add_signal(job_id, document, data):
         app.run_eagerly(job_id)
         return
     (job,) = app.job_store.get([job_id])

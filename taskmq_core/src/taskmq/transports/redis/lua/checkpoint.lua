@@ -8,7 +8,6 @@ if not job or job.state ~= 'RUNNING' or job.token ~= ARGS.token then return 0 en
 if not job.documents or job.reclaims > 0 or job.expires_at then
   job.documents, job.reclaims, job.expires_at = ARGS.key, nil, nil
   Jobs.save(job)
-  Store.call('PERSIST', ARGS.key)  -- see wake.lua
 end
 for _, change in ipairs(ARGS.changes) do
   if change[2] then
