@@ -49,7 +49,8 @@ class ZipTransport:
         claimed that the store within does not do."""
         inner = self._inner.capabilities
         note = "envelopes are compressed: other programs cannot read them in the store"
-        return msgspec.structs.replace(inner, limitations=(*inner.limitations, note))
+        # To debounce a job, a store edits its envelope, which it cannot do once that is compressed.
+        return msgspec.structs.replace(inner, unique=False, limitations=(*inner.limitations, note))
 
     # In: an envelope is compressed next to its fields, which the store within still sees.
 

@@ -7,6 +7,7 @@ import psycopg
 import pytest
 
 from taskmq import App, Config, ConfigError
+from taskmq.envelope import Sealed
 from taskmq.payloads.sweep import sweep
 from taskmq.plugins import open_transport
 from taskmq.testing import FakeClock, TransportWrapper, worker_for
@@ -111,6 +112,17 @@ def test_a_store_without_unique_keys_refuses_the_job():
     app = App(Config(), transport=Older(open_transport("memory://")))
     with pytest.raises(ConfigError, match="has a unique key"):
         define(app).delay("a")
+
+
+def test_a_wrapper_that_reencodes_envelopes_cannot_debounce():
+    class Reversing(TransportWrapper):
+        def enqueue(self, sealed):
+            return super().enqueue([Sealed(each.envelope, each.data[::-1]) for each in sealed])
+
+    app = App(Config(), transport=Reversing(open_transport("memory://")))
+    with pytest.raises(ConfigError, match="stores envelopes unchanged; nothing was stored"):
+        define(app, debounce=3).delay("a")
+    assert app.transport.stats() == []
 
 
 @pytest.mark.parametrize("limit", [None, 5])

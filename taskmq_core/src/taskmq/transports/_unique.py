@@ -13,6 +13,7 @@ from typing import NamedTuple
 import msgspec
 
 from taskmq.envelope import VERSION, Envelope, Sealed
+from taskmq.errors import UnsupportedJob
 from taskmq.model.limits import Unique
 from taskmq.states import TERMINAL, JobState
 
@@ -71,28 +72,29 @@ class UniquePlan:
         self.entries: dict[str, Holder] = {}
         """The entries to write, by name."""
         self._holder_of, self._now = holder_of, now
-        self._last_calls: dict[str, tuple[Sealed, bytes]] = {}
+        self._last_calls: dict[str, tuple[Envelope, bytes, bytes]] = {}
 
     def resolve(self, sealed: Sealed) -> str:
         """The id of the job that runs this call: its own, unless it is merged into another."""
         envelope, unique = sealed.envelope, sealed.envelope.unique
         if unique is None:
             return envelope.id
+        rest = sealed.data[after_id(sealed) :] if unique.debounce else None
         name = entry_name(envelope.task, unique)
         holder = self.entries.get(name) or self._holder_of(name)
         if holder is None or not holder.absorbs(unique, self._now):
             holder = Holder(envelope.id, deadline_text(unique))
-        elif unique.debounce:
-            self._last_calls[holder.job_id] = sealed, holder.deadline
+        elif rest is not None:
+            self._last_calls[holder.job_id] = envelope, rest, holder.deadline
         self.entries[name] = holder
         return holder.job_id
 
     def replacements(self) -> Iterator[Replacement]:
         """The changes of debounced jobs."""
-        for job_id, (sealed, deadline) in self._last_calls.items():
-            eta = sealed.envelope.eta or self._now
-            envelope: Envelope = msgspec.structs.replace(sealed.envelope, id=job_id)
-            data = ID_PREFIX.encode() + _encode(job_id) + sealed.data[after_id(sealed) :]
+        for job_id, (call, rest, deadline) in self._last_calls.items():
+            eta = call.eta or self._now
+            envelope = msgspec.structs.replace(call, id=job_id)
+            data = ID_PREFIX.encode() + _encode(job_id) + rest
             visible_at = min(eta, float(deadline)) if deadline else eta
             yield Replacement(Sealed(envelope, data), max(self._now, visible_at))
 
@@ -108,5 +110,14 @@ def deadline_text(unique: Unique) -> bytes:
 
 
 def after_id(sealed: Sealed) -> int:
-    """The offset of the first byte after the id in a sealed envelope."""
-    return len(ID_PREFIX) + len(_encode(sealed.envelope.id))
+    """The offset of the first byte after the id in a sealed envelope.
+
+    Raises `UnsupportedJob` if a wrapper around the store has re-encoded the envelope.
+    """
+    head = ID_PREFIX.encode() + _encode(sealed.envelope.id)
+    if not sealed.data.startswith(head):
+        raise UnsupportedJob(
+            f"a job of {sealed.envelope.task!r} is debounced, which needs a transport that stores "
+            "envelopes unchanged; nothing was stored"
+        )
+    return len(head)
