@@ -24,9 +24,11 @@ __all__ = [
     "run_delayed",
     "run_now",
     "steps_of",
+    "was_run_now",
     "why_not_run_now",
 ]
 
+RUN_NOW = records.outcome_name("run-now")
 State = Literal["done", "waiting", "timed out", "in progress"]
 
 
@@ -73,7 +75,12 @@ def run_now(store: Transport, job_id: str) -> bool:
     checkpoints = checkpoints_of(store)
     sleeps = [step for step in records.read(store, job_id).steps.values() if step.kind == "sleep"]
     skips = {records.outcome_name(str(step.outcome)): records.encode([]) for step in sleeps}
-    return checkpoints.wake(job_id, skips, any_delay=True)
+    return checkpoints.wake(job_id, {**skips, RUN_NOW: records.encode([])}, any_delay=True)
+
+
+def was_run_now(store: Transport, job_id: str) -> bool:
+    """Whether `run_now` was called for the job, for a front end that enforces an ``eta`` itself."""
+    return bool(store.documents(job_kind(job_id), [RUN_NOW]))
 
 
 def why_not_run_now(job: JobRecord, steps: JobSteps, now: float) -> str:
@@ -92,12 +99,12 @@ def run_delayed(store: Transport, job_id: str, now: float) -> str:
     checkpoints_of(store)
     (job,) = store.get([job_id])
     if job is None:
-        raise UnknownJob(f"job {job_id} is not in the store")
+        raise UnknownJob(f"job {job_id} is unknown, or no worker has taken its message yet")
     if job.state in TERMINAL:
         raise JobFinished(f"job {job_id} has finished ({job.state})")
     reason = why_not_run_now(job, steps_of(store, job_id, now), now)
     if not reason and not run_now(store, job_id):
-        raise JobFinished(f"job {job_id} has finished")
+        return "has just finished, or no worker has taken its message yet"
     return reason
 
 

@@ -12,8 +12,7 @@ from taskmq import App, Progress
 from taskmq.admin.diagnosis import format_duration, is_indefinite
 from taskmq.admin.job_logs import ShownLog
 from taskmq.admin.progress import report_of
-from taskmq.admin.redaction import Redaction, load_hook
-from taskmq.codec import BUILT_IN
+from taskmq.admin.redaction import JSON_CODECS, Redaction, load_hook
 from taskmq.envelope import Envelope, load
 from taskmq.errors import MessageError, TransportUnavailable
 from taskmq.model.payload_references import OFFLOADED
@@ -171,4 +170,6 @@ def _arguments(envelope: Envelope | None, name: str) -> str:
     if envelope is None or envelope.codec == OFFLOADED:
         return ""
     text = bytes(getattr(envelope, name)).decode(errors="backslashreplace")
-    return shorten(text if envelope.codec in BUILT_IN else f"{text} (base64 of {envelope.codec})")
+    return shorten(
+        text if envelope.codec in JSON_CODECS else f"{text} (base64 of {envelope.codec})"
+    )

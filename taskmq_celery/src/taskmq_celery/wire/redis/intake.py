@@ -9,6 +9,7 @@ import msgspec
 from kombu.utils.scheduling import cycle_by_name
 from msgspec.structs import replace
 
+from taskmq.admin.steps import was_run_now
 from taskmq.envelope import DAY, Envelope, Sealed
 from taskmq.errors import TransportError
 from taskmq.model.deliveries import is_full
@@ -44,6 +45,8 @@ __all__ = ["Intake"]
 
 logger = logging.getLogger("celery.worker.consumer.consumer")
 
+ROUNDING = 0.002
+"""Seconds by which two records of one instant may differ."""
 MAX_ROUNDS = 200
 """Round trips that one exchange spends on messages that cannot run now, such as future ETAs."""
 BEAT_KEY_TTL = 3600.0
@@ -200,9 +203,15 @@ class Intake(ForwardingTransport):
         key = message.properties.get(KEY)
         if key and not self._claim_beat_run(str(key), envelope):
             return Ack(with_fields(delivery, envelope, result_ttl=0.0))
-        if envelope.eta is not None and envelope.eta > now and delivery.attempt == 1:
-            return Defer(delivery, envelope.eta - now)
+        delay = 0.0 if envelope.eta is None else envelope.eta - now
+        if delay > 0 and delivery.attempt == 1 and not self._was_run_now(delivery, now):
+            return Defer(delivery, delay)
         return replace(delivery, envelope=sealed.data)
+
+    def _was_run_now(self, delivery: Delivery, now: float) -> bool:
+        """The store is asked only about a message that an earlier exchange has taken."""
+        is_new = abs(now - (taken_at(delivery.envelope) or 0.0)) < ROUNDING
+        return not is_new and was_run_now(self._store, delivery.job_id)
 
     def _claim_beat_run(self, key: str, envelope: Envelope) -> bool:
         """Two beats may send the same run of an entry: only the first task id gets to run."""
