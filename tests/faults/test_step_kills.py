@@ -80,7 +80,9 @@ def signals_of(jobs):
             yield
 
 
-@pytest.mark.stores("sqlite", *(pytest.param(s, marks=pytest.mark.extended) for s in FURTHER_STORES))
+@pytest.mark.stores(
+    "sqlite", *(pytest.param(s, marks=pytest.mark.extended) for s in FURTHER_STORES)
+)
 def test_jobs_resume_through_kills_and_freezes(tmp_path, store_url, request, measured):
     crew, chance, began = Crew(tmp_path, store_url, APP), random.Random(42), time.monotonic()
     request.addfinalizer(crew.close)

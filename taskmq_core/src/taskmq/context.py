@@ -212,7 +212,10 @@ class TaskContext(StepMethods):
                 f"{limit:,} (max_message_bytes); report a summary"
             )
         if not self.lease_lost:
-            self.app.save_progress(Report(self.id, state, payload, self.attempt, self.clock.now()))
+            now = self.clock.now()
+            self.app.save_progress(
+                Report(self.id, state, payload, self.attempt, now, self.deliveries)
+            )
 
     async def aprogress(self, state: str = "PROGRESS", meta: Any = None) -> None:
         """`progress` for ``async def`` tasks, through a thread."""

@@ -290,3 +290,18 @@ def test_a_celery_app_is_refused(redis_url):
         Streams(celery_app)
     with pytest.raises(ConfigError, match="a Celery app cannot subscribe"):
         Streams(EngineApp(celery_app)).subscribe("s", group="g", name="h")(lambda _: None)
+
+
+def test_an_entry_moves_to_the_job_store_before_its_first_step(make_app, client):
+    app, streams = make_app()
+    got = []
+
+    @streams.subscribe("s", group="g")
+    def handle(payload: str):
+        current_task().step("first", got.append, payload)
+        current_task().sleep("pause", 0.01)
+        got.append("resumed")
+
+    client.xadd("s", {"payload": "first"})
+    drain(app)
+    assert (got, pending(client)) == (["first", "resumed"], 0)

@@ -245,6 +245,8 @@ class Executor:
         task = self._task_of(envelope)
         if task is None:
             return Outcome(Nack(delivery, detail=str(cause)), runtime)
+        if isinstance(cause, WorkerLost) and 0 < delivery.reclaims >= envelope.max_deliveries - 1:
+            delivery = self._with_current_reclaims(delivery)
         context = TaskContext(self._app, delivery, envelope, worker=self._worker, clock=self._clock)
         state: JobState | None = None
         if isinstance(cause, WorkerLost):
@@ -271,6 +273,16 @@ class Executor:
                     will_retry=state is JobState.QUEUED,
                 )
         return Outcome(settlement, runtime)
+
+    def _with_current_reclaims(self, delivery: Delivery) -> Delivery:
+        """A recorded step has reset the count in the store, which decides whether the job fails."""
+        capabilities = self._app.capabilities
+        if capabilities is not None and capabilities.steps:
+            with suppress(TransportError):
+                (job,) = self._app.transport.get([delivery.job_id])
+                if job is not None and job.reclaims < delivery.reclaims:
+                    return msgspec.structs.replace(delivery, reclaims=job.reclaims)
+        return delivery
 
     # -- the task ----------------------------------------------------------------------------
 

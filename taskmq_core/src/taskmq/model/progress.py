@@ -40,19 +40,29 @@ class Report(msgspec.Struct, frozen=True):
     meta: Payload
     attempt: int
     at: float
+    deliveries: int = 0
 
 
 def save(store: Transport, report: Report) -> None:
-    """Replace the job's report. Raises `TransportError`."""
+    """Replace the job's report, unless a later delivery has written it. Raises `TransportError`."""
     data = msgspec.json.encode(report)
     while True:
         old = store.documents(KIND, [report.job_id])
+        if old and _is_superseded(store, report, old[0]):
+            return
         expected = old[0].revision if old else None
         if store.write([_change(report.job_id, data, expected)])[0]:
             break
     # Workers that exit before their first periodic prune must not let reports pile up.
     if not old and random_bits(PRUNE_CHANCE_BITS) == 0:
         prune(store, report.at)
+
+
+def _is_superseded(store: Transport, report: Report, stored: Document) -> bool:
+    if msgspec.json.decode(stored.data, type=Report).deliveries <= report.deliveries:
+        return False
+    (job,) = store.get([report.job_id])  # a replay, or a new job with this id, counts from 1 again
+    return job is not None and job.deliveries > report.deliveries
 
 
 def load(store: Transport, codecs: CodecRegistry, job_id: str) -> Progress | None:

@@ -120,5 +120,8 @@ def read(store: Documents, job_id: str) -> Records:
             records.outcomes[document.name] = _decode_outcome(document.data)
         else:
             records.steps[document.name] = _decode_step(document.data)
+    for key, step in records.steps.items():
+        if step.signal is not None and step.signal not in signals:  # the store has lost data
+            records.steps[key] = msgspec.structs.replace(step, is_done=False, signal=None)
     records.signals = dict(sorted(signals.items(), key=lambda item: item[1].order))
     return records

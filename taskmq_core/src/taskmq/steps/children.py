@@ -23,7 +23,6 @@ from taskmq.states import TERMINAL, JobState
 from .internal_jobs import DELIVER_OUTCOME, REVOKE_CHILDREN, internal_call
 from .journal import Journal
 from .methods import Waiting
-from .values import decode_value
 
 __all__ = ["calls_of", "run"]
 
@@ -74,6 +73,13 @@ def _start(
 ) -> Step:
     """Record the ids first, so that starting again stores no child twice."""
     context, app = journal.context, journal.app
+    if not journal.is_stored:
+        raise StepError(f"run {name!r} needs a stored job: submit the task to a worker")
+    if any(call.with_.key is not None for call in calls):
+        raise StepError(
+            f"run {name!r} has a call with key=, which could name a job that is not its child. "
+            "Remove the key: run submits each child once"
+        )
     ids = tuple(call.with_.id or app.new_id(context.clock.now()) for call in calls)
     if earlier is not None and len(earlier.children) == len(calls):
         ids = earlier.children
@@ -102,7 +108,7 @@ def _start(
 def _value(journal: Journal, child_id: str, outcome: ChildOutcome, hint: object) -> Any:
     if outcome.loss is not None:
         raise journal.app.child_error(child_id, outcome.loss) or _error_of(child_id, outcome.loss)
-    return decode_value(journal.app, outcome.result, outcome.result and hint)
+    return journal.decode(outcome.result, outcome.result and hint)
 
 
 def _error_of(child_id: str, loss: Loss) -> ResultError:

@@ -8,9 +8,17 @@ from typing import TYPE_CHECKING, Any
 
 from taskmq.call import Call, Options
 from taskmq.codec import JSON
-from taskmq.errors import PayloadUnavailable, ReleaseJob, StoreFull, TransportUnavailable
+from taskmq.errors import (
+    DecodeError,
+    PayloadUnavailable,
+    ReleaseJob,
+    StoreFull,
+    TransportUnavailable,
+)
 from taskmq.model import step_records as records
+from taskmq.model.failures import describe
 from taskmq.model.payload_references import OFFLOADED
+from taskmq.records import Loss
 from taskmq.states import JobState
 from taskmq.transport import checkpoints_of
 
@@ -66,10 +74,13 @@ def _deliver_outcome(context: TaskContext, parent: str) -> None:
     app, inputs, losses = context.app, context.delivery.inputs or {}, context.delivery.losses or {}
     outcomes = []
     for child in context.envelope.after:
-        result = inputs.get(child.job)
+        result, loss = inputs.get(child.job), losses.get(child.job)
         if result is not None and result.codec == OFFLOADED and app.offload is not None:
             # The child's payload is deleted with the child, so the parent needs its own.
-            result = app.offload.send_result(parent, app.offload.fetch_result(result))
-        outcomes.append(records.ChildOutcome(result, losses.get(child.job)))
+            try:
+                result = app.offload.send_result(parent, app.offload.fetch_result(result))
+            except DecodeError as error:
+                result, loss = None, Loss(state=JobState.FAILED, failure=describe(error))
+        outcomes.append(records.ChildOutcome(result, loss))
     document = {records.outcome_name(context.id): records.encode(outcomes)}
     checkpoints_of(app.transport).wake(parent, document)

@@ -21,7 +21,7 @@ from taskmq.model.step_records import Step
 from taskmq.support.to_thread import in_thread
 
 from .journal import Journal, Scope, active_scope
-from .values import decode_value, encode_value
+from .values import encode_value
 
 __all__ = ["SAVE_INTERVAL", "AsyncItems", "Items"]
 
@@ -62,7 +62,7 @@ class _Position:
                 f"iterate({self._name!r}, ..., cursor=...) needs a function that takes the last "
                 f"cursor, or None, and returns the items after it; got a {type(source).__name__}"
             )
-        return source(decode_value(journal.app, self._step.value, self._hint)), 0
+        return source(journal.decode(self._step.value, self._hint)), 0
 
     def enter(self, item: object) -> None:
         """Begin an item. Its cursor is taken now, since the loop may change or delete the item."""
@@ -91,7 +91,7 @@ class _Position:
         if self._item is None:
             return
         journal, (scope, cursor) = self._journal, self._item
-        self.leave()
+        scope.is_open, self._item = False, None
         self.count += 1
         journal.finish_item(self._key, partial(self._put, self.count, cursor), scope)
         if may_save and self._is_due():
@@ -99,7 +99,7 @@ class _Position:
             self._saved_at = journal.context.clock.monotonic()
             if journal.context.is_stopping or journal.app.config.restart_after_steps:
                 journal.restart()
-        journal.context.check_cancelled()
+        journal.check_cancelled()
 
     def _put(self, count: int, cursor: object) -> None:
         assert self._step is not None  # noqa: S101  # `start` has set it
@@ -107,9 +107,12 @@ class _Position:
         self._journal.put(self._key, replace(self._step, count=count, value=value))
 
     def leave(self) -> None:
-        """Close the current item's scope."""
+        """Leave an unfinished item. Its steps then end with the enclosing item."""
         if self._item is not None:
-            self._item[0].is_open, self._item = False, None
+            scope, self._item = self._item[0], None
+            scope.is_open = False
+            if self._outer is not None:
+                self._outer.keys += scope.keys
 
     def finish(self) -> None:
         """Record that there are no more items."""

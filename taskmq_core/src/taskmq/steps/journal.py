@@ -9,13 +9,15 @@ import time
 from collections.abc import Callable, Iterable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from msgspec.structs import replace
 
+from taskmq.batching import batch_policy_of
 from taskmq.codec import Payload
 from taskmq.errors import (
     ControlSignal,
+    JobCancelled,
     JobSuspended,
     RejectJob,
     StepError,
@@ -26,9 +28,10 @@ from taskmq.errors import (
 from taskmq.model import step_records as records
 from taskmq.model.deliveries import INDEFINITELY, ReleaseInPlace
 from taskmq.model.step_records import Kind, Records, SentSignal, Step
+from taskmq.states import JobState
 from taskmq.transport import LeaseStatus, checkpoints_of
 
-from .values import encode_value, within_limit
+from .values import decode_value, encode_value, within_limit
 
 if TYPE_CHECKING:
     from taskmq.context import TaskContext
@@ -47,6 +50,7 @@ VERIFY_AFTER = 0.25
 worker that was frozen must not repeat what its successor has recorded."""
 FIRST_PAUSE, MAX_PAUSE = 0.05, 1.0
 OUTAGE_DELAY = 5.0
+SHORT_DELAY = 0.001
 
 
 @dataclass(eq=False)
@@ -72,7 +76,15 @@ class Journal:
     can write, so what is read at the start stays valid for the whole run."""
 
     def __init__(self, context: TaskContext) -> None:
+        task = context.app.tasks.find(context.task)
+        if task is not None and batch_policy_of(task) is not None:
+            raise StepError(
+                f"{context.task}: a batch task cannot use steps, since they belong to one job. "
+                "Submit a task without @batch for this work"
+            )
         self.context = context
+        self.is_stored = context.delivery.token != 0
+        """False for a run without a job, as by ``taskmq call --local``. Nothing is then written."""
         self.app = context.app
         self.suspension: JobSuspended | None = None
         """Set once a wait has left the function, which may have caught it."""
@@ -80,8 +92,11 @@ class Journal:
         """The async operations that have begun and are not waiting."""
         self.cursors: dict[str, Callable[[], None]] = {}
         """By key, for each iteration that has advanced: puts its cursor."""
-        self._store = checkpoints_of(context.app.transport)
-        self._records: Records | None = None
+        self._store = checkpoints_of(context.app.transport) if self.is_stored else None
+        self._records = None if self.is_stored else Records()
+        self._exit: ControlSignal | None = None
+        """Why the run cannot go on, apart from a suspension."""
+        self._is_closed = False
         self._unconsumed: dict[str, SentSignal] | None = None
         self._counts: dict[tuple[Kind, str], int] = {}
         self._changes: dict[str, bytes | None] = {}
@@ -131,6 +146,7 @@ class Journal:
         if self._records is None:
             with self._lock:
                 if self._records is None:
+                    self._require_job()
                     self._records = self._read()
                     numbers = [step.number for step in self._records.steps.values()]
                     self._next_number = max(numbers, default=-1) + 1
@@ -156,6 +172,15 @@ class Journal:
                     return known.steps[key]
             return None
 
+    def _require_job(self) -> None:
+        """A stream entry is not in the job store. A release with a delay moves it there."""
+        context = self.context
+        if context.id.startswith(f"{context.task}@"):
+            (job,) = self.through_outage(lambda: self.app.transport.get([context.id]))
+            if job is None or job.state != JobState.RUNNING:
+                self._exit = ReleaseInPlace("needs_store", delay=SHORT_DELAY)
+                raise self._exit
+
     def _read(self) -> Records:
         return self.through_outage(lambda: records.read(self.app.transport, self.context.id))
 
@@ -167,17 +192,20 @@ class Journal:
         Raises `JobCancelled`, and `RejectJob` if the job has too many steps.
         """
         context = self.context
-        if context.clock.monotonic() - self._verified_at > VERIFY_AFTER:
+        if self._is_closed:
+            raise JobCancelled(f"{kind} {name!r} did not start: the run of its job has ended")
+        if self.is_stored and context.clock.monotonic() - self._verified_at > VERIFY_AFTER:
             check = self.app.transport.check
             self._note(self.through_outage(lambda: check([context.delivery])[0]))
-        context.check_cancelled()
+        self.check_cancelled()
         with self._lock:
             if len(self.records.steps) >= MAX_STEPS:
                 problem = (
                     f"{kind} {name!r} is over the limit of {MAX_STEPS:,} steps in one job. Loop "
                     "with iterate(), or continue in a new job with ctx.replace()"
                 )
-                raise RejectJob("too_many_steps", error=StepError(problem))
+                self._exit = RejectJob("too_many_steps", error=StepError(problem))
+                raise self._exit
             self._next_number += 1
             return Step(kind=kind, name=name, number=self._next_number - 1, at=context.clock.now())
 
@@ -185,6 +213,10 @@ class Journal:
         """A value as it is stored. Raises `EncodeError` and `MessageTooLarge`."""
         payload = encode_value(self.app, what, value, hint=hint, codec=self.context.envelope.codec)
         return within_limit(self.app, self.context.id, what, payload)
+
+    def decode(self, payload: Payload | None, hint: object = None) -> Any:
+        """A stored value. Raises `DecodeError`."""
+        return self.through_outage(lambda: decode_value(self.app, payload, hint))
 
     def put(self, key: str, step: Step) -> None:
         """Add a record to the next write."""
@@ -225,19 +257,30 @@ class Journal:
         with self._lock:
             for key in list(self.cursors):
                 self.cursors.pop(key)()
-            if not self._changes:
-                return
-            delivery, changes = self.context.delivery, self._changes
-            self._note(self.through_outage(lambda: self._store.checkpoint(delivery, changes)))
+            store, delivery, changes = self._store, self.context.delivery, self._changes
+            if store is not None and changes:
+                self._note(self.through_outage(lambda: store.checkpoint(delivery, changes)))
             self._changes = {}
-        if self.context.lease_lost:
+        if changes and self.context.lease_lost:
+            self.check_cancelled()
+
+    def check_cancelled(self) -> None:
+        """Raises `JobCancelled` if the job is revoked or its lease is lost."""
+        try:
             self.context.check_cancelled()
+        except JobCancelled as cancelled:
+            self._exit = self._exit or cancelled
+            raise
 
     def _note(self, status: LeaseStatus) -> None:
         self._verified_at = self.context.clock.monotonic()
         if status is not LeaseStatus.HELD:
             self.context.lease_lost = self.context.lease_lost or status is LeaseStatus.LOST
             self.context.cancelled = True
+        if status is LeaseStatus.LOST:
+            # The job must not be revoked: after Redis has lost it, its worker may restore it with
+            # the same lease. If another worker has the job, the release has no effect.
+            self._exit = ReleaseInPlace("lease_lost", delay=SHORT_DELAY)
 
     def through_outage(self, call: Callable[[], T]) -> T:
         """Retry a call for as long as a lease lasts, then give the job back uncounted."""
@@ -249,7 +292,8 @@ class Journal:
                 context = self.context
                 if context.lease_lost or context.is_stopping or time.monotonic() > deadline:
                     logger.warning("job %s is deferred: %s", context.id, error)
-                    raise ReleaseInPlace("unavailable", delay=OUTAGE_DELAY) from error
+                    self._exit = ReleaseInPlace("unavailable", delay=OUTAGE_DELAY)
+                    raise self._exit from error
             time.sleep(pause)
             pause = min(MAX_PAUSE, 2 * pause)
 
@@ -276,8 +320,9 @@ class Journal:
             raise self.suspension
 
     def close(self, raised: BaseException) -> BaseException:
-        """Save the cursors of a run that has raised, and return the cause of its end. A suspension
-        stands even if the function has wrapped or replaced it."""
+        """Save the cursors of a run that has raised, and return the cause of its end. A cause
+        that a step has raised stands even if it was wrapped, as by a task group, or replaced."""
+        self._is_closed, cause = True, self.suspension or self._exit or raised
         try:
             self.save()
         except (ControlSignal, TaskmqError) as error:
@@ -286,7 +331,7 @@ class Journal:
         if self.suspension is not None:
             left = self._resume_at - self.context.clock.now()
             self.suspension.delay = max(0.0, min(left, INDEFINITELY))
-        return self.suspension or raised
+        return cause
 
 
 def check_name(what: str, name: object) -> None:

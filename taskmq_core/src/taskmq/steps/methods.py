@@ -156,6 +156,25 @@ class StepMethods:
         """
         return self._wait(self._wait_for(names, timeout, default, type))
 
+    @overload
+    async def await_for(
+        self, name: str, /, *, timeout: Duration | None = None, type: type[T]
+    ) -> T: ...
+
+    @overload
+    async def await_for(
+        self, names: list[str] | tuple[str, ...], /, *, timeout: Duration | None = None
+    ) -> Signal: ...
+
+    @overload
+    async def await_for(
+        self,
+        *names: str | Sequence[str],
+        timeout: Duration | None = None,
+        default: object = ...,
+        type: object = None,
+    ) -> Any: ...
+
     async def await_for(
         self,
         *names: str | Sequence[str],

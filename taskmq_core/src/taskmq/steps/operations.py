@@ -19,7 +19,6 @@ from taskmq.support.units import DURATION_EXAMPLE, parse_duration
 
 from .journal import Journal, active_step, check_name
 from .methods import Duration, Signal, Waiting
-from .values import decode_value
 
 __all__ = ["StepCall", "signal_names", "sleep", "wait_for"]
 
@@ -69,14 +68,14 @@ class StepCall:
             raise StepError(f"step {self._name!r} is async: write await ctx.astep(...)")
         assert self._step is not None  # noqa: S101  # `start` has set it
         payload = journal.encode(f"the value of step {self._name!r}", value, self._hint)
-        decoded = decode_value(journal.app, payload, self._hint)
+        decoded = journal.decode(payload, self._hint)
         journal.record(self._key, replace(self._step, is_done=True, value=payload))
         return decoded
 
     def recorded_value(self) -> Any:
         """The value of an earlier run."""
         journal = self._journal
-        return decode_value(journal.app, journal.records.steps[self._key].value, self._hint)
+        return journal.decode(journal.records.steps[self._key].value, self._hint)
 
 
 def sleep(journal: Journal, key: str, name: str, duration: Duration) -> Waiting | None:
@@ -121,7 +120,7 @@ def wait_for(
     if step.signal is None:
         raise SignalTimeout(f"job {journal.context.id} got no signal {name!r} in time")
     signal = journal.records.signals[step.signal]
-    return Signal(signal.name, decode_value(journal.app, signal.value, hint))
+    return Signal(signal.name, journal.decode(signal.value, hint))
 
 
 def _decide(journal: Journal, key: str, step: Step) -> Step:

@@ -26,8 +26,8 @@ def encode_value(
 
 def within_limit(app: App, job_id: str, what: str, payload: Payload) -> Payload:
     """The payload, or a reference to it if it is offloaded. Raises `MessageTooLarge`."""
-    if app.offload is not None:
-        payload = app.offload.send_result(job_id, payload)
+    if app.offload is not None and app.offload.above is not None:
+        return app.offload.send_result(job_id, payload)
     limit = app.config.max_message_bytes
     if len(payload.data) > limit:
         raise MessageTooLarge(
