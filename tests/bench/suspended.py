@@ -56,7 +56,7 @@ def idle_costs(place, url, seconds):
 
     with tempfile.TemporaryDirectory() as folder, place.at_rest():
         Path(folder, "idle_app.py").write_text(APP)
-        environ = {**os.environ, "TASKMQ_TRANSPORT": url, "PYTHONPATH": os.getcwd()}
+        environ = {**os.environ, "TASKMQ_TRANSPORT": url, "PYTHONPATH": str(Path.cwd())}
         command = [sys.executable, "-m", "taskmq", "-A", "idle_app:app", "worker", "-c", "1"]
         worker = subprocess.Popen([*command, "--log-level", "error"], cwd=folder, env=environ)
         try:

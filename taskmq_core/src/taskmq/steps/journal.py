@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from msgspec.structs import replace
 
-from taskmq.batching import batch_policy_of
 from taskmq.codec import Payload
 from taskmq.errors import (
     ControlSignal,
@@ -76,12 +75,6 @@ class Journal:
     can write, so what is read at the start stays valid for the whole run."""
 
     def __init__(self, context: TaskContext) -> None:
-        task = context.app.tasks.find(context.task)
-        if task is not None and batch_policy_of(task) is not None:
-            raise StepError(
-                f"{context.task}: a batch task cannot use steps, since they belong to one job. "
-                "Submit a task without @batch for this work"
-            )
         self.context = context
         self.is_stored = context.delivery.token != 0
         """False for a run without a job, as by ``taskmq call --local``. Nothing is then written."""
