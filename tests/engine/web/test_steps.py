@@ -10,10 +10,11 @@ from taskmq import App, Config, JobState, ResultTimeout, current_task
 from taskmq.admin.step_display import HIDDEN
 from taskmq.cli.main import main
 from taskmq.codec import Payload
+from taskmq.errors import StoreFull
 from taskmq.history.report import Window, report_of
 from taskmq.model import step_records
 from taskmq.observability.prometheus import WorkerMetrics
-from taskmq.testing import FakeClock
+from taskmq.testing import FakeClock, worker_for
 from taskmq.transport import Reservation
 from taskmq.worker import Worker
 
@@ -205,6 +206,46 @@ def test_a_dead_letter_is_replayed_from_a_step(way, sqlite, make_app, dashboard,
         taskmq(app, "dlq", "replay", job.id, "--from-step", "b")
     work(app)
     assert "".join(ran) == "abcbc"
+
+
+def waiting_with_a_dedup_key(app):
+    @app.task(name="review", dedup="review")
+    def review():
+        current_task().wait_for("approval")
+
+    return review
+
+
+def test_a_suspended_job_keeps_its_dedup_key_until_it_is_revoked_or_purged(url, make_app):
+    app = make_app(url)
+    review = waiting_with_a_dedup_key(app)
+    first = review.delay()
+    work(app)
+    duplicate = review.delay()
+    work(app)
+    assert duplicate.state is JobState.SUCCEEDED
+    first.revoke()
+    assert app.transport.acquire("dedup:review", "another", 60)
+    app.transport.surrender("dedup:review", "another")
+    second = review.delay()
+    work(app)
+    assert second.steps.waiting
+    app.transport.purge("default")
+    work(app)
+    third = review.delay()
+    work(app)
+    assert third.steps.waiting
+
+
+def test_a_job_resumes_early_if_nothing_could_release_its_dedup_key(monkeypatch):
+    def refuse(calls):
+        raise StoreFull("no space")
+
+    with App(Config(), clock=FakeClock()) as app, worker_for(app) as worker:
+        job = waiting_with_a_dedup_key(app).delay()
+        monkeypatch.setattr(app, "submit_many", refuse)
+        worker.run_until_idle()
+        assert 0 < job.record.visible_at - app.clock.now() < 60
 
 
 def test_statistics_count_one_job_and_no_time_suspended(sqlite):

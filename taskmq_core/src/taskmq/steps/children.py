@@ -20,7 +20,7 @@ from taskmq.model.step_records import ChildOutcome, Step
 from taskmq.records import Loss
 from taskmq.states import TERMINAL, JobState
 
-from .internal_jobs import DELIVER_OUTCOME, REVOKE_CHILDREN, internal_call
+from .internal_jobs import DELIVER_OUTCOME, cleanup_call, internal_call
 from .journal import Journal
 from .methods import Waiting
 
@@ -95,13 +95,7 @@ def _start(
         after=tuple(Dependency(child_id) for child_id in ids),
         run_if="finished",
     )
-    revoke = replace(
-        internal_call(app, REVOKE_CHILDREN, context.queue, context.id),
-        id=f"{context.id}.children",
-        after=(Dependency(context.id),),
-        run_if="failed",
-    )
-    journal.through_outage(lambda: app.submit_many([*children, deliver, revoke]))
+    journal.through_outage(lambda: app.submit_many([*children, deliver, cleanup_call(context)]))
     return step
 
 

@@ -6,8 +6,11 @@ from __future__ import annotations
 import base64
 from typing import TYPE_CHECKING, Any
 
+from msgspec.structs import replace
+
 from taskmq.call import Call, Options
 from taskmq.codec import JSON
+from taskmq.envelope import Dependency
 from taskmq.errors import (
     DecodeError,
     PayloadUnavailable,
@@ -16,6 +19,7 @@ from taskmq.errors import (
     TransportUnavailable,
 )
 from taskmq.model import step_records as records
+from taskmq.model.deliveries import DEDUP_PREFIX
 from taskmq.model.failures import describe
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.records import Loss
@@ -32,6 +36,7 @@ __all__ = [
     "DELIVER_OUTCOME",
     "DELIVER_SIGNAL",
     "REVOKE_CHILDREN",
+    "cleanup_call",
     "internal_call",
     "revoke_children",
     "run_internal_job",
@@ -49,6 +54,18 @@ def internal_call(app: App, task: str, queue: str, *args: str) -> Call[Any]:
     return Call(app.tasks[task], args, {}, options)
 
 
+def cleanup_call(context: TaskContext) -> Call[Any]:
+    """The built-in job that revokes a job's awaited children and releases its dedup key, if the job
+    is revoked or deleted. Its id is fixed, so it is stored once."""
+    keys = () if context.envelope.dedup is None else (context.envelope.dedup,)
+    return replace(
+        internal_call(context.app, REVOKE_CHILDREN, context.queue, context.id, *keys),
+        id=f"{context.id}.children",
+        after=(Dependency(context.id),),
+        run_if="failed",
+    )
+
+
 def run_internal_job(context: TaskContext, job_id: str, *args: str) -> None:
     """Do the work of the running built-in job for the job ``job_id``."""
     try:
@@ -59,6 +76,8 @@ def run_internal_job(context: TaskContext, job_id: str, *args: str) -> None:
             context.app.add_signal(job_id, name, base64.b64decode(data))
         elif (context.delivery.losses or {})[job_id].state != JobState.FAILED:
             revoke_children(context.app, job_id)  # a dead letter may be replayed, and need them
+            for key in args:
+                context.app.transport.surrender(DEDUP_PREFIX + key, job_id)
     except (PayloadUnavailable, StoreFull, TransportUnavailable) as error:
         raise ReleaseJob(str(error), delay=OUTAGE_DELAY) from error
 

@@ -30,6 +30,7 @@ from taskmq.model.step_records import Kind, Records, SentSignal, Step
 from taskmq.states import JobState
 from taskmq.transport import LeaseStatus, checkpoints_of
 
+from .internal_jobs import cleanup_call
 from .values import decode_value, encode_value, within_limit
 
 if TYPE_CHECKING:
@@ -324,7 +325,18 @@ class Journal:
         if self.suspension is not None:
             left = self._resume_at - self.context.clock.now()
             self.suspension.delay = max(0.0, min(left, INDEFINITELY))
+            if self.is_stored and self.suspension.delay and self.context.envelope.dedup is not None:
+                self._guard_dedup_key(self.suspension)
         return cause
+
+    def _guard_dedup_key(self, suspension: JobSuspended) -> None:
+        """A suspended job keeps its dedup key, so a built-in job has to release it if this one is
+        deleted meanwhile. If that cannot be stored, the job resumes soon and tries again."""
+        try:
+            self.app.submit_many([cleanup_call(self.context)])
+        except TaskmqError as error:
+            logger.warning("job %s resumes early: %s", self.context.id, error)
+            suspension.delay = min(suspension.delay, OUTAGE_DELAY)
 
 
 def check_name(what: str, name: object) -> None:
