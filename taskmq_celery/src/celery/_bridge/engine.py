@@ -22,12 +22,14 @@ from kombu.serialization import registry
 
 import taskmq
 from celery._bridge.execution.coroutines import Steps, is_async_task, run_steps
+from celery._bridge.steps.suspension import has_steps
 from taskmq import JobState, current_task, errors
 from taskmq.codec import Payload
 from taskmq.execution.builtin_tasks import BUILTIN_TASKS
 from taskmq.model.deliveries import ReleaseInPlace
 from taskmq.pools.forking import flush_standard_streams
-from taskmq.records import JobRecord
+from taskmq.records import JobRecord, Loss
+from taskmq.steps.methods import STEP_TASKS
 from taskmq.support.annotations import signature_of
 from taskmq.transport import Delivery
 from taskmq_celery.codec import JsonCodec, KombuCodec, StoredResult, codec_name
@@ -45,6 +47,7 @@ from taskmq_celery.wire.scripting import detect, known
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
+    from taskmq.steps.journal import Journal
 
 __all__ = [
     "ERRBACKS_TASK",
@@ -54,6 +57,7 @@ __all__ = [
     "close_engine",
     "engine_for",
     "job_named",
+    "kombu_codecs",
     "purge",
     "register_task",
     "translated",
@@ -108,10 +112,10 @@ class CeleryJob(taskmq.Task[..., Any]):
             self._is_limited = False
             logger.warning(SENT_WITHOUT_LIMITS, self.name, ctx.id)
         wait = remaining_countdown(ctx)
-        if wait is None:
+        if wait is None and not has_steps(self._celery_app.conf, ctx):
             self._late.add(ctx.id)
             raise errors.JobCancelled("expired")
-        if wait > 0:
+        if wait:
             raise ReleaseInPlace("countdown", delay=wait)
         # Looked up at every run: a task may be registered again, and its class be patched.
         task = self._celery_app._tasks[self.name]
@@ -160,12 +164,15 @@ class CeleryJob(taskmq.Task[..., Any]):
         lost = self._losses.pop(ctx.id, None)
         if lost is not None and state is JobState.QUEUED:  # `report_lost` logs the last one
             logger.error(RAISED, lost)
-        if state is JobState.REVOKED:
+        if state is JobState.REVOKED and not ctx.lease_lost:
             signum = None if ctx.id in self._late else ctx.app.termination_signal(ctx.delivery)
             self._late.discard(ctx.id)
             from celery.worker.task_reporting import report_revoked
 
             report_revoked(*self._report_arguments(ctx), signum)
+            from .control.revocation import revoke_children
+
+            revoke_children(self._celery_app, [ctx.id])
 
     def _report_arguments(self, ctx: taskmq.TaskContext) -> tuple[Any, ReceivedJob, str]:
         job = ReceivedJob(ctx.app, ctx.delivery, ctx.envelope, ctx.worker)
@@ -261,6 +268,35 @@ class CeleryEngine(taskmq.App):
 
         return backend_state(self._celery_app, job)
 
+    # The package of steps builds on this module, and is imported on first use.
+
+    def open_journal(self, context: taskmq.TaskContext) -> Journal:
+        from .steps.journal import WorkerJournal
+
+        return WorkerJournal(self._celery_app, context)
+
+    def add_signal(self, job_id: str, document: str, data: bytes) -> bool:
+        from .steps.signals import add_signal
+
+        return add_signal(self._celery_app, job_id, document, data)
+
+    def child_call(self, given: object) -> taskmq.Call[Any] | None:
+        from .steps.children import placeholder
+
+        return placeholder(self._celery_app, self, given)
+
+    def child_error(self, child_id: str, loss: Loss) -> BaseException | None:
+        from .steps.children import child_error
+
+        return child_error(self._celery_app, child_id, loss)
+
+    def before_submit(self, calls: Sequence[taskmq.Call[Any]]) -> Sequence[taskmq.Call[Any]]:
+        if calls and calls[-1].task.name in STEP_TASKS:  # with the children of `ctx.run`
+            from .steps.children import expanded
+
+            calls = list(expanded(self._celery_app, self, calls))
+        return super().before_submit(calls)
+
     def termination_signal(self, delivery: Delivery) -> int:
         from celery._bridge.control import revocation
 
@@ -294,9 +330,9 @@ class CeleryEngine(taskmq.App):
         """The codec of ``result_serializer``, if that is set."""
         if (native := vars(app).get("engine")) is not None:
             self.hooks, self.emitter = list(native.hooks), native.emitter
-        for codec in _codecs(conf, conf.accept_content).values():
+        for codec in kombu_codecs(conf, conf.accept_content).values():
             self.add_codec(codec)
-        self._result_codecs = _codecs(conf, conf.result_accept_content or conf.accept_content)
+        self._result_codecs = kombu_codecs(conf, conf.result_accept_content or conf.accept_content)
         self.register(ErrbacksJob(app))
         self.register(MemberJob(app))
         if app.finalized:
@@ -469,7 +505,7 @@ def _url_of(conf: Any) -> str | None:
     return conf.broker_write_url if conf.is_live else None
 
 
-def _codecs(conf: Any, accept: Sequence[str] | None) -> dict[str, JsonCodec | KombuCodec]:
+def kombu_codecs(conf: Any, accept: Sequence[str] | None) -> dict[str, JsonCodec | KombuCodec]:
     """A codec for each of kombu's serializers. Any can encode; only accepted ones decode."""
     allowed = tuple(accept or ())
     configured = (*allowed, conf.task_serializer, conf.result_serializer)

@@ -451,14 +451,21 @@ class Task(Subscriptable):
         from celery.app.trace import build_tracer
 
         tracer = build_tracer(self.name, self, eager=True, propagate=throw, app=app)
-        ended = tracer(task_id, args, kwargs, request)
+        from celery._bridge.steps.eager import run_eagerly  # loads the engine's context
+
+        trace = partial(tracer, task_id, args, kwargs, request)
+        finish = partial(self._eager_result, task_id, request["retries"])
+        return run_eagerly(self, task_id, request["retries"], trace, finish)
+
+    def _eager_result(self, task_id: str, retries: int, ended: Any) -> Any:
+        """The result of an eager run, or of its retry."""
         retval, traceback = ended.retval, None
         if isinstance(retval, ExceptionInfo):
             retval, traceback = retval.exception, retval.traceback
             if isinstance(retval, ExceptionWithTraceback):
                 retval = retval.exc
         if isinstance(retval, Retry) and retval.sig is not None:
-            return retval.sig.apply(retries=request["retries"] + 1)
+            return retval.sig.apply(retries=retries + 1)
         state = states.SUCCESS if ended.info is None else ended.info.state
         from celery.result import EagerResult
 

@@ -9,7 +9,7 @@ Around the body, in this order: ``task_prerun``, ``before_start``; the body; the
 * success: ``on_success``, ``task_success``, the log line, ``after_return``;
 * failure: ``on_failure``, ``task_failure``, the log line, error callbacks, ``after_return``;
 * retry: ``on_retry``, ``task_retry``, the log line;
-* `Ignore` and `Reject`: the log line;
+* `Ignore`, `Reject` and a suspension: the log line;
 
 and ``task_postrun`` last. The tracer's result becomes one settlement in the engine
 (`celery._bridge.execution.run_job`). A result backend other than the engine's store is written
@@ -70,6 +70,7 @@ from celery._bridge.execution.outcomes import (
     send_failure,
     stores_errors,
 )
+from celery._bridge.steps.suspension import SUSPENDED, JobSuspended, check_steps
 from celery._state import _task_stack, get_current_app
 from celery.app.task import Context
 from celery.app.task import Task as BaseTask
@@ -104,6 +105,7 @@ HOOK_FAILED = {
     "after_return": "Task %(name)s[%(id)s] after_return handler raised: %(exc)s",
 }
 LOG_RETRY = "Task %(name)s[%(id)s] retry: %(exc)s"
+LOG_SUSPENDED = "Task %(name)s[%(id)s] suspended"
 
 IGNORE_STATES = frozenset({IGNORED, RETRY, REJECTED})
 """States in which the task has not returned: ``after_return`` is not called."""
@@ -391,7 +393,7 @@ class _Tracer:
                 context, uuid, args, kwargs
             )
             state, retval = (outcome.state, outcome.retval) if outcome else (SUCCESS, returned)
-            if self.has_after_return and state not in self.ignored:
+            if self.has_after_return and state not in self.ignored and state != SUSPENDED:
                 self._call_hook_safely(
                     context, "after_return", state, retval, uuid, args, kwargs, None
                 )
@@ -432,9 +434,14 @@ class _Tracer:
             # A custom __call__ that delegates to Task.__call__ continues this run.
             context._protected = not self.has_call
             body = task if self.has_call else task.run
-            retval = body(*args, **kwargs)
-            if type(retval) is CoroutineType:
-                retval = yield retval
+            try:
+                retval = body(*args, **kwargs)
+                if type(retval) is CoroutineType:
+                    retval = yield retval
+            except BaseException as exc:
+                check_steps(exc)
+                raise
+            check_steps()
             runtime = self.monotonic() - started
             check = context.get("_check_result")
             encoded = None if check is None else check(retval)
@@ -443,6 +450,9 @@ class _Tracer:
                 self._record_success(context, uuid, retval, encoded)
             elif context.get("_children"):
                 _keep_children(task, context)
+        except JobSuspended as exc:
+            info(LOG_SUSPENDED, {"id": uuid, "name": get_task_name(context, self.name)})
+            return self._cleared(exc, self.outcome_type(SUSPENDED, exc), exc)
         except Reject as exc:
             leave_successors(context)
             outcome = self.outcome_type(REJECTED, exc)

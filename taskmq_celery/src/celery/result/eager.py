@@ -92,6 +92,19 @@ class EagerResult(AsyncResult):
     def forget(self) -> None:
         """Do nothing: the result is not stored."""
 
+    def signal(
+        self,
+        name: str,
+        value: object = None,
+        *,
+        key: str | None = None,
+        connection: object | None = None,
+    ) -> None:
+        """Raises `taskmq.JobFinished`."""
+        from celery._bridge.steps.sending import finished_error  # most programs send none
+
+        raise finished_error(self.id, name)
+
     def revoke(self, *args: Any, **kwargs: Any) -> None:
         """Make the state ``REVOKED``."""
         self._state = states.REVOKED

@@ -408,6 +408,32 @@ class AsyncResult(Relatives, Subscriptable):
             timeout=timeout,
         )
 
+    def signal(
+        self,
+        name: str,
+        value: object = None,
+        *,
+        key: str | None = None,
+        connection: object | None = None,
+    ) -> None:
+        """Send a signal to the task's ``wait_for``. See `taskmq.Result.signal`."""
+        from celery._bridge.steps.sending import signal_task  # most programs send none
+
+        signal_task(self.app, self.id, name, value, key, connection)
+
+    async def asignal(
+        self,
+        name: str,
+        value: object = None,
+        *,
+        key: str | None = None,
+        connection: object | None = None,
+    ) -> None:
+        """`signal` for coroutines."""
+        from celery._bridge.steps.sending import submit_in_thread
+
+        await submit_in_thread(self.signal, name, value, key=key, connection=connection)
+
     def revoke_by_stamped_headers(
         self,
         headers: Any,

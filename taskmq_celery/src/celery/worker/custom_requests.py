@@ -14,6 +14,7 @@ from typing import Any
 
 from billiard.einfo import ExceptionWithTraceback
 
+from celery._bridge.steps.suspension import SUSPENDED
 from celery.exceptions import Retry
 from celery.utils.serialization import get_pickleable_exception
 from taskmq_celery.execution.received_job import ReceivedJob
@@ -35,6 +36,9 @@ def report_accepted(task: Any, job: ReceivedJob, hostname: str) -> None:
 
 def report_outcome(task: Any, job: ReceivedJob, hostname: str, answer: Any) -> None:
     """Report the tracer's result. The hooks cannot change how the job ends."""
+    if answer.info is not None and answer.info.state == SUSPENDED:
+        _call_in_worker(task, job, hostname, SUSPENDED)
+        return
     if answer.info is None and answer.runtime is not None:
         end = 0, answer.retstr, answer.runtime
     else:
@@ -51,13 +55,14 @@ def _call_in_worker(task: Any, job: ReceivedJob, hostname: str, hook: str, *args
 
 
 def call_hook(task: Any, job: ReceivedJob, hostname: str, hook: str, *args: object) -> None:
-    """In the worker: call ``on_accepted`` or ``on_success``, and log its errors."""
+    """In the worker: call ``on_accepted`` or ``on_success``, and log its errors. After a
+    suspension, only forget the request."""
     try:
         request = take_request(task, job, hostname)
         if hook == "on_accepted":
             _running[job.delivery.job_id] = request
             request.on_accepted(*args)
-        else:
+        elif hook != SUSPENDED:
             request.on_success(*args)
     except Exception:
         logger.exception("Request.%s failed for task %s[%s]", hook, job.name, job.id)

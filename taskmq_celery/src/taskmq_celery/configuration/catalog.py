@@ -295,6 +295,7 @@ WITHOUT_DEFAULT = frozenset(
         "taskmq_lifespan",
         "taskmq_metrics",
         "taskmq_recent_successes",
+        "taskmq_restart_after_steps",
         "taskmq_stepwise",
         "taskmq_wire",
     }

@@ -21,6 +21,7 @@ __all__ = [
     "is_native",
     "is_wanted",
     "native_config",
+    "restarts_after_steps",
     "result_ttl",
     "slots",
 ]
@@ -90,6 +91,7 @@ def native_config(conf: Any) -> Config:
         max_message_bytes=MAX_MESSAGE_BYTES,
         max_result_bytes=MAX_RESULT_BYTES,
         **_job_log_settings(conf),
+        restart_after_steps=restarts_after_steps(conf),
         timezone=_zone_name(conf.timezone),
     )
 
@@ -114,6 +116,13 @@ def _job_log_settings(conf: Any) -> dict[str, Any]:
         return {}
     parsed = Config.from_env(variables)
     return {"job_logs": parsed.job_logs, "job_log_bytes": parsed.job_log_bytes}
+
+
+def restarts_after_steps(conf: Any) -> bool:
+    """``taskmq_restart_after_steps``, which the environment overrides. Raises `ConfigError`."""
+    name = "TASKMQ_RESTART_AFTER_STEPS"
+    value = variable_value(os.environ, name) or conf.get(name.lower())
+    return value is not None and Config.from_env({name: str(value)}).restart_after_steps
 
 
 def _transport_url(conf: Any) -> str:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from typing import TypeVar
 
@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportError
+from taskmq.model.documents import JOB_KIND_PREFIX, Document
 from taskmq.model.merging import added_stats, combined, remainder
 from taskmq.model.scans import JobScan, ScanPage
 from taskmq.records import (
@@ -33,6 +34,8 @@ from taskmq.transport import (
     Settled,
     Settlement,
     Transport,
+    checkpoints_of,
+    known_capabilities,
     prefetched,
     reopen_specs,
 )
@@ -106,7 +109,7 @@ class _Secondary:
 class MergedTransport(ForwardingTransport):
     """Reserves from ``primary`` and ``others`` in turn, and finds jobs in any of them.
 
-    New jobs, documents, pauses and named leases belong to the primary. Only its errors are
+    New jobs, shared documents, pauses and named leases belong to the primary. Only its errors are
     raised: an unavailable secondary is logged and skipped.
     """
 
@@ -180,7 +183,35 @@ class MergedTransport(ForwardingTransport):
         return self._statuses(deliveries, lambda transport, own: transport.extend(own, lease))
 
     def check(self, deliveries: Sequence[Delivery]) -> list[LeaseStatus]:
-        return self._statuses(deliveries, lambda transport, own: transport.check(own))
+        statuses = self._statuses(deliveries, lambda transport, own: transport.check(own))
+        return [
+            self._check_elsewhere(delivery) if status is LeaseStatus.LOST else status
+            for delivery, status in zip(deliveries, statuses, strict=True)
+        ]
+
+    def _check_elsewhere(self, delivery: Delivery) -> LeaseStatus:
+        """A child process does not know which store its delivery came from."""
+        stores = [] if _key(delivery) in self._owners else self._step_stores()
+        return _first_held(each.check([delivery])[0] for each in stores if each is not self.inner)
+
+    def _step_stores(self) -> list[Transport]:
+        """The stores that may have a job's steps. Their errors are raised, since a skipped store
+        would make a job repeat its steps."""
+        stores = (self.inner, *(other.transport for other in self._others))
+        return [store for store in stores if known_capabilities(store).steps]
+
+    def checkpoint(self, delivery: Delivery, changes: Mapping[str, bytes | None]) -> LeaseStatus:
+        stores = map(checkpoints_of, self._step_stores())
+        return _first_held(store.checkpoint(delivery, changes) for store in stores)
+
+    def wake(self, job_id: str, added: Mapping[str, bytes], *, any_delay: bool = False) -> bool:
+        stores = map(checkpoints_of, self._step_stores())
+        return any(store.wake(job_id, added, any_delay=any_delay) for store in stores)
+
+    def documents(self, kind: str, names: Sequence[str] | None = None) -> list[Document]:
+        if not kind.startswith(JOB_KIND_PREFIX):
+            return self.inner.documents(kind, names)
+        return next(filter(None, (each.documents(kind, names) for each in self._step_stores())), [])
 
     def _statuses(
         self,
@@ -345,6 +376,10 @@ class _MergedListener:
             for listener in self._open:
                 listener.wake()
         self._primary.close()
+
+
+def _first_held(statuses: Iterable[LeaseStatus]) -> LeaseStatus:
+    return next((each for each in statuses if each is not LeaseStatus.LOST), LeaseStatus.LOST)
 
 
 def _key(delivery: Delivery) -> tuple[str, int, float]:

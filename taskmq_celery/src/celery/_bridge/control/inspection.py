@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from celery._bridge.engine import translated
 from taskmq import App, JobState
+from taskmq.admin.diagnosis import is_indefinite
 from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError
 from taskmq.records import JobFilter, JobRecord
@@ -117,7 +118,10 @@ class Inspection:
         return self._worker.children() or (os.getpid(),)
 
     def _waiting(self, record: JobRecord) -> ReceivedJob | None:
-        if record.state not in DELAYED or record.visible_at <= self._engine.clock.now():
+        now = self._engine.clock.now()
+        if record.state not in DELAYED or record.visible_at <= now:
+            return None
+        if is_indefinite(record.visible_at, now):  # it waits for a signal or for children
             return None
         return self._received(delivery_of(record), eta=record.visible_at)
 

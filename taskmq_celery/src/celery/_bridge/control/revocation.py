@@ -15,10 +15,14 @@ from celery._bridge.engine import engine_for, translated
 from celery._bridge.execution.dropped_tasks import job_of, report_dropped
 from celery._bridge.results import custom_states
 from celery._bridge.results.records import records_of
+from celery._bridge.steps.signals import continuing_jobs
 from taskmq import JobState
+from taskmq.admin.revoked_jobs import release_revoked
 from taskmq.envelope import load
-from taskmq.errors import MessageError
+from taskmq.errors import MessageError, TransportError
+from taskmq.model import step_records
 from taskmq.records import JobFilter, JobRecord
+from taskmq.transport import known_capabilities
 from taskmq_celery.graph.pauses import through_pauses
 from taskmq_celery.message import stamp_values, stamps_of
 from taskmq_celery.wire.job_pages import MAX_REVOKED, UNFINISHED, pages
@@ -30,6 +34,7 @@ __all__ = [
     "claim_unannounced",
     "requested_signal",
     "revoke",
+    "revoke_children",
     "revoke_stamped",
     "revoked_ids",
 ]
@@ -49,10 +54,35 @@ def revoke(
         store = engine_for(app).transport
         done = through_pauses(app.conf, lambda: store.revoke(job_ids, terminate=terminate))
     ended = _ended_records(app, list(compress(job_ids, done)))
+    _report(app, ended, terminate=terminate)
+    if known_capabilities(store).steps:
+        with suppress(OperationalError):
+            if continuing := continuing_jobs(app, job_ids):
+                revoke(app, continuing, terminate=terminate, signum=signum)
+
+
+def _report(app: Celery, ended: list[JobRecord], *, terminate: bool) -> None:
     report_dropped(app, [record.id for record in ended])
     for record in ended:
         if job_of(app, record):
             custom_states.write(app, UNANNOUNCED, record.id, "")
+    revoke_children(app, [record.id for record in ended if record.deliveries], terminate=terminate)
+
+
+def revoke_children(app: Celery, job_ids: list[str], *, terminate: bool = False) -> None:
+    """Revoke and report the tasks that these revoked jobs wait for. A built-in job revokes them
+    too, also after an outage, but does not write the result backend."""
+    store = engine_for(app).transport
+    with suppress(OperationalError, TransportError):
+        for job_id in job_ids if known_capabilities(store).steps else ():
+            for child in step_records.read(store, job_id).awaited_children():
+                workflow = list(pages(store, JobFilter(workflow=child)))
+                unfinished = [each.id for each in workflow if each.state in UNFINISHED]
+                if unfinished:  # the last first, or it would be skipped
+                    store.revoke(unfinished[::-1], terminate=terminate, by=f"job {job_id}")
+                ended = _ended_records(app, [each.id for each in workflow])
+                _report(app, ended, terminate=terminate)
+            release_revoked(store, [job_id], terminate=terminate)
 
 
 def _ended_records(app: Celery, job_ids: list[str]) -> list[JobRecord]:

@@ -16,7 +16,8 @@ from celery._bridge.engine import OWN_TASKS, engine_for
 from taskmq import ConfigError, JobState, TaskmqError, Transport
 from taskmq.envelope import load
 from taskmq.errors import MessageError
-from taskmq.records import JobFilter, WorkerRecord
+from taskmq.model import step_records
+from taskmq.records import JobFilter, JobRecord, WorkerRecord
 from taskmq.worker.process_liveness import has_ended, mark_of_this_process
 from taskmq_celery.codec import PREFIX
 from taskmq_celery.execution.received_job import ReceivedJob
@@ -112,19 +113,34 @@ def _is_gone(worker: WorkerRecord) -> bool:
     return worker.is_stale(time.time())
 
 
+def _jobs_with_steps(store: Transport, records: list[JobRecord]) -> dict[str, str]:
+    """Why Celery cannot continue a job, for those with steps and for their awaited children."""
+    reasons = {}
+    for record in records if store.capabilities.steps else ():
+        known = step_records.read(store, record.id)
+        if known.steps or known.signals:
+            reasons[record.id] = "uses steps, which only a taskmq worker can continue"
+        for child in known.awaited_children():
+            reasons.setdefault(child, f"is awaited by {record.id}, and needs a taskmq worker")
+    return reasons
+
+
 def _return_jobs(app: Celery, store: Transport, producer: Any, report: Report) -> None:
     """Without a producer, only fill in the report."""
     records = list(pages(store, JobFilter(states=UNFINISHED)))
     waiting = {each.workflow or each.id for each in records if each.state is JobState.WAITING}
     at_most_once = at_most_once_tasks(app)
     report.dead_letters += sum(each.dead for each in store.stats())
+    with_steps = _jobs_with_steps(store, records)
     for record in records:
         try:
             envelope = load(record.envelope)
             if not envelope.codec.startswith((PREFIX, "inbound")):
                 continue  # a job of a native app on the same store
             workflow = record.workflow or record.id
-            if workflow in waiting or envelope.after or record.task in OWN_TASKS:
+            if reason := with_steps.get(record.id):
+                report.left[record.id] = f"{record.task} {reason}"
+            elif workflow in waiting or envelope.after or record.task in OWN_TASKS:
                 report.workflows[workflow][record.task] += 1
             elif producer is None:
                 report.returned[record.queue] += 1

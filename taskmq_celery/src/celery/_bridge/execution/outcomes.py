@@ -16,11 +16,12 @@ from kombu.exceptions import EncodeError
 from celery import signals
 from celery._bridge.publishing.hooks import publish_hook
 from celery._bridge.publishing.stepwise import capture_step, in_steps, is_step
+from celery._bridge.steps.suspension import has_steps
 from celery.exceptions import Reject
 from celery.utils.log import get_logger
 from taskmq_celery.execution.request_state import ADDITIONS, EXITS, FROM_MESSAGE
 from taskmq_celery.execution.shutdown_deadline import call_bounded
-from taskmq_celery.wire.mode import broker_kind
+from taskmq_celery.wire.mode import broker_kind, wire_of
 
 from .context import Context
 from .outages import requeue_on_outage
@@ -81,14 +82,21 @@ def stores_errors(task: Any, request: Any, *, eager: bool = False) -> bool:
 
 
 def publish_retry(task: Any, request: Any, retry: Any) -> None:
-    """If a publish hook applies to the task, publish its retry now, in the task's context."""
+    """If a publish hook applies to the task, publish its retry now, in the task's context. The
+    retry of a job with steps is never a new message, which would start without them."""
     additions = vars(request).get(ADDITIONS)
     if additions is not None and additions.is_in_workflow:
         return
-    if not publish_hook(task.app, [{"task": task.name}]):
-        return
-    if additions is not None or is_step(request):
+    app = task.app
+    is_hooked = bool(publish_hook(app, [{"task": task.name}]))
+    is_job = is_hooked and (additions is not None or is_step(request))
+    is_message = additions is None and (
+        is_hooked or retry.sig.retry_changes or wire_of(app).canvases
+    )
+    if is_job or (is_message and has_steps(app.conf)):
         retry.next_attempt = capture_step(request.id, retry.sig.apply_async)
+        return
+    if not is_hooked:
         return
     # Once the message is out, a write of RETRY could replace the next attempt's outcome.
     store = stores_errors(task, request)

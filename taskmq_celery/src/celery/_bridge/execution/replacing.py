@@ -27,7 +27,14 @@ from .outcomes import continue_canvas, is_from_message
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ("Replaced", "add_member", "member_graph", "replacement", "start_replacement")
+__all__ = (
+    "Replaced",
+    "add_member",
+    "member_graph",
+    "replacement",
+    "start_replacement",
+    "with_single_result",
+)
 
 
 class Replaced(Ignore):
@@ -48,7 +55,7 @@ def replacement(task: Any, sig: Any) -> Any:
     sig = maybe_signature(sig, app=app)
     if _is_empty_chain(sig):
         raise ImproperlyConfigured("Cannot replace with an empty chain")
-    sig = _with_single_result(app, sig)
+    sig = with_single_result(app, sig)
     take_over_successors(app, request)
     for callback in maybe_list(request.callbacks) or ():
         sig.link(callback)
@@ -108,7 +115,7 @@ def add_member(task: Any, sig: Any, *, lazy: bool) -> Any:
     if not request.chord:
         raise ValueError("Current task is not member of any chord")
     if is_from_message(request):
-        return _add_message(task, _with_single_result(app, sig), lazy=lazy)
+        return _add_message(task, with_single_result(app, sig), lazy=lazy)
     sig.set(group_id=request.group, chord=request.chord, root_id=request.root_id)
     result = sig.freeze()
     additions = vars(request).get(ADDITIONS)
@@ -119,7 +126,7 @@ def add_member(task: Any, sig: Any, *, lazy: bool) -> Any:
 
     def join(args: Any = (), kwargs: Any = None, **options: Any) -> Any:
         given = sig.clone(args, kwargs, **options)
-        additions.add(Member(dumps(_with_single_result(app, given)), place))
+        additions.add(Member(dumps(with_single_result(app, given)), place))
         return result
 
     if not lazy:
@@ -151,7 +158,7 @@ def _is_empty_chain(sig: Any) -> bool:
     return isinstance(sig, _chain) and all(map(_is_empty_chain, sig.tasks))
 
 
-def _with_single_result(app: Celery, sig: Any) -> Any:
+def with_single_result(app: Celery, sig: Any) -> Any:
     """Make a canvas produce a single result; for a group, that is the list of its results."""
     return sig | app.tasks["celery.accumulate"].s(index=0) if _ends_as_group(sig) else sig
 

@@ -12,6 +12,7 @@ and converts the outcome to the engine's terms:
 | `Retry` | `RetryJob`, with the envelope of the next attempt; or a new Celery message |
 | `Reject(requeue=True)` | `RetryJob`, with an envelope that says so |
 | `Reject` | `RejectJob` |
+| a wait for a step | `JobSuspended` |
 | failure, or an error in what surrounds the body | the original exception |
 """
 
@@ -25,15 +26,16 @@ from typing import TYPE_CHECKING, Any
 
 from billiard.einfo import ExceptionWithTraceback
 from billiard.exceptions import SoftTimeLimitExceeded
-from kombu.exceptions import EncodeError
+from kombu.exceptions import EncodeError, OperationalError
 
 from celery._bridge.engine import job_named
 from celery._bridge.execution.callbacks import call_errbacks_of
 from celery._bridge.execution.coroutines import Steps, current_run, raisable
 from celery._bridge.execution.replacing import member_graph
 from celery._bridge.publishing.route import as_messages
-from celery._bridge.publishing.stored_messages import next_attempt
+from celery._bridge.publishing.stored_messages import next_attempt, store_received
 from celery._bridge.results.meta import upstream_error
+from celery._bridge.steps.suspension import SUSPENDED, is_broker_message
 from celery.exceptions import Reject
 from taskmq import TaskContext, errors
 from taskmq.call import Call, Extension, Options, Replacement
@@ -163,6 +165,8 @@ def job_steps(
         report_outcome(*custom_request, traced)
     additions.is_over = True
     outcome = traced.info
+    if outcome is not None and outcome.state == SUSPENDED:
+        return _suspend(celery_task.app, ctx, outcome.retval)
     if outcome is not None and outcome.state == "RETRY":
         return _retry(ctx, celery_task, outcome.retval)
     if request[PENDING_RETRY]:  # retry(throw=False), or the body caught the exception
@@ -183,6 +187,19 @@ def job_steps(
             return Replacement((), NO_JOB_ID)
         return _replacement(ctx, celery_task, graph)
     raise raisable(outcome.retval)
+
+
+def _suspend(app: Celery, ctx: TaskContext, suspension: BaseException) -> Replacement:
+    """Raise the suspension. A broker's message is acknowledged instead, once it is a job."""
+    if not is_broker_message(app.conf, ctx.envelope):
+        raise suspension
+    ctx.journal = None  # or the executor would suspend the message
+    try:
+        store_received(app, ctx.envelope)
+    except OperationalError as error:
+        logger.error("Cannot store task %s for its steps; it will run again: %r", ctx.id, error)
+        raise errors.ReleaseJob("it was not stored", delay=REPUBLISH_DELAY) from error
+    return Replacement((), NO_JOB_ID)
 
 
 def _result_slot(ctx: TaskContext, *, is_observed: bool) -> ResultSlot | None:

@@ -168,6 +168,14 @@ class EngineApp(App):
             return Result(self, job_id)
         return CeleryResult(self, self.celery_app.AsyncResult(job_id))
 
+    def add_signal(self, job_id: str, document: str, data: bytes) -> bool:
+        return engine_for(self.celery_app).add_signal(job_id, document, data)
+
+    def for_store(self, calls: Sequence[Call[R]]) -> list[Call[R]]:
+        """Route calls and pass them through the middleware, for a caller that stores them."""
+        routed = self.before_submit([self._routed(call) for call in calls])
+        return [self._for_store(call) for call in routed]
+
     def _publish(self, call: Call[R]) -> Result[R]:
         app = self.celery_app
         counterpart = counterpart_of(app, call.task)

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from taskmq import App, Envelope, TaskContext
+from taskmq.context import active_context
 from taskmq.envelope import VERSION
+from taskmq.errors import StepError
 from taskmq.transport import Delivery
+
+if TYPE_CHECKING:
+    from taskmq.steps.journal import Journal
 
 __all__ = ["CeleryContext"]
 
@@ -14,12 +19,12 @@ __all__ = ["CeleryContext"]
 class CeleryContext(TaskContext):
     """Built from ``task.request``. ``job`` is the worker's own context, if a worker runs this."""
 
-    __slots__ = ("_job", "celery_request", "celery_task")
+    __slots__ = ("_job", "_owner", "celery_request", "celery_task")
 
     def __init__(self, app: App, celery_task: Any, job: TaskContext | None) -> None:
         self.celery_task = celery_task
         self.celery_request = request = celery_task.request
-        self._job = None
+        self._job, self._owner = None, job or active_context.get()
         queue = job.queue if job else (request.delivery_info or {}).get("routing_key") or ""
         envelope = Envelope(
             v=VERSION,
@@ -63,6 +68,24 @@ class CeleryContext(TaskContext):
     def lease_lost(self, value: bool) -> None:
         if self._job is not None:
             self._job.lease_lost = value
+
+    @property
+    def journal(self) -> Journal | None:
+        return None if self._owner is None else self._owner.journal
+
+    @journal.setter
+    def journal(self, value: Journal | None) -> None:
+        """The steps belong to the job or the eager call around this run."""
+
+    @property
+    def _steps(self) -> Journal:
+        if self._owner is None:
+            raise StepError(f"{self.task} is not running, so it has no steps")
+        return self._owner._steps
+
+    @property
+    def is_stopping(self) -> bool:
+        return self._job is not None and self._job.is_stopping
 
     @property
     def arguments(self) -> tuple[list[Any], dict[str, Any]]:

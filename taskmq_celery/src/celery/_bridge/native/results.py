@@ -73,6 +73,16 @@ class CeleryResult(Result[Any]):
         self.async_result.revoke(terminate=terminate)
         return True
 
+    def signal(
+        self,
+        name: str,
+        value: object = None,
+        *,
+        key: str | None = None,
+        connection: object | None = None,
+    ) -> None:
+        self.async_result.signal(name, value, key=key, connection=connection)
+
     def forget(self) -> bool:
         self.async_result.forget()
         return True

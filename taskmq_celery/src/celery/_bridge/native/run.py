@@ -10,6 +10,7 @@ from typing import Any
 
 from celery import exceptions
 from celery._bridge.execution.coroutines import run_body
+from celery._bridge.steps.suspension import checking_steps
 from taskmq import ConfigError, JobState, Task
 from taskmq.call import Extension, Replacement
 from taskmq.context import active_context
@@ -72,7 +73,8 @@ class NativeRun:
         token = active_context.set(context)
         try:
             task.before_start(context)
-            result = self._call(context, *decode_arguments(task, args, kwargs))
+            with checking_steps():
+                result = self._call(context, *decode_arguments(task, args, kwargs))
         except exceptions.TaskPredicate:
             raise  # Celery's own Retry, Ignore or Reject, from code that is not converted.
         except RejectJob as signal:

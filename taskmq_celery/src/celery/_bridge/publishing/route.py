@@ -13,7 +13,7 @@ from taskmq_celery.wire.mode import is_signed, wire_of
 
 from .hooks import publish_hook
 from .message_builder import INDEPENDENT
-from .stepwise import in_steps
+from .stepwise import in_steps, is_captured
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -68,6 +68,8 @@ def route_of(app: Celery, name: str, options: Mapping[str, Any]) -> Route:
 
 def _usual_route(app: Celery, name: str, options: Mapping[str, Any]) -> Route:
     wire = wire_of(app)
+    if is_captured(options.get("task_id")):
+        return Route(Form.STEP, AFTER_STEP)
     if wire.canvases:
         return Route(Form.MESSAGE, wire.reason)
     if in_steps():

@@ -28,7 +28,15 @@ from .sent_events import send_events
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ("as_steps", "capture_step", "in_steps", "is_step", "may_repeat", "send_step")
+__all__ = (
+    "as_steps",
+    "capture_step",
+    "in_steps",
+    "is_captured",
+    "is_step",
+    "may_repeat",
+    "send_step",
+)
 
 STEP = "taskmq_step"
 """The message property that marks a step."""
@@ -73,6 +81,11 @@ def capture_step(task_id: str, publish: Callable[[], Any]) -> tuple[BrokerMessag
     finally:
         _captured.reset(token)
     return found.get(task_id)
+
+
+def is_captured(task_id: object) -> bool:
+    """Whether `capture_step` waits for the message of this task."""
+    return task_id in (_captured.get() or ())
 
 
 def send_step(app: Celery, name: str, message: Any, routing: Mapping[str, Any]) -> None:

@@ -10,18 +10,29 @@ from msgspec.structs import replace
 from celery._bridge.engine import engine_for, job_named, translated
 from taskmq import Call, TaskContext
 from taskmq.client.job_limits import limits_of_call
-from taskmq.envelope import Envelope, Sealed
+from taskmq.envelope import Envelope, Sealed, load
+from taskmq.records import JobFilter
 from taskmq.states import TERMINAL
 from taskmq_celery.configuration.task_options import has_options
+from taskmq_celery.execution.request_fields import message_parts
 from taskmq_celery.graph.pauses import through_pauses
-from taskmq_celery.message import BODY, REVOKED_HEADER, job_priority
+from taskmq_celery.message import (
+    BODY,
+    ID,
+    MESSAGE,
+    REVOKED_HEADER,
+    STORED,
+    job_priority,
+    task_id_of,
+)
+from taskmq_celery.wire.job_pages import UNFINISHED
 from taskmq_celery.wire.messages import BrokerMessage, MessageReader, decode_body
 from taskmq_celery.wire.priorities import engine_priority
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ["next_attempt", "store_message"]
+__all__ = ["next_attempt", "store_message", "store_received"]
 
 MIN_STEP_TTL = 3600.0
 """The minimum seconds that a finished step is kept, so that a redelivered predecessor can find
@@ -51,6 +62,32 @@ def store_message(app: Celery, message: BrokerMessage, queue: str, *, once: bool
         store.enqueue([job])
 
 
+def store_received(app: Celery, envelope: Envelope) -> None:
+    """Store a broker's message that has started, so that it runs again as a job. A redelivery finds
+    that job. Raises `kombu.exceptions.OperationalError`."""
+    headers, properties, *_ = message_parts(envelope)
+    envelope = replace(envelope, eta=None, expires_at=None)
+    with translated():
+        store, job = engine_for(app).transport, _sealed(app, envelope, properties.get("priority"))
+        if store.enqueue([job])[0].created:
+            return
+        found = store.find(JobFilter(ids=(envelope.id,), states=UNFINISHED))
+        others = [each for each in (load(record.envelope) for record in found) if _is_job(each)]
+        if any(MESSAGE in each.headers and message_parts(each)[0] == headers for each in others):
+            return
+        if others:
+            renamed = {**envelope.headers, ID: task_id_of(envelope)}
+            envelope = replace(envelope, id=uuid(), headers=renamed)
+        elif not store.forget([envelope.id]):
+            store.bury([envelope.id])
+        store.enqueue([_sealed(app, envelope, properties.get("priority"))])
+
+
+def _is_job(envelope: Envelope) -> bool:
+    """A worker also finds the messages that it holds."""
+    return STORED in envelope.headers or MESSAGE not in envelope.headers
+
+
 def next_attempt(app: Celery, ctx: TaskContext, message: BrokerMessage, queue: str) -> Sealed:
     """A retry's message as the new envelope of the running job."""
     retries = message.headers["retries"] - ctx.attempt  # a request adds the store's count to this
@@ -69,10 +106,18 @@ def _job(
     envelope = MessageReader(app, trusted=True).read(message, queue, job_id).envelope
     envelope = replace(
         envelope,
-        priority=job_priority(engine_priority(app, message.properties.get("priority"))) or 0,
         workflow=str(message.headers.get("root_id") or envelope.id),
-        result_ttl=max(envelope.result_ttl, MIN_STEP_TTL),
         headers={**envelope.headers, REVOKED_HEADER: True} if revoked else envelope.headers,
+    )
+    return _sealed(app, envelope, message.properties.get("priority"))
+
+
+def _sealed(app: Celery, envelope: Envelope, priority: object) -> Sealed:
+    envelope = replace(
+        envelope,
+        priority=job_priority(engine_priority(app, priority)) or 0,
+        result_ttl=max(envelope.result_ttl, MIN_STEP_TTL),
+        headers={**envelope.headers, STORED: True},
     )
     return engine_for(app).seal_envelope(_with_limits(app, envelope))
 

@@ -20,7 +20,7 @@ from taskmq.model.documents import Document, DocumentChange
 from taskmq.model.ids import new_id
 from taskmq.transport import Documents
 from taskmq_celery.configuration.engine_config import result_ttl
-from taskmq_celery.message import SAVED_GROUP
+from taskmq_celery.message import MAILBOX, SAVED_GROUP
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -31,6 +31,7 @@ __all__ = [
     "SAVED_GROUP",
     "change",
     "delete",
+    "payload_of",
     "read",
     "read_many",
     "remove",
@@ -40,7 +41,7 @@ __all__ = [
 ]
 
 CANVAS, PROGRESS = "celery.canvas", "celery.progress"
-LIFETIMES = {CANVAS: 30 * 86_400.0, PROGRESS: 60.0}
+LIFETIMES = {CANVAS: 30 * 86_400.0, MAILBOX: 30 * 86_400.0, PROGRESS: 60.0}
 """Seconds, for the kinds that do not follow ``result_expires``."""
 SWEEP_EVERY = 500
 """The number of writes in one process between two sweeps."""
@@ -61,6 +62,11 @@ _pack, _unpack = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(Store
 
 def _oldest(app: Celery, kind: str) -> float:
     return time.time() - (LIFETIMES.get(kind) or result_ttl(app.conf.result_expires))
+
+
+def payload_of(document: Document) -> bytes:
+    """The payload in a document that `write` has stored."""
+    return _unpack(document.data).payload
 
 
 def read(app: Celery, kind: str, name: str) -> str | bytes | None:

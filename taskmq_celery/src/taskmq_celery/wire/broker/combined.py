@@ -6,14 +6,14 @@ import sys
 from collections.abc import Sequence
 
 from taskmq.envelope import Sealed
-from taskmq.model.documents import JOB_LOG_KINDS, Document, DocumentChange
+from taskmq.model.documents import JOB_KIND_PREFIX, JOB_LOG_KINDS, Document, DocumentChange
 from taskmq.model.event_source import EventSource
 from taskmq.model.scans import JobScan, ScanPage, scan_of
 from taskmq.records import JobFilter
 from taskmq.states import JobState
 from taskmq.transport import Capabilities, Delivery, Enqueued, Listener, Transport
 from taskmq_celery.celery_app import CeleryApp
-from taskmq_celery.message import SAVED_GROUP
+from taskmq_celery.message import MAILBOX, SAVED_GROUP
 from taskmq_celery.wire.job_pages import UNFINISHED
 from taskmq_celery.wire.merged import MergedTransport
 from taskmq_celery.wire.mode import is_redis
@@ -103,7 +103,16 @@ class BrokerTransport(MergedTransport):
         return (stores[0] if stores else self.inner).listen(queues, jobs, kinds)
 
     def documents(self, kind: str, names: Sequence[str] | None = None) -> list[Document]:
+        if kind.startswith(JOB_KIND_PREFIX):
+            return super().documents(kind, names)
+        if kind == MAILBOX:
+            self._step_stores()  # opens the store, if it exists by now
         return self._document_store().documents(kind, names)
+
+    def _step_stores(self) -> list[Transport]:
+        if self.chosen:
+            return [self.chosen]
+        return [store for store in self.implicit if self._is_redis and store.probe(now=True)]
 
     def write(self, changes: Sequence[DocumentChange]) -> list[bool]:
         if self.implicit and any(map(self._needs_store, changes)):
@@ -116,7 +125,7 @@ class BrokerTransport(MergedTransport):
 
     def _needs_store(self, change: DocumentChange) -> bool:
         is_log = change.kind.startswith(JOB_LOG_KINDS)
-        return change.kind == SAVED_GROUP or (is_log and self._is_redis)
+        return change.kind in (SAVED_GROUP, MAILBOX) or (is_log and self._is_redis)
 
     def _document_store(self) -> Transport:
         return next(

@@ -5,7 +5,7 @@ from __future__ import annotations
 import threading
 import time
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
 from taskmq.clock import SystemClock
 from taskmq.envelope import Sealed
@@ -52,12 +52,13 @@ class OptionalStore(ForwardingTransport):
         self._has_failed = False
         self._lock = threading.Lock()
 
-    def probe(self) -> bool:
-        """Open the store if it exists. Returns whether it is open."""
-        if self.is_open or time.monotonic() < self._probe_at:
+    def probe(self, *, now: bool = False) -> bool:
+        """Open the store if it exists. Returns whether it is open. With ``now``, the interval is
+        ignored and an outage is raised."""
+        if self.is_open or (not now and time.monotonic() < self._probe_at):
             return self.is_open
         self._probe_at = time.monotonic() + self._interval
-        with suppress(TransportUnavailable):  # a broker outage is reported elsewhere
+        with nullcontext() if now else suppress(TransportUnavailable):  # it is reported elsewhere
             if self._exists():
                 self._try_to_open()
         return self.is_open
@@ -88,8 +89,7 @@ class OptionalStore(ForwardingTransport):
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
     ) -> Listener:
         if self.gate is not None and not self.is_open and self.gate.passes():
-            self._probe_at = 0.0
-            self.probe()
+            self.probe(now=True)
         if not (self.probe() if self.gate is None else self.is_open):
             raise TransportUnavailable(f"{self.name} does not exist")
         return super().listen(queues, jobs, kinds)

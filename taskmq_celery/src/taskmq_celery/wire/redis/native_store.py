@@ -9,7 +9,7 @@ from redis import ResponseError
 
 from taskmq import Transport
 from taskmq.clock import SystemClock
-from taskmq.errors import TransportError
+from taskmq.errors import TransportError, TransportUnavailable
 from taskmq.transports.redis import Options, transport
 from taskmq.transports.redis.server import Server
 from taskmq_celery.celery_app import CeleryApp
@@ -28,10 +28,14 @@ def open_store(app: CeleryApp) -> Transport:
 
 
 def store_exists(app: CeleryApp) -> bool:
-    """Whether a native job has been stored without Lua. False during an outage."""
-    with suppress(TransportError), closing(Server(_options(app))) as server:
-        return bool(server.ask("EXISTS", "meta"))
-    return False
+    """Whether a native job has been stored without Lua. Raises `TransportUnavailable`."""
+    try:
+        with closing(Server(_options(app))) as server:
+            return bool(server.ask("EXISTS", "meta"))
+    except TransportUnavailable:
+        raise
+    except TransportError:  # an ACL hides the key
+        return False
 
 
 def _options(app: CeleryApp) -> Options:

@@ -1,0 +1,150 @@
+"""The store of one eager call that uses steps; see `celery._bridge.steps.eager`."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from celery import states
+from celery._bridge.engine import CeleryJob, kombu_codecs
+from celery._bridge.native.counterpart import counterpart_of
+from celery._bridge.native.values import encode_arguments
+from celery.result import EagerResult
+from taskmq import App, Call, Config, Result, TaskContext
+from taskmq.call import Options
+from taskmq.clock import SystemClock
+from taskmq.envelope import load
+from taskmq.errors import JobSuspended, StepError
+from taskmq.execution.eager import LEASE, SkippingClock
+from taskmq.model import step_records
+from taskmq.model.deliveries import INDEFINITELY
+from taskmq.model.step_records import ChildOutcome
+from taskmq.records import Loss
+from taskmq.states import JobState
+from taskmq.steps.journal import Journal
+from taskmq.steps.methods import DELIVER_OUTCOME
+from taskmq.steps.signals import send_signal
+from taskmq.transport import Defer, Delivery, Reservation, checkpoints_of
+from taskmq_celery.codec import codec_name
+from taskmq_celery.configuration.engine_config import MAX_MESSAGE_BYTES, restarts_after_steps
+
+from .children import child_of, placeholder
+from .journal import CeleryJournal
+
+__all__ = ["EagerJob", "SuspendedResult"]
+
+QUEUE = "eager"
+
+
+class EagerJob(App):
+    """An app whose store has one job. Its children are applied in the calling thread."""
+
+    def __init__(self, task: Any, task_id: str) -> None:
+        self._celery_app, self._skipping = task.app, SkippingClock(SystemClock())
+        conf = task.app.conf
+        config = Config(
+            transport="memory://",
+            max_message_bytes=MAX_MESSAGE_BYTES,
+            restart_after_steps=restarts_after_steps(conf),
+        )
+        super().__init__(config, clock=self._skipping)
+        serializer = task.serializer or conf.task_serializer
+        for codec in kombu_codecs(conf, [*conf.accept_content, serializer]).values():
+            self.add_codec(codec)
+        options = Options(id=task_id, queue=QUEUE, codec=codec_name(serializer))
+        self.submit(Call(CeleryJob(task.app, task.name), with_=options))
+        (self.delivery,) = self._reserve()
+        self.envelope = load(self.delivery.envelope)
+        self._delay: float | None = None
+        self._errors: dict[str, BaseException] = {}
+
+    def _reserve(self) -> Sequence[Delivery]:
+        wanted = Reservation(queues={QUEUE: 1}, worker="eager", lease=LEASE, limit=1)
+        return self.transport.exchange((), wanted).deliveries
+
+    def end_run(self, journal: Journal) -> None:
+        """Save the cursors, and suspend the job if its run has ended with a wait."""
+        journal.close(JobSuspended())
+        if journal.suspension is not None:
+            self._delay = journal.suspension.delay
+            self.transport.settle([Defer(self.delivery, self._delay, suspends=True)])
+
+    def end_wait(self) -> bool:
+        """Skip to the end of a suspension. False if only a signal can end it."""
+        if self._delay is None:
+            return True
+        found = self._reserve()
+        if not found and self._delay < INDEFINITELY / 2:
+            self._skipping.skip_to(self.clock.now() + self._delay)
+            found = self._reserve()
+        if found:
+            self.delivery, self._delay = found[0], None
+        return bool(found)
+
+    def open_journal(self, context: TaskContext) -> Journal:
+        return CeleryJournal(context)
+
+    def child_call(self, given: object) -> Call[Any] | None:
+        return placeholder(self._celery_app, self, given)
+
+    def child_error(self, child_id: str, loss: Loss) -> BaseException | None:
+        return self._errors.get(child_id)
+
+    def submit_many(
+        self, calls: Sequence[Call[Any]], *, connection: object | None = None
+    ) -> list[Result[Any]]:
+        """Apply the children of ``run``, and deliver their outcomes."""
+        outcomes = [self._apply(str(c.id), child.work) for c in calls if (child := child_of(c))]
+        (courier,) = (call for call in calls if call.task.name == DELIVER_OUTCOME)
+        document = {step_records.outcome_name(str(courier.id)): step_records.encode(outcomes)}
+        checkpoints_of(self.transport).wake(self.envelope.id, document)
+        return []
+
+    def _apply(self, child_id: str, work: Any) -> ChildOutcome:
+        if isinstance(work, Call):
+            arguments = encode_arguments(work.task, work.args, dict(work.kwargs))
+            work = counterpart_of(self._celery_app, work.task).signature(*arguments)
+        try:
+            value = work.clone().apply().get(disable_sync_subtasks=False)
+        except Exception as error:  # `run` raises it
+            self._errors[child_id] = error
+            return ChildOutcome(loss=Loss(state=JobState.FAILED))
+        return ChildOutcome(self.codecs.encode(value, self.envelope.codec))
+
+
+class SuspendedResult(EagerResult):
+    """The result of an eager task that waits for a signal. `signal` continues it."""
+
+    def __init__(self, task_id: str, name: str, job: App, proceed: Callable[[], Any]) -> None:
+        super().__init__(task_id, None, states.PENDING, name=name)
+        self._job, self._proceed = job, proceed
+
+    def ready(self) -> bool:
+        return self._state != states.PENDING
+
+    def get(self, *args: Any, **kwargs: Any) -> Any:
+        if not self.ready():
+            raise StepError(
+                f"the eager task {self._name}[{self.id}] waits for a signal: call signal() on its "
+                "result first, or give wait_for a timeout"
+            )
+        return super().get(*args, **kwargs)
+
+    wait = get
+
+    def signal(
+        self,
+        name: str,
+        value: object = None,
+        *,
+        key: str | None = None,
+        connection: object | None = None,
+    ) -> None:
+        if self.ready():
+            super().signal(name, value)
+            return
+        send_signal(self._job, self.id, name, value, key=key)
+        latest = self._proceed()
+        self._result, self._state, self._traceback = latest.result, latest.state, latest.traceback
+        if isinstance(latest, SuspendedResult):
+            self._proceed = latest._proceed  # it may have been retried

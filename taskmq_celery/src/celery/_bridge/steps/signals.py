@@ -1,0 +1,120 @@
+"""Deliver signals to a task id.
+
+A task is not always the job of its id. It may still be a message in the broker, or have been
+continued by a job with another id. Its signals then wait in a mailbox, a shared document that the
+job empties when it first reads its steps. The sender writes the mailbox and then wakes the job; the
+job exists before it reads the mailbox. So at least one of them delivers the signal, and a job keeps
+a signal only once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
+
+import msgspec
+from kombu.exceptions import OperationalError
+
+from celery._bridge.engine import engine_for, translated
+from celery._bridge.publishing.hooks import app_hook, is_observed
+from celery._bridge.results import custom_states
+from taskmq.errors import TransportUnavailable
+from taskmq.records import JobRecord
+from taskmq.states import TERMINAL, JobState
+from taskmq.transport import checkpoints_of
+from taskmq_celery.configuration.engine_config import is_wanted
+from taskmq_celery.message import EDITED, MAILBOX, NO_JOB_ID
+from taskmq_celery.wire.mode import wire_of
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
+__all__ = ["add_signal", "collect_signals", "continuing_jobs", "has_finished"]
+
+QUEUED = (JobState.QUEUED, JobState.RETRYING, JobState.WAITING)
+
+
+class Mailbox(msgspec.Struct, array_like=True):
+    """The signals of a task by their document names, and its job if that has another id."""
+
+    signals: dict[str, bytes] = {}
+    job: str | None = None
+
+
+_encode, _decode = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(Mailbox).decode
+
+
+def add_signal(app: Celery, task_id: str, document: str, data: bytes) -> bool:
+    """See `taskmq.App.add_signal`. Raises `TransportError`."""
+    try:
+        return _add_signal(app, task_id, document, data)
+    except OperationalError as error:
+        raise TransportUnavailable(str(error)) from error
+
+
+def _add_signal(app: Celery, task_id: str, document: str, data: bytes) -> bool:
+    store = engine_for(app).transport
+    (record,) = store.get([task_id])
+    is_continued = bool(continuing_jobs(app, [task_id]))
+    if record is None:
+        if not (is_continued or wire_of(app).tasks or is_observed() or app_hook(app)):
+            return False  # every task is stored when it is sent
+    elif record.state in TERMINAL and not _may_be_published_again(record):
+        return False
+    # A worker writes the result before it settles the job.
+    if (record is None or record.state not in QUEUED) and has_finished(app, task_id):
+        return False
+    # A waiting job was replaced, or its predecessor may publish it again.
+    is_final = record is not None and record.state is not JobState.WAITING and not is_continued
+    if is_final and checkpoints_of(store).wake(task_id, {document: data}):
+        return True
+    mailbox = _update(app, task_id, lambda box: box.signals.setdefault(document, data))
+    checkpoints_of(store).wake(mailbox.job or task_id, {document: data})
+    return True
+
+
+def _may_be_published_again(record: JobRecord) -> bool:
+    return record.delegated_to == NO_JOB_ID or record.revoked_by == EDITED
+
+
+def has_finished(app: Celery, task_id: str) -> bool:
+    """Whether the result backend has a final state for the task."""
+    return is_wanted(app.conf.result_backend) and bool(app.AsyncResult(task_id).ready())
+
+
+def collect_signals(app: Celery, task_id: str, job_id: str) -> None:
+    """Move the signals in a task's mailbox to its running job. Raises `OperationalError`."""
+    alias = None if job_id == task_id else job_id
+    mailbox = _read(app, [task_id]).get(task_id, Mailbox())
+    if mailbox.job != alias:
+        mailbox = _update(app, task_id, lambda box: setattr(box, "job", alias))
+    if not mailbox.signals:
+        return
+    taken = mailbox.signals
+    with translated():
+        store = engine_for(app).transport
+        if not checkpoints_of(store).wake(job_id, taken):
+            return
+        _update(app, task_id, lambda box: [box.signals.pop(name, None) for name in taken])
+        found = store.documents(MAILBOX, [task_id])
+        if found and custom_states.payload_of(found[0]) == _encode(Mailbox()):
+            custom_states.remove(store, found)
+
+
+def continuing_jobs(app: Celery, task_ids: Sequence[str]) -> list[str]:
+    """The jobs that record steps for these tasks under other ids. Raises `OperationalError`."""
+    return [mailbox.job for mailbox in _read(app, task_ids).values() if mailbox.job]
+
+
+def _read(app: Celery, task_ids: Sequence[str]) -> dict[str, Mailbox]:
+    found = custom_states.read_many(app, MAILBOX, list(task_ids))
+    return {name: _decode(data) for name, data in found.items() if isinstance(data, bytes)}
+
+
+def _update(app: Celery, task_id: str, change: Callable[[Mailbox], object]) -> Mailbox:
+    def edit(old: bytes | None) -> bytes:
+        mailbox = Mailbox() if old is None else _decode(old)
+        change(mailbox)
+        return _encode(mailbox)
+
+    return _decode(custom_states.update(app, MAILBOX, task_id, edit))

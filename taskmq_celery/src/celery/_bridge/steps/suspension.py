@@ -1,0 +1,71 @@
+"""Tell Celery's tracer and retries about the steps of the running job."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from taskmq import TaskContext
+from taskmq.context import active_context
+from taskmq.envelope import Envelope
+from taskmq.errors import JobSuspended, RejectJob, StepError, TransportError
+from taskmq.model.documents import job_kind
+from taskmq.transport import known_capabilities
+from taskmq_celery.message import MESSAGE, STORED
+from taskmq_celery.wire.mode import broker_kind
+
+__all__ = [
+    "SUSPENDED",
+    "JobSuspended",
+    "check_steps",
+    "checking_steps",
+    "has_steps",
+    "is_broker_message",
+]
+
+SUSPENDED = "SUSPENDED"
+"""The state that ``task_postrun`` gets after a wait. It is never stored."""
+
+
+def check_steps(raised: BaseException | None = None) -> None:
+    """After a task's body: raise the suspension that it has caught, wrapped or replaced. A job
+    that is rejected for its steps fails with an ordinary exception."""
+    context = active_context.get()
+    if context is None or context.journal is None:
+        return
+    context.journal.check_not_suspended()
+    if isinstance(raised, RejectJob) and isinstance(raised.error, StepError):
+        raise raised.error from None
+
+
+@contextmanager
+def checking_steps() -> Iterator[None]:
+    """`check_steps` after a block."""
+    try:
+        yield
+    except BaseException as error:
+        check_steps(error)
+        raise
+    check_steps()
+
+
+def is_broker_message(conf: object, envelope: Envelope) -> bool:
+    """Whether a job is an unacknowledged message, which no store knows."""
+    headers = envelope.headers
+    return MESSAGE in headers and STORED not in headers and broker_kind(conf) == "kombu"
+
+
+def has_steps(conf: object, context: TaskContext | None = None) -> bool:
+    """Whether a job, by default the running one, may have recorded steps or received signals."""
+    context = context or active_context.get()
+    if context is not None and context.journal is not None:
+        # A message moves to the store with its suspension.
+        is_message = is_broker_message(conf, context.journal.context.envelope)
+        return not is_message or context.journal.suspension is not None
+    if context is None or is_broker_message(conf, context.envelope):
+        return False
+    store = context.app.transport
+    try:
+        return known_capabilities(store).steps and bool(store.documents(job_kind(context.id)))
+    except TransportError:
+        return True

@@ -1,0 +1,229 @@
+"""Steps in Celery tasks, with live workers."""
+
+import signal
+import time
+
+import pytest
+from tests.waiting import PATIENCE, wait_for
+
+import taskmq
+from celery import chord, signals
+from celery.exceptions import TaskRevokedError
+from taskmq.errors import JobFinished, UnknownJob
+from taskmq.records import JobFilter
+
+pytestmark = pytest.mark.integration
+
+
+def extended(*values):
+    return pytest.param(*values, marks=pytest.mark.extended)
+
+
+def observe(**_):
+    """A publish signal makes canvases advance step by step."""
+
+
+def a_suspension_reports_nothing(shop):
+    result = shop.tasks["fulfil"].apply_async((7,), link_error=shop.tasks["errback"].s())
+    shop.wait_until_waiting(result)
+    assert result.state == "PENDING"
+    result.signal("approval", 1)
+    assert result.get(PATIENCE) == 8
+    wait_for(lambda: shop.notes("task_postrun", result.id, "SUCCESS"))
+    assert [
+        words[0] for words in shop.notes() if words[0] != "task_postrun" and result.id in words
+    ] == ["task_success"]
+    assert shop.notes("task_postrun", result.id, "SUSPENDED")
+    assert len(shop.notes("charged", 7)) == 1
+    with pytest.raises(JobFinished):
+        result.signal("approval", 2)
+
+
+def a_caught_suspension_stands(shop):
+    for how in ("return", "replace"):
+        result = shop.tasks["swallow"].delay(how)
+        shop.wait_until_waiting(result)
+        shop.app.engine.result(result.id).signal("approval", how)
+        assert result.get(PATIENCE) == how
+        assert not shop.notes("task_retry", result.id)
+
+
+def canvases_wait(shop):
+    fulfil, total = shop.tasks["fulfil"], shop.tasks["total"]
+    chained = (fulfil.s(10) | fulfil.s()).delay()
+    joined = chord([fulfil.s(20), fulfil.s(30)])(total.s())
+    chained.signal("approval", 2)  # before its turn
+    for each in (chained.parent, *joined.parent.results):
+        shop.wait_until_waiting(each)
+        assert not joined.ready()
+        each.signal("approval", 1)
+    assert (chained.get(PATIENCE), joined.get(PATIENCE)) == (13, 52)
+
+
+def retries_keep_the_steps(shop):
+    assert shop.tasks["flaky"].delay(40).get(PATIENCE) == [3, "twice"]
+    assert len(shop.notes("charged", 40)) == 1
+
+
+def signals_follow_a_task_to_its_next_job(shop):
+    for how in ("retry", "replace"):
+        result = shop.tasks["late_waiter"].delay(how)
+        wait_for(lambda r=result: shop.notes("task_postrun", r.id, "SUSPENDED"))
+        result.signal("approval", how)
+        assert result.get(PATIENCE) == how
+
+
+def children_are_signatures(shop):
+    assert shop.tasks["parent"].delay().get(PATIENCE) == [2, 4, [6, 8], 8, "no stock", "no stock"]
+    assert not [words for words in shop.notes() if words[-1].startswith("taskmq.")]
+    assert len(shop.notes("sent", "refuse")) in (0, 2)
+
+
+def revoking_reaches_the_children(shop):
+    result, child = shop.tasks["patient_parent"].delay("kid"), shop.app.AsyncResult("kid")
+    shop.wait_until_waiting(result, "run")
+    shop.wait_until_waiting(child)
+    result.revoke()
+    for each in (result, child):
+        with pytest.raises(TaskRevokedError):
+            each.get(PATIENCE)
+        wait_for(lambda r=each: r.backend.get_state(r.id) == "REVOKED")
+
+
+def async_and_native_tasks(shop):
+    result = shop.tasks["fulfil_async"].delay(50)
+    native = shop.app.engine.tasks["native_fulfil"].submit(60)
+    for each in (result, native):
+        shop.wait_until_waiting(each)
+        each.signal("approval", 1)
+    assert (result.get(PATIENCE), native.get(PATIENCE)) == (102, 161)
+    assert len(shop.notes("charged", 50)) == len(shop.notes("charged", 60)) == 1
+
+
+@pytest.mark.parametrize(
+    ("broker", "pool", "hooked"),
+    [
+        ("redis", "prefork", ""),
+        ("redis_without_lua", "prefork", ""),
+        extended("sqlite", "asyncio", ""),
+        extended("postgres", "threads", ""),
+        extended("redis", "gevent", "worker"),
+        extended("redis+messages", "asyncio", ""),
+        extended("redis+prefix", "solo", ""),
+        extended("redis+pickle", "threads", ""),
+        extended("sqlite", "prefork", "both"),
+        extended("cluster", "prefork", ""),
+        extended("rabbitmq", "prefork", ""),
+        extended("rabbitmq+messages", "threads", ""),
+    ],
+)
+def test_tasks_suspend_and_resume(request, deploy, broker, pool, hooked):
+    shop = deploy(broker)
+    if hooked == "both":
+        signals.before_task_publish.connect(observe)
+        request.addfinalizer(lambda: signals.before_task_publish.disconnect(observe))
+    early = shop.tasks["fulfil"].delay(1)
+    early.signal("approval", 2, key="form")
+    early.signal("approval", 5, key="form")
+    worker = shop.start(pool, STEPS_HOOKED=hooked, C_FORCE_ROOT="1")
+    try:
+        assert early.get(PATIENCE) == 3
+        a_suspension_reports_nothing(shop)
+        a_caught_suspension_stands(shop)
+        canvases_wait(shop)
+        retries_keep_the_steps(shop)
+        signals_follow_a_task_to_its_next_job(shop)
+        children_are_signatures(shop)
+        revoking_reaches_the_children(shop)
+        async_and_native_tasks(shop)
+    except BaseException:
+        print(*worker.lines[-25:], sep="\n")
+        raise
+    assert worker.stop() == 0
+    assert not shop.app.engine.transport.documents("celery.mailbox", [early.id])
+
+
+@pytest.mark.parametrize(
+    ("broker", "pool"),
+    [
+        ("redis", "prefork"),
+        *(extended("sqlite", pool) for pool in ("threads", "solo", "gevent", "asyncio")),
+        extended("redis_without_lua", "prefork"),
+    ],
+)
+def test_an_iteration_continues_after_a_warm_shutdown(deploy, broker, pool):
+    shop = deploy(broker)
+    worker, result = shop.start(pool), shop.tasks["import_rows"].delay()
+    wait_for(lambda: shop.notes("row", 3))
+    assert worker.stop(signal.SIGTERM) == 0
+    done = len(shop.notes("row"))
+    (shop.program.folder / "enough").touch()
+    shop.start(pool)
+    assert result.get(PATIENCE) == done
+    assert shop.notes("row") == [[str(row)] for row in range(done + 1)]
+
+
+@pytest.mark.parametrize("broker", ["redis", extended("sqlite"), extended("redis_without_lua")])
+def test_a_suspended_task_survives_its_expiry_and_its_worker_and_is_not_rolled_back(deploy, broker):
+    shop = deploy(broker)
+    worker = shop.start("threads")
+    parent = shop.tasks["patient_parent"].delay("kid")
+    shop.wait_until_waiting(shop.app.AsyncResult("kid"))
+    shop.wait_until_waiting(parent, "run")
+    result = shop.tasks["brief"].apply_async((0,), expires=3)
+    expired_at = time.time() + 3
+    shop.wait_until_waiting(result)
+    worker.kill()
+    if broker != "sqlite":
+        rollback = shop.program.celery("-A", "proj", "rollback")
+        assert rollback.returncode == 1, rollback.stderr
+        assert "Returned 0 tasks" in rollback.stdout
+        assert f"job {result.id}: brief uses steps" in rollback.stdout
+        assert "job kid: swallow " in rollback.stdout
+    wait_for(lambda: time.time() > expired_at)
+    shop.start("threads")
+    result.signal("approval", "late")
+    shop.app.AsyncResult("kid").signal("approval", "grown")
+    assert (result.get(PATIENCE), parent.get(PATIENCE)) == ("late", "grown")
+
+
+@pytest.mark.parametrize("broker", [extended("sqlite"), extended("redis")])
+def test_commands_see_a_suspended_task(deploy, broker):
+    shop = deploy(broker)
+    shop.start("threads")
+    result = shop.tasks["swallow"].delay("plain")
+    shop.wait_until_waiting(result)
+    sleeping = shop.tasks["brief"].delay(3600)
+    shop.wait_until_waiting(sleeping, "sleep")
+    (scheduled,) = shop.app.control.inspect(timeout=PATIENCE, limit=1).scheduled().values()
+    assert [each["request"]["id"] for each in scheduled] == [sleeping.id]
+    assert shop.program.celery("-A", "proj", "doctor").returncode == 0
+    assert "Purged 2 messages" in shop.program.celery("-A", "proj", "purge", "-f").stdout
+    assert not shop.app.engine.result(result.id).steps.steps
+
+
+@pytest.mark.parametrize(
+    "broker", [extended("sqlite"), extended("redis"), extended("redis_without_lua")]
+)
+def test_a_task_without_a_result_gets_its_signal(deploy, broker):
+    shop = deploy(broker, result_backend=None)
+    result = shop.tasks["silent"].delay()
+    result.signal("approval", "yes")
+    shop.start("threads")
+    wait_for(lambda: shop.notes("silent", "yes"))
+    wait_for(
+        lambda: not shop.app.engine.transport.find(JobFilter(states=(taskmq.JobState.RUNNING,)))
+    )
+    with pytest.raises((JobFinished, UnknownJob)):
+        result.signal("approval", "again")
+
+
+@pytest.mark.extended
+def test_a_broker_without_a_store_names_the_setting(deploy):
+    shop = deploy("rabbitmq+alone")
+    shop.start("threads")
+    result = shop.tasks["brief"].delay(0)
+    with pytest.raises(taskmq.ConfigError, match=r"broker_transport_options=.*state"):
+        result.signal("approval")
+    with pytest.raises(Exception, match=r"'brief' uses steps.*broker_transport_options"):
+        result.get(PATIENCE)
