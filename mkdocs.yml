@@ -41,6 +41,7 @@ nav:
       - celery/task-options.md
       - celery/worker.md
       - celery/probes.md
+      - celery/steps.md
       - compatibility.md
   - Converting a repository:
       - migrate/README.md

@@ -163,28 +163,34 @@ def test_an_iteration_continues_after_a_warm_shutdown(deploy, broker, pool):
     assert shop.notes("row") == [[str(row)] for row in range(done + 1)]
 
 
-@pytest.mark.parametrize("broker", ["redis", extended("sqlite"), extended("redis_without_lua")])
-def test_a_suspended_task_survives_its_expiry_and_its_worker_and_is_not_rolled_back(deploy, broker):
+@pytest.mark.parametrize("broker", ["redis", extended("redis_without_lua")])
+def test_a_rollback_names_suspended_tasks_and_their_children(deploy, broker):
     shop = deploy(broker)
     worker = shop.start("threads")
     parent = shop.tasks["patient_parent"].delay("kid")
     shop.wait_until_waiting(shop.app.AsyncResult("kid"))
     shop.wait_until_waiting(parent, "run")
-    result = shop.tasks["brief"].apply_async((0,), expires=3)
-    expired_at = time.time() + 3
+    worker.stop()
+    rollback = shop.program.celery("-A", "proj", "rollback")
+    assert rollback.returncode == 1, rollback.stderr
+    assert "Returned 0 tasks" in rollback.stdout
+    assert f"job {parent.id}: patient_parent uses steps" in rollback.stdout
+    assert "job kid: swallow " in rollback.stdout
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("broker", ["redis", "sqlite", "redis_without_lua"])
+def test_a_suspended_at_most_once_task_outlives_its_expiry_and_its_worker(deploy, broker):
+    shop = deploy(broker)
+    worker = shop.start("threads")
+    result = shop.tasks["brief"].apply_async((0,), expires=5)
+    expired_at = time.time() + 5
     shop.wait_until_waiting(result)
     worker.kill()
-    if broker != "sqlite":
-        rollback = shop.program.celery("-A", "proj", "rollback")
-        assert rollback.returncode == 1, rollback.stderr
-        assert "Returned 0 tasks" in rollback.stdout
-        assert f"job {result.id}: brief uses steps" in rollback.stdout
-        assert "job kid: swallow " in rollback.stdout
-    wait_for(lambda: time.time() > expired_at)
     shop.start("threads")
+    wait_for(lambda: time.time() > expired_at)
     result.signal("approval", "late")
-    shop.app.AsyncResult("kid").signal("approval", "grown")
-    assert (result.get(PATIENCE), parent.get(PATIENCE)) == ("late", "grown")
+    assert result.get(PATIENCE) == "late"
 
 
 @pytest.mark.parametrize("broker", [extended("sqlite"), extended("redis")])

@@ -313,10 +313,15 @@ class Journal:
         if self.suspension is not None:
             raise self.suspension
 
+    @property
+    def cause(self) -> ControlSignal | None:
+        """What a step has raised to end this run, if anything."""
+        return self.suspension or self._exit
+
     def close(self, raised: BaseException) -> BaseException:
         """Save the cursors of a run that has raised, and return the cause of its end. A cause
         that a step has raised stands even if it was wrapped, as by a task group, or replaced."""
-        self._is_closed, cause = True, self.suspension or self._exit or raised
+        self._is_closed, cause = True, self.cause or raised
         try:
             self.save()
         except (ControlSignal, TaskmqError) as error:

@@ -65,7 +65,7 @@ class WorkerJournal(CeleryJournal):
         check_store(context.app.transport, f"task {context.task!r} uses steps, which need")
         super().__init__(context)
         self._celery_app = celery_app
-        self._is_prepared = False
+        self._is_prepared = not self.is_stored
         self._preparing = threading.Lock()
 
     @property

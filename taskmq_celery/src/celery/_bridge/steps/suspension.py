@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from taskmq import TaskContext
 from taskmq.context import active_context
 from taskmq.envelope import Envelope
-from taskmq.errors import JobSuspended, RejectJob, StepError, TransportError
+from taskmq.errors import JobSuspended, RejectJob, TransportError
 from taskmq.model.documents import job_kind
 from taskmq.transport import known_capabilities
 from taskmq_celery.message import MESSAGE, STORED
@@ -28,14 +28,17 @@ SUSPENDED = "SUSPENDED"
 
 
 def check_steps(raised: BaseException | None = None) -> None:
-    """After a task's body: raise the suspension that it has caught, wrapped or replaced. A job
-    that is rejected for its steps fails with an ordinary exception."""
+    """After a task's body: raise what a step has raised to end the run, even if the body has
+    wrapped or replaced it. A job with too many steps fails with an ordinary exception."""
     context = active_context.get()
     if context is None or context.journal is None:
         return
     context.journal.check_not_suspended()
-    if isinstance(raised, RejectJob) and isinstance(raised.error, StepError):
-        raise raised.error from None
+    cause = None if raised is None else context.journal.cause
+    if isinstance(cause, RejectJob) and cause.error is not None:
+        raise cause.error from None
+    if cause is not None:
+        raise cause
 
 
 @contextmanager

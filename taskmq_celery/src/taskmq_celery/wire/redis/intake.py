@@ -153,7 +153,8 @@ class Intake(ForwardingTransport):
         sent, unrecorded = [], []
         for settlement in settlements:
             if _leaves_no_record(settlement):
-                unrecorded.append(settlement.delivery)
+                is_ignored = isinstance(settlement, Ack) and settlement.result is None
+                unrecorded.append((settlement.delivery, is_ignored))
                 settlement = Ack(settlement.delivery)
             sent.append(settlement)
         budgeted = budgeted_failures(sent, self._app._tasks, self._failure_bytes)

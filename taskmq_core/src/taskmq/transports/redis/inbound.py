@@ -114,16 +114,17 @@ class InboundStore(RedisTransport):
         self,
         settlements: Sequence[Settlement] = (),
         reservation: Reservation | None = None,
-        unrecorded: Sequence[Delivery] = (),
+        unrecorded: Sequence[tuple[Delivery, bool]] = (),
         budgeted: Budgeted | None = None,
     ) -> Exchange:
-        """``unrecorded`` are acked inbound jobs whose records are deleted at once."""
+        """``unrecorded`` are acked inbound jobs whose records are deleted at once, each with
+        whether its result is ignored."""
         if not settlements and reservation is None:
             return Exchange()
         arguments = self._arguments(settlements, reservation)
         arguments["lists"] = self.lists
         if unrecorded:
-            arguments["unrecorded"] = [(each.job_id, each.token) for each in unrecorded]
+            arguments["unrecorded"] = [(d.job_id, d.token, ignored) for d, ignored in unrecorded]
         if budgeted is not None:
             kept = budgeted.envelopes.items()
             arguments["failure_bytes"] = budgeted.max_bytes

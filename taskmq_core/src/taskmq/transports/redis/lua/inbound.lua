@@ -14,6 +14,7 @@ local TOKENS = 1024  -- per job: a later message may reuse its id, but never one
 local placeholders = Store.counters('placeholders')  -- by list
 local taken = Store.counters('taken')  -- by list
 local FIRST_COUNT = 1000000  -- above 0, because a returned message counts backwards
+local FINISHED_STEPS_TTL = 3600
 local MAX_RELEASED = 1000  -- retries in one exchange
 local message_is_next = Store.counters('alternation')  -- by list: 1 or 0
 local released, bytes = 0, 0
@@ -119,14 +120,17 @@ function Inbound.adopt(job, envelope)
   end
 end
 
--- Delete these deliveries' jobs as soon as they succeed.
+-- Delete these deliveries' jobs as soon as they succeed. One with steps whose result is ignored
+-- stays for a while, so that the sender of a signal learns that it has finished.
 function Inbound.keep_no_record(deliveries)
   local ids = {}
   for index, delivery in ipairs(deliveries) do ids[index] = delivery[1] end
   Jobs.load(ids)
   for _, delivery in ipairs(deliveries) do
     local job = Jobs.get(delivery[1])
-    if job and job.token == delivery[2] then job.result_ttl = 0 end
+    if job and job.token == delivery[2] then
+      job.result_ttl = job.documents and delivery[3] and FINISHED_STEPS_TTL or 0
+    end
   end
 end
 
