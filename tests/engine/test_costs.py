@@ -10,6 +10,7 @@ cheaper lowers them; who has to raise one says why.
 
 from __future__ import annotations
 
+import itertools
 import re
 import sqlite3
 from collections.abc import Callable, Iterator
@@ -22,6 +23,7 @@ from tests import services
 
 from celery import Celery
 from taskmq import App, Config
+from taskmq.model import ids
 from taskmq.plugins import open_transport
 from taskmq.testing import FakeClock
 from taskmq.testing.wrapper import TransportWrapper
@@ -54,6 +56,12 @@ class Store:
     url: str
     transport: Counting
     statements: Count
+
+
+@pytest.fixture(autouse=True)
+def _ids_without_a_carry(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The counter starts at random. A batch across a multiple of 2**18 costs a call for each id."""
+    monkeypatch.setattr(ids, "_count", itertools.count())
 
 
 @pytest.fixture
