@@ -9,13 +9,15 @@ import time
 from pathlib import Path
 
 import pytest
+from tests import services
 from tests.faults.crew import Crew
 from tests.faults.test_step_kills import note
-from tests.waiting import PATIENCE
+from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config, RemoteError, Retry, current_task
 from taskmq.worker import Worker
 
+PATCH = "from gevent import monkey; monkey.patch_all()"
 APP = """
 from taskmq import App, Config
 from tests.faults.test_step_pools import define
@@ -28,6 +30,7 @@ POOLS = {
     "spawn": ("-P", "processes", "--start-method", "spawn"),
     "threads": ("-P", "threads"),
     "solo": ("-P", "solo", "-c", "1"),
+    "gevent": ("-P", "gevent"),
 }
 IN_CI = ("processes", "asyncio")
 ITEMS = 100_000
@@ -74,6 +77,16 @@ def define(app):
         while current_task().attempt == 1:
             time.sleep(1)
 
+    def hold():
+        note("held")
+        wait_for(Path("go").exists)
+
+    @app.task(name="holds")
+    def holds():
+        current_task().step("first", note, "first")
+        current_task().step("hold", hold)
+        current_task().sleep("pause", 0.1)
+
     return app
 
 
@@ -93,7 +106,9 @@ def crew(tmp_path, store_url):
 @pytest.fixture(
     params=[p if p in IN_CI else pytest.param(p, marks=pytest.mark.extended) for p in POOLS]
 )
-def pool(request):
+def pool(request, tmp_path):
+    if request.param == "gevent":
+        (tmp_path / "sitecustomize.py").write_text(PATCH)
     return POOLS[request.param]
 
 
@@ -163,3 +178,24 @@ def test_a_child_process_says_that_it_cannot_reach_a_memory_store():
         Worker(app).run_until_idle()
         with pytest.raises(RemoteError, match="use a store that processes can share"):
             job.get(0)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("kind", ["redis", "postgres"])
+def test_a_step_is_recorded_after_its_store_was_killed(start_service, tmp_path, request, kind):
+    if kind == "redis":
+        server = start_service(services.Redis, {"appendonly": "yes", "appendfsync": "always"})
+    else:
+        server = start_service(services.Postgres, fsync=True)
+    crew = Crew(tmp_path, server.url, APP)
+    request.addfinalizer(crew.close)
+    with define(App(Config(transport=server.url))) as app:
+        job_id = app.tasks["holds"].delay().id
+    crew.hire(*POOLS["processes"], "--lease", "60")
+    crew.wait(lambda: "held" in crew.effects(), "the step")
+    server.kill()
+    (tmp_path / "go").touch()
+    server.restart()
+    with App(Config(transport=server.url)) as app:
+        assert app.result(job_id).wait(PATIENCE) == "SUCCEEDED"
+    assert crew.effects() == ["first", "held"]

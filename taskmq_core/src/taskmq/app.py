@@ -36,7 +36,7 @@ from .clock import Clock, SystemClock
 from .codec import Codec, CodecRegistry
 from .config import Config
 from .envelope import Envelope, Sealed
-from .errors import ConfigError, TransportError
+from .errors import ConfigError, StepError, TransportError
 from .events import AttachedSink, Emitter, EventSink, JsonLinesSink
 from .execution.builtin_tasks import builtin_tasks
 from .execution.eager import EagerRunner, SkippingClock
@@ -441,8 +441,15 @@ class App(QueueOperations, PoolSettings):
 
     def open_journal(self, context: TaskContext) -> Journal:
         """The steps of a running job, when its task first uses one. It must not block."""
-        from .steps.journal import Journal  # imported lazily: most tasks have no steps
+        from .batching import batch_policy_of  # imported lazily: most tasks have no steps
+        from .steps.journal import Journal
 
+        task = self.tasks.find(context.task)
+        if task is not None and batch_policy_of(task) is not None:
+            raise StepError(
+                f"{task.name}: a batch task cannot use steps, since they belong to one job. "
+                "Submit a task without @batch for this work"
+            )
         return Journal(context)
 
     def add_signal(self, job_id: str, document: str, data: bytes) -> bool:

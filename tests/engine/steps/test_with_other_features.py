@@ -7,7 +7,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from taskmq import INJECTED, Middleware, RemoteError, current_task
+from taskmq import INJECTED, Middleware, RemoteError, batch, current_task
 from taskmq.steps import journal
 from taskmq.workflow import chord
 
@@ -74,6 +74,20 @@ def test_a_local_call_runs_steps_without_a_stored_job(tmp_path):
     (tmp_path / "local_app.py").write_text(LOCAL_APP)
     command = [sys.executable, "-m", "taskmq", "-A", "local_app:app", "call", "total", "--local"]
     assert subprocess.check_output(command, cwd=tmp_path, text=True) == "6\n"
+
+
+def test_a_batch_task_refuses_steps(app, worker, effects):
+    @app.task
+    @batch(2)
+    def task(numbers: list[int]) -> None:
+        current_task().step("step", effects.add, numbers)
+
+    jobs = [task.delay(1), task.delay(2)]
+    worker.run_until_idle()
+    for job in jobs:
+        with pytest.raises(RemoteError, match="a batch task cannot"):
+            job.get(0)
+    assert effects == []
 
 
 def test_middleware_and_dependencies_end_with_each_run(app, worker, effects):
