@@ -40,7 +40,7 @@ from taskmq_celery.execution.rate_limits import rate_of_task
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.worker_lost import worker_lost_message
 from taskmq_celery.message import ERRBACKS_TASK, MEMBER_TASK, remaining_countdown
-from taskmq_celery.wire.mode import BrokerKind, is_redis, wire_of
+from taskmq_celery.wire.mode import BrokerKind, is_redis, is_signed, wire_of
 from taskmq_celery.wire.opening import connection_settings, open_transport
 from taskmq_celery.wire.policy import WorkerPolicy
 from taskmq_celery.wire.scripting import detect, known
@@ -294,6 +294,11 @@ class CeleryEngine(taskmq.App):
         if calls and calls[-1].task.name in STEP_TASKS:  # with the children of `ctx.run`
             from .steps.children import expanded
 
+            if is_signed(self.celery_conf):  # workers would refuse the jobs, and the parent hang
+                raise errors.ConfigError(
+                    "ctx.run and signal(connection=) need built-in jobs, which cannot be signed. "
+                    "Send the task with delay(), and let it answer with signal()"
+                )
             calls = list(expanded(self._celery_app, self, calls))
         return super().before_submit(calls)
 
