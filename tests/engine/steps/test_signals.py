@@ -108,3 +108,20 @@ def test_a_signal_is_part_of_the_callers_transaction(request, tmp_path, database
         assert job.get(0) == ["committed"]
         job.forget()
         assert job.steps.steps == []
+
+
+def test_signals_from_transactions_are_delivered_one_at_a_time(tmp_path):
+    connection = sqlite3.connect(tmp_path / "app.db")
+    connection.execute("CREATE TABLE orders (id)")
+    with (
+        App(Config(transport=f"sqlite:///{tmp_path}/app.db")) as app,
+        contextlib.closing(connection),
+    ):
+        job = collector(app, 20).delay()
+        for number in range(20):
+            job.signal("value", number, connection=connection)
+        connection.commit()
+        assert app.transport.stats()[0].held == 19
+        with worker_for(app, pool="threads", concurrency=8) as worker:
+            worker.run_until_idle()
+        assert job.get(0) == list(range(20))

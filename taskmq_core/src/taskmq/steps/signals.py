@@ -13,7 +13,7 @@ from taskmq.model.documents import job_kind
 from taskmq.model.ids import new_id
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL
-from taskmq.transport import checkpoints_of
+from taskmq.transport import checkpoints_of, known_capabilities
 
 from .internal_jobs import DELIVER_SIGNAL, internal_call
 from .journal import check_name
@@ -67,7 +67,10 @@ def send_signal(
         # An unknown target may have been submitted in the same transaction.
         queue = app.config.default_queue if job is None else job.queue
         arguments = job_id, document, base64.b64encode(data).decode()
-        app.submit(internal_call(app, DELIVER_SIGNAL, queue, *arguments), connection=connection)
+        call = internal_call(app, DELIVER_SIGNAL, queue, *arguments)
+        if known_capabilities(app.transport).limits:  # one at a time keeps them in order
+            call = call.options(concurrency_key=f"{DELIVER_SIGNAL}:{job_id}")
+        app.submit(call, connection=connection)
     elif key is None or not app.transport.documents(job_kind(job_id), [document]):
         raise _refusal(job_id, name, job)
 
