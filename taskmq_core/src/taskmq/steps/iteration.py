@@ -16,7 +16,6 @@ from typing import Any, Generic, TypeVar
 from msgspec.structs import replace
 
 from taskmq.errors import StepError
-from taskmq.model.argument_conversion import result_type
 from taskmq.model.step_records import Step
 from taskmq.support.to_thread import in_thread
 
@@ -38,7 +37,7 @@ class _Position:
         self._journal, self._name, self._cursor_of = journal, name, cursor
         self._key = journal.key("iterate", name)
         self._outer = journal.scope
-        self._hint = cursor and result_type(cursor, journal.app.codecs.adapters)
+        self._hint = cursor and journal.result_type(cursor)
         self._what = f"the cursor of {name!r}"
         self._step: Step | None = None
         self._item: tuple[Scope, object] | None = None

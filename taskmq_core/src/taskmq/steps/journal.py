@@ -7,6 +7,7 @@ import math
 import threading
 import time
 from collections.abc import Callable, Iterable
+from contextlib import suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
@@ -25,6 +26,7 @@ from taskmq.errors import (
     TransportUnavailable,
 )
 from taskmq.model import step_records as records
+from taskmq.model.argument_conversion import result_type
 from taskmq.model.deliveries import INDEFINITELY, ReleaseInPlace
 from taskmq.model.step_records import Kind, Records, SentSignal, Step
 from taskmq.states import JobState
@@ -45,6 +47,8 @@ T = TypeVar("T")
 MAX_STEPS = 10_000
 """Each resumption reads all steps of its job."""
 MAX_NAME_LENGTH = 200
+MAX_RESULT_TYPES = 16
+"""Reading annotations is a fifth of a step's CPU time, so those of recent functions are kept."""
 VERIFY_AFTER = 0.25
 """Seconds without a reply from the store after which the lease is checked before a step runs. A
 worker that was frozen must not repeat what its successor has recorded."""
@@ -92,6 +96,8 @@ class Journal:
         """Why the run cannot go on, apart from a suspension."""
         self._is_closed = False
         self._unconsumed: dict[str, SentSignal] | None = None
+        self._result_types: dict[int, tuple[object, object]] = {}
+        """By the function's `id`. Each entry keeps its function alive, so that is not reused."""
         self._counts: dict[tuple[Kind, str], int] = {}
         self._changes: dict[str, bytes | None] = {}
         self._next_number = 0
@@ -202,6 +208,18 @@ class Journal:
                 raise self._exit
             self._next_number += 1
             return Step(kind=kind, name=name, number=self._next_number - 1, at=context.clock.now())
+
+    def result_type(self, function: Callable[..., object]) -> object:
+        """The type that a function's recorded value is converted to, if any."""
+        known = self._result_types.get(id(function))
+        if known is None:
+            hint = None
+            with suppress(TypeError, ValueError):  # a callable without annotations
+                hint = result_type(function, self.app.codecs.adapters)
+            if len(self._result_types) >= MAX_RESULT_TYPES:
+                self._result_types.clear()
+            known = self._result_types[id(function)] = function, hint
+        return known[1]
 
     def encode(self, what: str, value: object, hint: object = None) -> Payload:
         """A value as it is stored. Raises `EncodeError` and `MessageTooLarge`."""

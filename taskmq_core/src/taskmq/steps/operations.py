@@ -12,7 +12,6 @@ from typing import Any, cast
 from msgspec.structs import replace
 
 from taskmq.errors import SignalTimeout, StepError
-from taskmq.model.argument_conversion import result_type
 from taskmq.model.ids import new_id
 from taskmq.model.step_records import Step
 from taskmq.support.units import DURATION_EXAMPLE, parse_duration
@@ -38,9 +37,7 @@ class StepCall:
             )
         self._journal, self._name = journal, name
         self._key = journal.key("step", name)
-        self._hint = None
-        with suppress(TypeError, ValueError):  # a callable without annotations
-            self._hint = result_type(function, journal.app.codecs.adapters)
+        self._hint = journal.result_type(function)
         self._step: Step | None = None
 
     def start(self) -> bool:
