@@ -70,7 +70,7 @@ def send_signal(
         call = internal_call(app, DELIVER_SIGNAL, queue, *arguments)
         if known_capabilities(app.transport).limits:  # one at a time keeps them in order
             call = call.options(concurrency_key=f"{DELIVER_SIGNAL}:{job_id}")
-        app.submit(call, connection=connection)
+        app.submit_many([call], connection=connection)
     elif key is None or not app.transport.documents(job_kind(job_id), [document]):
         raise _refusal(job_id, name, job)
 
