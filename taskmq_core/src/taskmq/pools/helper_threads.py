@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+import queue
 import threading
 from collections.abc import Callable
-from queue import SimpleQueue
 
 __all__ = ["HelperThreads"]
 
@@ -18,7 +18,7 @@ class HelperThreads:
         self.busy = 0
         """The number of unfinished calls. The owner decrements it."""
         self._count = 0
-        self._queue: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+        self._queue: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
 
     def run(self, work: Callable[[], None]) -> None:
         self.busy += 1

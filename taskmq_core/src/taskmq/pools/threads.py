@@ -18,11 +18,11 @@ the next trial.
 from __future__ import annotations
 
 import itertools
+import queue
 import threading
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from queue import SimpleQueue
 
 from taskmq.execution.executor import Outcome
 from taskmq.transport import Delivery
@@ -226,7 +226,7 @@ class LongJobMonitor:
         self._wake = wake
         self._awake = False
         self._stopping = False
-        self._requests: SimpleQueue[None] = SimpleQueue()
+        self._requests: queue.SimpleQueue[None] = queue.SimpleQueue()
         self._thread: threading.Thread | None = None
 
     def watch(self) -> None:

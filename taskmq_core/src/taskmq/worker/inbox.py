@@ -7,10 +7,10 @@ blocking queue would switch threads for every job.
 
 from __future__ import annotations
 
+import queue
 import sys
 from collections import deque
 from collections.abc import Iterable
-from queue import Empty, SimpleQueue
 from typing import TypeVar
 
 from taskmq.execution.executor import Outcome
@@ -52,7 +52,7 @@ class Inbox:
         """
         self._changed = False
         # A SimpleQueue, because its put may be called by a signal handler that interrupts its get.
-        self._wakeups: SimpleQueue[None] = SimpleQueue()
+        self._wakeups: queue.SimpleQueue[None] = queue.SimpleQueue()
         self._batch_size = NEVER  # `NEVER` while the loop is not waiting
 
     # -- any thread --------------------------------------------------------------------------
@@ -119,7 +119,7 @@ class Inbox:
             return True
         try:
             self._wakeups.get(timeout=timeout)
-        except Empty:
+        except queue.Empty:
             return False
         finally:
             self._batch_size = NEVER

@@ -8,8 +8,8 @@ whether any has started. It sleeps between turns.
 from __future__ import annotations
 
 import logging
+import queue
 import threading
-from queue import SimpleQueue
 
 from taskmq.errors import TransportError
 from taskmq.model.deliveries import jobs_of
@@ -42,7 +42,7 @@ class Watchdog:
         self._inbox = inbox
         self._long_job = long_job
         self._stop = threading.Event()
-        self._requests: SimpleQueue[None] = SimpleQueue()
+        self._requests: queue.SimpleQueue[None] = queue.SimpleQueue()
         self._in_turn = False
         self._awake = False
         self._thread = threading.Thread(target=self._run, name="taskmq-watchdog", daemon=True)

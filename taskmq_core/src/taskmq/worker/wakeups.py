@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import logging
+import queue
 import threading
 from collections.abc import Callable, Sequence
-from queue import SimpleQueue
 
 from taskmq.transport import Listener, Reserver
 
@@ -41,7 +41,7 @@ class WakeupWatcher:
         self._on_change = on_change
         self._poll = poll
         self._listener: Listener | None = None
-        self._requests: SimpleQueue[None] = SimpleQueue()
+        self._requests: queue.SimpleQueue[None] = queue.SimpleQueue()
         self._stop = threading.Event()
         self._backoff = Backoff()
         self._waiting = False

@@ -7,10 +7,10 @@ in the order in which they were requested.
 from __future__ import annotations
 
 import logging
+import queue
 import threading
 from collections.abc import Callable, Sequence
 from functools import partial
-from queue import SimpleQueue
 
 from taskmq.errors import Interrupted, JobCancelled
 from taskmq.execution.executor import Executor, Outcome
@@ -30,7 +30,7 @@ class HookThread:
         self._executor = executor
         self._hooks = hooks
         self._done = done
-        self._calls: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
+        self._calls: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._thread: threading.Thread | None = None
 
     def settle(self, delivery: Delivery, cause: Interrupted | JobCancelled, runtime: float) -> None:

@@ -7,9 +7,9 @@ listener briefly waits for a matching message, so that the broker decides which 
 
 from __future__ import annotations
 
+import queue
 import time
 from collections.abc import Callable, Sequence
-from queue import Empty, SimpleQueue
 
 from taskmq.transport import Listener
 
@@ -29,7 +29,7 @@ class AmqpListener:
         self._inner = inner
         self._on_close = on_close
         # Its put may be called by a signal handler that interrupts any other call on it.
-        self._signals: SimpleQueue[None] = SimpleQueue()
+        self._signals: queue.SimpleQueue[None] = queue.SimpleQueue()
 
     def clear(self) -> None:
         self._inner.clear()
@@ -61,6 +61,6 @@ class AmqpListener:
     def _take(self, timeout: float) -> bool:
         try:
             self._signals.get(timeout=timeout)
-        except Empty:
+        except queue.Empty:
             return False
         return True

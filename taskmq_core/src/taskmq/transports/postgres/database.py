@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import queue
 import random
 import threading
 import time
 import weakref
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from queue import Empty, SimpleQueue
 from typing import TypeVar
 
 import psycopg
@@ -85,7 +85,7 @@ class Database:
         self._idle: list[Connection] = []
         self._finalizer = weakref.finalize(self, _close_all, self._idle)
         # One permit per connection. A semaphore would cost ten Python calls.
-        self._free: SimpleQueue[None] = SimpleQueue()
+        self._free: queue.SimpleQueue[None] = queue.SimpleQueue()
         for _ in range(self.options.connections):
             self._free.put(None)
         self._checking = threading.Lock()
@@ -151,7 +151,7 @@ class Database:
         free = self._free
         try:
             free.get(timeout=left(self.options.timeout))
-        except Empty:
+        except queue.Empty:
             raise TransportUnavailable(
                 f"{self.options.where}: all {self.options.connections} connections were in use for "
                 f"{self.options.timeout:g} s; allow more with ?connections="
