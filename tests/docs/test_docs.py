@@ -23,6 +23,9 @@ from typing import Any
 
 import pytest
 
+from celery import _state
+from celery.app import builtins  # noqa: F401  # registers the built-in tasks before any page
+
 DOCS = Path(__file__).parents[2] / "docs"
 ELSEWHERE = {"howto/testing-your-tasks.md"}  # tests/docs/test_testing_howto.py
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -126,6 +129,15 @@ class Page:
             )
 
 
+@pytest.fixture
+def _tasks_stay_on_their_page() -> Iterator[None]:
+    """A Celery task is shared with every app that is made later, so with other tests' apps."""
+    shared = set(_state._on_app_finalizers)
+    yield
+    _state._on_app_finalizers.intersection_update(shared)
+
+
+@pytest.mark.usefixtures("_tasks_stay_on_their_page")
 @pytest.mark.parametrize("path", WITH_BLOCKS, ids=lambda path: str(path.relative_to(DOCS)))
 def test_the_examples_of_a_page_run(path: Path, folder: Path) -> None:
     page = Page(path, folder)
