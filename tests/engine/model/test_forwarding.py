@@ -35,7 +35,8 @@ def test_every_member_of_every_store_protocol_is_forwarded(name):
         return answer
 
     is_property = isinstance(MEMBERS[name], property)
-    inner = type("Store", (), {name: property(record) if is_property else record})()
+    members = {"capabilities": transport.Capabilities(durable=False, shared=False, steps=True)}
+    inner = type("Store", (), members | {name: property(record) if is_property else record})()
     found = getattr(ForwardingTransport(ForwardingTransport(inner)), name)
     if is_property:
         assert found == answer

@@ -569,13 +569,14 @@ def test_a_child_death_counts_as_a_reclaim_and_the_last_is_reported(
 
     lost_by: list[str] = []
     b.start()
-    delivery = b.run(Exit)
+    b.run(Exit)
     (lost,) = b.settled(1)
     assert isinstance(lost, Nack)
     assert lost.detail.endswith("ended with exit code 3")
     assert told == []
     assert lost_by == [lost.detail]
-    b.pool.submit([msgspec.structs.replace(delivery, reclaims=1)])
+    b.app.transport.settle([lost])
+    b.pool.submit(b.take())
     b.settled(2)
     assert [text.partition(" ended")[2] for text in told] == [" with exit code 3"]
     failures = [event for event in sink.events if isinstance(event, JobFailed)]
