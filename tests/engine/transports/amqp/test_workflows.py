@@ -167,6 +167,8 @@ def test_a_ready_job_takes_its_place_among_the_messages(open_amqp: Open) -> None
     (delivery,) = take(worker, 1)
     assert delivery.job_id == root.envelope.id
     settle(worker, Ack(delivery))
+    # A settlement does not wait for its messages. This one follows them, and is confirmed.
+    worker.enqueue([job(priority=-5)])
     # One of the backlog may have been sent before.
     assert urgent.envelope.id in {take(worker, 1)[0].job_id for _ in range(2)}
 

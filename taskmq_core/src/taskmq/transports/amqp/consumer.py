@@ -268,6 +268,7 @@ class Consumer:
             return
         if self._broker.is_amqp:
             self._tags.received(tag)
+        self.is_up = True  # the first message can arrive before `_consume` has returned
         self.buffer.put(Arrival(notice, tag, self._number))
         self._quiet, self._has_received = False, True
         with self.buffer.changed:
