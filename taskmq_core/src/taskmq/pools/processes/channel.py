@@ -69,9 +69,11 @@ class Channel:
     # -- deliveries --------------------------------------------------------------------------
 
     def send(self, works: Sequence[Work]) -> None:
-        """Queue deliveries for the child. `flush` sends them."""
+        """Send deliveries to the child. `flush` sends what does not fit now."""
         numbers = [work.seq for work in works]
         self._outgoing.append((set(numbers), memoryview(encode(works))))
+        with contextlib.suppress(ConnectionError):  # the child is exiting
+            self.flush()  # before the tokens, or the child would wake and wait again
         os.write(self._tokens_write, b"".join(map(TOKEN.pack, numbers)))
 
     def unstarted(self) -> int:

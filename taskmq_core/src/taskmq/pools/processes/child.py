@@ -192,8 +192,9 @@ class Child:
                 if self._exit_reason:
                     return None
                 self._flush()
-                select.select([self._tokens, self._wakeup_reader], [], [])
-                self._drain_wake()
+                readable, _, _ = select.select([self._tokens, self._wakeup_reader], [], [])
+                if self._wakeup_reader in readable:
+                    self._drain_wake()
                 continue
             return self._fetch(TOKEN.unpack(token)[0]) if token else None
 

@@ -70,6 +70,8 @@ class ChildState:
         """Gets no more work: it is being replaced, is surplus, or is exiting."""
         self.disconnected = False
         """Its end of the socket is closed."""
+        self.is_socket_full = False
+        """The supervisor waits for the socket to become writable."""
         self.exit_reason = ""
         """The reason that the child gave for exiting."""
         self.outstanding: dict[int, Delivery] = {}
@@ -98,6 +100,11 @@ class ChildState:
     @property
     def takes_work(self) -> bool:
         return self.ready and not self.retiring
+
+    @property
+    def has_deadlines(self) -> bool:
+        """Whether `kill_at` or `interrupt_at` can return a time."""
+        return bool(self.hard_limits or self.soft_limits or self.grace_until)
 
     def assign(self, works: list[Work]) -> None:
         """Send deliveries to the child and record them as outstanding."""

@@ -12,9 +12,7 @@ from taskmq.transport import Delivery
 
 from .child_state import ChildState
 from .prefetch import RuntimeAverage
-from .wire import (
-    Work,
-)
+from .wire import Work
 
 __all__ = ["LONG_JOB", "Dispatcher"]
 
@@ -28,7 +26,7 @@ MIN_READ_DELAY, MAX_READ_DELAY = 0.0005, 0.002
 
 
 class Dispatcher:
-    """Owns the pending deliveries. Callers hold the supervisor's lock, except to append to them."""
+    """Owns the pending deliveries. Callers hold the supervisor's lock."""
 
     def __init__(self, children: dict[int, ChildState], max_jobs: int | None) -> None:
         self.pending: deque[Delivery] = deque()
@@ -37,15 +35,19 @@ class Dispatcher:
         self._max_jobs = max_jobs
         self._seqs = itertools.count(1)
 
-    def dispatch(self, slots: int) -> None:
-        """Assign pending deliveries round-robin, so they start roughly in order."""
+    def dispatch(self, slots: int) -> list[ChildState]:
+        """Assign pending deliveries round-robin, so they start roughly in order.
+
+        Returns the children that got some.
+        """
         pending = self.pending
         if not pending:
-            return
+            return []
         ahead = self.runtimes.ahead()
         available = [c for c in self._children.values() if c.takes_work]
         occupied = sum(bool(child.outstanding) for child in self._children.values())
         batches: dict[int, list[Work]] = {}
+        sizes = {child.number: child.outstanding_bytes for child in available}
         candidates = sorted(available, key=lambda child: len(child.outstanding))
         while pending and candidates:
             next_round = []
@@ -57,25 +59,22 @@ class Dispatcher:
                             continue
                         occupied += 1
                     batch = batches.setdefault(child.number, [])
-                if not pending or not self._has_room(child, batch, ahead):
+                if not pending or not self._has_room(child, batch, ahead, sizes[child.number]):
                     continue
+                sizes[child.number] += len(pending[0].envelope)
                 batch.append(Work(next(self._seqs), pending.popleft()))
                 next_round.append(child)
             candidates = next_round
-        for child in available:
-            if batches.get(child.number):
-                self._assign(child, batches[child.number])
+        assigned = [child for child in available if batches.get(child.number)]
+        for child in assigned:
+            self._assign(child, batches[child.number])
+        return assigned
 
-    def _has_room(self, child: ChildState, batch: list[Work], ahead: int) -> bool:
+    def _has_room(self, child: ChildState, batch: list[Work], ahead: int, size: int) -> bool:
         if self._max_jobs is not None and child.dispatched + len(batch) >= self._max_jobs:
             return False
         held = len(child.outstanding) + len(batch)
-        if not held:
-            return True
-        outstanding_bytes = child.outstanding_bytes + sum(
-            len(work.delivery.envelope) for work in batch
-        )
-        return held <= ahead and outstanding_bytes + len(self.pending[0].envelope) <= MAX_BYTES
+        return not held or (held <= ahead and size + len(self.pending[0].envelope) <= MAX_BYTES)
 
     def _assign(self, child: ChildState, works: list[Work]) -> None:
         child.assign(works)

@@ -103,8 +103,7 @@ class ProcessPool:
         self._started.wait_until_ready(START_TIMEOUT)
 
     def submit(self, deliveries: Sequence[Delivery]) -> None:
-        self._started.pending.extend(deliveries)
-        self._started.wake()
+        self._started.submit(deliveries)
 
     def unstarted(self) -> int:
         return self._started.unstarted()

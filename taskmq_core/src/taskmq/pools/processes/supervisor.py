@@ -1,8 +1,8 @@
 """The thread that supervises child processes and settles the jobs of those that exit.
 
-Only this thread communicates with the children and the fork server, and it blocks only in one
-`select`. Calls from the pool's owner (submit, withdraw, count) are synchronized by a lock that this
-thread holds briefly while it works.
+Only this thread reads from the children and the fork server, and it blocks only in one `select`.
+Calls from the pool's owner (submit, withdraw, count) are synchronized by a lock that this thread
+holds briefly while it works.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import signal
 import socket
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from taskmq.clock import Clock
 from taskmq.errors import ConfigError, WorkerLost
@@ -115,7 +115,6 @@ class Supervisor:
             keep_log=keep_log,
             wake=self.wake,
         )
-        self.pending = self._dispatcher.pending
         # Not a pipe: a closed socket raises an error, but a closed descriptor may be reused.
         self._wakeup_reader, self._wakeup_writer = socket.socketpair()
         for end in (self._wakeup_reader, self._wakeup_writer):
@@ -159,10 +158,22 @@ class Supervisor:
         with contextlib.suppress(OSError):  # a wake-up is already pending, or the socket is closed
             self._wakeup_writer.send(b".")
 
+    def submit(self, deliveries: Sequence[Delivery]) -> None:
+        """Send deliveries to the children from the caller's thread, which saves a thread switch."""
+        with self.lock:
+            self._dispatcher.pending.extend(deliveries)
+            if self._stopping or self._signals.due_at is not None:
+                return
+            children = self._dispatcher.dispatch(self.slots)
+            # A child that was idle wakes the supervisor when it starts its job.
+            must_wake = [not _send(child) or len(child.outstanding) > 1 for child in children]
+        if any(must_wake):
+            self.wake()
+
     def unstarted(self) -> int:
         with self.lock:
-            ahead = sum(c.channel.unstarted() for c in self._children.values() if c.outstanding)
-            return len(self.pending) + ahead
+            ahead = sum([c.channel.unstarted() for c in self._children.values() if c.outstanding])
+            return len(self._dispatcher.pending) + ahead
 
     def withdraw(self) -> list[Delivery]:
         with self.lock:
@@ -282,9 +293,8 @@ class Supervisor:
 
     def _timeout(self) -> float | None:
         now = time.monotonic()
-        until = [
-            at for c in self._children.values() for at in (c.kill_at(), c.interrupt_at()) if at
-        ]
+        timed = [child for child in self._children.values() if child.has_deadlines]
+        until = [at for child in timed for at in (child.kill_at(), child.interrupt_at()) if at]
         kills = self._subprocesses.kill_at(), self._start_timeout.kill_at()
         until += filter(None, (*kills, self._signals.due_at))
         if not self._stopping:
@@ -327,14 +337,9 @@ class Supervisor:
     def _flush(self) -> None:
         """Send buffered data, and wait for writability on the sockets that are full."""
         for child in self._children.values():
-            if child.disconnected:
-                continue
-            try:
-                sent = child.channel.flush()
-            except ConnectionError:
-                continue  # the child is exiting; its last reports are read before it is reaped
-            wanted = selectors.EVENT_READ | (0 if sent else selectors.EVENT_WRITE)
-            if self._selector.get_key(child.channel.socket).events != wanted:
+            if not child.disconnected and (is_full := not _send(child)) != child.is_socket_full:
+                child.is_socket_full = is_full
+                wanted = selectors.EVENT_READ | (selectors.EVENT_WRITE if is_full else 0)
                 self._selector.modify(child.channel.socket, wanted, child)
 
     # -- child exits -------------------------------------------------------------------------
@@ -422,3 +427,11 @@ class Supervisor:
         self._selector.close()
         self._wakeup_reader.close()
         self._wakeup_writer.close()
+
+
+def _send(child: ChildState) -> bool:
+    """Send a child its buffered data. Returns false if the socket has no room for all of it."""
+    try:
+        return child.channel.flush()
+    except ConnectionError:
+        return True  # the child is exiting; its last reports are read before it is reaped

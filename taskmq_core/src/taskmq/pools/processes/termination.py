@@ -56,6 +56,8 @@ class Terminator:
         """Interrupt jobs past their soft limit, and kill those past their hard limit."""
         now = time.monotonic()
         for child in self._children.values():
+            if not child.has_deadlines:
+                continue
             at = child.interrupt_at()
             if at is not None and now >= at:
                 limit = child.soft_limits.pop(child.current)
