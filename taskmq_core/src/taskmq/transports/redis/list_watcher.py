@@ -163,21 +163,22 @@ class ListWatcher:
 
     def _track(self, connection: AbstractConnection) -> None:
         """The server reports one change for each read, so the lists are read again after it."""
-        read_at = 0.0
+        read_at, read_lists = 0.0, connection.pack_command("EXISTS", *self._watch.keys)
         reply_by: float | None = None
         while not self._closed.is_set():
             is_armed = self._armed.wait(DRAIN_INTERVAL)
             now = time.monotonic()
             if is_armed and reply_by is None and now >= read_at:
-                connection.send_command("EXISTS", *self._watch.keys)
+                connection.send_packed_command(read_lists)
                 read_at, reply_by = now + self._watch.check_interval, now + self._server.timeout
             # A change before this wait is the worker's own pop, or is found by the next read.
-            is_waiting = is_armed and not connection.can_read(timeout=0)
-            if is_waiting and not connection.can_read(timeout=DRAIN_INTERVAL):
-                if reply_by is not None and time.monotonic() > reply_by:
+            has_reply = connection.can_read(timeout=0)
+            is_waiting = is_armed and not has_reply
+            if is_waiting:
+                has_reply = connection.can_read(timeout=DRAIN_INTERVAL)
+                if not has_reply and reply_by is not None and time.monotonic() > reply_by:
                     raise TimeoutError("the server stopped responding")
-                continue
-            while connection.can_read(timeout=0):
+            while has_reply:
                 reply = connection.read_response(push_request=True)
                 if isinstance(reply, int):
                     reply_by = None
@@ -190,6 +191,7 @@ class ListWatcher:
                 elif reply[0] == b"message" and reply[2] != self._server.sender().encode():
                     self.signals += 1
                     self._signal()
+                has_reply = connection.can_read(timeout=0)
 
     def _poll(self, connection: AbstractConnection) -> None:
         first, *others = self._watch.keys

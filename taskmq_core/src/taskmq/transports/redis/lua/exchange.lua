@@ -25,10 +25,10 @@ local function delivery(job)
   }
 end
 
-local function next_due(names)
+local function earliest(names, due_of)
   local due
   for _, name in ipairs(names) do
-    local own = Signals.watched_due(name)
+    local own = due_of(name)
     if own and (not due or own < due) then due = own end
   end
   return due
@@ -80,10 +80,14 @@ local sweep_is_unfinished = Sweep.is_due(names) and Sweep.run(names, answer.drop
 if is_loaded(Gates) then Gates.refill() end
 local messages, wrapped = {}, {}
 if ARGS.lists then messages, wrapped = Inbound.take(wanted) end
-local leased, is_unfinished
-leased, answer.lines, is_unfinished = Reserve.run(wanted, answer.dropped)
-answer.waiting = Reserve.top()
-answer.due = next_due(names)
+local leased, is_unfinished = {}, false
+if ARGS.lists and wanted.limit == 0 then  -- no stored job has its turn
+  answer.due = earliest(names, Signals.watch)
+else
+  leased, answer.lines, is_unfinished = Reserve.run(wanted, answer.dropped)
+  answer.waiting = Reserve.top()
+  answer.due = earliest(names, Signals.watched_due)
+end
 if is_unfinished or sweep_is_unfinished or ARGS.lists and Inbound.is_unfinished(wanted) then answer.due = NOW end
 answer.lease_until = NOW + wanted.lease
 answer.deliveries = {}

@@ -28,6 +28,7 @@ end
 -- Record a queue's next deadline before reserving from it.
 function Signals.watch(queue)
   watched[queue] = Signals.due(queue) or false
+  return watched[queue]
 end
 
 -- The next deadline after reserving. Listeners are notified if it became earlier.
