@@ -101,19 +101,18 @@ class Outbox:
 
     def _next_batch(self) -> list[PendingEvent]:
         """Wait for the next batch. It is empty if a repeated call is due first."""
-        batch: list[PendingEvent] = []
         until = self._next_due()
-        while len(batch) < MAX_BATCH_SIZE:
-            try:
-                event = self._queue.get(timeout=max(0.0, until - time.monotonic()))
-            except queue.Empty:
-                break
-            if event is None:
-                break
-            if not batch:
-                until = min(until, time.monotonic() + LINGER)
-            batch.append(event)
-        return batch
+        try:
+            first = self._queue.get(timeout=max(0.0, until - time.monotonic()))
+        except queue.Empty:
+            return []
+        if first is None:
+            return []
+        if self._queue.qsize() < MAX_BATCH_SIZE:
+            # Waiting on the queue instead would wake this thread for each event.
+            self._closing.wait(min(LINGER, until - time.monotonic()))
+        count = min(self._queue.qsize(), MAX_BATCH_SIZE - 1)
+        return [first, *filter(None, [self._queue.get() for _ in range(count)])]
 
     def _next_due(self) -> float:
         self._repeated = [call for call in self._repeated if not call.cancelled]
