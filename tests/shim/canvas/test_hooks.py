@@ -11,6 +11,7 @@ from tests.waiting import PATIENCE
 from celery import Celery, chain, chord, current_task, group, signals
 from celery._bridge.control.doctor import examine
 from celery._bridge.engine import engine_for
+from celery._bridge.publishing import hooks
 from celery.exceptions import ChordError, Reject, Retry
 from taskmq import JobState
 from taskmq.worker import Worker
@@ -263,3 +264,15 @@ def test_worker_hooks_keep_every_step_of_two_chords(app, has_backend):
     chain(a, group(b, c), d, group(e, f), g, h)()
     with hooked():
         assert work(app) == list("abcdefgh")
+
+
+def test_a_step_looks_for_hooks_in_its_successors_only(app, monkeypatch):
+    app.task(name="unrelated", shared=False)(lambda: None)
+    chain(app.step("a"), app.step("b")).delay()
+    asked, override = set(), hooks._override
+    monkeypatch.setattr(
+        hooks, "_override", lambda task, name: asked.add(name) or override(task, name)
+    )
+    assert work(app) == ["a", "b"]
+    assert "step" in asked
+    assert "unrelated" not in asked

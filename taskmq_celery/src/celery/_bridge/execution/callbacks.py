@@ -16,7 +16,7 @@ from celery._bridge.execution.context import Context
 from celery._bridge.execution.coroutines import run_coroutine
 from celery._bridge.execution.outages import requeue_on_outage
 from celery._bridge.execution.outcomes import continue_canvas, is_from_message
-from celery._bridge.publishing.hooks import publish_hook
+from celery._bridge.publishing.hooks import has_successor_hook
 from celery._bridge.publishing.stepwise import as_steps
 from celery.backends.arity import takes_new_style
 from celery.canvas.walking import is_canvas
@@ -48,7 +48,7 @@ def follow_up(app: Celery, request: Any, retval: Any, task_id: str) -> None:
     successors = vars(request).get(SUCCESSORS)
     if successors is not None:
         # Where canvases are messages, a native one exists only because messages cannot carry it.
-        has_hooks = bool(publish_hook(app, successors.upcoming())) and not wire_of(app).canvases
+        has_hooks = has_successor_hook(app, successors.upcoming()) and not wire_of(app).canvases
         take_over_successors(app, request, has_hooks=has_hooks)
     if request.callbacks or request.chain:
         with as_steps(ADDITIONS in vars(request)):
@@ -64,8 +64,10 @@ def take_over_successors(app: Celery, request: Any, *, has_hooks: bool = False) 
     """Leave in ``request.chain`` and ``request.callbacks`` only what the store will not start."""
     fields = vars(request)
     if SUCCESSORS in fields:
-        take = partial(fields[SUCCESSORS].take_over, request=fields, has_hooks=has_hooks)
-        taken = requeue_on_outage(request, lambda: (take("chain"), take("callbacks")))
+        taken: tuple[Any, Any] = None, None
+        if has_hooks or fields[SUCCESSORS].may_have_changed(fields):
+            take = partial(fields[SUCCESSORS].take_over, request=fields, has_hooks=has_hooks)
+            taken = requeue_on_outage(request, lambda: (take("chain"), take("callbacks")))
         del fields[SUCCESSORS]
         request.chain, request.callbacks = taken
 

@@ -14,7 +14,7 @@ from billiard.einfo import ExceptionInfo
 from kombu.exceptions import EncodeError
 
 from celery import signals
-from celery._bridge.publishing.hooks import publish_hook
+from celery._bridge.publishing.hooks import has_successor_hook
 from celery._bridge.publishing.stepwise import capture_step, in_steps, is_step
 from celery._bridge.steps.suspension import has_steps
 from celery.exceptions import Reject
@@ -88,7 +88,7 @@ def publish_retry(task: Any, request: Any, retry: Any) -> None:
     if additions is not None and additions.is_in_workflow:
         return
     app = task.app
-    is_hooked = bool(publish_hook(app, [{"task": task.name}]))
+    is_hooked = has_successor_hook(app, [{"task": task.name}])
     is_job = is_hooked and (additions is not None or is_step(request))
     is_message = additions is None and (
         is_hooked or retry.sig.retry_changes or wire_of(app).canvases

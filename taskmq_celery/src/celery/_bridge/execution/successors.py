@@ -61,6 +61,10 @@ class Successors:
         for header in filter(None, map(self._ctx.headers.get, (NEXT, LINKS))):
             yield from self._decoded(Segment(*header))
 
+    def may_have_changed(self, request: dict[str, Any]) -> bool:
+        """Whether the task has read or set its successors, or an earlier delivery removed some."""
+        return "chain" in request or "callbacks" in request or bool(self._detached)
+
     def take_over(self, field: str, request: dict[str, Any], *, has_hooks: bool) -> Any:
         """The signatures that the worker has to publish, or ``None``. Removes their jobs.
 
