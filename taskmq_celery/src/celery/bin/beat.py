@@ -8,7 +8,6 @@ from typing import Any
 import click
 from kombu.utils.imports import symbol_by_name
 
-from celery._bridge.control.beat_lease import wants_leader
 from celery.bin.base import LOG_LEVEL, CeleryDaemonCommand, handle_preload_options, option
 from celery.bin.daemons import apply_extra_settings, apply_identity, daemonize, writable
 from celery.bin.extra_options import Probes, probe_options
@@ -66,6 +65,8 @@ def beat(
     app, obj = ctx.obj.app, ctx.obj
     apply_extra_settings(app, ctx)
     probes = Probes(kwargs)
+    from celery._bridge.control.beat_lease import wants_leader  # loads the engine's scheduler
+
     daemon = {name: kwargs.pop(name, None) for name in ("uid", "gid", "umask", "executable")}
     apply_identity(daemon)
     logfile = logfile and host_format(logfile)

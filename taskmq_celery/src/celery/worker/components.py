@@ -9,7 +9,6 @@ from __future__ import annotations
 from typing import Any
 
 from celery import bootsteps
-from celery.beat.embedded import WorkerBeat
 from celery.utils.log import get_logger
 
 from .eventloop import EventLoop
@@ -164,6 +163,8 @@ class Beat(_DeferredStep):
         w.beat = None
 
     def create(self, w: Any) -> Any:
+        from celery.beat.embedded import WorkerBeat  # only a worker with -B loads beat
+
         w.beat = WorkerBeat(w.app, schedule_filename=w.schedule_filename, scheduler_cls=w.scheduler)
         return w.beat
 

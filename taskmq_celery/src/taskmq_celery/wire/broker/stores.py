@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import hashlib
-import sqlite3
 from collections.abc import Callable
 from contextlib import closing, suppress
 from functools import partial
@@ -146,6 +145,8 @@ def _with_notices(
 def _has_schema(url: str) -> bool:
     """Whether a database has the engine's tables. Opening it as a store would create them."""
     if url.startswith("sqlite"):
+        import sqlite3  # most workers on a broker never load it
+
         path = Path(unquote(url.partition(":///")[2].partition("?")[0])).absolute()
         with (
             suppress(sqlite3.Error),
