@@ -19,6 +19,7 @@ from kombu.entity import Exchange, Queue
 from kombu.messaging import Consumer, Producer
 
 from celery._bridge.publishing.message_builder import arguments_of
+from celery._bridge.publishing.pooled_producer import PooledProducer
 from celery._bridge.publishing.publish import Sent, publish
 from celery._bridge.publishing.republishing import (
     _callback_publish_retry as _callback_publish_retry,
@@ -298,7 +299,7 @@ class AMQP:
         """Producers on the connections of ``app.pool``. A forked child has its own."""
         if self._producer_pool is None or self._producer_pool[0] != os.getpid():
             connections = self.app.pool
-            pool = pools.ProducerPool(connections, limit=connections.limit)
+            pool = pools.ProducerPool(connections, limit=connections.limit, Producer=PooledProducer)
             self._producer_pool = os.getpid(), pool
         return self._producer_pool[1]
 

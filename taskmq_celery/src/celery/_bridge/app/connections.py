@@ -39,6 +39,11 @@ class Connected:
         amqp: AMQP = symbol_by_name(self.amqp_cls)(app=self)
         return amqp
 
+    @cached_property
+    def _templates(self) -> dict[str, Any]:
+        """By task name; see `celery._bridge.publishing.templates`."""
+        return {}
+
     def connection_for_read(self, url: str | None = None, **kwargs: Any) -> Any:
         """A connection for consuming messages: to ``broker_read_url``, or ``url``."""
         return self._connection(url or self.conf.broker_read_url, **kwargs)

@@ -91,7 +91,7 @@ class LocalChannel:
 
     @property
     def client(self) -> Any:
-        return self._app.connection_for_write()
+        return self._app.pool.connection
 
     def prepare_message(
         self,

@@ -5,7 +5,9 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from celery._bridge.app.configured import properly_configured
+from taskmq_celery.wire.mode import broker_kind
 
+from .amqp_publishing import keep_amqp_template
 from .hooks import is_observed
 from .job_publishing import is_compiling, publish_job, publish_repeatable_job
 from .message_builder import arguments_of
@@ -44,5 +46,6 @@ def publish(app: Celery, name: str, args: Any, kwargs: Any, options: dict[str, A
         else:
             send_message(app, name, built.message, built.routing, options.get("producer"))
             if may_cache:
-                keep_list_template(app, name, options, built)
+                is_redis = broker_kind(app.conf) == "redis"
+                (keep_list_template if is_redis else keep_amqp_template)(app, name, options, built)
     return Sent(options["task_id"], bool(options.get("ignore_result")), form is Form.MESSAGE)

@@ -1,9 +1,4 @@
-"""Fast path for Redis: push repeated plain calls straight to kombu's list.
-
-The first call of a task with given options goes through kombu, which declares the queue. Later
-ones fill in a template of that message. Anything that could observe the difference (a signal, a
-patched method, a router function, the caller's own producer) keeps calls on kombu's path.
-"""
+"""Push repeated plain calls straight to kombu's list in Redis; see `plain_calls`."""
 
 from __future__ import annotations
 
@@ -13,16 +8,14 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
-from kombu.entity import maybe_delivery_mode
-from kombu.utils.json import JSONEncoder
 
 from celery import signals
 from celery._bridge.engine import engine_for
-from taskmq_celery.codec import JsonCodec
 from taskmq_celery.wire.mode import wire_of
 
 from .message_builder import BuiltMessage
 from .message_publishing import wants_task_calls
+from .plain_calls import call_headers, delivery_mode_of, encode_body, is_plain
 from .route import Form
 from .templates import Sent, keep_template
 
@@ -32,10 +25,6 @@ if TYPE_CHECKING:
 
 __all__ = ("keep_list_template",)
 
-NO_CANVAS = dict.fromkeys(("callbacks", "errbacks", "chain", "chord"))
-TEMPLATE_ROUTING = frozenset({"queue", "priority", "serializer"})
-
-_encode_body = JSONEncoder().encode
 _encode_payload = msgspec.json.Encoder().encode
 
 
@@ -43,15 +32,13 @@ def keep_list_template(
     app: Celery, name: str, options: Mapping[str, Any], built: BuiltMessage
 ) -> None:
     """Remember a message that kombu has published, if later calls can be made from it."""
-    wire = wire_of(app)
-    if wire.broker != "redis" or not wire.tasks or not _is_plain(app, built):
+    if not is_plain(app, built) or not wire_of(app).tasks or wants_task_calls(app.backend):
         return
     amqp, queue, priority = app.amqp, built.routing["queue"], built.routing.get("priority") or 0
     push = cast("RedisWire", engine_for(app).transport).pusher(queue.name, priority)
-    mode = queue.exchange.delivery_mode or app.conf.task_default_delivery_mode
     shared_headers, ignored = dict(built.message.headers), bool(options.get("ignore_result"))
     shared_properties = {
-        "delivery_mode": maybe_delivery_mode(mode),
+        "delivery_mode": delivery_mode_of(app, queue),
         "delivery_info": {"exchange": "", "routing_key": queue.name},
         "priority": priority,
         "body_encoding": "base64",
@@ -61,16 +48,7 @@ def keep_list_template(
         if signals.task_sent.receivers or not amqp.sends_usual_messages:
             return None
         task_id = options["task_id"]
-        headers = {
-            **shared_headers,
-            "id": task_id,
-            "root_id": options["root_id"] or task_id,
-            "parent_id": options["parent_id"],
-            "group": options["group_id"],
-            "group_index": options["group_index"],
-            "argsrepr": amqp._repr(args, amqp.argsrepr_maxsize),
-            "kwargsrepr": amqp._repr(kwargs, amqp.kwargsrepr_maxsize) if kwargs else "{}",
-        }
+        headers = {**shared_headers, **call_headers(amqp, args, kwargs, options)}
         properties = {
             **shared_properties,
             "correlation_id": task_id,
@@ -79,7 +57,7 @@ def keep_list_template(
         }
         try:
             message = {
-                "body": base64.b64encode(_encode_body((args, kwargs, NO_CANVAS)).encode()).decode(),
+                "body": base64.b64encode(encode_body(args, kwargs)).decode(),
                 "content-encoding": "utf-8",
                 "content-type": "application/json",
                 "headers": headers,
@@ -91,22 +69,3 @@ def keep_list_template(
         return Sent(task_id, ignored, True) if push(message, payload) else None
 
     keep_template(app, name, options, queue.name, Form.MESSAGE, send)
-
-
-def _is_plain(app: Celery, built: BuiltMessage) -> bool:
-    conf, routing, headers = app.conf, built.routing, built.message.headers
-    queue = routing.get("queue")
-    if conf.task_protocol == 1 or headers["eta"] or headers["expires"] or queue is None:
-        return False
-    if any(value is not None for key, value in routing.items() if key not in TEMPLATE_ROUTING):
-        return False
-    return (
-        app.amqp.sends_usual_messages
-        and queue.exchange.type == "direct"
-        and not (queue.expires or "x-expires" in (queue.queue_arguments or {}))
-        and (routing.get("serializer") or conf.task_serializer) == "json"
-        and JsonCodec.is_registered()
-        and not conf.task_compression
-        and conf.broker_read_url == conf.broker_write_url
-        and not wants_task_calls(app.backend)
-    )

@@ -2,7 +2,7 @@
 
 Most calls have no options, or the same ones each time. Each task keeps one template, from its last
 such call, until one of its inputs changes. A template is filled into a job for the store
-(`job_publishing`) or into a message for a Redis list (`redis_publishing`).
+(`job_publishing`), or into a message (`redis_publishing`, `amqp_publishing`).
 
 A call has no template if it has successors, a router function, ``taskmq={...}`` options, or an
 option that is not a plain value.
@@ -37,7 +37,7 @@ SETTINGS = (
     "task_compression",
 )
 """The settings that a message depends on. They are compared at each call only if they can change
-unnoticed; otherwise a change rebuilds the engine, which drops its templates."""
+unnoticed; otherwise the revision of the settings is."""
 
 PER_CALL = {
     Form.JOB: dict.fromkeys(("task_id", "producer")),
@@ -77,7 +77,7 @@ def send_from_template(
     app: Celery, name: str, args: Any, kwargs: Any, options: Mapping[str, Any]
 ) -> Sent | None:
     """Publish a call if it matches its task's template."""
-    template: Template | None = app._engine and engine_for(app).templates.get(name)
+    template: Template | None = _templates(app).get(name)
     if template is None or template.options != {**options, **template.per_call}:
         return None
     if type(options["task_id"]) is not str or (template.form is Form.JOB and in_messages()):
@@ -103,11 +103,16 @@ def keep_template(
     app: Celery, name: str, options: Mapping[str, Any], queue: str, form: Form, send: Send
 ) -> None:
     """Publish later calls of the task with these options through ``send``."""
-    templates, per_call = engine_for(app).templates, PER_CALL[form]
+    templates, per_call = _templates(app), PER_CALL[form]
     if len(templates) >= MAX_TEMPLATES:
         templates.clear()
     inputs = _inputs(app, name, queue)
     templates[name] = Template(send, form, per_call, {**options, **per_call}, queue, inputs)
+
+
+def _templates(app: Celery) -> dict[str, Any]:
+    """They are dropped with the engine. A caller on RabbitMQ may never need one."""
+    return app._templates if app._engine is None else engine_for(app).templates
 
 
 def _inputs(app: Celery, name: str, queue: str) -> tuple[Any, ...]:
@@ -120,4 +125,5 @@ def _inputs(app: Celery, name: str, queue: str) -> tuple[Any, ...]:
         amqp.as_task_v2,
         amqp.queues.get(queue),
         tuple(conf[name] for name in SETTINGS) if conf.is_live else None,
+        conf.revision,
     )
