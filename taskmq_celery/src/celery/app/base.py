@@ -40,7 +40,7 @@ from celery._state import (
 from celery.exceptions import AlwaysEagerIgnored
 from celery.local import PromiseProxy, Subscriptable
 from celery.utils.dispatch import Signal
-from celery.utils.time import timezone, to_utc
+from celery.utils.time import timezone
 
 from . import builtins  # noqa: F401  # registers the built-in tasks
 from .utils import DEPRECATED, Settings, appstr
@@ -347,7 +347,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
 
     def now(self) -> datetime:
         """The current time, aware, in the app's time zone."""
-        return to_utc(datetime.now(timezone.utc)).astimezone(self.timezone)
+        return datetime.now(timezone.utc).astimezone(self.timezone)
 
     @property
     def timezone(self) -> tzinfo:
@@ -357,10 +357,9 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         """
         if self._timezone is not None:
             return self._timezone
-        conf = self.conf
-        if not conf.timezone:
-            return timezone.utc if conf.enable_utc else timezone.local
-        return timezone.get_timezone(conf.timezone)
+        if zone := self.conf.timezone:
+            return timezone.get_timezone(zone)
+        return timezone.utc if self.conf.enable_utc else timezone.local
 
     @timezone.setter
     def timezone(self, zone: tzinfo | str) -> None:
@@ -426,7 +425,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         if self._has_taskmq_options(name, task_type):
             has_callbacks = link or link_error or chain or chord
             options[INDEPENDENT] = not (task_id or group_id or has_callbacks)
-        task_id = task_id or uuid()
+        has_new_id, task_id = not task_id, task_id or uuid()
         if connection:
             producer = self.amqp.Producer(connection, auto_declare=False)
         # Create the result first, so that a bad backend setting fails before anything is sent.
@@ -438,7 +437,7 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         if is_awaited and not options["ignore_result"] and parent is None:
             from celery._bridge.publishing.message_publishing import subscribe
 
-            subscribe(backend, task_id)
+            subscribe(backend, task_id, is_new=has_new_id)
         options.update(
             countdown=countdown,
             eta=eta,

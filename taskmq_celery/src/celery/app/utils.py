@@ -413,7 +413,10 @@ class Settings(MutableMapping[str, Any]):
 
     def first(self, *names: str) -> Any:
         """The first value among these settings that is not ``None``."""
-        return next((value for value in map(self.get, names) if value is not None), None)
+        for name in names:
+            if (value := self.get(name)) is not None:
+                return value
+        return None
 
     def find_option(self, name: str, namespace: str = "") -> searchresult:
         """A setting by a part of its name; see `celery.app.defaults.find`."""

@@ -379,6 +379,9 @@ class BaseResultConsumer:
         """Unsubscribe from a task's records."""
         raise NotImplementedError
 
+    def expect_new(self, task_id: str) -> None:
+        """Note that a subscribed task is not published yet, so all its records will be pushed."""
+
     def _reconnect(self) -> None:
         """Reconnect."""
 
@@ -469,4 +472,5 @@ class BaseResultConsumer:
             bucket = self.buckets.pop(id(result), None)
             if bucket is not None:
                 bucket.append(result)
-        time.sleep(0)  # let a waiting greenlet run
+        if isinstance(self.drainer, greenletDrainer):
+            time.sleep(0)  # let a waiting greenlet run

@@ -11,6 +11,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from celery import states
+from celery.result.polling import SHORT_TIMEOUT
 from celery.utils.log import get_logger
 
 from .asynchronous import BaseResultConsumer
@@ -22,6 +23,8 @@ logger = get_logger("celery.backends.redis")
 
 READ_TIMEOUT = 0.5
 """Seconds for a read that must not delay the caller's timeout."""
+NEW_TASK_TTL = 0.05
+NO_TASK = "", 0.0
 
 
 class ResultConsumer(BaseResultConsumer):
@@ -30,6 +33,8 @@ class ResultConsumer(BaseResultConsumer):
     _pubsub: Any = None
     _is_broken = False
     """Whether the subscriptions were lost with their connection."""
+    _new_task = NO_TASK
+    """The id from `expect_new`, and until when (monotonic) a wait for it skips the first read."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__(*args, **kwargs)
@@ -116,6 +121,10 @@ class ResultConsumer(BaseResultConsumer):
 
     def _restore(self) -> None:
         """Reconnect if an earlier wait ended during an outage."""
+        if self._is_broken:
+            self._reconnect_if_broken()
+
+    def _reconnect_if_broken(self) -> None:
         with self._locked():
             if self._is_broken and self._depth == 1:  # not from a callback of the reconnect
                 self._reconnect_or_raise()
@@ -144,8 +153,17 @@ class ResultConsumer(BaseResultConsumer):
         if meta["status"] in states.READY_STATES:
             self.cancel_for(meta["task_id"])
 
+    def expect_new(self, task_id: str) -> None:
+        if self._get_key_for_task(task_id) in self.subscribed_to:
+            self._new_task = task_id, time.monotonic() + NEW_TASK_TTL
+
     def on_wait_for_pending(self, result: Any, timeout: float | None = None, **kwargs: Any) -> None:
         """Read the results that finished before they were subscribed to."""
+        new_id, until = self._new_task
+        if time.monotonic() < until and new_id == getattr(result, "id", None):
+            self._new_task = NO_TASK
+            if timeout is None or timeout >= SHORT_TIMEOUT:
+                return  # its record will be pushed, or found by `read_missed`
         metas = list(result._iter_meta(**kwargs))
         if self.on_message is not None:
             metas = self._deliver_published(metas)
@@ -211,6 +229,10 @@ class ResultConsumer(BaseResultConsumer):
             self._pubsub.subscribe(key)
 
     def cancel_for(self, task_id: str) -> None:
+        if not self.subscribed_to:
+            return
+        if task_id == self._new_task[0]:
+            self._new_task = NO_TASK
         key = self._get_key_for_task(task_id)
         if key not in self.subscribed_to:
             return

@@ -18,7 +18,7 @@ from celery._bridge.execution.outcomes import is_from_message
 from celery._bridge.publishing.reply_queues import is_shim_caller
 from celery._bridge.results import records
 from celery._state import get_current_task, task_join_will_block
-from celery.result.polling import FIRST_PAUSE, engine_wakeups, pauses
+from celery.result.polling import FIRST_PAUSE, SHORT_TIMEOUT, engine_wakeups, pauses
 from celery.utils.log import get_logger
 
 from .native import NativeBackend
@@ -34,9 +34,6 @@ logger = get_logger(__name__)
 
 Meta = dict[str, Any]
 
-SHORT_TIMEOUT = 1.0
-"""Seconds. With a shorter timeout, ``get`` first fetches the replies that are queued."""
-
 
 class BacklogLimitExceeded(Exception):
     """Celery raises this for a long reply queue. It is never raised here: the whole queue is
@@ -50,6 +47,7 @@ class RPCBackend(NativeBackend):
     BacklogLimitExceeded = BacklogLimitExceeded
     Exchange: Any = entity.Exchange
     Producer = messaging.Producer
+    _last_binding: tuple[tuple[Any, ...], Any] | None = None
 
     class Queue(entity.Queue):
         """Declared at each call: the broker deletes a reply queue that is not in use."""
@@ -99,9 +97,13 @@ class RPCBackend(NativeBackend):
     @property
     def binding(self) -> Any:
         """The reply queue."""
-        lifetime = {"durable": True, "auto_delete": True, "expires": self.expires}
-        queue_cls: Any = self.Queue
-        return queue_cls(self.oid, self.exchange, self.oid, **lifetime)
+        inputs, last = (self.oid, self.exchange, self.expires), self._last_binding
+        if last is None or last[0] != inputs:
+            lifetime = {"durable": True, "auto_delete": True, "expires": self.expires}
+            queue_cls: Any = self.Queue
+            queue = queue_cls(self.oid, self.exchange, self.oid, **lifetime)
+            last = self._last_binding = inputs, queue
+        return last[1]
 
     @property
     def replies_by_message(self) -> bool:

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any
 
 from celery._bridge.results import fallback
 from celery.exceptions import ImproperlyConfigured
 from celery.result import AsyncResult, ResultSet
-from celery.result.polling import poll
+from celery.result.polling import FIRST_PAUSE, SHORT_TIMEOUT, poll
 from taskmq_celery.wire.mode import first_url
 
 from .payloads import Payloads
@@ -136,6 +137,12 @@ class SyncBackendMixin(EngineWaits):
         self._ensure_not_eager()
         if on_message is not None:
             raise ImproperlyConfigured("Backend does not support on_message callback")
+        is_patient = timeout is None or timeout >= SHORT_TIMEOUT
+        if self.asks_engine and is_patient and isinstance(result, AsyncResult):
+            # A poll right after the publish finds nothing, and delays the one that would.
+            pause = result._checked_at + FIRST_PAUSE - time.monotonic()
+            if pause > 0:
+                time.sleep(pause)
         meta = self.wait_for(
             result.id, timeout=timeout, interval=interval, on_interval=on_interval, no_ack=no_ack
         )

@@ -14,9 +14,11 @@ from taskmq_celery.wire.mode import broker_kind
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ("FIRST_PAUSE", "engine_wakeups", "pauses", "poll")
+__all__ = ("FIRST_PAUSE", "SHORT_TIMEOUT", "engine_wakeups", "pauses", "poll")
 
 FIRST_PAUSE, GROWTH, DEFAULT_INTERVAL = 0.005, 1.5, 0.5
+SHORT_TIMEOUT = 1.0
+"""Seconds. With a shorter timeout, ``get`` always begins by reading what is stored or queued."""
 
 
 @contextmanager

@@ -77,6 +77,9 @@ class _Writer:
             self.left -= len(text)
 
     def _value(self, value: Any, level: int) -> None:
+        if type(value) is str or type(value) in PLAIN:
+            self._scalar(value)
+            return
         if isinstance(value, dict):
             self._nested(value, level, "{", "}", value.items())
             return

@@ -57,10 +57,15 @@ def wants_task_calls(backend: Any) -> bool:
     return not is_ours or bool(getattr(backend, "replies_by_message", False))
 
 
-def subscribe(backend: Any, task_id: str) -> None:
-    """Subscribe to a task's updates now, on a backend that otherwise does so in ``get``."""
+def subscribe(backend: Any, task_id: str, *, is_new: bool) -> None:
+    """Subscribe to a task's updates now, on a backend that otherwise does so in ``get``.
+
+    ``is_new``: the id was never used, so the backend has no record of it.
+    """
     if getattr(backend, "is_async", False) and not wants_task_calls(backend):
         backend.on_task_call(None, str(task_id))
+        if is_new:
+            backend.result_consumer.expect_new(task_id)
 
 
 def _must_report_expiry(app: Celery, fields: dict[str, Any], queue: Any) -> bool:

@@ -67,8 +67,6 @@ class SessionManager:
     ) -> tuple[Any, Any]:
         """The engine for a database, and its session factory."""
         engine = self.get_engine(dburi, **kwargs)
-        if not self.forked:
-            return engine, sessionmaker(bind=engine)
         if short_lived_sessions or dburi not in self._sessions:
             self._sessions[dburi] = sessionmaker(bind=engine)
         return engine, self._sessions[dburi]
