@@ -133,6 +133,12 @@ def _draining() -> Iterator[Target]:
         row, ours = threads.format(store, processes), _native("drain", store, processes=processes)
         other = on(who, "drain", store, processes=processes)
         yield Target(row, ours, at_least=bound, times=other)
+    yield Target(
+        "drain with results, postgres",
+        _native("drain_results", "postgres"),
+        at_least=2,
+        times=on("pgqueuer", "drain_results", "postgres"),
+    )
     pair = {"concurrency": 2}
     yield Target(
         "drain, redis, asyncio",

@@ -8,6 +8,7 @@ django-db  Redis, with django-celery-results on PostgreSQL
 sqlalchemy Redis, with Celery's database backend on PostgreSQL
 otel       like redis, with OpenTelemetry's Celery instrumentation
 mixed      like redis; tasks of 1 ms to 1 s keep 16 processes 80 % busy
+counts     like redis; thread switches, system calls and requests of one round trip
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from tests.bench.contestants.base import NOT_INHERITED
 from tests.bench.environments import TOP, environment
 from tests.bench.report import number
 
-SETUPS = ("redis", "rabbitmq", "django-db", "sqlalchemy", "otel", "mixed")
+SETUPS = ("redis", "rabbitmq", "django-db", "sqlalchemy", "otel", "mixed", "counts")
 REAL_CELERY = (
     "celery[redis]==5.7.0",
     "hiredis",
@@ -37,7 +38,30 @@ REAL_CELERY = (
     "opentelemetry-instrumentation-celery",
     "opentelemetry-sdk",
     "sqlalchemy",
+    # kombu and billiard import these if they are installed, as they are beside taskmq.
+    "cffi",
+    "msgpack",
+    "psutil",
+    "pyyaml",
 )
+TARGETS = {
+    "redis": {
+        "publish (ms)": 4,
+        "drain (ms)": 8,
+        "drain with -E (ms)": 6,
+        "round trip (ms)": 2,
+        "chain of 50 (ms)": 3,
+        "chord of 500 (ms)": 6,
+    },
+    "rabbitmq": {
+        "publish (ms)": 1.5,
+        "drain (ms)": 3,
+        "round trip (ms)": 1.5,
+        "worker memory (MiB)": 1,
+    },
+    **{setup: {"round trip (ms)": 1.2} for setup in ("otel", "django-db", "sqlalchemy")},
+}
+"""The least that Celery's figure should be, as a multiple of ours."""
 Figures = dict[str, float]
 
 
@@ -65,7 +89,8 @@ def measure(python: object, setup: str, tasks: int) -> Figures:
     inherited = {name: value for name, value in os.environ.items() if name != NOT_INHERITED}
     with servers(setup) as variables, tempfile.TemporaryDirectory() as folder:
         variables |= {"BENCH_SETUP": setup, "PYTHONPATH": str(TOP)}
-        command = [str(python), "-m", "tests.bench.everyday.driver", str(tasks)]
+        module = "counts" if setup == "counts" else "driver"
+        command = [str(python), "-m", f"tests.bench.everyday.{module}", str(tasks)]
         return json.loads(subprocess.check_output(command, cwd=folder, env=inherited | variables))
 
 
@@ -73,11 +98,12 @@ def main(arguments: Sequence[str]) -> None:
     parser = argparse.ArgumentParser(prog="python -m tests.bench everyday", description=__doc__)
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
     parser.add_argument("--setup", action="append", choices=SETUPS, help="default: all")
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--tasks", type=int, default=4000)
     options = parser.parse_args(arguments)
     pythons = environment("everyday", REAL_CELERY), sys.executable
-    print("| setup | figure | Celery | taskmq | Celery / taskmq |\n|---|---|--:|--:|--:|")
+    print("| setup | figure | Celery | taskmq | Celery / taskmq | range | target |")
+    print("|---|---|--:|--:|--:|--:|--:|")
     for setup in options.setup or SETUPS:
         rounds = [
             [measure(python, setup, options.tasks) for python in pythons]
@@ -86,5 +112,8 @@ def main(arguments: Sequence[str]) -> None:
         for name in rounds[0][0]:
             pairs = [(theirs[name], ours[name]) for theirs, ours in rounds]
             medians = [number(statistics.median(side)) for side in zip(*pairs, strict=True)]
-            ratio = statistics.median(theirs / ours for theirs, ours in pairs)
-            print(f"| {setup} | {name} | {' | '.join(medians)} | {ratio:.2f} |", flush=True)
+            ratios = [theirs / ours for theirs, ours in pairs]
+            spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
+            target = TARGETS.get(setup, {}).get(name, "")
+            cells = setup, name, *medians, f"{statistics.median(ratios):.2f}", spread, str(target)
+            print(f"| {' | '.join(cells)} |", flush=True)
