@@ -11,6 +11,8 @@ from tests.waiting import wait_for
 
 from celery import Celery, signals
 from celery._bridge.publishing import publish
+from celery._bridge.publishing.route import as_messages
+from celery._bridge.results import records
 
 pytestmark = pytest.mark.integration
 
@@ -126,6 +128,34 @@ def test_a_producer_that_is_patched_later_sees_the_next_call(app, monkeypatch):
     monkeypatch.setattr(Producer, "publish", lambda self, body, **_: bodies.append(body[0]))
     app.send_task("job", [1])
     assert bodies == [[1]]
+
+
+def test_a_message_leaves_no_template_for_calls_that_go_to_a_store(app, channel, tmp_path):
+    app.conf.broker_transport_options = {"state": f"sqlite:///{tmp_path}/jobs.db"}
+    with as_messages():
+        message = app.send_task("job")
+    assert receive(channel).headers["id"] == message.id
+    assert records.is_known(app, app.send_task("job").id)
+
+
+def test_a_forked_process_names_itself_as_the_origin(program, rabbitmq_url, channel):
+    program.environment["CELERY_BROKER_URL"] = rabbitmq_url
+    pids = program.ask("""
+        import os
+        from celery import Celery
+
+        app = Celery()
+        app.send_task("job")
+        if (child := os.fork()) == 0:
+            app.send_task("job")
+            app.close()
+            os._exit(0)
+        os.waitpid(child, 0)
+        app.close()
+        print([os.getpid(), child])
+    """)
+    origins = {receive(channel).headers["origin"].partition("@")[0] for _ in pids}
+    assert origins == {f"gen{pid}" for pid in pids}
 
 
 def test_a_deleted_reply_queue_is_declared_again(app, channel, built_in_full):

@@ -14,6 +14,7 @@ from kombu.entity import maybe_delivery_mode
 from kombu.utils.json import JSONEncoder
 
 from taskmq_celery.codec import JsonCodec
+from taskmq_celery.wire.mode import wire_of
 
 from .message_builder import BuiltMessage
 
@@ -30,7 +31,8 @@ _encode_json = JSONEncoder().encode
 
 
 def is_plain(app: Celery, built: BuiltMessage) -> bool:
-    """Whether a message is uncompressed JSON that goes straight to one queue."""
+    """Whether a message is uncompressed JSON that goes straight to one queue, and the app sends
+    all such calls as messages."""
     conf, routing, headers = app.conf, built.routing, built.message.headers
     queue = routing.get("queue")
     if conf.task_protocol == 1 or headers["eta"] or headers["expires"] or queue is None:
@@ -45,6 +47,7 @@ def is_plain(app: Celery, built: BuiltMessage) -> bool:
         and JsonCodec.is_registered()
         and not conf.task_compression
         and conf.broker_read_url == conf.broker_write_url
+        and wire_of(app).tasks
     )
 
 

@@ -11,7 +11,6 @@ import msgspec
 
 from celery import signals
 from celery._bridge.engine import engine_for
-from taskmq_celery.wire.mode import wire_of
 
 from .message_builder import BuiltMessage
 from .message_publishing import wants_task_calls
@@ -32,7 +31,7 @@ def keep_list_template(
     app: Celery, name: str, options: Mapping[str, Any], built: BuiltMessage
 ) -> None:
     """Remember a message that kombu has published, if later calls can be made from it."""
-    if not is_plain(app, built) or not wire_of(app).tasks or wants_task_calls(app.backend):
+    if not is_plain(app, built) or wants_task_calls(app.backend):
         return
     amqp, queue, priority = app.amqp, built.routing["queue"], built.routing.get("priority") or 0
     push = cast("RedisWire", engine_for(app).transport).pusher(queue.name, priority)

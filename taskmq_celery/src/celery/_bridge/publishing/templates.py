@@ -10,6 +10,7 @@ option that is not a plain value.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -126,4 +127,5 @@ def _inputs(app: Celery, name: str, queue: str) -> tuple[Any, ...]:
         amqp.queues.get(queue),
         tuple(conf[name] for name in SETTINGS) if conf.is_live else None,
         conf.revision,
+        os.getpid(),  # in the header ``origin``
     )
