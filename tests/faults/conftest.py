@@ -32,7 +32,7 @@ CONTAINER = ("unshare", "--pid", "--fork", "--kill-child", "--mount-proc")
 
 def sqlite(request: pytest.FixtureRequest) -> str:
     folder: Path = request.getfixturevalue("tmp_path")
-    return f"sqlite:///{folder}/jobs.db?busy_timeout=0.2"
+    return f"sqlite:///{folder}/jobs.db"
 
 
 def redis(request: pytest.FixtureRequest) -> str:

@@ -119,7 +119,10 @@ def test_beat_once_enqueues_due_runs_and_reports_a_damaged_store(
     assert broken.stderr.count("\n") == 1
 
 
-def test_a_store_that_is_locked_for_a_while_is_waited_for(ground: Ground) -> None:
+def test_a_store_that_is_locked_for_a_while_is_waited_for(
+    ground: Ground, store_url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("TASKMQ_TRANSPORT", f"{store_url}?busy_timeout=0.2")
     beat = ground.start()
     ground.wait_for_ticks(2)
     with sqlite3.connect(ground.folder / "jobs.db") as connection:

@@ -80,6 +80,9 @@ def test_each_key_has_one_fresh_job_and_its_last_call_is_run(
         app.transport.paused()  # creates the schema
 
         def has_run(count):
+            for producer in producers:
+                if producer.done():
+                    producer.result()  # raises what stopped it
             doubled.extend(keys_with_two_fresh_jobs(app.transport))
             return len(crew.effects()) >= count
 

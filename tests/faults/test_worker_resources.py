@@ -81,7 +81,8 @@ def test_a_worker_survives_its_open_file_limit(fleet: Any, pool: str, measured: 
 @pytest.mark.parametrize("pool", POOLS)
 def test_a_worker_survives_a_long_database_lock(fleet: Any, pool: str, measured: Measured) -> None:
     """Ten times as long as the worker's patience with a lock, at least."""
-    worker = fleet.start(*LEASE, "-P", pool, "-c", "2")
+    impatient = f"{fleet.url}?busy_timeout=0.2"
+    worker = fleet.start(*LEASE, "-P", pool, "-c", "2", TASKMQ_TRANSPORT=impatient)
     job = fleet.submit("hold", "a", 0.3)
     waiting = [fleet.submit("add", 1, number) for number in range(20)]
     fleet.wait_until("a", "started")
@@ -142,7 +143,7 @@ def small_disk(tmp_path: Path) -> Iterator[Path]:
 class TestFullDisk:
     @pytest.fixture
     def store_url(self, small_disk: Path) -> str:
-        return f"sqlite:///{small_disk}/jobs.db?busy_timeout=0.2"
+        return f"sqlite:///{small_disk}/jobs.db"
 
     @pytest.mark.parametrize("pool", POOLS)
     def test_a_worker_survives_a_full_disk(

@@ -23,7 +23,7 @@ import time
 from pathlib import Path
 from taskmq import App, Config
 
-app = App(Config(transport="sqlite:///jobs.db?busy_timeout=0.2", lease=30))
+app = App(Config(transport="sqlite:///jobs.db", lease=30))
 
 @app.task
 def add(x: int, y: int) -> int:
@@ -272,6 +272,7 @@ def test_a_truncated_database_is_reported_as_corrupt(project: Project) -> None:
 
 def test_a_locked_database_is_reported_as_unavailable(project: Project) -> None:
     project.submit("tasks.add", "--args", "[1, 2]")
+    (project.folder / "tasks.py").write_text(TASKS.replace("jobs.db", "jobs.db?busy_timeout=0.2"))
     holder = sqlite3.connect(project.database)
     holder.execute("BEGIN EXCLUSIVE")
     try:
