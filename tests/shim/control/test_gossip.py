@@ -28,7 +28,8 @@ def test_workers_discover_each_other_and_elect_one(redis_server: services.Redis)
             def told(what: str) -> Any:
                 return lambda worker: seen.put((c.hostname, what, worker.hostname))
 
-            for what in ("node_join", "node_leave", "node_lost"):
+            # The second worker may hear the first one's start too.
+            for what in ("node_join", "node_leave", "node_lost") if c.hostname == NAME else ():
                 getattr(c.gossip.on, what).add(told(what))
             c.gossip.election_handlers["count"] = lambda action: done.append((c.hostname, action))
 
