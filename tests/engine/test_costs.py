@@ -238,9 +238,9 @@ def test_job_cost_stays_within_its_budget(store: Store, request: pytest.FixtureR
 def test_celery_task_cost_stays_within_its_budget(redis_url: str) -> None:
     """Functions of Python for each ``delay``, of the shim, the engine and the driver; then for each
     run. A quarter of ``delay`` goes to the receipt, the connection limit and the check for a
-    connection that was cut while idle."""
+    connection that was cut while idle. Three calls are to helpers shared with RabbitMQ."""
     sent, ran = measured_apart(redis_url, JOBS)
-    assert (sent <= 108, ran <= 135) == (True, True), (sent, ran)
+    assert (sent <= 111, ran <= 137) == (True, True), (sent, ran)
 
 
 def test_celery_task_cost_with_a_stored_result_stays_within_its_budget(
