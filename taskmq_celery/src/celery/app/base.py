@@ -40,7 +40,7 @@ from celery._state import (
 from celery.exceptions import AlwaysEagerIgnored
 from celery.local import PromiseProxy, Subscriptable
 from celery.utils.dispatch import Signal
-from celery.utils.time import timezone
+from celery.utils.time import timezone, to_utc
 
 from . import builtins  # noqa: F401  # registers the built-in tasks
 from .utils import DEPRECATED, Settings, appstr
@@ -347,7 +347,8 @@ class Celery(Configured, Connected, Declared, Subscriptable):
 
     def now(self) -> datetime:
         """The current time, aware, in the app's time zone."""
-        return datetime.now(timezone.utc).astimezone(self.timezone)
+        # Tests written for Celery set the time by patching `to_utc` in this module.
+        return to_utc(datetime.now(timezone.utc)).astimezone(self.timezone)
 
     @property
     def timezone(self) -> tzinfo:
