@@ -1,6 +1,6 @@
 """Compare taskmq with real Celery on one program: stored results, prefork and INFO logging.
 
-python -m tests.bench everyday [--setup redis] [--rounds 3] [--tasks 4000]
+python -m tests.bench everyday [--setup redis] [--rounds 5] [--tasks 4000] [--plot chart.png]
 
 redis      Redis as broker and result backend, 1 KB of arguments
 rabbitmq   RabbitMQ with rpc:// results
@@ -22,12 +22,16 @@ import sys
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
+from importlib.util import find_spec
+from pathlib import Path
 from urllib.parse import urlsplit
 
 from tests import services
 from tests.bench.contestants.base import NOT_INHERITED
 from tests.bench.environments import TOP, environment
 from tests.bench.report import number
+
+from .chart import draw
 
 SETUPS = ("redis", "rabbitmq", "django-db", "sqlalchemy", "otel", "mixed", "counts")
 REAL_CELERY = (
@@ -100,7 +104,11 @@ def main(arguments: Sequence[str]) -> None:
     parser.add_argument("--setup", action="append", choices=SETUPS, help="default: all")
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--tasks", type=int, default=4000)
+    parser.add_argument("--plot", type=Path, help="draw the speed ratios there; needs matplotlib")
     options = parser.parse_args(arguments)
+    if options.plot is not None and find_spec("matplotlib") is None:
+        parser.error("--plot needs matplotlib: pip install matplotlib")
+    speeds: dict[tuple[str, str], list[float]] = {}
     pythons = environment("everyday", REAL_CELERY), sys.executable
     print("| setup | figure | Celery | taskmq | Celery / taskmq | range | target |")
     print("|---|---|--:|--:|--:|--:|--:|")
@@ -117,3 +125,7 @@ def main(arguments: Sequence[str]) -> None:
             target = TARGETS.get(setup, {}).get(name, "")
             cells = setup, name, *medians, f"{statistics.median(ratios):.2f}", spread, str(target)
             print(f"| {' | '.join(cells)} |", flush=True)
+            if name.endswith(" (ms)"):
+                speeds[setup, name.removesuffix(" (ms)")] = ratios
+    if options.plot is not None:
+        draw(speeds, options.plot)
