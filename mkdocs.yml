@@ -143,4 +143,7 @@ nav:
       - adr/0028-django-celery-tables.md
       - adr/0030-celery-base-classes.md
       - adr/0031-dashboard-follows-events.md
+      - adr/0032-asyncio-pool-for-celery.md
       - adr/0034-a-batch-is-one-delivery.md
+      - adr/0035-steps-are-written-under-the-lease.md
+      - adr/0036-the-loop-and-supervisor-stay-threads.md
