@@ -245,6 +245,8 @@ def traceback_clear(exc: Any = None) -> None:
     """Clear the local variables in the traceback of ``exc``, or of the exception being handled."""
     trace = getattr(exc, "__traceback__", None) or sys.exc_info()[2]
     traceback.clear_frames(trace)
+    for frame, _ in traceback.walk_tb(trace):
+        frame.f_locals  # noqa: B018  # before Python 3.13, this refreshes the frame's copy of them
 
 
 def build_tracer(

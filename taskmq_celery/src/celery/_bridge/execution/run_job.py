@@ -36,6 +36,7 @@ from celery._bridge.publishing.route import as_messages
 from celery._bridge.publishing.stored_messages import next_attempt, store_received
 from celery._bridge.results.meta import upstream_error
 from celery._bridge.steps.suspension import SUSPENDED, is_broker_message
+from celery.app.trace import traceback_clear
 from celery.exceptions import Reject
 from taskmq import TaskContext, errors
 from taskmq.call import Call, Extension, Options, Replacement
@@ -165,6 +166,9 @@ def job_steps(
         report_outcome(*custom_request, traced)
     additions.is_over = True
     outcome = traced.info
+    if outcome is not None:
+        # The tracer's own frame refers to the exception. That cycle would keep the arguments.
+        traceback_clear(outcome.retval)
     if outcome is not None and outcome.state == SUSPENDED:
         return _suspend(celery_task.app, ctx, outcome.retval)
     if outcome is not None and outcome.state == "RETRY":

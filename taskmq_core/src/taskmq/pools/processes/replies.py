@@ -6,6 +6,7 @@ import selectors
 import threading
 import time
 from collections.abc import Callable
+from functools import partial
 
 from taskmq.clock import Clock
 from taskmq.errors import ConfigError
@@ -140,16 +141,16 @@ class ReplyReader:
 
     def _record_start(self, child: ChildState, delivery: Delivery) -> None:
         started_at = self._clock.now() - (time.monotonic() - child.job_started_at)
-        number, running = child.current, child.running
+        jobs = delivery.jobs if type(delivery) is BatchDelivery else (delivery,)
+        for index, each in enumerate(jobs):
+            # No reference back to the job: a cycle would keep its arguments until a collection.
+            on_cancel = partial(self._cancel, child, child.current, index)
+            job = self._running[each.job_id] = RemoteJob(each, started_at, on_cancel, child.pid)
+            child.running.append(job)
 
-        def on_cancel(job: RemoteJob) -> None:
-            value = 2 * running.index(job) + job.lease_lost
-            child.channel.send_command(Command.CANCEL, number, value)
-            self._wake()
-
-        for each in delivery.jobs if type(delivery) is BatchDelivery else (delivery,):
-            running.append(RemoteJob(each, started_at, on_cancel, child.pid))
-            self._running[each.job_id] = running[-1]
+    def _cancel(self, child: ChildState, number: int, index: int, job: RemoteJob) -> None:
+        child.channel.send_command(Command.CANCEL, number, 2 * index + job.lease_lost)
+        self._wake()
 
 
 def _batch_outcome(batch: BatchDelivery, report: Ended) -> BatchOutcome:
