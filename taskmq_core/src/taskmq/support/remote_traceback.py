@@ -58,6 +58,7 @@ def _exception(qualified_name: str, message: str, text: str) -> Exception:
 
 def _frame(file: str, function: str) -> FrameType:
     """The frame of a generator that never starts. Sentry needs its module to show the source."""
+    file = file.replace("\0", "?")  # tracers pass the name to the file system
     code = _placeholder.__code__.replace(co_filename=file, co_name=function)
     frame: FrameType = FunctionType(code, {"__name__": _module_name(file)})().gi_frame
     return frame
