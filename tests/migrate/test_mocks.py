@@ -45,7 +45,8 @@ def test_a_converted_patch_catches_the_converted_call(call, tmp_path):
 def passes(files, folder):
     for name, text in files.items():
         (folder / name).write_text(text)
-    command = [sys.executable, "-m", "unittest", "test_web"]
+    # No bytecode cache: it misses a rewrite that keeps the size and happens in the same second.
+    command = [sys.executable, "-B", "-m", "unittest", "test_web"]
     done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     assert "Ran 1 test" in done.stderr

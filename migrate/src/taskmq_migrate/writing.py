@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import contextlib
+import glob
 import hashlib
 import json
 import os
@@ -44,6 +45,15 @@ def replace_file(path: Path, content: bytes) -> None:
         with contextlib.suppress(OSError):
             Path(temporary).unlink()
         raise
+    if path.suffix == ".py":
+        _drop_bytecode(path)
+
+
+def _drop_bytecode(source: Path) -> None:
+    """Python's cache misses an edit that keeps the size and happens in the same second."""
+    for cached in source.parent.glob(f"__pycache__/{glob.escape(source.stem)}.*.pyc"):
+        with contextlib.suppress(OSError):  # The folder may belong to a container's user.
+            cached.unlink()
 
 
 def refuse_dirty(root: Path) -> None:

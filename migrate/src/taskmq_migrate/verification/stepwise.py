@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import glob
 import subprocess
 import tempfile
 from collections.abc import Callable, Sequence
@@ -87,7 +86,6 @@ class Stepwise:
         try:
             self._record.save(merged.values())
             problems = write_unrecorded(self._plan.root, changes)
-            self._drop_bytecode(names)
             failure = " ".join(problems[0]) if problems else self._run_command()
             if not failure:
                 self._kept = merged
@@ -114,7 +112,6 @@ class Stepwise:
                 replace_file(path, each.before)
             elif content != each.before:
                 self._say(f"{each.path} was changed by another program and is left as it is")
-        self._drop_bytecode([each.path for each in changes])
         self._record.save(self._kept.values())
 
     def _add_outcome(self, outcome: Outcome) -> None:
@@ -124,12 +121,6 @@ class Stepwise:
         findings = tuple(sorted([*converted, *outcome.findings]))
         after = outcome.after or earlier.after
         self._outcomes[outcome.path] = replace(outcome, findings=findings, after=after)
-
-    def _drop_bytecode(self, names: Sequence[str]) -> None:
-        """Python's cache misses an edit that keeps the size and happens in the same second."""
-        for path in (self._plan.root / name for name in names if name.endswith(".py")):
-            for cached in path.parent.glob(f"__pycache__/{glob.escape(path.stem)}.*.pyc"):
-                cached.unlink(missing_ok=True)
 
     def _run_command(self) -> str:
         """Empty if the command passes; otherwise its exit code and its last lines."""
