@@ -183,6 +183,15 @@ def test_backends_may_be_added_by_name(app: Celery, monkeypatch: pytest.MonkeyPa
     assert backends.by_name("mine", app.loader) is OwnBackend
 
 
+def test_installed_backends_are_scanned_once(app: Celery, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each thread and child builds a backend, within the time limit of its first task."""
+    backends.by_name("redis", app.loader)
+    scans = []
+    monkeypatch.setattr("importlib.metadata.distributions", lambda: scans.append("scan") or [])
+    assert backends.by_name("redis", app.loader) is RedisBackend
+    assert scans == []
+
+
 class OwnBackend(BaseDictBackend):
     """What django-celery-results overrides."""
 

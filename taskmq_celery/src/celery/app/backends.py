@@ -7,7 +7,6 @@ names through the ``celery.result_backends`` entry points.
 
 from __future__ import annotations
 
-from importlib.metadata import entry_points
 from inspect import ismodule
 from typing import TYPE_CHECKING, Any
 
@@ -16,6 +15,7 @@ from kombu.utils.imports import symbol_by_name
 from celery._bridge.app.configured import properly_configured
 from celery._state import current_app
 from celery.exceptions import ImproperlyConfigured
+from celery.utils.imports import load_extension_class_names
 from taskmq_celery.configuration.cluster_urls import is_cluster
 from taskmq_celery.configuration.engine_config import is_native, is_wanted
 
@@ -73,7 +73,7 @@ def by_name(
     aliases = {
         **BACKEND_ALIASES,
         **loader.override_backends,
-        **{entry.name: entry.value for entry in entry_points(group=extension_namespace)},
+        **dict(load_extension_class_names(extension_namespace)),
     }
     try:
         found = symbol_by_name(backend, aliases)
