@@ -14,11 +14,13 @@ from celery.worker.request import Request
 
 app = Celery(**common.URLS)
 app.conf.update(result_extended=True, task_track_started=True, task_acks_late=False)
+LIMIT = 3
+"""Seconds. The limits include a child's first connection, and must end inside the task's body."""
 OPTIONS = {
     "expiry": {"countdown": 1, "expires": 0.5},
-    "revoke": {"countdown": 3},
-    "soft_limit": {"soft_time_limit": 0.5},
-    "hard_limit": {"time_limit": 0.5},
+    "revoke": {"countdown": LIMIT + 2},
+    "soft_limit": {"soft_time_limit": LIMIT},
+    "hard_limit": {"time_limit": LIMIT},
 }
 ERRORS = {"failure": KeyError("x"), "ignore": Ignore(), "reject": Reject("no", requeue=False)}
 
