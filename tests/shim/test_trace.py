@@ -238,7 +238,22 @@ def test_a_failing_on_failure_is_an_internal_error(app: Celery, told: list[str])
         ended = run(broken(app, "on_failure", fails))
     assert (ended.info, ended.runtime) == (None, None)
     assert repr(ended.retval.exception.exc) == "RuntimeError('hook')"
-    assert told[-2:] == ["task_postrun None", "task_internal_error"]
+    assert told[-3:] == ["task_failure", "task_postrun None", "task_internal_error"]
+
+
+def test_an_error_before_the_body_fails_the_task(app: Celery, told: list[str]) -> None:
+    app.loader.on_task_init = lambda *_: fails()
+    task = app.task(lambda: told.append("body"), name="t.one", base=Journal)
+    with pytest.warns(RuntimeWarning, match="Exception raised outside body: ValueError"):
+        ended = run(task)
+    assert (ended.info.state, repr(ended.info.retval)) == ("FAILURE", "ValueError('x')")
+    assert told == [
+        "task_prerun",
+        "task_internal_error",
+        "on_failure ValueError('x')",
+        "task_failure",
+        "task_postrun FAILURE",
+    ]
 
 
 def test_an_internal_error_is_raised_in_eager_mode(app: Celery) -> None:

@@ -25,7 +25,7 @@ import time
 import traceback
 from collections import namedtuple
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from types import CoroutineType, FunctionType, MethodType
+from types import CoroutineType, FunctionType, MethodType, TracebackType
 from typing import TYPE_CHECKING, Any
 from warnings import warn
 
@@ -177,23 +177,36 @@ class TraceInfo:
                 record_failure(task.backend, req, exc, einfo.traceback, store=store_errors)
             if req.get("_children"):
                 _keep_children(task, req)
-            with deferring_exit(req):
-                finish_hook(task.app, task.on_failure(exc, req.id, req.args, req.kwargs, einfo))
-                signals.task_failure.send(
-                    sender=task,
-                    task_id=req.id,
-                    exception=exc,
-                    args=req.args,
-                    kwargs=req.kwargs,
-                    traceback=trace,
-                    einfo=einfo,
-                )
-            self._log_error(task, req, einfo)
-            if call_errbacks:
-                _call_errbacks(task.app, req, exc, einfo.traceback)
+            try:
+                with deferring_exit(req):
+                    returned = task.on_failure(exc, req.id, req.args, req.kwargs, einfo)
+                    finish_hook(task.app, returned)
+            except (MemoryError, Reject):
+                raise
+            except Exception:  # a broken hook must not hide the failure from the others
+                self._announce_failure(task, req, einfo, trace, call_errbacks)
+                raise
+            self._announce_failure(task, req, einfo, trace, call_errbacks)
             return _unwrapped(einfo)
         finally:
             del trace
+
+    def _announce_failure(
+        self, task: Any, req: Any, einfo: Any, trace: TracebackType | None, call_errbacks: bool
+    ) -> None:
+        with deferring_exit(req):
+            signals.task_failure.send(
+                sender=task,
+                task_id=req.id,
+                exception=self.retval,
+                args=req.args,
+                kwargs=req.kwargs,
+                traceback=trace,
+                einfo=einfo,
+            )
+        self._log_error(task, req, einfo)
+        if call_errbacks:
+            _call_errbacks(task.app, req, self.retval, einfo.traceback)
 
     def _log_error(self, task: Any, req: Any, einfo: Any) -> None:
         exc = self.retval
@@ -325,7 +338,7 @@ class _Tracer:
                 context.get("_done_before", []).append(done[0])  # stored at settlement
                 return self.result_type(None, None, 0.0, None)
             outcome, returned, runtime, text = yield from self._run_as_current(
-                context, uuid, args, kwargs
+                context, uuid, args, kwargs, request
             )
         except (MemoryError, Reject):  # raised by hooks and deduplication, not by the task
             raise
@@ -377,7 +390,9 @@ class _Tracer:
     def _send_successors(self, context: Any, uuid: str, retval: Any) -> None:
         follow_up(self.app, context, retval, uuid)
 
-    def _run_as_current(self, context: Any, uuid: str, args: Any, kwargs: Any) -> Steps:
+    def _run_as_current(
+        self, context: Any, uuid: str, args: Any, kwargs: Any, request: Mapping[str, Any] | None
+    ) -> Steps:
         """Run the task as the current task, between ``task_prerun`` and ``task_postrun``."""
         task = self.task
         retval = state = None
@@ -385,12 +400,22 @@ class _Tracer:
         task.push_request(context)
         signal_args = {"task_id": uuid, "task": task, "args": args, "kwargs": kwargs}
         try:
-            if signals.task_prerun.receivers:
-                send_prerun(sender=task, **signal_args)
-            self.loader.on_task_init(uuid, task)
-            if task.track_started and self._stores(context) and not self.eager:
-                fields = {"pid": os.getpid(), "hostname": context.hostname}
-                record(task.backend, "store_result", uuid, fields, STARTED, request=context)
+            try:
+                if signals.task_prerun.receivers:
+                    send_prerun(sender=task, **signal_args)
+                self.loader.on_task_init(uuid, task)
+                if task.track_started and self._stores(context) and not self.eager:
+                    fields = {"pid": os.getpid(), "hostname": context.hostname}
+                    record(task.backend, "store_result", uuid, fields, STARTED, request=context)
+            except (MemoryError, Reject):
+                raise
+            except Exception as exc:  # the body cannot start, so the task has failed
+                if self.eager or self.propagate:
+                    raise
+                _signal_internal_error(task, uuid, args, kwargs, request, exc)
+                report_internal_error(task, exc)
+                state, retval = FAILURE, exc
+                return self._on_error(context, FAILURE, exc)
             outcome, returned, runtime, text = yield from self._run_body(
                 context, uuid, args, kwargs
             )
