@@ -23,13 +23,16 @@ class SqlService(Service):
 
     def query(self, statement: str, *, database: str = "postgres") -> str:
         """What psql prints for a statement: a line for each row, fields divided by ``|``."""
-        flags = ["--no-psqlrc", "--quiet", "--tuples-only", "--no-align", "-v", "ON_ERROR_STOP=1"]
-        psql = find_program("psql")
-        return self.run(psql, self.url_of(database), *flags, "-c", statement).rstrip("\n")
+        return self._psql(self.url_of(database), statement)
 
     def answers(self) -> bool:
-        # Asks as a client does: a server that still recovers refuses.
+        # Asks as a client does: a server that still recovers refuses. The timeout is for another
+        # process that has taken the port and never replies.
         try:
-            return self.query("SELECT 1") == "1"
+            return self._psql(f"{self.url_of('postgres')}?connect_timeout=2", "SELECT 1") == "1"
         except ServiceError:
             return False
+
+    def _psql(self, url: str, statement: str) -> str:
+        flags = ["--no-psqlrc", "--quiet", "--tuples-only", "--no-align", "-v", "ON_ERROR_STOP=1"]
+        return self.run(find_program("psql"), url, *flags, "-c", statement).rstrip("\n")
