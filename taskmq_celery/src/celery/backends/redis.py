@@ -32,12 +32,15 @@ from . import base, redis_transactions
 from .asynchronous import AsyncBackendMixin
 from .base import BaseKeyValueStoreBackend, _create_chord_error_with_cause
 from .redis_consumer import ResultConsumer
-from .redis_shutdown import interruptible
+from .redis_interruptions import following_master, interruptible
 from .redisurl import conf_params, driver_params, merged_url, ssl_params
 
 __all__ = ("RedisBackend", "SentinelBackend")
 
 logger = get_logger(__name__)
+
+SENTINEL_TIMEOUT = 0.5
+"""For each sentinel that is asked while a write waits for its master."""
 
 E_REDIS_MISSING = (
     "You need to install the redis library in order to use the Redis result store backend."
@@ -535,6 +538,31 @@ class SentinelBackend(RedisBackend):
             if hosts[0].get(name) is not None:
                 params[name] = hosts[0][name]
         return {**params, "hosts": hosts}
+
+    def _create_client(self, **params: Any) -> Any:
+        client = super()._create_client(**params)
+        pool = client.connection_pool
+        if isinstance(pool, _redis.ConnectionPool):
+            pool.connection_class = following_master(pool.connection_class, self._find_master)
+        return client
+
+    def _find_master(self) -> tuple[str, int] | None:
+        """The master's address, if a sentinel reports it promptly."""
+        options = self._transport_options
+        timeouts = dict.fromkeys(("socket_timeout", "socket_connect_timeout"), SENTINEL_TIMEOUT)
+        sentinels = self.sentinel.Sentinel(
+            [(each["host"], each["port"]) for each in self.connparams["hosts"]],
+            min_other_sentinels=options.get("min_other_sentinels", 0),
+            sentinel_kwargs={**(options.get("sentinel_kwargs") or {}), **timeouts, "retry": None},
+        )
+        try:
+            host, port = sentinels.discover_master(options.get("master_name"))
+        except _redis.RedisError:
+            return None
+        finally:
+            for each in sentinels.sentinels:
+                each.connection_pool.disconnect()
+        return host, port
 
     def _get_sentinel_instance(self, **params: Any) -> Any:
         options = self._transport_options

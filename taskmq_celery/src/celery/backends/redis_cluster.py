@@ -23,7 +23,7 @@ from taskmq_celery.configuration.cluster_urls import split_nodes
 from .redis import CHORD_CLEANUP_LUA, CHORD_PART_RETURN_LUA, STORE_RESULT_LUA, RedisBackend, _eval
 from .redis_cluster_client import ClusterClient
 from .redis_consumer import ResultConsumer
-from .redis_shutdown import interruptible
+from .redis_interruptions import interruptible
 
 __all__ = ("RedisClusterBackend",)
 

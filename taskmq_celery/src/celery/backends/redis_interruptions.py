@@ -1,15 +1,16 @@
-"""Let a stopping worker interrupt a result write that waits for Redis."""
+"""Interrupt a result write that waits for Redis, when the worker stops or the master changes."""
 
 from __future__ import annotations
 
 import time
+from collections.abc import Callable
 from functools import cache
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from celery._bridge.execution.outages import is_outage
 from taskmq_celery.execution import shutdown_deadline
 
-__all__ = ("interruptible",)
+__all__ = ("following_master", "interruptible")
 
 if TYPE_CHECKING:  # a mixin for redis-py's connections, whose annotations are incomplete
     _Base: TypeAlias = Any
@@ -52,8 +53,12 @@ class _Interruptible(_Base):  # type: ignore[misc]  # see _Base
         while not self.can_read(timeout=min(CHECK_INTERVAL, timeout)):
             shutdown_deadline.note_failure()
             shutdown_deadline.check()
-            if time.monotonic() - began_at >= timeout:
+            if time.monotonic() - began_at >= timeout or self.is_superseded():
                 raise self.timeout_error("Timeout reading from socket")
+
+    def is_superseded(self) -> bool:
+        """Whether another server has taken this one's place."""
+        return False
 
 
 @cache
@@ -63,3 +68,15 @@ def interruptible(connection_class: type, timeout_error: type[Exception]) -> typ
         return connection_class
     bases = (_Interruptible, connection_class)
     return type(connection_class.__name__, bases, {"timeout_error": timeout_error})
+
+
+def following_master(
+    connection_class: type, find_master: Callable[[], tuple[str, int] | None]
+) -> type:
+    """A subclass of an `interruptible` class that stops waiting for a silent server once
+    ``find_master`` names another. It returns ``None`` if it cannot tell."""
+
+    def is_superseded(connection: _Interruptible) -> bool:
+        return find_master() not in (None, (connection.host, connection.port))
+
+    return type(connection_class.__name__, (connection_class,), {"is_superseded": is_superseded})
