@@ -1,7 +1,9 @@
 """A live worker keeps what it has accepted when Redis loses data, and repeats nothing."""
 
 import logging
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.waiting import PATIENCE, wait_for
@@ -14,6 +16,7 @@ from taskmq.transport import Ack, Defer, LeaseStatus, Reservation, RetryLater, S
 from taskmq.transports.redis import recovery
 from taskmq.transports.redis.copies import Copies
 from taskmq.transports.redis.server import Server
+from taskmq.transports.redis.transport import RedisTransport
 
 pytestmark = pytest.mark.integration
 
@@ -94,6 +97,32 @@ def test_a_running_task_keeps_its_lease_and_can_retry(site, lose):
     assert (again.attempt, again.envelope) == (2, first.envelope)
     finish(site, app, again)
     assert site.reserve(app) == []
+
+
+@pytest.mark.parametrize(("method", "arguments"), [("check", ()), ("extend", (60,))])
+def test_a_lease_checked_during_a_restore_is_kept(site, monkeypatch, method, arguments):
+    app = site.app()
+    step(app, "a").delay()
+    first = take(site, app, "a")
+    ask, pages = getattr(RedisTransport, method), recovery._pages
+    has_asked, checks = threading.Event(), []
+
+    def ask_and_tell(*args):
+        statuses = ask(*args)
+        has_asked.set()
+        return statuses
+
+    def check_before_writing(*args):
+        checks.append(renewer.submit(getattr(site.store(app), method), [first], *arguments))
+        assert has_asked.wait(PATIENCE)
+        return pages(*args)
+
+    monkeypatch.setattr(RedisTransport, method, ask_and_tell)
+    monkeypatch.setattr(recovery, "_pages", check_before_writing)
+    site.redis.flushdb()
+    with ThreadPoolExecutor(1) as renewer:
+        assert site.reserve(app) == []
+    assert [each.result() for each in checks] == [[LeaseStatus.HELD]]
 
 
 def test_a_delayed_task_runs(site, lose):

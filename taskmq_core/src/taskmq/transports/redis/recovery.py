@@ -286,9 +286,11 @@ class Recovery:
             self._restore([*waiting, *leased], self._step)
 
     def _restore(self, copies: Sequence[Copy], survived: int) -> int:
-        self._restorations += 1
-        pages = _pages(copies, survived)
-        return sum(self._run("restore", {"entries": entries}) for entries in pages)
+        try:
+            pages = _pages(copies, survived)
+            return sum(self._run("restore", {"entries": entries}) for entries in pages)
+        finally:  # counted last, so that `statuses` repeats a check that ran during the writes
+            self._restorations += 1
 
 
 def _texts(values: Iterable[bytes]) -> list[str]:
