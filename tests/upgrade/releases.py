@@ -7,18 +7,24 @@ from pathlib import Path
 
 import pytest
 
-FIRST, SECOND = RELEASES = ("3c5a88c", "81e3b94")
+FIRST, SECOND, THIRD = RELEASES = ("3c5a88c", "81e3b94", "b69cd36")
 PROGRAMS = Path(__file__).parent / "programs"
 SOURCE_FOLDERS = ("taskmq_core/src", "taskmq_celery/src")
 
 
-def export(commit, folder):
-    """Unpack a commit from this repository's history. Returns the value for ``PYTHONPATH``."""
-    command = ["git", "archive", commit, *SOURCE_FOLDERS]
+def unpack(commit, folder, *paths):
+    """Unpack a commit, or some of its paths, from this repository's history into the folder."""
+    command = ["git", "archive", commit, *paths]
     archive = subprocess.run(command, cwd=PROGRAMS.parents[2], capture_output=True, check=False)
     if archive.returncode:
         pytest.skip(f"this checkout lacks commit {commit}: fetch the whole history")
     subprocess.run(["tar", "-x"], cwd=folder, input=archive.stdout, check=True)
+    return folder
+
+
+def export(commit, folder):
+    """Unpack the source of a commit. Returns the value for ``PYTHONPATH``."""
+    unpack(commit, folder, *SOURCE_FOLDERS)
     source = os.pathsep.join(str(folder / each) for each in SOURCE_FOLDERS)
     locate = "import celery, taskmq; print(celery.__file__, taskmq.__file__)"
     assert python("-c", locate, source=source).count(str(folder)) == 2

@@ -1,9 +1,10 @@
 """What was written for a released commit, or stored by it, works today."""
 
 import pytest
-from tests.upgrade.releases import FIRST, PROGRAMS, RELEASES, SECOND, python
+from tests.upgrade.releases import FIRST, PROGRAMS, RELEASES, SECOND, THIRD, python
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_cover]
+since_second = pytest.mark.parametrize("release", RELEASES[1:])
 
 
 def upgrade(source, program, *arguments, **options):
@@ -18,34 +19,62 @@ def test_a_released_store_opens_whole(source_of, url_of, release, store):
     upgrade(source_of(release), "store.py", url_of(store))
 
 
-def test_a_released_store_without_lua_opens_whole(source_of, redis_without_lua_url):
-    upgrade(source_of(SECOND), "store.py", redis_without_lua_url, "without-limits")
+@since_second
+def test_a_released_store_without_lua_opens_whole(source_of, release, redis_without_lua_url):
+    upgrade(source_of(release), "store.py", redis_without_lua_url, "without-limits")
 
 
 @pytest.mark.parametrize(
     ("broker", "prefix"),
     [("redis", ""), ("redis", "shop:"), ("redis_without_lua", ""), ("rabbitmq", "")],
 )
+@since_second
 def test_the_tasks_of_a_killed_celery_worker_run_after_the_upgrade(
-    source_of, url_of, tmp_path, broker, prefix
+    source_of, release, url_of, tmp_path, broker, prefix
 ):
     backend = url_of("redis" if broker == "rabbitmq" else broker)
     settings = {"BROKER": url_of(broker), "BACKEND": backend, "PREFIX": prefix}
-    upgrade(source_of(SECOND), "celery_app.py", cwd=tmp_path, **settings)
+    upgrade(source_of(release), "celery_app.py", cwd=tmp_path, **settings)
 
 
 @pytest.mark.parametrize("database", ["sqlite", "postgres"])
-def test_a_released_outbox_is_relayed(source_of, url_of, redis_url, database):
-    upgrade(source_of(SECOND), "outbox.py", redis_url, url_of(database))
+@since_second
+def test_a_released_outbox_is_relayed(source_of, release, url_of, redis_url, database):
+    upgrade(source_of(release), "outbox.py", redis_url, url_of(database))
 
 
-def test_released_stream_groups_continue(source_of, redis_url, tmp_path):
-    upgrade(source_of(SECOND), "streams.py", redis_url, cwd=tmp_path)
+@since_second
+def test_released_stream_groups_continue(source_of, release, redis_url, tmp_path):
+    upgrade(source_of(release), "streams.py", redis_url, cwd=tmp_path)
 
 
 @pytest.mark.parametrize("store", ["sqlite", "redis", "redis_without_lua", "postgres"])
-def test_released_progress_is_readable(source_of, url_of, store):
-    upgrade(source_of(SECOND), "progress.py", url_of(store))
+@since_second
+def test_released_progress_is_readable(source_of, release, url_of, store):
+    upgrade(source_of(release), "progress.py", url_of(store))
+
+
+@pytest.mark.parametrize("store", ["sqlite", "redis", "redis_without_lua", "postgres"])
+def test_released_steps_signals_unique_keys_history_and_logs_continue(source_of, url_of, store):
+    upgrade(source_of(THIRD), "steps.py", url_of(store))
+
+
+@pytest.mark.parametrize("broker", ["sqlite", "redis", "postgres"])
+def test_released_celery_steps_and_unique_keys_continue(
+    source_of, url_of, redis_url, tmp_path, broker
+):
+    settings = {"BROKER": url_of(broker), "BACKEND": redis_url}
+    upgrade(source_of(THIRD), "celery_steps.py", cwd=tmp_path, **settings)
+
+
+@pytest.mark.parametrize("store", ["sqlite", "redis", "postgres"])
+def test_a_released_outcome_journal_is_replayed(source_of, url_of, tmp_path, store):
+    upgrade(source_of(THIRD), "outcomes.py", url_of(store), TMPDIR=str(tmp_path))
+
+
+@pytest.mark.parametrize("database", ["sqlite", "postgres"])
+def test_released_django_tables_keep_schedules_and_results(source_of, url_of, tmp_path, database):
+    upgrade(source_of(THIRD), "django_tables.py", url_of(database), cwd=tmp_path)
 
 
 @pytest.mark.parametrize("release", RELEASES)
@@ -70,8 +99,9 @@ for each in pkgutil.iter_modules(taskmq.__path__):
     python("-c", "import pkgutil, sys; [*map(pkgutil.resolve_name, sys.argv[1:])]", *names)
 
 
-def test_released_url_options_keep_their_meaning(source_of):
-    before = python(PROGRAMS / "url_options.py", source=source_of(SECOND)).splitlines()
+@since_second
+def test_released_url_options_keep_their_meaning(source_of, release):
+    before = python(PROGRAMS / "url_options.py", source=source_of(release)).splitlines()
     assert any(line.endswith(" connect_timeout=3.0") for line in before)
     assert set(before) - set(python(PROGRAMS / "url_options.py").splitlines()) == set()
 
@@ -82,6 +112,7 @@ def test_released_url_options_keep_their_meaning(source_of):
         (FIRST, "timeout=9&connect_timeout=3&protocol=2"),
         (FIRST, "namespace=shop&connect_timeout=0.5"),
         (SECOND, "timeout=9&protocol=2&lua=off"),
+        (THIRD, "timeout=9&connect_timeout=3&protocol=2&lua=off"),
     ],
 )
 def test_a_released_celery_broker_url_still_sends(source_of, redis_url, release, query):

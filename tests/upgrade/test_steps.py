@@ -1,7 +1,7 @@
 """Steps on the stores that released commits have made."""
 
 import pytest
-from tests.upgrade.releases import RELEASES, python
+from tests.upgrade.releases import FIRST, RELEASES, SECOND, python
 
 from taskmq import App, Config, RemoteError, current_task
 from taskmq.errors import SchemaMismatch
@@ -43,7 +43,7 @@ def test_a_released_job_takes_steps(source_of, url_of, release, store):
             check_finishes(app, worker, app.result(job_id))
 
 
-@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("release", [FIRST, SECOND])
 def test_a_released_postgres_schema_asks_for_the_migration(source_of, postgres_url, release):
     job_id = python("-c", SUBMIT, postgres_url, source=source_of(release)).strip()
     with App(Config(transport=postgres_url)) as app:

@@ -1,12 +1,12 @@
 """``write`` kills a Celery worker in the middle of its work; ``drain`` finishes that work."""
 
 import os
-import subprocess
 import sys
 import time
-from contextlib import contextmanager
 from pathlib import Path
 from types import SimpleNamespace
+
+from celery_worker import worker
 
 from celery import Celery, chord
 from taskmq_celery.control.beat_state import LastRuns
@@ -58,22 +58,6 @@ def flaky(self):
     if not UPGRADED.exists():
         raise self.retry(countdown=2)
     return self.request.retries
-
-
-@contextmanager
-def worker():
-    command = [sys.executable, "-m", "celery", "-A", "celery_app", "worker", "-P", "threads"]
-    paths = os.pathsep.join([os.environ["PYTHONPATH"], str(Path(__file__).parent)])
-    process = subprocess.Popen(
-        [*command, "-c", "2", "--without-mingle"],
-        env={**os.environ, "PYTHONPATH": paths, "C_FORCE_ROOT": "1"},
-        stdout=sys.stderr,
-    )
-    try:
-        yield
-    finally:
-        process.kill()
-        process.wait()
 
 
 def wait_until(condition):

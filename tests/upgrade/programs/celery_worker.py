@@ -1,0 +1,25 @@
+"""Run a Celery worker for the main program's app, on the same source."""
+
+import os
+import subprocess
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+
+
+@contextmanager
+def worker(slots=2):
+    """The worker is killed at the end of the block."""
+    program = Path(sys.argv[0])
+    command = [sys.executable, "-m", "celery", "-A", program.stem, "worker", "-P", "threads"]
+    paths = os.pathsep.join([os.environ["PYTHONPATH"], str(program.parent)])
+    process = subprocess.Popen(
+        [*command, "-c", str(slots), "--without-mingle"],
+        env={**os.environ, "PYTHONPATH": paths, "C_FORCE_ROOT": "1"},
+        stdout=sys.stderr,
+    )
+    try:
+        yield
+    finally:
+        process.kill()
+        process.wait()
