@@ -13,6 +13,7 @@ from taskmq.plugins import open_transport
 from taskmq.testing.conformance import Case, cases
 
 SCHEMA = "cases"
+IS_BLOATED = f"SELECT pg_relation_size('{SCHEMA}.jobs') > 200000"
 TABLES = """
 SELECT format('DELETE FROM %%I.%%I', schemaname, tablename) FROM pg_tables
 WHERE schemaname = %s AND tablename <> 'meta'
@@ -33,12 +34,16 @@ def database_url(postgres_server: Postgres) -> Iterator[str]:
 
 @pytest.fixture(scope="module")
 def empty(database_url: str) -> Iterator[Callable[[], None]]:
-    """Delete everything: one statement on a connection that is there."""
+    """A function that deletes all rows."""
     with psycopg.connect(database_url.partition("?")[0], autocommit=True) as connection:
         deletes = [delete for (delete,) in connection.execute(TABLES, (SCHEMA,)).fetchall()]
 
         def delete_everything() -> None:
             connection.execute("; ".join(deletes))
+            # Another test's open transaction keeps deleted rows in the indexes. Thousands of them
+            # would relax the order of the next case: see test_long_transaction.py.
+            if connection.execute(IS_BLOATED).fetchone() == (True,):
+                connection.execute(f"TRUNCATE {SCHEMA}.jobs, {SCHEMA}.handouts CASCADE")
 
         yield delete_everything
 

@@ -9,8 +9,9 @@ import pytest
 
 from taskmq.envelope import Envelope, seal
 from taskmq.model.ids import new_id
+from taskmq.records import Failure
 from taskmq.testing import FakeClock
-from taskmq.transport import Ack, Release, Reservation
+from taskmq.transport import Ack, DeadLetter, Release, Reservation
 from taskmq.transports.postgres import from_url
 
 from .catalog import ROWS_READ
@@ -65,7 +66,7 @@ def test_claims_do_not_scan_dead_rows(store, running, clock):
     urgent = submit(store, 5, priority=5)
     got += store.exchange([Ack(each, None) for each in got], wanted(10)).deliveries
     got += store.reserve(wanted(10, queues=("q", "empty")))
-    got += store.reserve(wanted(20))
+    got += store.reserve(wanted(15))
     ((after,),) = call(ROWS_READ)
     call("COMMIT")
     assert ids_of(got) == normal[:20] + urgent + normal[20:] + low
@@ -89,6 +90,22 @@ def test_jobs_behind_the_scan_start_are_not_lost(store, running, clock):
     assert store.exchange((), wanted(1)).next_due_at == clock.now() + 0.5
     clock.advance(0.5)
     assert ids_of(store.reserve(wanted(1))) == [delayed]
+
+
+@pytest.mark.parametrize("queues", [("q",), ("q", "empty")])
+@pytest.mark.parametrize("way", ["replay", "release"])
+def test_a_batch_with_room_takes_the_jobs_behind_the_scan_start(
+    store, running, postgres_url, clock, queues, way
+):
+    newer, older = submit(store, 2), running[0]
+    assert ids_of(store.reserve(wanted(1))) == newer[:1]
+    with closing(from_url(postgres_url, clock=clock)) as other:
+        if way == "replay":
+            other.settle([DeadLetter(older, "failed", Failure(type="Error", message=""))])
+            assert other.replay([older.job_id], {}) == [True]
+        else:
+            other.settle([Release(older)])
+    assert ids_of(store.reserve(wanted(5, queues))) == [newer[1], older.job_id]
 
 
 def test_a_locked_urgent_job_does_not_block_lower_priorities(store, running, postgres_url):

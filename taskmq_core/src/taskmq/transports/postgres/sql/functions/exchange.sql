@@ -263,6 +263,14 @@ BEGIN
                 EXIT;
             END IF;
             v_tops := taskmq.top_priorities(p_queues, v_left_of, p_now);
+            IF v_left > 0 AND NOT v_is_full AND taskmq.scan_hints() ?| p_queues THEN
+                -- The batch has room: a queue that ran out may have ready jobs below its floors.
+                FOREACH i IN ARRAY v_level LOOP
+                    IF v_tops[i] IS NULL AND coalesce(v_left_of[i] > 0, true) THEN
+                        v_tops[i] := (taskmq.queue_head(p_queues[i], p_now)).top;
+                    END IF;
+                END LOOP;
+            END IF;
             IF v_all + v_held = v_before THEN
                 EXIT WHEN NOT v_by_level OR cardinality(p_queues) > 1;
                 v_use_hint := false;  -- the top priority's jobs are locked: scan the whole queue
