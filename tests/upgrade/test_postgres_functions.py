@@ -1,12 +1,19 @@
 """Replacing the PostgreSQL functions of a released store breaks neither old nor new programs."""
 
 import pytest
-from tests.upgrade.releases import PROGRAMS, RELEASES, python
+from tests.upgrade.releases import PROGRAMS, RELEASES, SECOND, THIRD, python
 
+from taskmq import App, Config, RemoteError, current_task
+from taskmq.errors import SchemaMismatch
 from taskmq.transports.postgres.options import parse
-from taskmq.transports.postgres.schema import migrate_schema
+from taskmq.transports.postgres.schema import VERSION, migrate_schema
+from taskmq.worker import Worker
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_cover]
+
+
+def migrate_with(source, url):
+    python("-m", "taskmq", "migrate-schema", "--transport", url, source=source)
 
 
 @pytest.mark.parametrize("release", RELEASES)
@@ -14,5 +21,39 @@ def test_a_released_program_works_on_the_replaced_functions(source_of, postgres_
     python(PROGRAMS / "store.py", "write", postgres_url, source=source_of(release))
     _, _, replaced = migrate_schema(parse(postgres_url))
     assert "functions/base.sql" in replaced
-    assert migrate_schema(parse(postgres_url), check_only=True)[2] == []
+    migrate_with(source_of(release), postgres_url)  # an old pod starts during the rollout
+    assert migrate_schema(parse(postgres_url), check_only=True) == (VERSION, VERSION, [])
     assert python(PROGRAMS / "store.py", "drain", postgres_url, source=source_of(release)) == ""
+
+
+@pytest.mark.parametrize("reader", [THIRD, None], ids=["released", "current"])
+def test_steps_and_unique_keys_survive_the_migration(source_of, postgres_url, reader):
+    python(PROGRAMS / "steps.py", "write", postgres_url, source=source_of(THIRD))
+    assert migrate_schema(parse(postgres_url))[:2] == (1, VERSION)
+    source = source_of(reader) if reader else ""
+    assert python(PROGRAMS / "steps.py", "drain", postgres_url, source=source) == ""
+
+
+def test_a_running_app_notices_that_older_functions_were_put_back(source_of, postgres_url, caplog):
+    migrate_with(source_of(THIRD), postgres_url)
+    with App(Config(transport=postgres_url)) as app:
+        unique = app.task(name="unique", unique="one", queue="later")(lambda: 1)
+        first = unique.delay()
+        assert unique.delay().id == first.id
+        assert caplog.text.count("run: taskmq migrate-schema") == 1
+
+        migrate_with(source_of(SECOND), postgres_url)
+        with pytest.raises(SchemaMismatch, match="support unique jobs; run: taskmq migrate-schema"):
+            unique.delay()
+        with pytest.raises(SchemaMismatch, match="support steps"):
+            first.signal("go")
+        sleeper = app.task(name="sleeper")(lambda: current_task().sleep("night", "1d")).delay()
+        plain = app.task(name="plain")(lambda: 2).delay()
+        Worker(app, queues=["default"]).run_until_idle(60)
+        assert plain.get(0) == 2
+        with pytest.raises(RemoteError, match="support steps"):
+            sleeper.get(0)
+
+        migrate_schema(parse(postgres_url))
+        assert unique.delay().id == first.id
+        assert app.queue_length("later") == 1

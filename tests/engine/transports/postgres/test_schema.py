@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+import re
 import threading
 
 import psycopg
@@ -12,7 +14,7 @@ from taskmq.clock import SystemClock
 from taskmq.envelope import Envelope, seal
 from taskmq.errors import SchemaMismatch, TransportUnavailable
 from taskmq.transports.postgres import from_url
-from taskmq.transports.postgres.schema import VERSION
+from taskmq.transports.postgres.schema import FUNCTION_FILES, MIGRATIONS, VERSION, read_script
 
 
 def first_call(url: str) -> None:
@@ -72,6 +74,15 @@ def test_migrate_schema_creates_and_checks_the_schema(
 def test_migrate_schema_does_nothing_for_other_stores(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["migrate-schema", "--transport", "memory://"]) == 0
     assert "Nothing to do" in capsys.readouterr().out
+
+
+def test_the_version_rises_when_the_functions_change() -> None:
+    """If this fails, raise `VERSION` and add a line. Never change a line that is on main."""
+    digests = {2: "474dc4f68e88647c"}
+    scripts = "".join(map(read_script, [*MIGRATIONS.values(), *FUNCTION_FILES]))
+    statements = re.sub(r"(?m)^--.*\n", "", scripts)
+    assert max(digests) == VERSION
+    assert hashlib.sha256(statements.encode()).hexdigest()[:16] == digests[VERSION]
 
 
 def test_older_schema_names_the_command(postgres_url: str) -> None:

@@ -16,7 +16,7 @@ import time
 import weakref
 from collections.abc import Callable, Sequence
 from dataclasses import replace
-from typing import TypeVar
+from typing import Literal, TypeVar
 
 import psycopg
 from psycopg.pq import TransactionStatus
@@ -39,6 +39,16 @@ POOLER_FOUND = (
     "%s is behind a connection pooler, so pooler=transaction applies and idle workers poll. If it "
     "pools whole sessions, add pooler=none to the URL for immediate wake-ups"
 )
+OLDER_SCHEMA = (
+    "%s: schema %r has version %d, and lacks the fixes of version %d; run: taskmq migrate-schema"
+)
+HAS_UNIQUE_AND_STEPS = """
+SELECT version, EXISTS (
+    SELECT 1 FROM pg_proc JOIN pg_namespace AS n ON n.oid = pronamespace
+    WHERE nspname = 'taskmq' AND proname = 'enqueue_linked' AND strpos(prosrc, 'store_batch') > 0
+) FROM taskmq.meta
+"""
+"""Of the releases with schema version 1, only the one with both features calls ``store_batch``."""
 ATTEMPTS = 8
 """Attempts for a transaction that fails with a conflict."""
 PAUSE = 0.005
@@ -77,6 +87,7 @@ class Database:
         self.checked_callers: weakref.WeakSet[object] = weakref.WeakSet()
         """Callers' connections that are known to lead to this database."""
         self._closed = False
+        self._version = 0
         self._named: dict[str, str] = {}
         self._begin()
         fork.watch(self)
@@ -141,6 +152,22 @@ class Database:
             self._with_connection(lambda connection: None)
         except psycopg.Error as error:
             raise translate(error, self.options) from error
+
+    def require(self, feature: Literal["unique jobs", "steps"]) -> None:
+        """Raise `SchemaMismatch` if the stored functions would ignore or mishandle a feature.
+
+        Releases with different functions share schema version 1, and their ``migrate-schema`` can
+        replace them at any time. Such a schema is therefore checked before each use.
+        """
+        self.prepare()
+        if self._version > 1:
+            return
+        ((self._version, is_supported),) = self.call(HAS_UNIQUE_AND_STEPS)
+        if self._version == 1 and not is_supported:
+            raise SchemaMismatch(
+                f"{self.options.where}: schema {self.options.schema!r} has the functions of an "
+                f"older taskmq, which do not support {feature}; run: taskmq migrate-schema"
+            )
 
     def close(self) -> None:
         """Close the connections. Closing twice is allowed."""
@@ -217,10 +244,13 @@ class Database:
                 return
             connection.call_timeout = left(self.options.timeout)
             try:
-                schema.check(connection, replace(self.options, create=False))
+                self._version = schema.check(connection, replace(self.options, create=False))
             except SchemaMismatch:
                 connection.call_timeout = max(CREATE_SCHEMA_TIMEOUT, self.options.timeout)
-                schema.check(connection, self.options)
+                self._version = schema.check(connection, self.options)
+            if self._version < schema.VERSION:
+                where, name = self.options.where, self.options.schema
+                logger.warning(OLDER_SCHEMA, where, name, self._version, schema.VERSION)
             self._checked = True
 
     def _give_back(self, connection: Connection) -> None:

@@ -56,7 +56,10 @@ def enqueue(
         if answer != TURNS_NEEDED:
             return _plain(sealed, None if answer is None else _decode(answer))
     values = (now, *batch.values, *links_of(sealed))
-    statement = UNIQUE if any(one.envelope.unique for one in sealed) else LINKED
+    statement = LINKED
+    if any(one.envelope.unique for one in sealed):
+        database.require("unique jobs")
+        statement = UNIQUE
     if execute is None:
         exclusive = _needs_exclusive_lock(sealed)
         rows = database.call_with_lock(statement, lambda again: (*values, exclusive or again))

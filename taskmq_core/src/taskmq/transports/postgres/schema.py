@@ -1,9 +1,9 @@
 """Create, migrate and check the database schema.
 
 Tables change by numbered migrations (``sql/NNNN_name.sql``), which must not block workers.
-Functions (``sql/functions``) are replaced with each migration, and whenever ``taskmq
+Functions (``sql/functions``) are replaced with each new version, and whenever ``taskmq
 migrate-schema`` finds one missing or different. A store records its schema version, and the oldest
-version whose programs can still use it.
+version whose programs can still use it. No program changes a schema that is newer than its own.
 
 The functions that clients call keep their names and signatures. Helper functions may be renamed.
 Their old versions are not dropped, since a call in progress may still use them.
@@ -32,6 +32,7 @@ FUNCTIONS = (
     "unique", "enqueue", "workflows", "settle", "sweep", "queue_head", "claim", "exchange",
     "reserve", "checkpoints", "upkeep",
 )  # fmt: skip
+FUNCTION_FILES = tuple(f"functions/{name}.sql" for name in FUNCTIONS)
 OLDEST_USER = 1
 """Programs with an older schema version than this cannot use the current schema."""
 NAME = re.compile(r"\btaskmq\.|'taskmq'")
@@ -42,13 +43,15 @@ LOCK_SCHEMA = substitute("SELECT pg_advisory_xact_lock(hashtext(%s), {SCHEMA_LOC
 
 MIGRATIONS = {1: "0001_tables.sql"}
 """The files, by the schema version that they produce."""
-VERSION = max(MIGRATIONS)
+VERSION = 2
+"""Rises with every change to the tables or the functions."""
 
 
-def check(connection: psycopg.Connection[tuple[int, int]], options: Options) -> None:
+def check(connection: psycopg.Connection[tuple[int, int]], options: Options) -> int:
     """Create a missing schema if that is allowed, and check that an existing one is compatible.
 
-    Raises `SchemaMismatch`.
+    Returns its version. Older functions are compatible, older tables are not. Raises
+    `SchemaMismatch`.
     """
     found = _found(connection, options.schema)
     if found is None:
@@ -58,9 +61,9 @@ def check(connection: psycopg.Connection[tuple[int, int]], options: Options) -> 
                 "forbids creating it; run: taskmq migrate-schema"
             )
         migrate(connection, options)
-        return
+        return VERSION
     version, oldest_user = found
-    if version < VERSION:
+    if version < max(MIGRATIONS):
         raise SchemaMismatch(
             f"{options.where}: schema {options.schema!r} has version {version}, this taskmq needs "
             f"{VERSION}; run: taskmq migrate-schema"
@@ -72,6 +75,7 @@ def check(connection: psycopg.Connection[tuple[int, int]], options: Options) -> 
             f" {VERSION}; upgrade taskmq "
             "here (taskmq migrate-schema was run by a later one)"
         )
+    return version
 
 
 def migrate(connection: psycopg.Connection[tuple[int, int]], options: Options) -> list[str]:
@@ -80,16 +84,13 @@ def migrate(connection: psycopg.Connection[tuple[int, int]], options: Options) -
     Concurrent calls are safe: they wait for each other.
     """
     name = options.schema
-    ran: list[str] = []
     with connection.transaction():
         connection.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
         connection.execute(LOCK_SCHEMA, (name,))
         found = _found(connection, name)
-        if found is not None and found[0] >= VERSION:
-            ran = _stale_functions(connection, name) if found[0] == VERSION else []
-            for file in ran:
-                connection.execute(for_schema(_read_functions(file), name))
-            return ran
+        pending = _pending(connection, name, None if found is None else found[0])
+        if not pending:
+            return []
         if found is None:
             if not _exists(connection, name):
                 connection.execute(sql.SQL("CREATE SCHEMA {}").format(sql.Identifier(name)))
@@ -100,19 +101,13 @@ def migrate(connection: psycopg.Connection[tuple[int, int]], options: Options) -
                     name,
                 )
             )
-        for number, file in MIGRATIONS.items():
-            if found is None or number > found[0]:
-                # A comment has a character that not every database's encoding has.
-                script = read_text(PACKAGE, f"sql/{file}").encode("ascii", "replace").decode()
-                connection.execute(for_schema(script, name))
-                ran.append(file)
-        for file in FUNCTIONS:
-            connection.execute(for_schema(_read_functions(f"functions/{file}.sql"), name))
+        for file in pending:
+            connection.execute(for_schema(read_script(file), name))
         connection.execute(
             for_schema("UPDATE taskmq.meta SET version = %s, oldest_user = %s", name),
             (VERSION, OLDEST_USER),
         )
-    return ran
+    return pending
 
 
 def migrate_schema(
@@ -131,17 +126,27 @@ def migrate_schema(
             found = _found(connection, options.schema)
             version = None if found is None else found[0]
             if check_only:
-                missing = [file for number, file in MIGRATIONS.items() if number > (version or 0)]
-                if version == VERSION:
-                    missing = _stale_functions(connection, options.schema)
-                return version, VERSION, missing
+                return version, VERSION, _pending(connection, options.schema, version)
             return version, VERSION, migrate(connection, options)
     except psycopg.Error as error:
         raise translate(error, options) from error
 
 
-def _read_functions(file: str) -> str:
-    return substitute(read_text(PACKAGE, f"sql/{file}"))
+def _pending(connection: psycopg.Connection[Any], schema: str, version: int | None) -> list[str]:
+    """The files that bring a schema of this version up to date."""
+    if version is None or version < VERSION:
+        tables = [file for number, file in MIGRATIONS.items() if number > (version or 0)]
+        return [*tables, *FUNCTION_FILES]
+    return _stale_functions(connection, schema) if version == VERSION else []
+
+
+def read_script(file: str) -> str:
+    """A migration or a file of functions, as it is sent to the server."""
+    script = read_text(PACKAGE, f"sql/{file}")
+    if file in FUNCTION_FILES:
+        return substitute(script)
+    # A comment has a character that not every database's encoding has.
+    return script.encode("ascii", "replace").decode()
 
 
 def _stale_functions(connection: psycopg.Connection[Any], schema: str) -> list[str]:
@@ -150,10 +155,10 @@ def _stale_functions(connection: psycopg.Connection[Any], schema: str) -> list[s
     stored = set(connection.execute(query, (f'"{schema}"',)).fetchall())
     return [
         file
-        for file in (f"functions/{name}.sql" for name in FUNCTIONS)
+        for file in FUNCTION_FILES
         if any(
             (name, for_schema(body, schema)) not in stored
-            for name, body in DEFINITION.findall(_read_functions(file))
+            for name, body in DEFINITION.findall(read_script(file))
         )
     ]
 
