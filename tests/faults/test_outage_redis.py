@@ -139,7 +139,7 @@ def test_a_producer_recovers_after_hundreds_of_failed_submits(
 def test_a_submit_to_a_black_hole_times_out(opened: Any, measured: Measured) -> None:
     """The kernel drops what is sent to a socket whose queue of connections is full."""
     with socket.socket() as listening, ExitStack() as stack:
-        listening.bind((services.service.HOST, 0))
+        listening.bind((services.ports.HOST, 0))
         listening.listen(0)
         for _ in range(4):
             waiting = stack.enter_context(socket.socket())

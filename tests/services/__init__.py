@@ -18,13 +18,14 @@ from .home import TEMPORARY, Home
 from .moto import Moto
 from .network import Network, NoNetworks
 from .pgbouncer import PgBouncer
+from .ports import free_port
 from .postgres import Postgres
 from .programs import MissingProgram, find_program
 from .proxy import Proxy, Way
 from .rabbitmq import RabbitMQ
 from .redis import NO_SCRIPTING, Redis
 from .sentinel import SentinelSet
-from .service import Place, Service, ServiceError, free_port
+from .service import Place, Service, ServiceError
 from .standby import Standby
 
 __all__ = [

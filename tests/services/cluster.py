@@ -7,9 +7,9 @@ from functools import partial
 
 from .group import Group, wait_until
 from .home import Home
+from .ports import HOST
 from .programs import find_program
 from .redis import Redis
-from .service import HOST
 
 SLOTS = 16384
 BATCH = 100

@@ -8,8 +8,9 @@ import sys
 from collections.abc import Sequence
 from pathlib import Path
 
+from .ports import HOST
 from .programs import find_program
-from .service import HOST, Service
+from .service import Service
 
 # librdkafka's mock cluster picks its own port.
 KAFKA = """

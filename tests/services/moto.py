@@ -8,7 +8,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-from .service import HOST, Service
+from .ports import HOST
+from .service import Service
 
 DUMMY_KEY = "testing"
 REGION = "us-east-1"

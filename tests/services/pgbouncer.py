@@ -7,9 +7,10 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from .home import Home
+from .ports import HOST
 from .postgres import Postgres
 from .programs import find_program
-from .service import HOST, as_user
+from .service import as_user
 from .sql import USER, SqlService
 
 

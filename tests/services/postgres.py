@@ -9,8 +9,9 @@ from pathlib import Path
 from urllib.parse import quote
 
 from .home import Home
+from .ports import HOST
 from .programs import find_program
-from .service import HOST, Place, as_user
+from .service import Place, as_user
 from .sql import USER, SqlService
 
 

@@ -13,7 +13,8 @@ from enum import Enum
 from types import TracebackType
 from typing import Any, TypeVar
 
-from .service import HOST, PORT_ATTEMPTS, Service, free_port
+from .ports import HOST, free_port
+from .service import PORT_ATTEMPTS, Service
 
 T = TypeVar("T")
 CHUNK = 65536

@@ -11,8 +11,9 @@ from pathlib import Path
 from urllib.parse import quote
 
 from .home import Home
+from .ports import HOST
 from .programs import find_program
-from .service import HOST, START_SECONDS, Place, Service, ServiceError
+from .service import START_SECONDS, Place, Service, ServiceError
 
 NODE = "taskmq@localhost"
 COOKIE = "taskmq"

@@ -9,8 +9,9 @@ from pathlib import Path
 from urllib.parse import quote
 
 from .home import Home
+from .ports import HOST
 from .programs import find_program
-from .service import HOST, Place, Service
+from .service import Place, Service
 
 NO_SCRIPTING = "user default on nopass ~* &* +@all -@scripting"
 """For `users`: an ACL that denies Lua scripts."""

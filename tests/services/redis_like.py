@@ -10,8 +10,8 @@ import threading
 from collections.abc import Callable
 from typing import BinaryIO
 
+from .ports import HOST
 from .redis import Redis
-from .service import HOST
 
 Command = list[bytes]
 

@@ -8,9 +8,10 @@ from pathlib import Path
 
 from .group import Group, wait_until
 from .home import Home
+from .ports import HOST
 from .programs import find_program
 from .redis import Redis
-from .service import HOST, ServiceError
+from .service import ServiceError
 
 SERVICE_NAME = "mymaster"
 SENTINELS = 3

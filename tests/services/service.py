@@ -5,13 +5,11 @@ from __future__ import annotations
 import contextlib
 import os
 import pwd
-import random
 import shutil
 import signal
 import socket
 import subprocess
 import time
-from collections import deque
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -19,13 +17,10 @@ from types import TracebackType
 from typing import ClassVar, TypeVar
 
 from .home import Home
+from .ports import HOST, free_port, is_free
 from .processes import descendants, signal_family
 from .programs import find_program
 
-HOST = "127.0.0.1"
-# Below the ports that the kernel gives to outgoing connections: a port that is free again while its
-# server restarts stays free.
-PORTS = range(12000, 22000)
 # A machine under load takes its time; nobody waits longer than the server needs.
 START_SECONDS = 90.0
 STOP_SECONDS = 30.0
@@ -35,9 +30,6 @@ LAUNCH = 'echo $$ >"$0" || exit 1; exec "$@"'
 
 # Variables that the servers and their clients read.
 SETTINGS = ("ERL_", "PG", "RABBITMQ_", "REDISCLI_")
-
-# The port of a server that is down for a moment looks free, but must not go to another one.
-_recent_ports: deque[int] = deque(maxlen=2000)
 
 S = TypeVar("S", bound="Service")
 
@@ -52,26 +44,6 @@ class Place:
 
     folder: Path
     ports: Mapping[str, int]
-
-
-def is_free(port: int) -> bool:
-    """Whether a server could listen on this port now."""
-    with socket.socket() as candidate:
-        candidate.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            candidate.bind((HOST, port))
-        except OSError:
-            return False
-    return True
-
-
-def free_port() -> int:
-    """A TCP port that nobody listens on. Raises `ServiceError` when none is found."""
-    for port in random.sample(PORTS, 200):
-        if port not in _recent_ports and is_free(port):
-            _recent_ports.append(port)
-            return port
-    raise ServiceError(f"no free port between {PORTS.start} and {PORTS.stop}")
 
 
 def as_user(name: str) -> list[str]:

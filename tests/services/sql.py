@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from urllib.parse import quote
 
+from .ports import HOST
 from .programs import find_program
-from .service import HOST, Service, ServiceError
+from .service import Service, ServiceError
 
 USER = "postgres"
 

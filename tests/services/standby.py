@@ -9,9 +9,10 @@ from urllib.parse import quote
 
 from .group import wait_until
 from .home import Home
+from .ports import HOST
 from .postgres import Postgres
 from .programs import find_program
-from .service import HOST, as_user
+from .service import as_user
 from .sql import USER
 
 

@@ -5,7 +5,8 @@ import socket
 
 import pytest
 from tests import services
-from tests.services.service import HOST, PORT_ATTEMPTS
+from tests.services.ports import HOST
+from tests.services.service import PORT_ATTEMPTS
 
 
 @pytest.fixture

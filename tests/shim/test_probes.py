@@ -12,6 +12,7 @@ import urllib.request
 import psutil
 import pytest
 from tests import services
+from tests.services import free_port
 from tests.waiting import PATIENCE, wait_for
 
 pytestmark = pytest.mark.integration
@@ -48,9 +49,7 @@ EVERY_SECOND = (
 
 class Probe:
     def __init__(self):
-        with socket.socket() as unused:
-            unused.bind(("127.0.0.1", 0))
-            self.port = unused.getsockname()[1]
+        self.port = free_port()
         self.options = ("--health-port", f"127.0.0.1:{self.port}", f"--stuck-after={STUCK_AFTER}")
 
     def get(self, path):
