@@ -280,6 +280,26 @@ def test_a_pool_that_can_kill_its_jobs_releases_them(run_worker: Start) -> None:
     assert reasons == {"the shutdown timeout expired"}
 
 
+def test_hand_over_counts_a_job_once_that_the_loop_interrupts_meanwhile(run_worker: Start) -> None:
+    bench = Bench(concurrency=1, shutdown_timeout=0.05)
+    store = bench.app._transport = TransportWrapper(bench.app.transport)
+    running = run_worker(bench.app)
+    bench.hold.delay(1)
+    bench.wait_until_running(1)
+    held = running.worker.in_flight()
+    running.worker._session.pool.abort = lambda: held
+
+    def settle_after_the_loop(settlements):
+        del store.settle
+        running.worker.stop()
+        assert running.result().interrupted == 1
+        return store.settle(settlements)
+
+    store.settle = settle_after_the_loop
+    assert running.worker.hand_over() == 1
+    bench.go.set()
+
+
 def test_health_follows_the_worker_lifecycle(run_worker: Start) -> None:
     bench = Bench(concurrency=1)
     idle = Worker(bench.app)

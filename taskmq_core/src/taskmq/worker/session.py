@@ -383,7 +383,8 @@ class Session:
             self.loop.journal.save(done)  # the process may end before the store answers
             self._transport.settle(settlements)
             self.loop.journal.save(())
-        return len(running) + len(self.loop.interrupted)
+        # The loop may have interrupted the same jobs meanwhile.
+        return len({each.job_id for each in (*running, *self.loop.interrupted)})
 
     def running(self) -> list[RunningJob]:
         """The running jobs."""
