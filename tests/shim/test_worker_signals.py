@@ -7,6 +7,7 @@ import sys
 from typing import Any
 
 import pytest
+from tests.waiting import wait_for
 
 from celery.apps.worker import safe_say
 
@@ -116,6 +117,45 @@ def note(task_id):
     requests = [fields["request"] for name, fields in heard if name == "task_received"]
     assert len(requests) == 32 + 2 + 2
     assert all(each.startswith("<Request: proj.") for each in requests)
+
+
+@pytest.mark.parametrize(
+    ("pool", "url"), [("solo", None), ("threads", "redis_url"), ("prefork", "postgres_url")]
+)
+def test_a_task_that_waits_behind_a_long_one_is_received_once(program, request, pool, url):
+    """The worker releases the prefetched tasks for other workers, and later takes them again."""
+    if url:
+        program.environment["CELERY_BROKER_URL"] = request.getfixturevalue(url)
+    program.add_to_tasks(
+        TELLING
+        + """
+import time
+from celery.exceptions import Reject
+
+runs = []
+
+@app.task(bind=True, acks_late=True)
+def long(self):
+    runs.append(self.request.id)
+    if len(runs) == 1:
+        time.sleep(0.5)
+        raise self.retry(countdown=0)
+    if len(runs) == 2:
+        raise Reject(requeue=True)
+"""
+    )
+    program.ask("""
+        from proj import add, long
+        for number in range(40):
+            long.delay() if number == 20 else add.delay(number, 0)
+        print(0)
+    """)
+    worker = program.ready_worker("-P", pool, "-c", "1")
+    wait_for(lambda: worker.output.count(" succeeded in ") == 40)
+    worker.stop()
+    requests = [fields["request"] for name, _, fields in told(program) if name == "task_received"]
+    assert len(requests) == worker.output.count("] received") == 42  # the long one three times
+    assert len(set(requests)) == 40
 
 
 def test_the_threads_pool_sends_no_process_signals(program: Any) -> None:

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Protocol
 
 from celery._bridge.control.inspection import Inspection
+from celery._bridge.execution.announcements import Announcements
 from celery._bridge.execution.custom_strategies import TakenJob, TakenJobs
 from celery._bridge.execution.dropped_tasks import report_dropped, report_skipped
 from celery.utils.serialization import strtobool
@@ -22,7 +23,7 @@ from taskmq.records import Dropped
 from taskmq.support.environment import variable_value
 from taskmq.transport import Ack, DeadLetter, Delegate, Delivery, Nack, RetryLater, Settlement
 from taskmq.worker import Worker, WorkerHook, WorkerReport
-from taskmq_celery.execution.received_job import ANNOUNCED_HEADER, ReceivedJob
+from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.message import REVOKED_HEADER, limits
 from taskmq_celery.wire.mode import is_redis
 from taskmq_celery.wire.policy import at_most_once_tasks
@@ -344,6 +345,7 @@ class _Hook(_ChildHook):
         self._hostname = hostname
         self._taken = taken
         self._engine = engine
+        self._announcements = Announcements()
         super().__init__(celery_app, observer)
 
     def on_ready(self, worker: Worker) -> None:
@@ -369,7 +371,7 @@ class _Hook(_ChildHook):
         unpack: Callable[[Delivery], ReceivedJob | None] = self._received(worker.name)
         jobs = [job for job in map(unpack, deliveries) if job]
         if wants:
-            observer.on_received([job for job in jobs if not job.headers.get(ANNOUNCED_HEADER)])
+            observer.on_received(self._announcements.add(jobs))
         return [job.delivery for job in jobs if observer.refuses(job)] if refuses else []
 
     def announce(self, worker: str, deliveries: Sequence[Delivery]) -> None:
@@ -391,6 +393,7 @@ class _Hook(_ChildHook):
         self._observer.on_leaving(len(self._taken))
 
     def on_settled(self, worker: Worker, settlements: Sequence[Settlement]) -> None:
+        self._announcements.forget(settlements)
         ran = [item for item in settlements if isinstance(item, STARTED_SETTLEMENTS)]
         names = [
             name for item in ran if (name := limits_of(item.delivery.envelope)[0]) not in OWN_TASKS
