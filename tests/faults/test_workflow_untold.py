@@ -22,7 +22,7 @@ ROUNDS = int(os.environ.get("WORKFLOW_ROUNDS", "3"))
 WIDTH = 6
 
 APP = """
-import contextlib, os, signal
+import os, signal
 from taskmq import App, Config
 from taskmq.transports.amqp.delivery import Deliveries
 
@@ -43,18 +43,17 @@ def join(values, round):
     note(f"join-{round}")
     return sum(values)
 
-announce = Deliveries.announce
+# Not `announce`: a new worker skips that until its broker connection is up.
+announce = Deliveries._announce
 
-def die_once(self, notices):
-    # The first worker that is about to tell of a round's join dies.
-    for notice in notices:
-        if notice.queue == "joins":
-            with contextlib.suppress(FileExistsError):
-                os.close(os.open(f"killed-{notice.job}", os.O_CREAT | os.O_EXCL))
-                os.kill(os.getpid(), signal.SIGKILL)
-    announce(self, notices)
+def die_at_a_join(self, settlements, answer):
+    # The worker whose settlement has made a round's join ready dies.
+    if any(job.queue == "joins" for job in answer.readied):
+        os.close(os.open(f"killed-{os.getpid()}", os.O_CREAT | os.O_EXCL))
+        os.kill(os.getpid(), signal.SIGKILL)
+    announce(self, settlements, answer)
 
-Deliveries.announce = die_once
+Deliveries._announce = die_at_a_join
 """
 
 
@@ -95,7 +94,7 @@ def test_a_workflow_survives_a_kill_between_a_settlement_and_its_messages(
     crew = Crew(tmp_path, store_url, APP)
     try:
         crew.hire("--queues", "default")
-        crew.hire("--queues", "joins")
+        crew.hire("--queues", "joins", "--lease", "60")  # never killed, so it keeps its jobs
         runs = []
         for number in range(ROUNDS):
             run = submit(app, number)
