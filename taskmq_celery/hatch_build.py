@@ -13,6 +13,7 @@ from typing import Any
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 from hatchling.metadata.core import ProjectMetadata
 from hatchling.metadata.plugin.interface import MetadataHookInterface
+from hatchling.plugin.manager import PluginManager
 
 SHIM = Path(__file__).resolve().parent
 PACKAGES = (
@@ -28,12 +29,14 @@ class CeleryMetadata(MetadataHookInterface):
     """Give the distribution `celery` its version and the dependencies of `taskmq-celery`."""
 
     def update(self, metadata: dict[str, Any]) -> None:
-        shim = ProjectMetadata(str(SHIM), None).config["project"]
+        shim = ProjectMetadata(str(SHIM), PluginManager())
         for field in ("dependencies", "entry-points", "optional-dependencies", "scripts"):
-            metadata[field] = shim[field]
+            metadata[field] = shim.config["project"][field]
+        version = os.environ.get("TASKMQ_CELERY_VERSION", f"{CELERY_VERSION}+taskmq")
         # pip skips a wheel whose version is already installed, so it includes our release.
-        default = f"{CELERY_VERSION}+taskmq.{shim['version']}"
-        metadata["version"] = os.environ.get("TASKMQ_CELERY_VERSION", default)
+        metadata["version"] = (
+            f"{version}.{shim.version}" if version.endswith("+taskmq") else version
+        )
 
 
 class BundlePackages(BuildHookInterface):  # type: ignore[type-arg]  # varies between releases

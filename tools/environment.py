@@ -26,6 +26,7 @@ LOCK = TOP / "requirements-dev.lock"
 CONTENTS = (
     REQUIREMENTS,
     LOCK,
+    TOP / "taskmq_core" / "src" / "taskmq" / "__init__.py",  # the version
     TOP / "taskmq_core" / "pyproject.toml",
     TOP / "taskmq_celery" / "pyproject.toml",
     TOP / "taskmq_celery" / "provider" / "pyproject.toml",

@@ -167,7 +167,7 @@ def test_no_text_tells_users_to_install_our_names_from_an_index():
 
 def test_the_provider_can_be_built_as_a_later_celery(tmp_path: Path) -> None:
     later = build(FOLDERS["celery"], tmp_path, TASKMQ_CELERY_VERSION="5.7.0+taskmq")
-    assert later.metadata["Version"] == "5.7.0+taskmq"
+    assert later.metadata["Version"] == f"5.7.0+taskmq.{taskmq.__version__}"
 
 
 def test_all_versions_agree(wheel: Callable[[str], Wheel]) -> None:
@@ -176,3 +176,8 @@ def test_all_versions_agree(wheel: Callable[[str], Wheel]) -> None:
     provided = wheel("celery").metadata["Version"]
     assert provided == importlib.metadata.version("celery")
     assert provided == f"{celery.__version__}.{taskmq.__version__}"
+
+
+def test_the_changelog_begins_with_this_version_and_its_upgrade_steps():
+    headings = re.findall(r"(?m)^##+ (.*)", (TOP / "CHANGELOG.md").read_text())
+    assert headings[:2] == [taskmq.__version__, "Upgrading"]

@@ -5,6 +5,8 @@ from itertools import product
 
 import pytest
 
+import taskmq
+
 pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(600)]
 
 SHIM = "5.6.3+taskmq"
@@ -46,6 +48,17 @@ def test_upgrade_from_three_distributions(sandbox, sources, released_folders, in
 
     sandbox.install(installer, "celery===5.6.3")
     sandbox.assert_runs("5.6.3", may_remain=old_files)
+
+
+@pytest.mark.parametrize("source", ["wheel", "all-wheels"])
+def test_pip_upgrades_the_wheels_of_the_last_release(
+    sandbox, sources, last_released_wheels, source
+):
+    sandbox.install("uv", *last_released_wheels[: len(sources[source])])
+    assert sandbox.run(sandbox.bin / "taskmq", "--version").split()[1] != taskmq.__version__
+    sandbox.install("pip", "--upgrade", *sources[source])
+    assert sandbox.run(sandbox.bin / "taskmq", "--version").split()[1] == taskmq.__version__
+    sandbox.assert_runs(SHIM)
 
 
 def test_the_engine_and_shim_folders_are_enough(sandbox, sources):

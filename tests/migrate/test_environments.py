@@ -44,6 +44,13 @@ def test_a_pin_conflicts_if_it_excludes_every_supported_version(pin, expected):
     ("name", "before", "after"),
     [
         ("constraints.txt", "kombu==4.6 ; os_name=='nt'\n", "kombu>=5.3.4 ; os_name=='nt'\n"),
+        ("requirements.txt", "celery[redis]==5.6.3+taskmq.0.2.0\n", f"celery[redis]{PIN}\n"),
+        ("requirements.txt", "celery==5.6.3+taskmq.99.0\n", "celery==5.6.3+taskmq.99.0\n"),
+        (
+            "Pipfile",
+            '[packages]\ncelery = "==5.6.3+taskmq.0.2.0"\n',
+            f'[packages]\ncelery = "{PIN}"\n',
+        ),
         ("requirements.txt", "click==7.0\n", "click==7.0\n"),
         ("requirements.txt", "celery-types\n", "celery-types\n"),
         ("requirements.txt", "-r base.txt\nflower\n", "-r base.txt\nflower\n"),

@@ -2,6 +2,8 @@
 
 from tests.migrate.tools import migrate
 
+import taskmq
+
 APP = 'from celery import Celery\n\napp = Celery("shop", broker="memory://")\n'
 TASKS = "from celery import shared_task\n\n\n@shared_task\ndef add(x, y): ...\n"
 
@@ -67,4 +69,4 @@ def test_entries_that_are_changed_under_a_condition_are_converted_at_run_time() 
 
 def test_what_is_required_brings_the_engine() -> None:
     run = migrate({"requirements.txt": "celery[redis]>=5\n", "app.py": APP}, to="native")
-    assert run.files["requirements.txt"] == "celery[redis]==5.6.3+taskmq.0.2.0\n"
+    assert run.files["requirements.txt"] == f"celery[redis]==5.6.3+taskmq.{taskmq.__version__}\n"

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
+from importlib.metadata import version
 
 from packaging.requirements import InvalidRequirement, Requirement
 from packaging.utils import canonicalize_name
+from packaging.version import Version
 
 __all__ = [
     "SHIM",
@@ -20,8 +22,10 @@ __all__ = [
 ]
 
 SHIM = "celery"
-SHIM_VERSIONS = "==5.6.3+taskmq.0.2.0"
+RELEASE = version("taskmq-migrate")
+SHIM_VERSIONS = f"==5.6.3+taskmq.{RELEASE}"
 """PyPI accepts no local versions, so only a build of taskmq satisfies this."""
+RELEASE_PIN = re.compile(r"\s*(?:==)?5\.6\.3\+taskmq\.(\d+(?:\.\d+)*)\s*")
 SHIM_COMMENT = "# taskmq build"
 """Marks a requirement whose URL or path selects taskmq without containing that name."""
 BRINGS_CELERY = re.compile(r"flower|(?!celery-(?:types|stubs)$)(?:.+-celery(?:-.+)?|celery-.+)")
@@ -51,7 +55,12 @@ class Celery:
 
 
 def names_shim(source: str) -> bool:
-    """Whether the version, path or URL of a ``celery`` requirement already selects taskmq."""
+    """Whether the version, path or URL of a ``celery`` requirement already selects taskmq.
+
+    The pin of an earlier release does not count: converted code needs this one.
+    """
+    if pin := RELEASE_PIN.fullmatch(source):
+        return Version(pin[1]) >= Version(RELEASE)
     return "taskmq" in source
 
 

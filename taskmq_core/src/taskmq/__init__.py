@@ -93,7 +93,7 @@ __all__ = [
     "task",
 ]
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"
 
 _moved_modules.install()
 
