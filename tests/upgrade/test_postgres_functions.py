@@ -47,12 +47,15 @@ def test_a_running_app_notices_that_older_functions_were_put_back(source_of, pos
             unique.delay()
         with pytest.raises(SchemaMismatch, match="support steps"):
             first.signal("go")
-        sleeper = app.task(name="sleeper")(lambda: current_task().sleep("night", "1d")).delay()
+        charges = []
+        charge = app.task(name="charge")(lambda: current_task().step("pay", charges.append, 5))
+        refused = charge.delay()
         plain = app.task(name="plain")(lambda: 2).delay()
         Worker(app, queues=["default"]).run_until_idle(60)
         assert plain.get(0) == 2
         with pytest.raises(RemoteError, match="support steps"):
-            sleeper.get(0)
+            refused.get(0)
+        assert charges == [], "the step ran although it could not be recorded"
 
         migrate_schema(parse(postgres_url))
         assert unique.delay().id == first.id

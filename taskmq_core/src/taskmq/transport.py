@@ -161,6 +161,7 @@ __all__ = [
     "KnowsCapabilities",
     "LeaseStatus",
     "Listener",
+    "MayLackSteps",
     "MayLackStore",
     "MemoryLimited",
     "Nack",
@@ -189,6 +190,7 @@ __all__ = [
     "memory_limit",
     "prefetched",
     "reopen_specs",
+    "require_steps",
 ]
 
 WITHOUT_LUA = (
@@ -543,6 +545,14 @@ class SchemaOwner(Protocol):
 
 
 @runtime_checkable
+class MayLackSteps(Protocol):
+    """A store whose schema may be too old for `Checkpoints`."""
+
+    def require_steps(self) -> None:
+        """Raise `SchemaMismatch` if it is."""
+
+
+@runtime_checkable
 class MayLackStore(Protocol):
     """A transport that can work on a broker alone."""
 
@@ -585,6 +595,12 @@ def checkpoints_of(transport: Transport) -> Checkpoints:
             "Beside a broker, name one with state="
         )
     return cast("Checkpoints", transport)
+
+
+def require_steps(transport: object) -> None:
+    """`MayLackSteps.require_steps`, if the transport has it."""
+    if isinstance(transport, MayLackSteps):
+        transport.require_steps()
 
 
 def reopen_specs(transport: object) -> list[ReopenSpec]:

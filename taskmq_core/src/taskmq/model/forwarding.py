@@ -41,6 +41,7 @@ from taskmq.transport import (
     memory_limit,
     prefetched,
     reopen_specs,
+    require_steps,
 )
 
 __all__ = ["ForwardingTransport"]
@@ -182,6 +183,9 @@ class ForwardingTransport:
 
     def prefetched(self, worker: str) -> list[Delivery]:
         return prefetched(self.inner, worker)
+
+    def require_steps(self) -> None:
+        require_steps(self.inner)
 
     def checkpoint(self, delivery: Delivery, changes: Mapping[str, bytes | None]) -> LeaseStatus:
         return checkpoints_of(self.inner).checkpoint(delivery, changes)

@@ -30,7 +30,7 @@ from taskmq.model.argument_conversion import result_type
 from taskmq.model.deliveries import INDEFINITELY, ReleaseInPlace
 from taskmq.model.step_records import Kind, Records, SentSignal, Step
 from taskmq.states import JobState
-from taskmq.transport import LeaseStatus, checkpoints_of
+from taskmq.transport import LeaseStatus, checkpoints_of, require_steps
 
 from .internal_jobs import cleanup_call
 from .values import decode_value, encode_value, within_limit
@@ -147,6 +147,8 @@ class Journal:
             with self._lock:
                 if self._records is None:
                     self._require_job()
+                    # Before any step's function runs: its effect could not be recorded.
+                    self.through_outage(lambda: require_steps(self.app.transport))
                     self._records = self._read()
                     numbers = [step.number for step in self._records.steps.values()]
                     self._next_number = max(numbers, default=-1) + 1

@@ -302,14 +302,17 @@ class PostgresTransport:
     def write(self, changes: Sequence[DocumentChange]) -> list[bool]:
         return control.write(self.database, changes) if changes else []
 
-    def checkpoint(self, delivery: Delivery, changes: Mapping[str, bytes | None]) -> LeaseStatus:
+    def require_steps(self) -> None:
         self.database.require("steps")
+
+    def checkpoint(self, delivery: Delivery, changes: Mapping[str, bytes | None]) -> LeaseStatus:
+        self.require_steps()
         values = (delivery.job_id, delivery.token, texts(list(changes)), array(changes.values()))
         how = self._call("checkpoint", "text int8 text[] bytea[]", *values)
         return LeaseStatus.LOST if how is None else query.LEASE_STATUSES[int(how)]
 
     def wake(self, job_id: str, added: Mapping[str, bytes], *, any_delay: bool = False) -> bool:
-        self.database.require("steps")
+        self.require_steps()
         values = (self._now, job_id, texts(list(added)), array(added.values()), any_delay)
         return bool(self._call("wake", "float8 text text[] bytea[] bool", *values))
 
