@@ -32,7 +32,7 @@ class CeleryMetadata(MetadataHookInterface):
         shim = ProjectMetadata(str(SHIM), PluginManager())
         for field in ("dependencies", "entry-points", "optional-dependencies", "scripts"):
             metadata[field] = shim.config["project"][field]
-        version = os.environ.get("TASKMQ_CELERY_VERSION", f"{CELERY_VERSION}+taskmq")
+        version = os.environ.get("TASKMQ_CELERY_VERSION") or f"{CELERY_VERSION}+taskmq"
         # pip skips a wheel whose version is already installed, so it includes our release.
         metadata["version"] = (
             f"{version}.{shim.version}" if version.endswith("+taskmq") else version

@@ -7,6 +7,7 @@ import tomlkit
 from tests.migrate.test_commands import Call
 from tests.migrate.tools import shim
 
+from taskmq_migrate.dependencies import RELEASE
 from taskmq_migrate.dependencies import SHIM_VERSIONS as PIN
 from taskmq_migrate.environment.source import WHEEL
 from taskmq_migrate.pins import conflicts
@@ -134,6 +135,35 @@ def test_hashed_requirements_are_left_to_their_compiler(call):
     header = "#    pip-compile --generate-hashes base.in\n"
     assert converted(call, "requirements.txt", header + pins, "wheels").endswith(pins)
     assert b"run `pip-compile --generate-hashes base.in`" in call.output
+
+
+SOURCED = [
+    ("requirements.txt", "celery[redis]\n"),
+    ("pyproject.toml", PROJECT + "[tool.uv]\n"),
+    ("pyproject.toml", PROJECT),
+    ("pyproject.toml", '[tool.poetry.dependencies]\ncelery = {version = "^5", extras = ["a"]}\n'),
+    ("Pipfile", '[packages]\ncelery = "*"\n'),
+    ("setup.py", "from setuptools import setup\nsetup(install_requires=['celery'])\n"),
+    ("Dockerfile", "FROM python\nRUN pip install celery==5.4.0\n"),
+]
+
+
+@pytest.mark.parametrize(("name", "text"), SOURCED)
+def test_a_project_on_an_earlier_wheel_moves_to_this_release(call, name, text):
+    current = converted(call, name, text, "wheels")
+    path = call.write(name, current.replace(f"taskmq.{RELEASE}", "taskmq.0.2.0"))
+    assert call("check", "--to", "shim") == 1
+    call("apply", "--to", "shim")
+    assert path.read_text() == current
+    assert (b"beside the earlier wheel" in call.output) is (WHEEL in current)
+
+
+@pytest.mark.parametrize(("name", "text"), SOURCED)
+def test_a_project_on_an_earlier_revision_moves_to_the_new_one(call, name, text):
+    url = "https://example.org/taskmq.git"
+    earlier = converted(call, name, text, f"{url}@v0.2")
+    assert "v0.2" in earlier
+    assert converted(call, name, earlier, f"{url}@v0.3") == earlier.replace("v0.2", "v0.3")
 
 
 def test_the_source_can_be_a_setting_or_come_later(call):

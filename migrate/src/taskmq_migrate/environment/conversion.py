@@ -16,7 +16,8 @@ from taskmq_migrate.textcoding import decode
 
 from .locks import LOCK_FILES, compile_advice, lock_advice
 from .manifests import add_source
-from .source import GitSource, Source, WheelSource
+from .source import WHEEL, GitSource, Source, WheelSource
+from .upgrade import upgraded
 
 __all__ = ["Conversion", "lacks_source", "prepare_environment"]
 
@@ -78,6 +79,8 @@ class _Update:
             change = self.changes.get(name)
             before = change.before if change else (self.plan.root / name).read_bytes()
             after = change.after if change else before
+            if b"celery" in after:
+                after = self._upgrade(Change(name, before, after), kind)
             if self.plan.source is not None and PIN in after:
                 self._add_source(Change(name, before, after), kind, self.plan.source)
             if kind is Kind.REQUIREMENTS and b"celery" in before:
@@ -88,14 +91,30 @@ class _Update:
             self.changes.pop(name, None)
             self.outcomes[name] = Outcome(name, error=f"cannot be read: {error}")
 
+    def _upgrade(self, change: Change, kind: Kind) -> bytes:
+        text, coding = decode(change.after, kind)
+        new = upgraded(text, self.plan.source)
+        if new == text:
+            return change.after
+        self._rewrite(change, kind, coding.encode(new), "the source of taskmq is upgraded")
+        if WHEEL in new and WHEEL not in text and self.plan.source is None:
+            advice = f"put {WHEEL} beside the earlier wheel"
+            self._note(change.path, RULES[kind], advice, Status.REPORTED)
+        return self.changes[change.path].after
+
+    def _rewrite(self, change: Change, kind: Kind, after: bytes, message: str) -> None:
+        name = change.path
+        self.changes[name] = replace(change, after=after)
+        self._note(name, RULES[kind], message, Status.CONVERTED)
+        self.outcomes[name] = replace(self.outcomes[name], after=after)
+
     def _add_source(self, change: Change, kind: Kind, source: Source) -> None:
         name = change.path
         text, coding = decode(change.after, kind)
         sourced = add_source(self.plan.root, name, kind, text, source)
         if sourced.text != text:
-            self.changes[name] = replace(change, after=coding.encode(sourced.text))
-            self._note(name, RULES[kind], "the source of taskmq is added", Status.CONVERTED)
-            self.outcomes[name] = replace(self.outcomes[name], after=self.changes[name].after)
+            after = coding.encode(sourced.text)
+            self._rewrite(change, kind, after, "the source of taskmq is added")
         self._note(name, RULES[kind], sourced.advice, Status.REPORTED)
 
     def _check_compiled(self, name: str, text: str) -> None:

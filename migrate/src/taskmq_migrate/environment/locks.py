@@ -1,4 +1,4 @@
-"""Find lock files that still select the original Celery, and the command that regenerates each."""
+"""Find lock files that select Celery or an earlier taskmq, and the command to regenerate each."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ GENERATOR = re.compile(r"(?m)^#\s+((?:pip-compile|uv pip compile|uv export)\b[^\
 def lock_advice(name: str, text: str) -> str:
     """What to run for one of the `LOCK_FILES`; empty if it is current."""
     path = PurePosixPath(name)
-    version = _original_version(LOCKED_IN_JSON if path.stem == "Pipfile" else LOCKED_IN_TOML, text)
+    version = _stale_version(LOCKED_IN_JSON if path.stem == "Pipfile" else LOCKED_IN_TOML, text)
     return _advice(version, LOCK_FILES[path.name][1]) if version else ""
 
 
 def compile_advice(name: str, text: str, *, needs_links: bool) -> str:
     """What to run for a requirements file that a resolver generated; empty for any other."""
-    version = _original_version(LOCKED_IN_TEXT, text)
+    version = _stale_version(LOCKED_IN_TEXT, text)
     generator = GENERATOR.search(text)
     if not version or (generator is None and "--hash" not in text):
         return ""
@@ -45,7 +45,7 @@ def compile_advice(name: str, text: str, *, needs_links: bool) -> str:
     return f"{_advice(version, command)}, or the export command that wrote it"
 
 
-def _original_version(pattern: re.Pattern[str], text: str) -> str:
+def _stale_version(pattern: re.Pattern[str], text: str) -> str:
     versions = (each["version"] for each in pattern.finditer(text))
     return next((each for each in versions if not names_shim(each)), "")
 

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit, urlunsplit
 from taskmq_migrate.dependencies import SHIM, SHIM_VERSIONS
 from taskmq_migrate.problems import Refused
 
-__all__ = ["GitSource", "Source", "WheelSource", "parse_source"]
+__all__ = ["WHEEL", "GitSource", "Source", "WheelSource", "parse_source"]
 
 WHEEL = f"{SHIM}-{SHIM_VERSIONS.removeprefix('==')}-py3-none-any.whl"
 SCP_STYLE = re.compile(r"([\w.-]+@[\w.-]+):(?!//)/?(.+)")

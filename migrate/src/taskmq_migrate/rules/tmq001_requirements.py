@@ -17,7 +17,7 @@ DIRECT = re.compile(
     r"(?i)^(?:-e\s+|--editable[ =])?.*(?:\bcelery(?:\[.*\])?\s*@|[/#&]egg=celery\b|/celery\.git)"
 )
 BY_HAND = f"this URL installs the original Celery; replace it with {SHIM}{SHIM_VERSIONS}"
-HASHED = "these hashes select the original Celery; regenerate this file from its input"
+HASHED = "these hashes select another build of Celery; regenerate this file from its input"
 
 
 class Requirements(TextRule):
