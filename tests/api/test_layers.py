@@ -1,6 +1,7 @@
 """The architecture: import contracts, and what each distribution may need from outside."""
 
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -40,13 +41,13 @@ PLANTED = [
 ]
 
 
-def lint_imports(*arguments: str, sources: Path | None = None) -> subprocess.CompletedProcess[str]:
+def lint_imports(sources: Path | None = None) -> subprocess.CompletedProcess[str]:
     linter = Path(sys.executable).with_name("lint-imports")
     path = {} if sources is None else {"PYTHONPATH": str(sources)}
     return subprocess.run(
-        [linter, "--no-logo", "--no-cache", *arguments],
+        [linter, "--no-logo", "--no-cache"],
         cwd=TOP,
-        env=os.environ | path,
+        env=os.environ | path | {"COLUMNS": "500"},
         capture_output=True,
         text=True,
         timeout=60,
@@ -54,12 +55,20 @@ def lint_imports(*arguments: str, sources: Path | None = None) -> subprocess.Com
 
 
 @pytest.fixture(scope="module")
-def sources(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A copy of all four packages, to plant a forbidden import in."""
+def broken_contracts(tmp_path_factory):
+    """The report of each broken contract, by id, for a copy of the source with all of `PLANTED`."""
     copy = tmp_path_factory.mktemp("sources")
     for folder in ("taskmq_core", "taskmq_celery", "migrate"):
-        shutil.copytree(TOP / folder / "src", copy, dirs_exist_ok=True)
-    return copy
+        skipped = shutil.ignore_patterns("__pycache__")
+        shutil.copytree(TOP / folder / "src", copy, dirs_exist_ok=True, ignore=skipped)
+    for _, file, line in PLANTED:
+        with (copy / file).open("a") as module:
+            print(line, file=module)
+    run = lint_imports(sources=copy)
+    assert run.returncode == 1, run.stdout + run.stderr
+    names = dict(re.findall(r'id = "(.+)"\nname = "(.+)"', (TOP / "pyproject.toml").read_text()))
+    reports = dict(re.findall(r"(?s)\n([^\n]+)\n-+\n(.*?)(?=\n[^\n]+\n---|$)", run.stdout))
+    return {contract: reports.get(name, "") for contract, name in names.items()}
 
 
 def test_the_import_contracts_are_kept() -> None:
@@ -68,19 +77,12 @@ def test_the_import_contracts_are_kept() -> None:
 
 
 @pytest.mark.parametrize(("contract", "file", "line"), PLANTED)
-def test_a_planted_import_breaks_its_contract(
-    sources: Path, contract: str, file: str, line: str
-) -> None:
-    module = sources / file
-    before = module.read_text() if module.exists() else None
-    module.parent.mkdir(parents=True, exist_ok=True)
-    module.write_text(f"{before or ''}\n{line}\n")
-    try:
-        run = lint_imports("--contract", contract, sources=sources)
-    finally:
-        module.unlink() if before is None else module.write_text(before)
-    assert run.returncode == 1, run.stdout + run.stderr
-    assert "0 kept, 1 broken" in run.stdout
+def test_a_planted_import_breaks_its_contract(broken_contracts, contract, file, line):
+    module = file.removesuffix(".py").replace("/", ".")
+    if line.startswith("#"):
+        assert f"- {module}\n" in broken_contracts[contract]
+    else:
+        assert f"{module} -> {line.split()[1]}" in broken_contracts[contract]
 
 
 def third_party_imports(package: str, *, outside: tuple[str, ...] = ()) -> set[str]:
