@@ -1,0 +1,108 @@
+"""A producer and a worker, each a process, on every store and broker: a result, a retry, a failure
+and a workflow."""
+
+import json
+import os
+import subprocess
+import sys
+
+import pytest
+from tests import services
+from tests.waiting import PATIENCE
+
+NATIVE = """
+import os
+from taskmq import App, Config, RemoteError, Retry, current_task
+from taskmq.workflow import chord
+
+app = App(Config(transport=os.environ["BROKER"]))
+
+@app.task(name="add", retry=Retry(max_attempts=2, base=0.01))
+def add(x, y):
+    if x == "flaky":
+        return 1 // (current_task().attempt - 1)
+    return x + y
+
+@app.task(name="total")
+def total(numbers):
+    return sum(numbers)
+
+def produce(timeout):
+    plain, retried, failed = add.delay(2, 3), add.delay("flaky", 0), add.delay(2, None)
+    joined = chord([add.call(n, n) for n in range(4)], total.partial()).submit()
+    try:
+        failed.get(timeout)
+    except RemoteError as error:
+        return [each.get(timeout) for each in (plain, retried, joined)], "TypeError" in str(error)
+"""
+CELERY = """
+import json, os
+from celery import Celery, chord
+
+app = Celery("proj", broker=os.environ["BROKER"], backend=os.environ["BACKEND"])
+app.conf.broker_transport_options = json.loads(os.environ["OPTIONS"])
+
+@app.task(name="add", bind=True)
+def add(self, x, y):
+    if x == "flaky" and not self.request.retries:
+        raise self.retry(countdown=0)
+    return self.request.retries if x == "flaky" else x + y
+
+@app.task(name="total")
+def total(numbers):
+    return sum(numbers)
+
+def produce(timeout):
+    plain, retried, failed = add.delay(2, 3), add.delay("flaky", 0), add.delay(2, None)
+    joined = chord([add.s(n, n) for n in range(4)], total.s()).delay()
+    error = failed.get(timeout, propagate=False)
+    return [each.get(timeout) for each in (plain, retried, joined)], type(error) is TypeError
+"""
+PRODUCE = f"import json, proj; print(json.dumps(proj.produce({PATIENCE})))"
+STORES = ["sqlite", "redis", "redis_without_lua", "postgres", "rabbitmq"]
+
+
+@pytest.fixture
+def sqlite_url(tmp_path):
+    return f"sqlite:///{tmp_path}/jobs.db"
+
+
+def run_program(folder, source, worker, **variables):
+    (folder / "proj.py").write_text(source)
+    environment = {**os.environ, "XDG_STATE_HOME": str(folder), **variables}
+    place = {"cwd": folder, "env": environment, "stdin": subprocess.DEVNULL}
+    with subprocess.Popen([sys.executable, "-m", *worker], **place) as process:
+        try:
+            output = subprocess.check_output([sys.executable, "-c", PRODUCE], **place)
+            process.terminate()
+            assert process.wait(PATIENCE) == 0
+        finally:
+            process.kill()
+    assert json.loads(output) == [[5, 1, 12], True]
+
+
+@pytest.mark.parametrize("store", STORES)
+def test_a_native_program(request, tmp_path, sqlite_url, store):
+    url = request.getfixturevalue(f"{store}_url")
+    if store == "rabbitmq":
+        url += f"?state={sqlite_url}"
+    worker = ["taskmq", "worker", "-A", "proj:app", "-P", "processes", "-c", "2"]
+    run_program(tmp_path, NATIVE, worker, BROKER=url)
+
+
+@pytest.mark.parametrize("broker", [*STORES, "sqs"])
+def test_a_celery_program(request, tmp_path, start_service, broker):
+    options, variables = {}, {}
+    if broker == "sqs":
+        moto = start_service(services.Moto)
+        url, variables = moto.url, moto.client_environment
+        options = {**moto.transport_options, "wait_time_seconds": 1, "polling_interval": 0.05}
+    else:
+        url = request.getfixturevalue(f"{broker}_url")
+    if broker in ("rabbitmq", "sqs"):
+        backend = request.getfixturevalue("redis_url")
+    else:
+        backend = url if broker.startswith("redis") else "rpc://"
+    worker = ["celery", "-A", "proj", "worker", "-c", "2", "--without-mingle"]
+    variables |= {"BROKER": url, "BACKEND": backend, "OPTIONS": json.dumps(options)}
+    run_program(tmp_path, CELERY, worker, **variables)
