@@ -34,6 +34,6 @@ def misbehave(how: str):
     if how == "exit" and not reclaims:
         os._exit(1)
     if how == "hold_gil":
-        ctypes.PyDLL(None).sleep(6)
+        ctypes.PyDLL(None).sleep(16)  # longer than its lease and the next sweep
     if how == "hang" and not reclaims:
         ctypes.CDLL(None).sleep(600)

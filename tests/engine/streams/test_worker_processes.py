@@ -63,10 +63,11 @@ def test_the_entry_of_a_killed_worker_runs_once_on_another(start, runs, client):
 
 
 def test_a_handler_that_holds_the_gil_keeps_its_entry(start, runs, client):
+    """The helper process must load its driver within the lease, on a busy machine too."""
     client.xadd("trouble", {"payload": "hold_gil"})
-    start("--pool", "threads", lease=3)
+    start("--pool", "threads", lease=10)
     wait_for(lambda: runs("trouble"))
-    start("--pool", "threads", lease=3)
+    start("--pool", "threads", lease=10)
     wait_for(lambda: not pending(client, "trouble"))
     assert runs("trouble") == ["hold_gil:0"]
 

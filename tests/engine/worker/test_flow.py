@@ -9,7 +9,7 @@ from queue import SimpleQueue
 from typing import Any
 
 import pytest
-from tests.waiting import PATIENCE
+from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config, JobState, QueueConfig, Rate, current_task
 from taskmq.testing import FakeClock, worker_for
@@ -138,13 +138,17 @@ def test_each_worker_keeps_its_own_rate_and_uses_it(url: str, run_worker: RunWor
 
 def test_a_job_behind_many_rate_limited_ones_starts_soon(url: str, run_worker: RunWorker) -> None:
     app = App(Config(transport=url, concurrency=2))
-    started = threading.Event()
-    limited = app.task(name="limited", rate_limit="1/h", rate_scope="worker")(lambda n: n)
+    started, ran = threading.Event(), []
+    limited = app.task(name="limited", rate_limit="1/h", rate_scope="worker")(
+        lambda n: ran.append(n)
+    )
     normal = app.task(name="normal")(started.set)
     jobs = limited.submit_many([(n,) for n in range(5_000)], priority=5)
     normal.delay()
     run_worker(app)
     assert started.wait(PATIENCE)
     assert jobs[0].wait(PATIENCE) is JobState.SUCCEEDED
-    assert jobs[1].state is JobState.QUEUED
+    # Every few seconds, the worker reserves the first deferred jobs and defers them again.
+    wait_for(lambda: jobs[1].state is JobState.QUEUED)
+    assert ran == [0]
     app.close()
