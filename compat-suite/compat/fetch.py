@@ -10,6 +10,7 @@ import tarfile
 from collections.abc import Iterable
 from pathlib import Path
 
+from .archives import extract
 from .places import SDISTS, short
 from .problems import Problem
 
@@ -61,7 +62,7 @@ def unpack(archive: Path, keep: Iterable[str], folder: Path) -> None:
                 if inside == wanted or inside.startswith(f"{wanted}/"):
                     missing.discard(wanted)
                     member.name = inside
-                    content.extract(member, folder, filter="data")
+                    extract(content, member, folder)
     if missing:
         raise Problem(f"{short(archive)} has no {', '.join(sorted(missing))}")
 

@@ -14,6 +14,8 @@ from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 from typing import IO, TYPE_CHECKING, Any, NamedTuple
 
+from compat.archives import extract
+
 from .errors import StandinError
 from .images import Image
 from .machine import Machine, Program
@@ -200,7 +202,8 @@ class Container:
         folder = self.host_path(path)
         folder.mkdir(parents=True, exist_ok=True)
         with tarfile.open(fileobj=stream) as archive:
-            archive.extractall(folder, filter="data")
+            for member in archive:
+                extract(archive, member, folder)
         return True
 
     def get_archive(self, path: str, **_options: object) -> tuple[Iterator[bytes], dict[str, Any]]:
