@@ -57,6 +57,8 @@ class Suite:
     """The pytest processes that `all` gives it: several where its tests share nothing."""
     beside_celery: bool = False
     """On the shim its tests use the environment with the real Celery, too."""
+    flaky_on_celery: tuple[str, ...] = ()
+    """Ids of tests that were seen to be flaky on real Celery. No other is rerun on the shim."""
     checkout: bool = False
     """Its tests are in no sdist: the path of a checkout has to be given."""
 
@@ -71,6 +73,10 @@ class Part:
 
     suite: str
     tests: tuple[str, ...]
+    pair: str = ""
+    """By default the suite's first."""
+    keyword: str = ""
+    """An expression for pytest's ``-k``."""
 
 
 @dataclass(frozen=True)
@@ -101,7 +107,7 @@ def read_catalog(path: Path = CATALOG) -> Catalog:
             extras=tuple(environment["extras"]),
             packages=tuple(environment["packages"]),
             suites={name: read_suite(name, said) for name, said in content["suite"].items()},
-            ci=tuple(Part(each["suite"], tuple(each["tests"])) for each in content["ci"]),
+            ci=tuple(map(read_part, content["ci"])),
         )
     except OSError as error:
         raise Problem(f"{path}: {error.strerror}") from None
@@ -115,6 +121,10 @@ def read_suite(name: str, said: Mapping[str, Any]) -> Suite:
         if key not in known:
             raise ValueError(f"suite {name} has a key {key} that is not known")
     return Suite(name=name, **{key: frozen(value) for key, value in said.items()})
+
+
+def read_part(table: Mapping[str, Any]) -> Part:
+    return Part(**{key: frozen(value) for key, value in table.items()})
 
 
 def frozen(value: Any) -> Any:

@@ -257,7 +257,8 @@ def ci(tool: Tool) -> int:
         request = work.Request(
             suite=suite,
             environment=tool.environment(SHIM),
-            pair=suite.pairs[0] if suite.pairs else "",
+            pair=part.pair or next(iter(suite.pairs), ""),
+            keyword=part.keyword,
             tests=part.tests,
             processes=tool.arguments.processes if suite.parallel else 1,
         )

@@ -1,8 +1,8 @@
 """`all`: every suite on both sides, side by side as far as there are seats, then the verdicts.
 
 A seat is a pytest process. The tests of these suites wait for most of their time, so there are more
-seats than processors, and time limits are longer in return. What has failed although nobody expects
-it is run once more at the end, when nothing else runs any more. Runs that were finished when the
+seats than processors, and time limits are longer in return. Unexpected failures that may be rerun
+are run once more at the end, when nothing else runs any more. Runs that were finished when the
 whole was interrupted are not done again.
 """
 
@@ -186,7 +186,7 @@ def suspicious(item: Item, run: Run) -> list[str]:
     if request.environment.side == SHIM:
         verdict = verdict_of(name, pair, request.environment, run)
         found = {case.test for case in verdict.unexpected_failures} if verdict else set()
-        return [test for test in run.results if test in found]
+        return [test for test in run.results if test in found and request.may_rerun(test)]
     known = baselines.kept(name, pair, request.environment)
     passes = known.passed() if known is not None else set(run.results)
     return [t for t, each in run.results.items() if each.outcome in BAD and t in passes]

@@ -95,6 +95,8 @@ class Plan:
     """The seconds that a test may take."""
     once: Collection[str] = ()
     """Known to fail: one attempt shows that as well as the six that a suite may ask for."""
+    may_rerun: Callable[[str], bool] = field(default=lambda test: True)
+    """Whether a test may be run again after a failure, by its suite or by `Runner.again`."""
     processes: int = 1
     stopping: threading.Event = field(default_factory=threading.Event)
     """Set, it ends the run from outside."""
@@ -207,7 +209,7 @@ class Runner:
             work=plan.work,
             log=plan.logs / f"process-{number}.log",
             selected=tests,
-            once=plan.once,
+            once=[test for test in tests if test in plan.once or not plan.may_rerun(test)],
         )
         follower = Follower(plan.limit, told)
         try:
@@ -236,7 +238,7 @@ class Runner:
                 flaky = Result(PASSED, result.seconds, first.message, first.detail, flaky=True)
                 self._told(test, flaky)
 
-        for test in tests:
+        for test in filter(self._plan.may_rerun, tests):
             self._run_process(0, [test], hear)
             if self._is_stopping:
                 raise Interrupted

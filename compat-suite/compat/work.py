@@ -66,6 +66,10 @@ class Request:
         name = folder_of(self.suite.name, self.pair, self.environment)
         return name if self.is_whole else RUNS / "parts" / f"{name.parent.name}-{os.getpid()}"
 
+    def may_rerun(self, test: str) -> bool:
+        """A pass on a rerun counts for the shim only where Celery needs reruns too."""
+        return self.environment.side == CELERY or test in self.suite.flaky_on_celery
+
     def __str__(self) -> str:
         pair = f" ({self.pair})" if self.pair else ""
         return f"{self.suite.name}{pair} on {self.environment}"
@@ -107,8 +111,8 @@ def carry_out(
 ) -> Run:
     """Run it and keep what it found. Raises `Problem`, and `Interrupted` if `stopping` gets set.
 
-    With a baseline a test's time limit follows from the time that it took there. What fails
-    although nobody expects it is run once more; what is known to fail, `once`, is tried once.
+    With a baseline a test's time limit follows from the time that it took there. An unexpected
+    failure is run again if `Request.may_rerun` allows it; the known failures in `once` never are.
     """
     with ground(request, catalog, screen, baseline, stopping) as plan:
         plan.once = once
@@ -179,6 +183,7 @@ def ground(
             work=home.path,
             logs=request.folder,
             limit=limits(request, baseline),
+            may_rerun=request.may_rerun,
             processes=request.processes,
             stopping=stopping or threading.Event(),
         )

@@ -50,6 +50,7 @@ class Bench:
             keep=("test_seeded.py",),
             tests=("test_seeded.py",),
             variables=BARE,
+            flaky_on_celery=("test_seeded.py::test_is_flaky", "test_seeded.py::test_b"),
             checkout=True,
         )
 

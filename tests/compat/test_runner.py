@@ -101,10 +101,18 @@ def test_a_crash_is_reported_with_its_signal(seen: Seen) -> None:
     assert seen.has_line("fails unexpectedly", "::test_crashes")
 
 
-def test_a_flaky_test_counts_as_passed(seen: Seen) -> None:
+def test_a_test_that_is_flaky_on_celery_may_pass_on_a_rerun(seen: Seen) -> None:
     assert seen.outcome("test_is_flaky") == PASSED
     assert seen.run.flaky() == ["test_seeded.py::test_is_flaky"]
     assert seen.has_line("flaky", "::test_is_flaky")
+
+
+def test_any_other_test_fails_although_a_rerun_would_pass(bench: Bench) -> None:
+    bench.seed("import os\ndef test_races(): assert os.path.exists('mark') or os.mkdir('mark')\n")
+    bench.passes_on_celery(["test_races"])
+    status, output = bench.run()
+    assert status == 1
+    assert "fails unexpectedly: test_seeded.py::test_races" in output
 
 
 def test_a_broken_fixture_is_an_error(seen: Seen) -> None:
@@ -242,7 +250,7 @@ def test_reruns_of_a_test_share_its_time_limit(monkeypatch: pytest.MonkeyPatch) 
     assert told == [HUNG]
 
 
-def test_a_known_failure_is_not_rerun(bench: Bench) -> None:
+def test_a_suite_reruns_only_named_flaky_tests_that_are_not_known_to_fail(bench: Bench) -> None:
     told = bench.sources / "told"
     bench.seed(
         "import pytest\n"
@@ -251,14 +259,16 @@ def test_a_known_failure_is_not_rerun(bench: Bench) -> None:
         "    mark = request.node.get_closest_marker('flaky')\n"
         f"    open({str(told)!r}, 'a').write(f'{{mark.kwargs}}\\n')\n"
         "@pytest.mark.flaky(reruns=5)\n"
-        "def test_bad(told): assert False\n"
+        "def test_b(told): assert False\n"
         "@pytest.mark.flaky(reruns=5)\n"
-        "def test_good(told): pass\n"
+        "def test_is_flaky(told): pass\n"
+        "@pytest.mark.flaky(reruns=5)\n"
+        "def test_other(told): pass\n"
     )
     screen = Screen(Console(file=io.StringIO()), "seeded")
-    once = {"test_seeded.py::test_bad"}
+    once = {"test_seeded.py::test_b"}
     work.carry_out(bench.request(), CATALOG, screen, expected=lambda test: True, once=once)
-    assert told.read_text().splitlines() == ["{'reruns': 0}", "{'reruns': 5}"]
+    assert told.read_text().splitlines() == ["{'reruns': 0}", "{'reruns': 5}", "{'reruns': 0}"]
 
 
 def test_a_test_that_hung_before_gets_no_longer_timeout() -> None:
