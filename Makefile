@@ -5,12 +5,16 @@ BIN := .venv/bin
 WORKSPACE := celery taskmq-celery taskmq-migrate taskmq-py
 # Further arguments for pytest, as in: make test ARGS="-k lease"
 ARGS ?=
-# Tests often wait for a process or a server, so two more workers than CPUs keep the CPUs busy.
-PARALLEL = -n $$(( $$(getconf _NPROCESSORS_ONLN) + 2 )) --dist worksteal
-# CI runs `make test` and `make test-system`: together, every test that is not marked `extended`.
-SYSTEM_TESTS := tests/bench tests/differential/test_recorded.py tests/engine/integrations \
-	$(wildcard tests/faults/test_outage_*.py) tests/faults/test_outbox_crashes.py tests/faults/test_partition.py \
-	tests/install tests/inventory tests/migrate/test_file_by_file.py tests/shim/broker tests/shim/messages
+# Tests often wait for a process or a server, so two more workers than CPUs keep the CPUs busy. A file stays in one
+# process, where its tests share workers and servers.
+PARALLEL = -n $$(( $$(getconf _NPROCESSORS_ONLN) + 2 )) --dist loadfile --no-loadscope-reorder
+# Celery's apps, signals and loggers are process-wide, so the engine's tests have a run of their own.
+ENGINE_TESTS := $(addprefix tests/,conformance engine faults property services)
+ENGINE_RUN := $(addprefix --ignore=,$(filter-out $(ENGINE_TESTS),$(wildcard tests/*)))
+SHIM_RUN := $(addprefix --ignore=,$(ENGINE_TESTS))
+
+# The tests start thousands of processes: each would compile its imports again.
+unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
@@ -18,6 +22,8 @@ SYSTEM_TESTS := tests/bench tests/differential/test_recorded.py tests/engine/int
 
 # $(call step,what is done,command,what to say when it fails)
 step = @printf '== %s\n' "$(1)"; $(2) || { echo "make $@: $(3)" >&2; exit 1; }
+# $(call pytest,what is tested,arguments). ARGS may select nothing in one of two runs, which is status 5.
+pytest = $(call step,$(1),$(BIN)/pytest $(PARALLEL) $(2) $(ARGS) $(if $(ARGS),|| test $$? = 5),a test failed (see above))
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
@@ -45,20 +51,25 @@ demo-web: env ## serve the dashboard of a sample app with live traffic
 	@$(BIN)/taskmq web --demo
 
 check: lint contracts typecheck ## the quick loop: lint, types and the unit tests that need no server
-	$(call step,unit tests,$(BIN)/pytest -q -n auto -m "unit and not slow and not extended" tests/engine tests/docs $(ARGS),a test failed (see above))
+	$(call step,unit tests,$(BIN)/pytest -q -n auto -m "unit and not system and not extended" tests/engine tests/docs $(ARGS),a test failed (see above))
 
 docs: env ## build the manual into build/site
 	@$(BIN)/pip install --quiet --disable-pip-version-check --requirement requirements-docs.txt
 	@$(BIN)/mkdocs build
 
-test: lint contracts typecheck servers ## check style, layers and types, and run the tests
-	$(call step,tests,$(BIN)/pytest $(PARALLEL) -m "not extended" $(SYSTEM_TESTS:%=--ignore=%) $(ARGS),a test failed (see above))
+test: lint contracts servers ## style, layers, types, unit tests, conformance, the codemod and the main job on each store
+	@# mypy uses one CPU. Meanwhile the test modules are compiled once, not by each of pytest's workers.
+	@$(BIN)/pytest --collect-only >/dev/null 2>&1 & $(MAKE) --no-print-directory typecheck; status=$$?; wait; exit $$status
+	$(call pytest,tests of the engine,$(ENGINE_RUN) -m "not system and not extended")
+	$(call pytest,tests of the shim and the tools,$(SHIM_RUN) -m "not system and not extended")
 
-test-system: env servers ## server outages, every broker, comparisons with Celery, frameworks and installers
-	$(call step,system tests,$(BIN)/pytest $(PARALLEL) -m "not extended" $(SYSTEM_TESTS) $(ARGS),a test failed (see above))
+test-system: env servers ## all other tests: live workers, kills, outages, comparisons with Celery, frameworks, installers
+	$(call pytest,system tests of the engine,$(ENGINE_RUN) -m "system and not extended")
+	$(call pytest,system tests of the shim and the tools,$(SHIM_RUN) -m "system and not extended")
 
-test-full: lint contracts typecheck servers ## both, with further seeds and sizes, and with coverage
-	$(call step,tests,$(BIN)/pytest $(PARALLEL) --cov --cov-report=term $(ARGS),a test failed or coverage fell below its floor (see above))
+test-full: lint contracts typecheck servers ## both, with further seeds and sizes, and with the coverage floor
+	$(call pytest,tests of the engine,$(ENGINE_RUN) --cov --cov-report= --cov-fail-under=0)
+	$(call pytest,tests of the shim and the tools,$(SHIM_RUN) --cov --cov-append --cov-report=term)
 
 test-web: env servers ## the dashboard in Chromium; installs Playwright, and as root on Debian Chromium
 	@$(BIN)/pip install --quiet --disable-pip-version-check 'playwright>=1.48'
@@ -118,8 +129,8 @@ typecheck: env ## mypy, on source only
 format: env ## mend style and formatting in place
 	@$(BIN)/ruff check --quiet --fix . ; $(BIN)/ruff format --quiet .
 
-coverage: env servers ## run the tests and write htmlcov/index.html
-	$(call step,tests with coverage,$(BIN)/pytest -n auto --cov --cov-report=html $(ARGS),a test failed or coverage fell below its floor)
+coverage: test-full ## test-full, then write htmlcov/index.html
+	@$(BIN)/coverage html
 
 bench: env ## measure the engine (tests/bench)
 	@$(BIN)/python -m tests.bench $(ARGS)

@@ -17,12 +17,12 @@ import signal
 import warnings
 from collections import Counter
 from collections.abc import Callable, Generator
+from functools import cache
 from pathlib import Path
 from typing import NoReturn
 
 import hypothesis
 import pytest
-from tests.dealing import dealt
 from tests.loggers import loggers_kept
 from tests.real_celery import NoCelery, celery_folder
 from tests.services import MissingProgram, find_program
@@ -34,15 +34,19 @@ pytest_plugins = ["tests.servers"]
 HERE = Path(__file__).parent
 MARKERS_BY_FOLDER = {
     "conformance": "integration",
+    "end_to_end": "integration",
     "engine": "integration",
     "faults": "faults",
     "inventory": "integration",
     "migrate": "integration",
-    "property": "unit",
+    "property": "integration",
 }
 """The marker of a folder's tests, except those that are marked ``unit`` in their module."""
-LONG = ("test_promises.py", "test_simulation.py")
-"""Modules of long tests that share nothing with each other."""
+QUICK_FOLDERS = ("conformance", "end_to_end", "migrate")
+"""`make test` runs these and the ``unit`` tests, unless they are ``slow`` or ``system``. Every
+other test gets the marker ``system``."""
+LONG_FIRST = ("install", "faults", "differential", "conformance", "property", "docs", "bench")
+"""Folders with long files. They start first, so that no process is left alone with one."""
 MISSING_SERVER = "missing server: "
 # Coverage is of the engine, and its own tests have to reach it: tracing would cost those of the
 # shim, of the codemod and of the tools half of their time.
@@ -78,10 +82,9 @@ def pytest_configure() -> None:
 
 
 @pytest.hookimpl(trylast=True)  # pytest itself brings tests of the same servers together first
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    processes = getattr(config, "workerinput", {}).get("workercount", 1)
-    if processes > 1:
-        items[:] = dealt(items, processes, long_ones)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    places = {folder: place for place, folder in enumerate(LONG_FIRST)}
+    items.sort(key=lambda item: places.get(folder_of(item), len(places)))
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
@@ -90,18 +93,19 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker(MARKERS_BY_FOLDER[folder])
     if folder in UNTRACED:
         item.add_marker("no_cover")
-
-
-def long_ones(item: pytest.Item) -> str | None:
-    """For `dealt`: those of ``faults``, by module, and what takes seconds wherever it is."""
-    if item.path.name in LONG:
-        return item.nodeid
-    return item.path.name if folder_of(item) == "faults" else None
+    is_quick = folder in QUICK_FOLDERS or item.get_closest_marker("unit")
+    if not is_quick or item.get_closest_marker("slow"):
+        item.add_marker("system")
 
 
 def folder_of(item: pytest.Item) -> str:
     """Of the tests; empty for a test from elsewhere."""
-    return item.path.relative_to(HERE).parts[0] if item.path.is_relative_to(HERE) else ""
+    return folder_of_file(item.path)
+
+
+@cache
+def folder_of_file(path: Path) -> str:
+    return path.relative_to(HERE).parts[0] if path.is_relative_to(HERE) else ""
 
 
 @pytest.hookimpl(wrapper=True)

@@ -15,6 +15,8 @@ from taskmq.transports.amqp.capabilities import capabilities_of
 from taskmq.transports.amqp.options import parse
 from taskmq.transports.sqlite import SqliteTransport
 
+pytestmark = pytest.mark.system
+
 CAPABILITIES = capabilities_of(
     Broker(parse("kombu+filesystem://host/?state=sqlite:///jobs.db")), SqliteTransport.capabilities
 )

@@ -16,6 +16,7 @@ def test_redis_without_lua(case, conform, redis_without_lua_server):
 GRAPHS = [case for case in cases(CAPABILITIES) if {"dependencies", "workflows"} & {*case.needs}]
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("case", GRAPHS, ids=str)
 def test_with_all_edges_outside_the_record(case, conform, redis_without_lua_url, monkeypatch):
     monkeypatch.setattr(working_set, "MAX_INLINE_EDGES", 0)

@@ -19,6 +19,7 @@ def test_sqlite(case: Case, conform: Callable[[Case, str], None], tmp_path: Path
 IN_ONE_PROCESS = [case for case in cases() if not str(case).startswith(("processes", "durability"))]
 
 
+@pytest.mark.system
 @pytest.mark.no_cover
 @pytest.mark.parametrize("case", IN_ONE_PROCESS, ids=str)
 def test_with_prefixed_tables(case, conform, tmp_path, monkeypatch):

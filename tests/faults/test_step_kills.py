@@ -1,6 +1,6 @@
 """Jobs with steps, sleeps, signals and children, while workers are killed and frozen.
 
-At full size: ``STEP_JOBS=1000 pytest tests/faults/test_step_kills.py -m "" -s``.
+At full size: ``STEP_JOBS=1000 pytest tests/faults/test_step_kills.py -s``.
 """
 
 import itertools
@@ -21,7 +21,6 @@ from taskmq.states import TERMINAL
 JOBS = int(os.environ.get("STEP_JOBS", "20"))
 STEPS, SIGNALS = 10, 3
 FAULTS = max(2, JOBS // 40)
-FURTHER_STORES = ("redis", "nolua", "postgres", "rabbitmq")
 
 APP = """
 from taskmq import App, Config
@@ -80,9 +79,7 @@ def signals_of(jobs):
             yield
 
 
-@pytest.mark.stores(
-    "sqlite", *(pytest.param(s, marks=pytest.mark.extended) for s in FURTHER_STORES)
-)
+@pytest.mark.stores
 def test_jobs_resume_through_kills_and_freezes(tmp_path, store_url, request, measured):
     crew, chance, began = Crew(tmp_path, store_url, APP), random.Random(42), time.monotonic()
     request.addfinalizer(crew.close)

@@ -18,6 +18,8 @@ from taskmq_migrate.project import Run, run
 from taskmq_migrate.registry import select
 from taskmq_migrate.writing import write
 
+pytestmark = pytest.mark.system
+
 PROJECTS = Path(__file__).parent / "projects"
 NAMES = sorted(each.name for each in PROJECTS.iterdir() if each.is_dir())
 SMALL = [each for each in NAMES if not each.startswith("standard")]

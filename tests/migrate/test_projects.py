@@ -77,6 +77,7 @@ def test_a_project_on_the_way_to_the_native_api(name: str, tmp_path: Path) -> No
     assert run(plan).changes == []
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("name", sorted(LEFT_TO_PEOPLE))
 def test_a_project_passes_its_tests_on_the_engine(name: str, tmp_path: Path) -> None:
     root = _copy(name, tmp_path)
@@ -108,6 +109,7 @@ def test_what_of_a_project_waits_for_unsafe(name: str, tmp_path: Path) -> None:
     assert _count(result, Status.UNSAFE) == UNSAFE.get(name, {})
 
 
+@pytest.mark.system
 @pytest.mark.parametrize("name", sorted(SITES))
 def test_a_project_passes_its_tests_on_the_shim(name: str, tmp_path: Path) -> None:
     root = _copy(name, tmp_path)
