@@ -1,4 +1,5 @@
-"""Run one Celery program under load and outages. Fail where the shim is worse than Celery."""
+"""Run one Celery program under load and outages. Fail where the shim is worse than Celery,
+or than its own recorded counts."""
 
 from __future__ import annotations
 
@@ -24,7 +25,7 @@ from .plan import Scenario, select
 from .rabbitmq4 import Unavailable
 from .run import run
 from .setups import SETUPS
-from .verdict import regressions
+from .verdict import judge
 from .workloads import WORKLOADS
 
 JOBS_PER_CPU = 5
@@ -46,6 +47,11 @@ def parse() -> argparse.Namespace:
         "--record",
         choices=("replace", "worst"),
         help="run real Celery instead; replace its recorded counts, or keep the higher ones",
+    )
+    side.add_argument(
+        "--record-shim",
+        choices=("replace", "worst"),
+        help="record the shim's counts likewise; they are still compared with Celery's",
     )
     jobs = JOBS_PER_CPU * (os.cpu_count() or 1)
     parser.add_argument("--jobs", type=int, default=jobs, help="deployments at a time")
@@ -77,7 +83,7 @@ def run_all(
     try:
         futures = {}
         for number, each in enumerate(scenarios):
-            futures[threads.submit(run, each, host, logs / each.name.replace("/", "."))] = each
+            futures[threads.submit(run, each, host, logs / each.folder)] = each
             if number < jobs - 1:
                 time.sleep(START_INTERVAL)  # starting is the only step that needs much CPU
         for future in as_completed(futures):
@@ -98,38 +104,53 @@ def record(scenarios: Sequence[Scenario], options: argparse.Namespace, logs: Pat
     with services.Home() as home:
         host = environments.real_celery(home.path)
         for scenario, observed in run_all(controls, host, logs, options.jobs):
-            cells = recording.load()
-            for workload, counts in observed.items():
-                cell = scenario.cell(workload)
-                kept = cells.get(cell, {}) if options.record == "worst" else {}
-                cells[cell] = recording.worst(kept, counts)
-            recording.save(cells)
+            cells = {scenario.cell(name): counts for name, counts in observed.items()}
+            recording.update(recording.CELERY, cells, options.record)
             recorded += 1
             print(f"recorded {scenario.name}", flush=True)
     return recorded == len(controls)
 
 
+def require_recordings(scenarios: Sequence[Scenario], path: Path, option: str) -> None:
+    recorded = recording.load(path)
+    for cell in (each.cell(workload) for each in scenarios for workload in each.workloads):
+        if cell not in recorded:
+            raise Problem(f"{short(path)} has no cell {cell}: run with {option} replace first")
+
+
+def report(scenario: Scenario, observed: dict[str, Counts], logs: Path) -> int:
+    """Print the verdicts, and return how many cells fail."""
+    celery, shim = recording.load(recording.CELERY), recording.load(recording.SHIM)
+    failures = [
+        f"WORSE {scenario.cell(workload)}: {'; '.join(found)}"
+        for workload, counts in observed.items()
+        if (found := judge(counts, scenario, workload, celery, shim))
+    ]
+    if failures:
+        print(*failures, f"      logs: {short(logs / scenario.folder)}", sep="\n", flush=True)
+    else:
+        print(f"ok    {scenario.name}", flush=True)
+    return len(failures)
+
+
 def compare(scenarios: Sequence[Scenario], options: argparse.Namespace, logs: Path) -> bool:
-    celery = recording.load()
-    cells = [each.control.cell(workload) for each in scenarios for workload in each.workloads]
-    if missing := [cell for cell in cells if cell not in celery]:
-        raise Problem(f"no recording of Celery for {missing[0]}: run with --record replace first")
-    shim: dict[str, Counts] = {}
+    require_recordings([each.control for each in scenarios], recording.CELERY, "--record")
+    if not options.record_shim:
+        require_recordings(scenarios, recording.SHIM, "--record-shim")
+    seen: dict[str, Counts] = {}
     worse = 0
     with services.Home() as home:
         host = environments.shim(home.path, options.revision)
         for scenario, observed in run_all(scenarios, host, logs, options.jobs):
-            condition, lines = scenario.definition, []
-            for workload, counts in observed.items():
-                shim[scenario.cell(workload)] = counts
-                floor = celery[scenario.control.cell(workload)]
-                if found := regressions(counts, floor, condition, WORKLOADS[workload]):
-                    lines.append(f"WORSE {scenario.cell(workload)}: {'; '.join(found)}")
-            worse += len(lines)
-            print("\n".join(lines) or f"ok    {scenario.name}", flush=True)
-            recording.save(shim, logs / "shim.json")
-    print(f"{len(cells)} cells: {worse} worse than Celery, {len(cells) - len(shim)} not run")
-    return not worse and len(shim) == len(cells)
+            cells = {scenario.cell(name): counts for name, counts in observed.items()}
+            seen |= cells
+            recording.save(seen, logs / "shim.json")
+            if options.record_shim:
+                recording.update(recording.SHIM, cells, options.record_shim)
+            worse += report(scenario, observed, logs)
+    total = sum(len(each.workloads) for each in scenarios)
+    print(f"{total} cells: {worse} worse than Celery or than recorded, {total - len(seen)} not run")
+    return not worse and len(seen) == total
 
 
 def main() -> int:

@@ -45,9 +45,9 @@ class Observation:
     factor: float = 1
     slack: int = 0
 
-    def limit(self, celery: int) -> int:
-        """The highest count that is not worse than Celery's."""
-        return int(celery * self.factor) + self.slack
+    def limit(self, recorded: int) -> int:
+        """The highest count that is not worse than a recorded one."""
+        return int(recorded * self.factor) + self.slack
 
 
 def unfinished(fault: str) -> Callable[[Evidence], int]:

@@ -36,6 +36,11 @@ class Scenario:
         return "/".join((self.setup, self.condition, *alone))
 
     @property
+    def folder(self) -> str:
+        """The name of the folder with its logs."""
+        return self.name.replace("/", ".")
+
+    @property
     def control(self) -> Scenario:
         """The scenario that real Celery runs for comparison."""
         return replace(self, setup=SETUPS[self.setup].control or self.setup)

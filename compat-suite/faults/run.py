@@ -35,6 +35,7 @@ def run(scenario: Scenario, host: Host, logs: Path) -> Evidence:
         home = stack.enter_context(services.Home()).path
         broker = SETUPS[scenario.setup].start(stack)
         deployment = stack.enter_context(closing(Deployment(scenario, broker, host, home, logs)))
+        stack.callback(lambda: (logs / "broker.log").write_text(broker.server.log))
         evidence = Run(scenario, broker, deployment).perform()
     if others := {each.implementation for each in evidence.events} - {host.implementation, ""}:
         raise Problem(f"the program ran on {others.pop()}, not on {host.implementation}")
@@ -154,10 +155,10 @@ class Run:
         evidence, broker = self._evidence, self._broker
         broker.measure(evidence)
         self._deployment.close()
-        evidence.events = list(self._ledger.read())
         if unfinished := self._ledger.keys("sent") - self._ledger.keys("finished"):
-            contents = broker.contents()
-            evidence.events += [Event("queued", k) for k in unfinished if k.encode() in contents]
+            for key, place in broker.locate(unfinished).items():
+                self._ledger.append(Event("queued", key, queue=place))
+        evidence.events = list(self._ledger.read())
 
     @staticmethod
     def _wait(condition: Callable[[], bool], timeout: float) -> bool:

@@ -1,4 +1,4 @@
-"""Decide whether the shim is worse than Celery in one cell."""
+"""Decide whether one cell is worse than Celery's counts, or than the shim's recorded ones."""
 
 from __future__ import annotations
 
@@ -6,34 +6,55 @@ from typing import Any
 
 from .conditions import Condition
 from .observations import OBSERVATIONS, RAISED, Counts
-from .workloads import Workload
+from .plan import Scenario
+from .recording import Cells
+from .workloads import WORKLOADS, Workload
+
+
+def judge(counts: Counts, scenario: Scenario, name: str, celery: Cells, shim: Cells) -> list[str]:
+    """Why the cell of the workload ``name`` fails; empty if it passes."""
+    condition, workload = scenario.definition, WORKLOADS[name]
+    recorded = shim[scenario.cell(name)]
+    return [
+        *regressions(counts, celery[scenario.control.cell(name)], condition, workload),
+        *_exceeded(counts, _limits(recorded, condition, workload), recorded, "recorded"),
+    ]
 
 
 def regressions(
     shim: Counts, celery: Counts, condition: Condition[Any], workload: Workload
 ) -> list[str]:
-    """One phrase for each observation in which the shim is worse."""
-    limits = {name: OBSERVATIONS[name].limit(celery.get(name, 0)) for name in workload.observations}
-    if "stuck" in limits:
-        # A task that is stuck is no worse than one that Celery lost.
-        limits["stuck"] += max(0, celery.get("lost", 0) - shim.get("lost", 0))
+    """One phrase for each observation in which the shim is worse than Celery."""
+    limits = _limits(celery, condition, workload)
+    # A task that is stuck is no worse than one that Celery lost.
+    limits["stuck"] += max(0, celery.get("lost", 0) - shim.get("lost", 0))
     if condition.must_recover:
         limits |= dict.fromkeys(limits.keys() & {"lost", "stuck", "unanswered pings"}, 0)
-    if condition.disconnects and "task_acks_late" not in workload.settings:
-        # An accepted difference: with acks_late unset, delivery is at least once.
-        limits.pop("repeated", None)
     if celery.get("lost") or celery.get("stuck"):
         # Running a task late is better than not running it.
         limits.pop("places late", None)
     if celery.get("hung calls"):
         # Celery's caller never made its later calls.
-        limits.pop("failed calls", None)
-    found = [
-        f"{name} {shim[name]} (Celery {celery.get(name, 0)})"
-        for name, limit in limits.items()
-        if shim.get(name, 0) > limit
-    ]
+        del limits["failed calls"]
+    found = _exceeded(shim, limits, celery, "Celery")
     if "failed calls" in limits:
         # Programs catch the classes that Celery raises.
         found += [name for name in shim if name.startswith(RAISED) and name not in celery]
     return found
+
+
+def _limits(reference: Counts, condition: Condition[Any], workload: Workload) -> Counts:
+    names = workload.observations
+    limits = {name: OBSERVATIONS[name].limit(reference.get(name, 0)) for name in names}
+    if condition.disconnects and "task_acks_late" not in workload.settings:
+        # An accepted difference: with acks_late unset, delivery is at least once.
+        limits["repeated"] = workload.held
+    return limits
+
+
+def _exceeded(counts: Counts, limits: Counts, reference: Counts, source: str) -> list[str]:
+    return [
+        f"{name} {counts[name]} ({source} {reference.get(name, 0)})"
+        for name, limit in limits.items()
+        if counts.get(name, 0) > limit
+    ]

@@ -33,6 +33,9 @@ class Workload:
     script: Callable[[Caller], None]
     slots: int = 0
     """Worker processes that it keeps busy."""
+    held: int = 0
+    """Tasks that a worker can hold unacknowledged when it loses its connection, and their
+    successors. Each may run a second time."""
     observations: tuple[str, ...] = DELIVERY
     backlog: bool = False
     """The worker starts only after the caller is ready."""
@@ -228,8 +231,8 @@ def behind_long(caller: Caller) -> None:
     caller.ready()
 
 
-def _get(wrap: Callable[[Caller, Any], Any], expected: object = "done") -> Workload:
-    return Workload(partial(waiting, wrap, expected), slots=1)
+def _get(wrap: Callable[[Caller, Any], Any], held: int, expected: object = "done") -> Workload:
+    return Workload(partial(waiting, wrap, expected), slots=1, held=held)
 
 
 def _round_trips(build: Callable[[Caller], Any], count: int) -> Workload:
@@ -237,24 +240,26 @@ def _round_trips(build: Callable[[Caller], Any], count: int) -> Workload:
 
 
 SHARED = {
-    "plain": Workload(partial(steady, Caller.task, 10)),
-    "long": Workload(long, slots=2),
-    "eta": Workload(eta, slots=1),
-    "retry-storm": Workload(retry_storm, slots=4),
-    "rate-limited": Workload(rate_limited, observations=(*DELIVERY, "places late")),
-    "large": Workload(partial(steady, lambda caller: caller.task(payload="x" * MEGABYTE), 2)),
-    "canvases": Workload(canvases, slots=4),
-    "get-task": _get(lambda caller, task: task),
-    "get-chain": _get(lambda caller, task: task | caller.task()),
-    "get-group": _get(lambda caller, task: group([task]), ["done"]),
-    "get-chord": _get(lambda caller, task: chord([task], caller.task())),
+    "plain": Workload(partial(steady, Caller.task, 10), held=1),
+    "long": Workload(long, slots=2, held=3),
+    "eta": Workload(eta, slots=1, held=13),
+    "retry-storm": Workload(retry_storm, slots=4, held=10),
+    "rate-limited": Workload(rate_limited, held=45, observations=(*DELIVERY, "places late")),
+    "large": Workload(
+        partial(steady, lambda caller: caller.task(payload="x" * MEGABYTE), 2), held=1
+    ),
+    "canvases": Workload(canvases, slots=4, held=9),
+    "get-task": _get(lambda caller, task: task, 1),
+    "get-chain": _get(lambda caller, task: task | caller.task(), 2),
+    "get-group": _get(lambda caller, task: group([task]), 1, ["done"]),
+    "get-chord": _get(lambda caller, task: chord([task], caller.task()), 2),
     "state": Workload(polling),
     "recovery": Workload(recovery, observations=DELIVERY + WORKER),
 }
 """These can share one worker, and run under every condition on Redis."""
 
 OTHER_SHARED = {
-    "revoked": Workload(revoked, observations=(*DELIVERY, "revoked runs")),
+    "revoked": Workload(revoked, held=1, observations=(*DELIVERY, "revoked runs")),
     # For a broker without remote control.
     "worker-exits": Workload(after_fault, observations=(*DELIVERY, "crashes", "ignored SIGTERM")),
 }
@@ -276,14 +281,14 @@ ALONE = {
     "task-trips": _round_trips(Caller.task, 30),
     "chain-trips": _round_trips(lambda caller: chain([caller.task() for _ in range(10)]), 3),
     "chord-trips": _round_trips(partial(small_chord, size=10), 3),
-    "idle": Workload(idle, observations=IDLE),
+    "idle": Workload(idle, observations=DELIVERY + IDLE),
     "idle-polling": Workload(
         idle,
-        observations=IDLE,
+        observations=DELIVERY + IDLE,
         settings={**NO_BACKEND, "broker_transport_options": {"polling_interval": 10}},
         worker_options=QUIET,
     ),
-    "idle-connections": Workload(idle, observations=("worker connections",)),
+    "idle-connections": Workload(idle, observations=(*DELIVERY, "worker connections")),
     "large-arguments": Workload(
         partial(large_backlog, 60),
         observations=(*DELIVERY, "worker peak MB"),
@@ -292,7 +297,7 @@ ALONE = {
     ),
     "draining": Workload(draining, observations=(*DELIVERY, "stalled", "crashes")),
     "redelivered": Workload(
-        redelivered, observations=(*DELIVERY, "queues created", "backlog round trips")
+        redelivered, held=8, observations=(*DELIVERY, "queues created", "backlog round trips")
     ),
     "eta-backlog": Workload(eta_backlog, observations=(*DELIVERY, "queues created")),
     "early-ack-backlog": Workload(

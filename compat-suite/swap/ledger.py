@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from dataclasses import dataclass
+from dataclasses import asdict, dataclass
 from pathlib import Path
 
 
@@ -42,6 +42,10 @@ class Ledger:
                 self._offset += len(line)
                 self._events.append(Event(**json.loads(line)))
         return self._events
+
+    def append(self, event: Event) -> None:
+        with self.path.open("a") as file:
+            print(json.dumps(asdict(event)), file=file)
 
     def keys(self, kind: str) -> set[str]:
         return {event.key for event in self.read() if event.kind == kind}

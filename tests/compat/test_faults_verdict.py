@@ -3,13 +3,13 @@
 import pytest
 from compat.problems import Problem
 from faults import rabbitmq4, recording
-from faults.__main__ import install_servers
+from faults.__main__ import install_servers, report, require_recordings
 from faults.deployment import merge
 from faults.observations import Evidence, observe
 from faults.plan import SHORT, scenarios, select
 from faults.rabbitmq4 import Unavailable
 from faults.setups import SETUPS
-from faults.verdict import regressions
+from faults.verdict import judge, regressions
 from faults.workloads import WORKLOADS
 from swap.ledger import Event
 
@@ -52,6 +52,38 @@ def test_a_stuck_task_may_replace_a_lost_one_but_not_the_reverse():
 )
 def test_a_second_run_needs_a_lost_connection_and_unset_acks_late(condition, workload, accepted):
     assert (verdict({"repeated": 1}, {}, condition, workload) == []) is accepted
+
+
+def test_only_the_tasks_that_were_held_may_run_again():
+    assert verdict({"repeated": 3}, {}, "reset", "long") == []
+    assert verdict({"repeated": 4}, {}, "reset", "long") == ["repeated 4 (Celery 0)"]
+
+
+@pytest.mark.parametrize(("name", "extra"), [("repeated", 1000), ("stuck", 1), ("lost", 1)])
+def test_invented_faults_fail_every_cell(name, extra):
+    celery, shim = recording.load(recording.CELERY), recording.load(recording.SHIM)
+    for scenario in scenarios():
+        for workload in scenario.workloads:
+            recorded = shim[scenario.cell(workload)]
+            invented = recorded | {name: recorded.get(name, 0) + extra}
+            found = judge(invented, scenario, workload, celery, shim)
+            assert f"{name} {invented[name]} (recorded {recorded.get(name, 0)})" in found
+
+
+def test_losing_a_lead_over_celery_fails_and_names_the_logs(tmp_path, capsys):
+    (scenario,) = select(["rabbitmq-quorum"], ["crash"], ["retry-storm"], short=False)
+    as_celery = recording.load(recording.CELERY)[scenario.cell("retry-storm")]
+    assert report(scenario, {"retry-storm": as_celery}, tmp_path) == 1
+    assert capsys.readouterr().out.splitlines() == [
+        f"WORSE rabbitmq-quorum/crash/retry-storm: stuck {as_celery['stuck']} (recorded 0)",
+        f"      logs: {tmp_path}/rabbitmq-quorum.crash",
+    ]
+
+
+def test_a_cell_without_a_recording_is_an_error(tmp_path):
+    recording.save({}, tmp_path / "shim.json")
+    with pytest.raises(Problem, match="run with --record-shim replace first"):
+        require_recordings(list(scenarios()), tmp_path / "shim.json", "--record-shim")
 
 
 def test_order_counts_only_when_celery_ran_every_task():
@@ -124,12 +156,15 @@ def test_places_late_is_the_most_tasks_that_overtook_one(order, late):
 
 def test_the_recording_has_exactly_the_cells_of_the_tables():
     cells = {each.control.cell(name) for each in scenarios() for name in each.workloads}
-    assert recording.load().keys() == cells
+    assert recording.load(recording.CELERY).keys() == cells
+    cells = {each.cell(name) for each in scenarios() for name in each.workloads}
+    assert recording.load(recording.SHIM).keys() == cells
 
 
 def test_recordings_merge_to_the_higher_counts(tmp_path):
-    merged = {"cell": recording.worst({"lost": 2, "stuck": 1}, {"stuck": 3, "repeated": 1})}
-    recording.save(merged, tmp_path / "file")
+    recording.save({"cell": {"crashes": 1}}, tmp_path / "file")
+    recording.update(tmp_path / "file", {"cell": {"lost": 2, "stuck": 1}}, "replace")
+    recording.update(tmp_path / "file", {"cell": {"stuck": 3, "repeated": 1}}, "worst")
     assert recording.load(tmp_path / "file") == {"cell": {"lost": 2, "stuck": 3, "repeated": 1}}
 
 

@@ -2,15 +2,21 @@
 
 from __future__ import annotations
 
+import itertools
+import time
 from abc import ABC, abstractmethod
+from collections.abc import Collection, Iterator
 from contextlib import ExitStack
 from typing import Any
 
+from compat.problems import Problem
 from tests import services
 
 from faults.observations import Evidence
 
 ROLES = ("worker", "client")
+# Longer than the visibility timeout on SQS, and than the shim's own queues keep a message.
+HIDDEN_TIMEOUT = 90
 
 
 class Broker(ABC):
@@ -33,5 +39,31 @@ class Broker(ABC):
         """Add the server's own statistics at the end of a run."""
 
     @abstractmethod
-    def contents(self) -> bytes:
-        """Every stored message. Call it after the workers have ended; it may empty the queues."""
+    def take_messages(self) -> Iterator[tuple[str, bytes]]:
+        """The messages that can be read now, each with its queue or key. It may delete them."""
+
+    def hidden_messages(self) -> int:
+        """How many messages the server has that `take_messages` has not returned."""
+        return 0
+
+    def release_hidden(self) -> None:  # noqa: B027  # most servers do it by themselves
+        """Make the hidden messages readable soon."""
+
+    def locate(self, keys: Collection[str]) -> dict[str, str]:
+        """Where the server has each of these tasks. Call it after the workers have ended.
+
+        Raises `Problem` rather than count a task as lost while some messages cannot be read.
+        """
+        places: dict[str, str] = {}
+        deadline = time.monotonic() + HIDDEN_TIMEOUT
+        for attempt in itertools.count():
+            for place, data in self.take_messages():
+                places |= {key: place for key in keys if key.encode() in data}
+            if len(places) == len(keys) or not (hidden := self.hidden_messages()):
+                break
+            if time.monotonic() > deadline:
+                raise Problem(f"{self.server} has {hidden} messages that no consumer can get")
+            if attempt == 0:
+                self.release_hidden()
+            time.sleep(1)
+        return places

@@ -3,20 +3,24 @@
 from __future__ import annotations
 
 import re
-from contextlib import ExitStack
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
 from typing import Any
 
 import amqp
 from tests import services
-from tests.services.service import HOST
+from tests.services.ports import HOST
 
 from faults.observations import Evidence
 
 from .base import Broker
 
-QUEUE_NAMES = (
-    "[binary_to_list(element(4, amqqueue:get_name(Q)))"
-    " || Q <- rabbit_amqqueue:list(), amqqueue:is_durable(Q), not rabbit_amqqueue:is_exclusive(Q)]"
+QUEUES = "Q <- rabbit_amqqueue:list(), not rabbit_amqqueue:is_exclusive(Q)"
+QUEUE_NAMES = f"[binary_to_list(element(4, amqqueue:get_name(Q))) || {QUEUES}]"
+MESSAGES = f"lists:sum([N || {QUEUES}, {{_, N}} <- rabbit_amqqueue:info(Q, [messages])])"
+RESTART_QUORUM_QUEUES = (
+    "[{ra:stop_server(quorum_queues, Id), ra:restart_server(quorum_queues, Id)}"
+    f" || {QUEUES}, amqqueue:is_quorum(Q), Id <- [amqqueue:get_pid(Q)]]"
 )
 # The seventh field of the node's row counts the queues that were created since it started.
 QUEUES_CREATED = "ets:lookup_element(connection_churn_metrics, node(), 7)"
@@ -43,18 +47,20 @@ class RabbitMQBroker(Broker):
     def measure(self, evidence: Evidence) -> None:
         evidence.queues_created = int(self.server.evaluate(QUEUES_CREATED))
 
-    def contents(self) -> bytes:
+    def take_messages(self) -> Iterator[tuple[str, bytes]]:
         for proxy in self.proxies.values():
             proxy.reset()  # a half-open connection still holds its messages
-        services.wait_until(
-            lambda: self.server.evaluate("length(rabbit_channel:list())") == "0",
-            "RabbitMQ to close all channels",
-        )
-        bodies = []
         with amqp.Connection(f"{HOST}:{self.server.port}") as connection:
-            channel = connection.channel()
-            channel.auto_decode = False
             for name in re.findall(r'"([^"]+)"', self.server.evaluate(QUEUE_NAMES)):
-                while (message := channel.basic_get(name)) is not None:
-                    bodies.append(message.body or b"")
-        return b"".join(bodies)
+                with suppress(amqp.NotFound), connection.channel() as channel:  # it may expire
+                    channel.auto_decode = False
+                    while (message := channel.basic_get(name, no_ack=True)) is not None:
+                        yield name, message.body or b""
+
+    def hidden_messages(self) -> int:
+        """A quorum queue counts the dead letters that their target refused, but delivers none."""
+        return int(self.server.evaluate(MESSAGES))
+
+    def release_hidden(self) -> None:
+        """A queue offers refused dead letters again only after minutes, or when it starts."""
+        self.server.evaluate(RESTART_QUORUM_QUEUES)

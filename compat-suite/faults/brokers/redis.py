@@ -10,7 +10,7 @@ import redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 from tests import services
-from tests.services.service import HOST
+from tests.services.ports import HOST
 
 from faults.observations import Evidence
 
@@ -34,11 +34,10 @@ class RedisBroker(Broker):
     def statistic(self, name: str) -> int:
         return int(self.admin.info()[name])
 
-    def contents(self) -> bytes:
-        """Every stored value, uncompressed."""
+    def take_messages(self) -> Iterator[tuple[str, bytes]]:
         self.admin.config_set("rdbcompression", "no")
-        dumps = (self.admin.dump(key) for key in self.admin.scan_iter(count=1000))
-        return b"".join(dump or b"" for dump in dumps)
+        for key in self.admin.scan_iter(count=1000):
+            yield key.decode(errors="backslashreplace"), self.admin.dump(key) or b""
 
     def measure(self, evidence: Evidence) -> None:
         evidence.refused_connections = self.statistic("rejected_connections")

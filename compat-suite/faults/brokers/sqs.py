@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import base64
 import json
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, closing
 from typing import Any
 
 from tests import services
-from tests.services.service import HOST
+from tests.services.ports import HOST
 
 from .base import Broker
 
 # Longer than any ETA of the workloads, as Celery requires.
 VISIBILITY_TIMEOUT = 30
+COUNTS = [f"ApproximateNumberOfMessages{kind}" for kind in ("", "NotVisible", "Delayed")]
 
 
 class SQSBroker(Broker):
@@ -39,14 +39,18 @@ class SQSBroker(Broker):
         endpoint = f"http://{HOST}:{self.proxies[role].port}"
         return self.server.client_environment | {"AWS_ENDPOINT_URL": endpoint}
 
-    def contents(self) -> bytes:
-        time.sleep(VISIBILITY_TIMEOUT)  # until the messages that workers held are visible
-        envelopes = (json.loads(base64.b64decode(body)) for body in self._take_all())
-        return b"".join(base64.b64decode(each["body"]) for each in envelopes)
-
-    def _take_all(self) -> Iterator[str]:
+    def take_messages(self) -> Iterator[tuple[str, bytes]]:
         with closing(self.server.client()) as sqs:
             for url in sqs.list_queues().get("QueueUrls", ()):
                 while messages := sqs.receive_message(QueueUrl=url).get("Messages"):
-                    yield messages[0]["Body"]
+                    envelope = json.loads(base64.b64decode(messages[0]["Body"]))
+                    yield url.rpartition("/")[2], base64.b64decode(envelope["body"])
                     sqs.delete_message(QueueUrl=url, ReceiptHandle=messages[0]["ReceiptHandle"])
+
+    def hidden_messages(self) -> int:
+        total = 0
+        with closing(self.server.client()) as sqs:
+            for url in sqs.list_queues().get("QueueUrls", ()):
+                counts = sqs.get_queue_attributes(QueueUrl=url, AttributeNames=COUNTS)
+                total += sum(map(int, counts["Attributes"].values()))
+        return total
