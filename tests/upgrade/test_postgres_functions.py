@@ -1,10 +1,14 @@
 """Replacing the PostgreSQL functions of a released store breaks neither old nor new programs."""
 
+import psycopg
 import pytest
 from tests.upgrade.releases import PROGRAMS, RELEASES, SECOND, THIRD, python
+from tests.waiting import wait_for
 
 from taskmq import App, Config, RemoteError, current_task
 from taskmq.errors import SchemaMismatch
+from taskmq.schedule import every
+from taskmq.scheduler import Scheduler
 from taskmq.transports.postgres.options import parse
 from taskmq.transports.postgres.schema import VERSION, migrate_schema
 from taskmq.worker import Worker
@@ -47,6 +51,8 @@ def test_a_running_app_notices_that_older_functions_were_put_back(source_of, pos
             unique.delay()
         with pytest.raises(SchemaMismatch, match="support steps"):
             first.signal("go")
+        with psycopg.connect(postgres_url) as own, pytest.raises(SchemaMismatch, match="steps"):
+            first.signal("go", connection=own)
         charges = []
         charge = app.task(name="charge")(lambda: current_task().step("pay", charges.append, 5))
         refused = charge.delay()
@@ -60,3 +66,21 @@ def test_a_running_app_notices_that_older_functions_were_put_back(source_of, pos
         migrate_schema(parse(postgres_url))
         assert unique.delay().id == first.id
         assert app.queue_length("later") == 1
+
+
+def test_a_refused_schedule_stops_no_other_and_runs_after_the_migration(source_of, postgres_url):
+    migrate_with(source_of(SECOND), postgres_url)
+    with App(Config(transport=postgres_url)) as app:
+        app.task(name="unique", unique="one", queue="unique")(lambda: 1)
+        app.task(name="plain", queue="plain")(lambda: 2)
+        app.schedule(every("unique", seconds=1), every("plain", seconds=1))
+        scheduler = Scheduler(app)
+
+        def has_runs(queue, count):
+            scheduler.step()
+            return app.queue_length(queue) >= count
+
+        wait_for(lambda: has_runs("plain", 2))
+        assert app.queue_length("unique") == 0
+        migrate_schema(parse(postgres_url))
+        wait_for(lambda: has_runs("unique", 1))

@@ -14,6 +14,7 @@ from taskmq.client.enqueue import submitted_event
 from taskmq.errors import (
     IdempotencyConflict,
     QueueFull,
+    SchemaMismatch,
     TaskmqError,
     TransportError,
     UnknownDependency,
@@ -29,8 +30,9 @@ __all__ = ["JOURNAL_RUNS", "Tick", "enqueue", "processed_until"]
 logger = logging.getLogger("taskmq.scheduler")
 
 UTC = timezone.utc
-REJECTIONS = (QueueFull, IdempotencyConflict, UnknownDependency)
-"""Errors that concern one job, not the whole store."""
+REJECTIONS = (QueueFull, IdempotencyConflict, SchemaMismatch, UnknownDependency)
+"""Errors that concern one job, not the whole store. A schema that the schedules were just read from
+can only be too old for one of a job's options."""
 REJECTED_RETRY_DELAY = 5.0
 """Seconds after which a run that was refused is tried again."""
 JOURNAL_RUNS = 2

@@ -13,7 +13,7 @@ from taskmq.model.documents import job_kind
 from taskmq.model.ids import new_id
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL
-from taskmq.transport import checkpoints_of, known_capabilities
+from taskmq.transport import checkpoints_of, known_capabilities, require_steps
 
 from .internal_jobs import DELIVER_SIGNAL, internal_call
 from .journal import check_name
@@ -63,6 +63,7 @@ def send_signal(
         return
     (job,) = app.job_store.get([job_id])
     if connection is not None and (job is None or job.state not in TERMINAL):
+        require_steps(app.transport)
         # A job delivers it after the commit: a lock on the target's row would stall its worker.
         # An unknown target may have been submitted in the same transaction.
         queue = app.config.default_queue if job is None else job.queue
