@@ -159,11 +159,29 @@ def test_a_project_on_an_earlier_wheel_moves_to_this_release(call, name, text):
 
 
 @pytest.mark.parametrize(("name", "text"), SOURCED)
-def test_a_project_on_an_earlier_revision_moves_to_the_new_one(call, name, text):
+@pytest.mark.parametrize("earlier", ["@v0.2", ""])
+def test_an_earlier_revision_is_replaced_or_reported(call, name, text, earlier):
     url = "https://example.org/taskmq.git"
-    earlier = converted(call, name, text, f"{url}@v0.2")
-    assert "v0.2" in earlier
-    assert converted(call, name, earlier, f"{url}@v0.3") == earlier.replace("v0.2", "v0.3")
+    before = converted(call, name, text, url + earlier)
+    assert b"another revision" not in call.output
+    after = converted(call, name, before, f"{url}@v0.3")
+    assert ("v0.3" in after) is not (b"another revision than v0.3" in call.output)
+    assert ("v0.3" in after) is ("[tool.uv]" in text)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "./wheels/{} --hash=sha256:00",
+        "./wheels/{} \\\n    --hash=sha256:00",
+        "celery @ https://example.org/0.2.0/{}",
+    ],
+)
+@pytest.mark.parametrize("plus", ["+", "%2B"])
+def test_an_earlier_wheel_with_a_hash_or_a_url_is_only_reported(call, line, plus):
+    text = line.format(f"celery-5.6.3{plus}taskmq.0.2.0-py3-none-any.whl") + "\n"
+    assert converted(call, "requirements.txt", text, "wheels") == text
+    assert b"installs an earlier release" in call.output
 
 
 def test_the_source_can_be_a_setting_or_come_later(call):

@@ -17,7 +17,7 @@ from taskmq_migrate.textcoding import decode
 from .locks import LOCK_FILES, compile_advice, lock_advice
 from .manifests import add_source
 from .source import WHEEL, GitSource, Source, WheelSource
-from .upgrade import upgraded
+from .upgrade import stale_source_advice, with_current_wheel
 
 __all__ = ["Conversion", "lacks_source", "prepare_environment"]
 
@@ -79,10 +79,10 @@ class _Update:
             change = self.changes.get(name)
             before = change.before if change else (self.plan.root / name).read_bytes()
             after = change.after if change else before
-            if b"celery" in after:
-                after = self._upgrade(Change(name, before, after), kind)
             if self.plan.source is not None and PIN in after:
                 self._add_source(Change(name, before, after), kind, self.plan.source)
+            if b"celery" in after:
+                self._upgrade(name, before, kind)
             if kind is Kind.REQUIREMENTS and b"celery" in before:
                 self._check_compiled(name, decode(before, kind)[0])
             elif kind is Kind.TOML:
@@ -91,16 +91,16 @@ class _Update:
             self.changes.pop(name, None)
             self.outcomes[name] = Outcome(name, error=f"cannot be read: {error}")
 
-    def _upgrade(self, change: Change, kind: Kind) -> bytes:
+    def _upgrade(self, name: str, before: bytes, kind: Kind) -> None:
+        change = self.changes.get(name, Change(name, before, before))
         text, coding = decode(change.after, kind)
-        new = upgraded(text, self.plan.source)
-        if new == text:
-            return change.after
-        self._rewrite(change, kind, coding.encode(new), "the source of taskmq is upgraded")
-        if WHEEL in new and WHEEL not in text and self.plan.source is None:
-            advice = f"put {WHEEL} beside the earlier wheel"
-            self._note(change.path, RULES[kind], advice, Status.REPORTED)
-        return self.changes[change.path].after
+        new = with_current_wheel(text)
+        if new != text:
+            self._rewrite(change, kind, coding.encode(new), "the wheel of taskmq is upgraded")
+            if not isinstance(self.plan.source, WheelSource):
+                advice = f"put {WHEEL} beside the earlier wheel"
+                self._note(name, RULES[kind], advice, Status.REPORTED)
+        self._note(name, RULES[kind], stale_source_advice(new, self.plan.source), Status.REPORTED)
 
     def _rewrite(self, change: Change, kind: Kind, after: bytes, message: str) -> None:
         name = change.path
