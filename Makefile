@@ -8,6 +8,7 @@ ARGS ?=
 # Tests often wait for a process or a server, so two more workers than CPUs keep the CPUs busy. A file stays in one
 # process, where its tests share workers and servers.
 PARALLEL = -n $$(( $$(getconf _NPROCESSORS_ONLN) + 2 )) --dist loadfile --no-loadscope-reorder
+QUICK := not system and not extended
 # Celery's apps, signals and loggers are process-wide, so the engine's tests have a run of their own.
 ENGINE_TESTS := $(addprefix tests/,conformance engine faults property services)
 ENGINE_RUN := $(addprefix --ignore=,$(filter-out $(ENGINE_TESTS),$(wildcard tests/*)))
@@ -59,9 +60,9 @@ docs: env ## build the manual into build/site
 
 test: lint contracts servers ## style, layers, types, unit tests, conformance, the codemod and the main job on each store
 	@# mypy uses one CPU. Meanwhile the test modules are compiled once, not by each of pytest's workers.
-	@$(BIN)/pytest --collect-only >/dev/null 2>&1 & $(MAKE) --no-print-directory typecheck; status=$$?; wait; exit $$status
-	$(call pytest,tests of the engine,$(ENGINE_RUN) -m "not system and not extended")
-	$(call pytest,tests of the shim and the tools,$(SHIM_RUN) -m "not system and not extended")
+	@$(BIN)/pytest --collect-only -m "$(QUICK)" >/dev/null 2>&1 & $(MAKE) --no-print-directory typecheck; status=$$?; wait; exit $$status
+	$(call pytest,tests of the engine,$(ENGINE_RUN) -m "$(QUICK)")
+	$(call pytest,tests of the shim and the tools,$(SHIM_RUN) -m "$(QUICK)")
 
 test-system: env servers ## all other tests: live workers, kills, outages, comparisons with Celery, frameworks, installers
 	$(call pytest,system tests of the engine,$(ENGINE_RUN) -m "system and not extended")

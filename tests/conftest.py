@@ -94,8 +94,21 @@ def pytest_itemcollected(item: pytest.Item) -> None:
     if folder in UNTRACED:
         item.add_marker("no_cover")
     is_quick = folder in QUICK_FOLDERS or item.get_closest_marker("unit")
-    if not is_quick or item.get_closest_marker("slow"):
+    if not (is_quick and may_have_quick_tests(item.path)) or item.get_closest_marker("slow"):
         item.add_marker("system")
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Spare `make test` the import of files that have only ``system`` tests."""
+    is_quick_run = config.getoption("markexpr") == "not system and not extended"
+    if is_quick_run and collection_path.match("test_*.py"):
+        return not may_have_quick_tests(collection_path) or None
+    return None
+
+
+@cache
+def may_have_quick_tests(path: Path) -> bool:
+    return folder_of_file(path) in QUICK_FOLDERS or b"mark.unit" in path.read_bytes()
 
 
 def folder_of(item: pytest.Item) -> str:

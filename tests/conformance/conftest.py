@@ -9,6 +9,14 @@ import pytest
 from taskmq.testing.conformance import Case, Status, run_case
 
 Conform = Callable[[Case, str], None]
+SYSTEM_FACETS = ("concurrency", "durability", "listen")
+"""Their cases start processes or repeat races, and take a third of the suite's time."""
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    case = item.callspec.params.get("case") if hasattr(item, "callspec") else None
+    if case is not None and case.facet in SYSTEM_FACETS:
+        item.add_marker("system")
 
 
 @pytest.fixture

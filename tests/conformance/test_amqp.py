@@ -19,6 +19,12 @@ ORDER = {"fifo", "global_priority", "weighted_turns", "fair_turns"}
 CAPABILITIES = capabilities_of(
     Broker(parse("amqp://host/?state=sqlite:///jobs.db")), SqliteTransport.capabilities
 )
+DELIVERY = ("reserve", "settle", "retry", "lease", "defer")
+"""`make test` runs these facets. The others mostly check the store behind the broker."""
+CASES = [
+    pytest.param(case, marks=() if case.facet in DELIVERY else pytest.mark.system)
+    for case in cases(CAPABILITIES)
+]
 
 
 @pytest.fixture(scope="module")
@@ -29,7 +35,7 @@ def vhost_url(rabbitmq_server: services.RabbitMQ) -> Iterator[str]:
     rabbitmq_server.delete_vhost(name)
 
 
-@pytest.mark.parametrize("case", cases(CAPABILITIES), ids=str)
+@pytest.mark.parametrize("case", CASES, ids=str)
 def test_rabbitmq_and_sqlite(
     case: Case, conform: Callable[[Case, str], None], vhost_url: str, tmp_path: Path
 ) -> None:

@@ -7,6 +7,8 @@ import pytest
 from tests.migrate.test_plan import APP, convert
 from tests.migrate.tools import migrate
 
+pytestmark = pytest.mark.system
+
 TARGET = '"web.send.apply_async"'
 TESTS = f"""import unittest
 from unittest.mock import patch

@@ -12,6 +12,8 @@ from tests.migrate.test_commands import NEW, OLD, Call
 from taskmq_migrate.verification.apps import locate_app
 from taskmq_migrate.verification.trees import working_tree
 
+pytestmark = pytest.mark.system
+
 CELERY = """
 from celery import Celery
 from celery.schedules import crontab

@@ -10,7 +10,7 @@ import pytest
 
 from celery.concurrency import prefork
 
-pytestmark = pytest.mark.unit
+pytestmark = pytest.mark.integration
 
 
 @pytest.fixture

@@ -24,7 +24,7 @@ from celery.worker.components import Hub
 from celery.worker.consumer import Connection, Consumer
 from celery.worker.consumer.consumer import dump_body
 
-pytestmark = pytest.mark.unit
+pytestmark = pytest.mark.integration
 
 Got = queue.SimpleQueue[Any]
 
