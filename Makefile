@@ -58,13 +58,14 @@ docs: env ## build the manual into build/site
 	@$(BIN)/pip install --quiet --disable-pip-version-check --requirement requirements-docs.txt
 	@$(BIN)/mkdocs build
 
+# Collecting first compiles the test modules once, not in each of pytest's workers. mypy leaves a CPU free for that.
 test: lint contracts servers ## style, layers, types, unit tests, conformance, the codemod and the main job on each store
-	@# mypy uses one CPU. Meanwhile the test modules are compiled once, not by each of pytest's workers.
 	@$(BIN)/pytest --collect-only -m "$(QUICK)" >/dev/null 2>&1 & $(MAKE) --no-print-directory typecheck; status=$$?; wait; exit $$status
 	$(call pytest,tests of the engine,$(ENGINE_RUN) -m "$(QUICK)")
 	$(call pytest,tests of the shim and the tools,$(SHIM_RUN) -m "$(QUICK)")
 
 test-system: env servers ## all other tests: live workers, kills, outages, comparisons with Celery, frameworks, installers
+	@$(BIN)/pytest --collect-only >/dev/null 2>&1 || true
 	$(call pytest,system tests of the engine,$(ENGINE_RUN) -m "system and not extended")
 	$(call pytest,system tests of the shim and the tools,$(SHIM_RUN) -m "system and not extended")
 
