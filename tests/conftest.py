@@ -45,7 +45,7 @@ MARKERS_BY_FOLDER = {
 QUICK_FOLDERS = ("conformance", "end_to_end", "migrate")
 """`make test` runs these and the ``unit`` tests, unless they are ``slow`` or ``system``. Every
 other test gets the marker ``system``."""
-LONG_FIRST = ("install", "faults", "differential", "conformance", "property", "docs", "bench")
+LONG_FIRST = ("install", "upgrade", "faults", "differential", "conformance", "property", "docs")
 """Folders with long files. They start first, so that no process is left alone with one."""
 MISSING_SERVER = "missing server: "
 # Coverage is of the engine, and its own tests have to reach it: tracing would cost those of the
