@@ -29,9 +29,12 @@ class Announcements:
         """Remember the jobs, and return those that have yet to be announced."""
         attempts, new = self._attempts, []
         for job in jobs:
-            job_id, headers = job.delivery.job_id, job.headers
-            # A retry keeps the id, and has a new attempt number or a new message.
-            attempt = hash((job.delivery.attempt, headers.get(RETRIES), headers.get(MESSAGE)))
+            delivery, headers = job.delivery, job.headers
+            job_id = delivery.job_id
+            # A retry, or a redelivery after a lost lease, keeps the id and changes one of these.
+            attempt = hash(
+                (delivery.attempt, delivery.reclaims, headers.get(RETRIES), headers.get(MESSAGE))
+            )
             if attempts.pop(job_id, None) != attempt and not headers.get(ANNOUNCED_HEADER):
                 new.append(job)
             attempts[job_id] = attempt

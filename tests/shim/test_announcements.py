@@ -1,0 +1,28 @@
+"""Which deliveries a worker announces as received."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from celery._bridge.execution.announcements import MAX_REMEMBERED, Announcements
+
+pytestmark = pytest.mark.unit
+
+
+def job(job_id="a", attempt=1, reclaims=0, **headers):
+    delivery = SimpleNamespace(job_id=job_id, attempt=attempt, reclaims=reclaims)
+    return SimpleNamespace(delivery=delivery, headers=headers)
+
+
+@pytest.mark.parametrize("change", [{"attempt": 2}, {"reclaims": 1}, {"retries": 1}])
+def test_a_retry_or_a_redelivery_is_announced_without_a_settlement_here(change):
+    announcements = Announcements()
+    assert announcements.add([job()]) == [job()]
+    assert announcements.add([job()]) == []
+    assert announcements.add([job(**change)]) == [job(**change)]
+
+
+def test_a_job_beyond_the_limit_is_announced_again():
+    announcements = Announcements()
+    announcements.add([job(str(number)) for number in range(MAX_REMEMBERED + 1)])
+    assert announcements.add([job("1"), job("0")]) == [job("0")]
