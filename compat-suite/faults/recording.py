@@ -14,7 +14,7 @@ SHIM = CELERY.with_name("shim.json")
 Cells = Mapping[str, Counts]
 
 
-def load(path: Path = CELERY) -> dict[str, Counts]:
+def load(path: Path) -> dict[str, Counts]:
     cells: dict[str, Counts] = json.loads(path.read_text())
     return cells
 
