@@ -55,13 +55,16 @@ class Inspection:
             if (job := self._received(each.delivery)) is not None
         ]
 
+    def running_ids(self) -> set[str]:
+        return {each.delivery.job_id for each in self._worker.running()}
+
     def interrupted(self) -> list[ReceivedJob]:
         """The jobs that the shutdown stopped in the middle of their run."""
         return [job for job in map(self._received, self._worker.interrupted) if job is not None]
 
     def reserved(self) -> list[ReceivedJob]:
         """The jobs that the worker holds and has not started."""
-        running = {each.delivery.job_id for each in self._worker.running()}
+        running = self.running_ids()
         waiting = [each for each in self._worker.in_flight() if each.job_id not in running]
         waiting += prefetched(self._engine.transport, self._worker.name)
         return [job for each in waiting if (job := self._received(each)) is not None]

@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Any
 
+from celery._bridge.control.inspection import Inspection
 from celery.platforms import EX_FAILURE
 from celery.utils.log import get_logger
 from celery.worker import state
@@ -45,6 +46,10 @@ class BrokerLink:
 
     def has_own_strategies(self) -> bool:
         return bool(self._controller.strategies.wanted)
+
+    def started_jobs(self) -> Collection[str]:
+        inspection: Inspection = self._controller.inspection
+        return inspection.running_ids()
 
     def prefetch_limit(self, default: int) -> int:
         qos = self._consumer.qos

@@ -8,8 +8,10 @@ from __future__ import annotations
 
 import time
 import uuid
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
+from functools import partial
+from typing import TypeVar
 
 import msgspec
 
@@ -21,6 +23,11 @@ from .fetched import Fetched, json_message
 
 __all__ = ["BeatLog"]
 
+T = TypeVar("T")
+
+NOT_SHARED = "Beats cannot agree on their runs at present, so each sends all, as with Celery: %s"
+PAUSE_FACTOR = 20
+"""A failed call is not repeated for this many times its duration, so timeouts delay few runs."""
 CLAIM_TTL = 30.0
 """Seconds after which an unsent run's claim expires, so that another beat sends it."""
 
@@ -45,49 +52,59 @@ class BeatLog:
     def __init__(self, admin: BrokerAdmin) -> None:
         self._admin = admin
         self._owner = uuid.uuid4().hex
+        self._retry_at = 0.0
         self.is_supported = admin.kind.revocation_interval is not None
 
     def documents(self, kind: str, names: Sequence[str] | None = None) -> list[Document]:
-        runs = [entry for entry in self._read() if isinstance(entry, _LastRun)]
+        entries: list[_Claim | _LastRun] = self._try(_read, [])
+        runs = [entry for entry in entries if isinstance(entry, _LastRun)]
         return [run.document for run in runs if names is None or run.document.name in names]
 
     def write(self, changes: Sequence[DocumentChange]) -> list[bool]:
-        with self._driver() as driver:
+        def append(driver: Driver) -> None:
             for change in changes:
                 data = change.data or b""
                 run = Document(
                     kind=change.kind, name=change.name, data=data, revision=change.revision
                 )
                 _append(driver, _LastRun(run, time.time()))
+
+        self._try(append, None)
         return [True] * len(changes)
 
     def claim(self, key: str) -> bool:
-        """Whether this beat is the one to send the run ``key``. A loser withdraws its claim."""
-        with self._driver() as driver:
-            _append(driver, _Claim(key, self._owner, time.time() + CLAIM_TTL))
-            with _entries(driver) as entries:
-                claims = {
-                    m: e for m, e in entries.items() if isinstance(e, _Claim) and e.key == key
-                }
-                own = [message for message, claim in claims.items() if claim.owner == self._owner]
-                if len(own) < len(claims):
-                    for message in own:
-                        driver.remove(message)
-                    return False
-        return True
+        """Whether this beat is the one to send the run ``key``."""
+        return self._try(partial(self._claim, key), True)
 
-    def _read(self) -> list[_Claim | _LastRun]:
-        with self._driver() as driver, _entries(driver) as entries:
-            return list(entries.values())
-        return []
+    def _claim(self, key: str, driver: Driver) -> bool:
+        """A loser withdraws its claim."""
+        _append(driver, _Claim(key, self._owner, time.time() + CLAIM_TTL))
+        with _entries(driver) as entries:
+            claims = {m: e for m, e in entries.items() if isinstance(e, _Claim) and e.key == key}
+            own = [message for message, claim in claims.items() if claim.owner == self._owner]
+            if len(own) < len(claims):
+                for message in own:
+                    driver.remove(message)
+        return len(own) == len(claims)
 
-    @contextmanager
-    def _driver(self) -> Iterator[Driver]:
+    def _try(self, call: Callable[[Driver], T], default: T) -> T:
+        """Without its queue, this beat sends every run, as Celery's does."""
+        if time.monotonic() < self._retry_at:
+            return default
+        began = time.monotonic()
         with self._admin.driver() as driver:
             try:
-                yield driver
+                return call(driver)
             except NotPermitted as error:
-                driver.warn_once("Run one beat only, as with Celery: %s", error)
+                driver.warn_once(NOT_SHARED, error)
+        now = time.monotonic()
+        self._retry_at = now + (now - began) * PAUSE_FACTOR
+        return default
+
+
+def _read(driver: Driver) -> list[_Claim | _LastRun]:
+    with _entries(driver) as entries:
+        return list(entries.values())
 
 
 def _append(driver: Driver, entry: _Claim | _LastRun) -> None:

@@ -50,6 +50,9 @@ class WorkerLink(Protocol):
     def has_own_strategies(self) -> bool:
         """Whether any task takes its messages through a strategy of its own."""
 
+    def started_jobs(self) -> Collection[str]:
+        """The ids of the jobs that are running in the pool."""
+
     def prefetch_limit(self, default: int) -> int:
         """``default``, unless a bootstep has changed the limit."""
 
@@ -207,7 +210,7 @@ class QueueConsumer:
             with self.lock:
                 self._driver = None
                 if not driver.outlives_connection:
-                    self.dispatcher.connection_lost()
+                    self.dispatcher.taken_back()
             return self.link.on_error(error, is_recoverable=driver.can_recover(error))
         finally:
             driver.close()
@@ -226,35 +229,51 @@ class QueueConsumer:
 
     def _step(self, driver: Driver) -> bool:
         """One round. Returns whether the worker has something new."""
-        dispatcher, queues, now = self.dispatcher, self.link.queues(), time.monotonic()
+        queues, now = self.link.queues(), time.monotonic()
         with self.lock:
-            if self._error is not None:
-                raise self._error
-            if queues != self._queues:
-                self._subscribe(driver, queues)
             is_tick = now >= self._tick_at
-            waiting = dispatcher.announce_waiting() if is_tick else []
-            if is_tick:
-                self._tick_at = now + TICK * (1 + len(dispatcher.jobs.by_id) / JOBS_PER_TICK)
-                self._keep_alive(driver)
-            has_due = dispatcher.release_due()
-            dispatcher.flush(driver)
-            demand, slots = self._demand(now), self.link.slots()
-            arrived = driver.fetch(demand)
-            scheduled = len(dispatcher.jobs.scheduled)
-            for fetched in arrived:
-                self._prefetch.count_size(len(fetched.message.body))
-                dispatcher.receive(driver, fetched, slots)
-            self._prefetch.finished += len(dispatcher.jobs.scheduled) - scheduled
-            if is_tick:
-                self._give_back_unsubscribed(queues)
-                # Messages that are still on their way would overtake those that are given back.
-                if not arrived and self._window_at_tick == demand.window:
-                    self._give_back_surplus(driver, queues, demand)
-                self._window_at_tick = demand.window
-            dispatcher.flush(driver)
+            waiting = self.dispatcher.announce_waiting() if is_tick else []
+            try:
+                has_work = self._exchange_with_broker(driver, queues, now, is_tick)
+            except Exception as error:
+                is_affected = driver.resume(error)
+                if is_affected is None:
+                    raise
+                self.dispatcher.taken_back(is_affected)
+                self._error, has_work = None, True
         if waiting:
             self.link.on_waiting(waiting)
+        return has_work
+
+    def _exchange_with_broker(
+        self, driver: Driver, queues: Collection[str], now: float, is_tick: bool
+    ) -> bool:
+        dispatcher = self.dispatcher
+        if self._error is not None:
+            raise self._error
+        if queues != self._queues:
+            self._subscribe(driver, queues)
+        if is_tick:
+            self._tick_at = now + TICK * (1 + len(dispatcher.jobs.by_id) / JOBS_PER_TICK)
+            self._keep_alive(driver)
+        has_due = dispatcher.release_due()
+        dispatcher.flush(driver)
+        demand, slots = self._demand(now), self.link.slots()
+        arrived = driver.fetch(demand)
+        scheduled = len(dispatcher.jobs.scheduled)
+        for fetched in arrived:
+            self._prefetch.count_size(len(fetched.message.body))
+            dispatcher.receive(driver, fetched, slots)
+        self._prefetch.finished += len(dispatcher.jobs.scheduled) - scheduled
+        if not arrived:
+            dispatcher.give_back_expiring(driver)
+        if is_tick:
+            self._give_back_unsubscribed(queues)
+            # Messages that are still on their way would overtake those that are given back.
+            if not arrived and self._window_at_tick == demand.window:
+                self._give_back_surplus(driver, queues, demand)
+            self._window_at_tick = demand.window
+        dispatcher.flush(driver)
         return has_due or bool(arrived)
 
     def _subscribe(self, driver: Driver, queues: Collection[str]) -> None:
@@ -277,10 +296,13 @@ class QueueConsumer:
             )
 
     def _keep_alive(self, driver: Driver) -> None:
-        held = []
-        for job in self.dispatcher.jobs:
+        held, jobs = [], self.dispatcher.jobs
+        # What a custom strategy does with a job is unknown.
+        is_known = jobs.running and not self.link.has_own_strategies()
+        started = self.link.started_jobs() if is_known else jobs.by_id
+        for job in jobs:
             if not (job.is_acked or job.is_orphan):
-                job.fetched.is_running = bool(job.token)
+                job.fetched.is_running = bool(job.token) and job.id in started
                 held.append(job.fetched)
         expiring = driver.keep_alive(held)
         if expiring:

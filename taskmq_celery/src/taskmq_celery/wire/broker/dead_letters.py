@@ -20,7 +20,7 @@ from taskmq_celery.message import BODY
 from taskmq_celery.wire.messages import BrokerMessage, MalformedMessage, MessageReader
 
 from .admin import BrokerAdmin
-from .drivers.base import DEAD_QUEUE, Driver, NotPermitted
+from .drivers.base import DEAD_QUEUE, Driver, NotPermitted, QueueUnavailable
 from .fetched import Fetched
 from .held import HeldJob
 
@@ -74,12 +74,16 @@ class DeadLetterQueue:
         self._listed: set[str] = set()
 
     def records(self) -> list[JobRecord]:
-        with suppress(NotPermitted), self._admin.driver() as driver:  # noqa: SIM117
-            with driver.browse(DEAD_QUEUE) as letters:
+        """Raises `QueueUnavailable`. A user who may not use the queue has no dead letters."""
+        try:
+            with self._admin.driver() as driver, driver.browse(DEAD_QUEUE) as letters:
                 records = {record.id: record for record in map(self._record, letters)}
-                self._listed = set(records)
-                return sorted(records.values(), key=lambda record: record.finished_at or 0.0)
-        return []
+        except QueueUnavailable:
+            raise
+        except NotPermitted:
+            return []
+        self._listed = set(records)
+        return sorted(records.values(), key=lambda record: record.finished_at or 0.0)
 
     def replay(self, job_ids: Sequence[str], envelopes: Mapping[str, Sealed]) -> list[bool]:
         def publish(driver: Driver, letter: Fetched, original: Envelope) -> None:

@@ -339,6 +339,13 @@ class Dispatcher:
                 job.is_acked = True
                 self._commands.append((_ack, job))
 
+    def give_back_expiring(self, driver: Driver) -> None:
+        fetched = driver.next_expiring()
+        job = None if fetched is None else self.jobs.by_id.get(fetched.task_id)
+        if job is not None and job.fetched is fetched and not job.token:
+            is_requeued = driver.can_requeue(fetched) and not job.parked_reason
+            self._finish(job, _requeue if is_requeued else _republish)
+
     def unacknowledged(self) -> list[Fetched]:
         """The finished messages whose acknowledgement is still queued. Thread-safe."""
         return [job.fetched for action, job in self._commands[:] if action in (_ack, _reject)]
@@ -366,18 +373,20 @@ class Dispatcher:
         self.jobs.put_first([job for job in found if not job.token])
         return {job.task_id for job in found}
 
-    def connection_lost(self) -> None:
-        """The broker has taken back every unacknowledged message."""
+    def taken_back(self, is_affected: Callable[[Fetched], bool] = lambda _: True) -> None:
+        """The broker has taken back unacknowledged messages, by default all."""
         commands, self._commands = self._commands, []
         for action, job in commands:
-            if job.is_acked and action is _ack:  # it is still running
+            if not is_affected(job.fetched):
+                self._commands.append((action, job))
+            elif job.is_acked and action is _ack:  # it is still running
                 job.is_acked = False
             elif job.is_acked:
                 self._commands.append((action, job))
             elif action not in REQUEUE_ACTIONS:
                 self._on_redelivery[job.identity] = action
         for job in self.jobs:
-            if job.is_acked:
+            if job.is_acked or not is_affected(job.fetched):
                 continue
             job.is_orphan = True
             if not job.token:

@@ -42,7 +42,7 @@ class Fetched:
     renewed_at: float = field(default_factory=time.monotonic)
     task_id: str = ""
     is_running: bool = False
-    """Current during `Driver.keep_alive` only."""
+    """Its task has started. Current during `Driver.keep_alive` only."""
 
     @classmethod
     def from_kombu(cls, queue: str, source: Any, handle: Any) -> Fetched:

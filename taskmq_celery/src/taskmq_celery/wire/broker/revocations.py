@@ -19,7 +19,7 @@ from taskmq_celery.configuration.engine_config import is_wanted
 from taskmq_celery.wire.job_pages import MAX_REVOKED
 
 from .admin import BrokerAdmin
-from .drivers.base import REVOKED_QUEUE, REVOKED_TTL, Driver, NotPermitted
+from .drivers.base import REVOKED_QUEUE, REVOKED_TTL, Driver, NotPermitted, QueueUnavailable
 from .fetched import Fetched, json_message
 
 __all__ = ["Revocations", "has_shared_backend"]
@@ -86,7 +86,7 @@ class Revocations:
             if not self.is_stale:
                 logger.warning(NOT_READ, error)
             self.is_stale = True
-            if isinstance(error, NotPermitted):
+            if isinstance(error, NotPermitted) and not isinstance(error, QueueUnavailable):
                 self._retry_at = time.monotonic() + RETRY_INTERVAL
         else:
             if self.is_stale:

@@ -7,6 +7,7 @@ import time
 import weakref
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 
 from msgspec.structs import replace
 
@@ -36,6 +37,7 @@ from taskmq_celery.wire.queue_names import QueueNames
 from .admin import BrokerAdmin
 from .consumer import QueueConsumer, WorkerLink
 from .dead_letters import DeadLetterQueue
+from .drivers.base import QueueUnavailable
 from .held import matching
 from .revocations import Revocations
 
@@ -232,7 +234,8 @@ class QueueTransport(ForwardingTransport):
                 state = "running" if job.token else "delayed" if job.due_at else "ready"
                 counts[job.fetched.queue, state] += 1
         if not self._consumers:
-            counts.update((record.queue, "dead") for record in self._dead.records())
+            with suppress(QueueUnavailable):
+                counts.update((record.queue, "dead") for record in self._dead.records())
         names = queues if queues is not None else {*self._names.all(), *(q for q, _ in counts)}
         with self.admin.driver() as driver:
             found = [_stats(name, driver.depth(name), counts) for name in sorted(names)]

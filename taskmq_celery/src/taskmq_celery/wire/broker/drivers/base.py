@@ -25,6 +25,7 @@ __all__ = [
     "Driver",
     "NotPermitted",
     "OnSent",
+    "QueueUnavailable",
     "logger",
     "prepared",
 ]
@@ -46,6 +47,10 @@ OnSent = Callable[[Exception | None], None]
 
 class NotPermitted(TransportUnavailable):
     """The broker is reachable, but refuses a command or a message."""
+
+
+class QueueUnavailable(NotPermitted):
+    """One of our own queues does not answer, as when its node is down."""
 
 
 class Demand(NamedTuple):
@@ -126,6 +131,15 @@ class Driver(ABC):
         Those go to `republish`, or are acknowledged if their task is running and permits that.
         """
         return []
+
+    def next_expiring(self) -> Fetched | None:
+        """A waiting message to give back now, before the broker takes it back."""
+        return None
+
+    def resume(self, error: Exception) -> Callable[[Fetched], bool] | None:
+        """Go on after an error that made the broker take back only some messages. Returns a test
+        for those; ``None`` if the connection has to be replaced."""
+        return None
 
     def store_signals(self) -> int | None:
         """A count that changes when a store on this broker gets a job; ``None`` if unknown."""

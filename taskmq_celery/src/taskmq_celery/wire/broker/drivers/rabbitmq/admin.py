@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+import re
 import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
@@ -15,7 +16,7 @@ from taskmq_celery.wire.broker.drivers.base import NotPermitted, prepared
 from taskmq_celery.wire.broker.fetched import Fetched, json_message
 from taskmq_celery.wire.messages import BrokerMessage
 
-__all__ = ["MAX_PREFETCH", "AdminConnection", "close_quickly"]
+__all__ = ["MAX_PREFETCH", "AdminConnection", "close_quickly", "server_version"]
 
 MAX_PREFETCH = 65_535
 TIMEOUT = 10.0
@@ -102,10 +103,13 @@ class AdminConnection:
         self._connection.drain_events(timeout=timeout)
 
     def declare(self, queue: str, arguments: Mapping[str, Any]) -> None:
-        """Create a durable queue, classic unless the arguments differ."""
+        """Create a durable queue."""
         with self.channel() as channel:
-            arguments = {"x-queue-type": "classic", **arguments}
             channel.queue_declare(queue, durable=True, auto_delete=False, arguments=arguments)
+
+    def server_version(self) -> tuple[int, ...]:
+        with self.channel():
+            return server_version(self._connection)
 
     def depth(self, queue: str) -> int:
         """0 if the queue does not exist."""
@@ -188,8 +192,10 @@ class AdminConnection:
         raw: list[Any] = []
         try:
             _, expected, readers = channel.queue_declare(queue, passive=True)
-        except NotFound:
-            return raw
+        except NotFound as error:
+            if "no queue" in error.reply_text:
+                return raw
+            raise  # its node is down
         if readers or not expected:
             return None if readers else raw
         # Of two readers that arrive together, each takes one message, sees the other, and leaves.
@@ -222,6 +228,13 @@ class AdminConnection:
             connection, self._connection = self._connection, None
             if connection is not None:
                 close_quickly(connection)
+
+
+def server_version(connection: Any) -> tuple[int, ...]:
+    """RabbitMQ's major and minor version; empty for another AMQP server."""
+    server = connection.connection.server_properties
+    text = server.get("version", "") if server.get("product") == "RabbitMQ" else ""
+    return tuple(map(int, re.findall(r"\d+", text)[:2]))
 
 
 def close_quickly(connection: Any, *channels: Any) -> None:

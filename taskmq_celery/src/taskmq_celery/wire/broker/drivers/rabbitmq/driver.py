@@ -5,7 +5,8 @@ from __future__ import annotations
 import selectors
 import socket
 import time
-from collections.abc import Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import AbstractContextManager, suppress
 from functools import partial
 from typing import Any
@@ -14,23 +15,24 @@ from amqp.exceptions import AMQPNotImplementedError, NotFound
 from kombu.exceptions import OperationalError
 
 from taskmq_celery.celery_app import CeleryApp
-from taskmq_celery.wire.broker.delayed_delivery import is_quorum
-from taskmq_celery.wire.broker.drivers.base import Demand, Driver, NotPermitted, OnSent
+from taskmq_celery.wire.broker.drivers.base import Demand, Driver, NotPermitted, OnSent, logger
 from taskmq_celery.wire.broker.fetched import Fetched
 from taskmq_celery.wire.messages import BrokerMessage
 
-from .admin import AdminConnection, close_quickly
-from .background import BATCH, Background
-from .consumer_timeout import ConsumerTimeout
+from .admin import AdminConnection, close_quickly, server_version
+from .background import Background
+from .channel import Channel, Handle
+from .consumer_timeout import ConsumerTimeout, timed_out_channel
+from .consumers import Consumers
+from .deadlines import Deadlines
 from .holding import HoldingQueues
+from .own_queues import OwnQueues
 from .publisher import Publisher
+from .queue_arguments import can_requeue, has_single_consumer
 from .start_log import StartLog
-from .task_channel import Handle, TaskChannel
 
 __all__ = ["RabbitMQDriver"]
 
-RENEW_AFTER, GIVE_UP_AFTER = 1 / 3, 5 / 6
-"""Shares of the consumer timeout."""
 SOCKET_TIMEOUT = 30.0
 LEAVE_TIMEOUT = 8.0
 RESTRICTED = (
@@ -41,6 +43,10 @@ RESTRICTED = (
 )
 NOT_COUNTED = "Cannot count the starts of redelivered tasks at present, so they run uncounted: %s"
 NOT_RENEWED = "Cannot renew the messages of long tasks at present: %s"
+NOT_RETURNED = (
+    "Cannot return the interrupted task %s to queue %r: %s. It stays in a queue taskmq.held.*, "
+    "from which RabbitMQ moves it when it can."
+)
 
 
 class RabbitMQDriver(Driver):
@@ -54,22 +60,22 @@ class RabbitMQDriver(Driver):
         # A publisher that an alarm has blocked could not return the messages that it has read.
         self._reader, self._writer = AdminConnection(connection), AdminConnection(connection)
         self._background = Background(self.wake)
-        self._publisher = Publisher(self._writer, self._background, app.amqp.queues.__getitem__)
+        self._own = OwnQueues(app, self._reader, self._writer)
+        self._publisher = Publisher(self._own, self._background)
         self._starts = StartLog(
             self._background,
-            self._reader,
-            self._publisher.publish,
+            self._own,
             partial(self.warn_once, NOT_COUNTED),
             learned.setdefault("starts", set()),
         )
         self._holding = HoldingQueues(
-            connection,
-            self._background,
-            self._writer,
-            self._on_copy,
-            partial(self.warn_once, NOT_RENEWED),
+            connection, self._background, self._writer, partial(self.warn_once, NOT_RENEWED)
         )
         self._timeout: ConsumerTimeout = learned.setdefault("timeout", ConsumerTimeout(app))
+        self._deadlines = Deadlines(self._timeout, app.amqp.queues)
+        self._retired: Channel | None = None
+        self._retired_at = 0.0
+        self._to_return: list[Fetched] = []
         self._is_open = False
 
     # -- consuming
@@ -78,7 +84,7 @@ class RabbitMQDriver(Driver):
         connection = self.connection
         silence = 2 * connection.connection.heartbeat or SOCKET_TIMEOUT
         connection.connection.sock.settimeout(min(silence, SOCKET_TIMEOUT))
-        self._tasks = TaskChannel(self.app, connection, expects_quorum="quorum" in self.learned)
+        self._consumers = Consumers(self.app, connection, expects_quorum="quorum" in self.learned)
         self._wake_reader, self._wake_writer = socket.socketpair()
         self._wake_writer.setblocking(False)
         self._selector = selectors.DefaultSelector()
@@ -89,15 +95,31 @@ class RabbitMQDriver(Driver):
     def subscribe(self, queues: Mapping[str, Any]) -> None:
         if not self._is_open:
             self._open()
-        self._tasks.subscribe(queues)
+        self._consumers.subscribe(queues)
 
     def fetch(self, demand: Demand) -> list[Fetched]:
         self._background.run_callbacks()
         self._publisher.send_batch()
-        return self._tasks.fetch(demand)
+        originals = self._adopt_copies()
+        leaving = sum(each.channel is self._consumers.channel for each in originals)
+        try:  # the limits come first, or RabbitMQ would send another task for each original
+            self._consumers.limit(demand, self._deadlines.long_running(), leaving)
+        finally:
+            _ack(originals)
+        return self._consumers.fetch()
+
+    def _adopt_copies(self) -> list[Handle]:
+        """Hold messages by the copies that have arrived. Returns the originals, to acknowledge."""
+        originals = []
+        for fetched, copy in self._holding.take_copies().items():
+            self._consumers.settled(fetched)
+            originals.append(fetched.handle)
+            fetched.handle, fetched.renewed_at = copy, time.monotonic()
+        return originals
 
     def wait(self, timeout: float) -> None:
-        for key, _ in self._selector.select(0 if self._tasks.has_arrivals else timeout):
+        has_arrivals = self._consumers.has_arrivals or self._holding.arrived
+        for key, _ in self._selector.select(0 if has_arrivals else timeout):
             if key.fileobj is self._wake_reader:
                 self._wake_reader.recv(4096)
 
@@ -109,61 +131,76 @@ class RabbitMQDriver(Driver):
     def can_recover(self, error: Exception) -> bool:
         if isinstance(error, AMQPNotImplementedError):  # a quorum queue, by the vhost's default
             self.learned["quorum"] = True
-        elif self._is_open and self._timeout.learn(error, self._oldest_age()):
-            return True
         transient = NotFound, OperationalError  # NotFound: the queue's node is down
-        return isinstance(error, transient) or super().can_recover(error)
+        is_timeout = timed_out_channel(error) is not None
+        return is_timeout or isinstance(error, transient) or super().can_recover(error)
 
-    def _oldest_age(self) -> int:
-        ages = [int(time.monotonic() - item.renewed_at) for item in self._holding.held]
-        return max([self._tasks.oldest_age(), *ages])
-
-    # -- holding
+    # -- the consumer timeout
 
     def keep_alive(self, held: Sequence[Fetched]) -> list[Fetched]:
         self.connection.heartbeat_check(self.app.conf.broker_heartbeat_checkrate)
         self._starts.prune_if_idle()
-        expiring = []
-        for name in {fetched.queue for fetched in held}:
-            before = time.monotonic() - self._timeout.of(name) * RENEW_AFTER
-            if due := [item for item in held if item.renewed_at < before and item.queue == name]:
-                expiring += self._renew(name, due)
-        return expiring
+        self._retire_channel()
+        self._to_return = self._returnable(held)
+        self._deadlines.update(held)
+        due = self._deadlines.need_copies()
+        if due and self._can_copy() and not self._background.pending:
+            queue = min(due, key=lambda fetched: fetched.renewed_at).queue
+            self._holding.renew(queue, [fetched for fetched in due if fetched.queue == queue])
+        return [fetched for fetched in due if self._deadlines.is_overdue(fetched)]
 
-    def _renew(self, name: str, due: list[Fetched]) -> list[Fetched]:
-        """Renew messages. Returns the ones to `republish`, and the running ones that cannot be
-        renewed.
+    def _can_copy(self) -> bool:
+        return server_version(self.connection) >= (3, 10) and RESTRICTED not in self.learned
 
-        Copies of waiting tasks go through their own queue if they would come straight back.
-        A requeue is the last resort: it is subject to the queue's TTL and delivery limit.
-        """
-        overdue = [fetched for fetched in due if self._is_overdue(fetched)]
-        if self._background.pending or self._publisher.waiting:
-            return overdue
-        # From a holding queue, a message returns minutes late if its own queue is full by then.
-        to_hold = [item for item in due if item.is_running or item in self._holding.held]
-        waiting = [item for item in due if not (item.is_running or item in self._holding.held)]
-        if not waiting or self._is_bounded(name):
-            direct = []
-        elif self._tasks.takes_more(name):
-            direct = waiting[:BATCH]
-        else:
-            direct, to_hold = [], to_hold + waiting
-        if to_hold and self._tasks.server_version() >= (3, 10) and RESTRICTED not in self.learned:
-            self._holding.renew(name, to_hold)
-        return overdue + direct
+    def _retire_channel(self) -> None:
+        """Only one channel is retired at a time: if it lasts, the server has a longer timeout."""
+        if self._retired and not self._retired.unsettled:
+            retired, self._retired = self._retired, None
+            retired.close()
+        channel, queues = self._consumers.channel, self._consumers.queues
+        if self._retired or not queues or any(map(has_single_consumer, queues.values())):
+            return
+        if channel.oldest_age() > self._deadlines.retirement_age(list(queues)):
+            self._consumers.change_channel()
+            self._retired, self._retired_at = channel, time.monotonic()
 
-    def _is_bounded(self, name: str) -> bool:
-        is_declared = "reject-publish" in str(self._tasks.arguments(name).get("x-overflow"))
-        return is_declared or name in self._publisher.were_full
+    def _returnable(self, held: Sequence[Fetched]) -> list[Fetched]:
+        """The waiting tasks to return before the timeout, the oldest last."""
+        if self._retired is None:
+            return []
+        retired_for, queues = time.monotonic() - self._retired_at, self._consumers.queues
+        names = {name for name in queues if self._deadlines.should_return(name, retired_for)}
+        found = [each for each in held if each.queue in names and not each.is_running]
+        found = [each for each in found if each.handle.channel is self._retired]
+        return sorted(found, key=lambda fetched: -fetched.handle.tag)
 
-    def _is_overdue(self, fetched: Fetched) -> bool:
-        age = time.monotonic() - fetched.renewed_at
-        return age > self._timeout.of(fetched.queue) * GIVE_UP_AFTER
+    def next_expiring(self) -> Fetched | None:
+        """One at a time, and only into an empty queue, so that no length limit is exceeded."""
+        if not self._to_return or self._background.pending or self._publisher.waiting:
+            return None
+        fetched = self._to_return.pop()
+        self.wake()
+        if self._consumers.takes_more(fetched.queue):
+            return fetched
+        self._to_return = [each for each in self._to_return if each.queue != fetched.queue]
+        return None
 
-    def _on_copy(self, fetched: Fetched, tag: int) -> None:
-        self._ack([fetched])
-        fetched.handle, fetched.renewed_at = Handle(tag, None), time.monotonic()
+    def resume(self, error: Exception) -> Callable[[Fetched], bool] | None:
+        number = timed_out_channel(error)
+        closed = next((each for each in self._channels() if each.id == number), None)
+        if closed is None:
+            return None
+        self._timeout.learn(error, int(closed.oldest_age()))
+        self._holding.forget(closed)
+        self._consumers.forget(closed)
+        if closed is self._retired:
+            self._retired, self._to_return = None, []
+        closed.close()  # py-amqp has reopened it
+        return lambda fetched: fetched.handle.channel is closed
+
+    def _channels(self) -> list[Channel]:
+        current = self._consumers.channel if self._is_open else None
+        return [each for each in (current, self._retired, self._holding.channel) if each]
 
     # -- settling
 
@@ -173,35 +210,27 @@ class RabbitMQDriver(Driver):
             self._starts.end(fetched)
 
     def _ack(self, messages: Sequence[Fetched]) -> None:
-        self._tasks.ack([fetched for fetched in messages if fetched.handle.consumer])
+        _ack([fetched.handle for fetched in messages])
         for fetched in messages:
-            if fetched.handle.consumer is None:
-                self._holding.channel.basic_ack(fetched.handle.tag)
             self._forget(fetched)
 
     def ack_before_start(self, messages: Sequence[Fetched]) -> None:
         self.ack(messages)
-        self._tasks.round_trip()
-        if any(fetched.handle.consumer is None for fetched in messages):
-            self._holding.round_trip()
+        for channel in {fetched.handle.channel for fetched in messages}:
+            channel.round_trip()
         self.wake()
 
     def can_requeue(self, fetched: Fetched) -> bool:
-        return fetched.handle.consumer is not None and self._tasks.can_requeue(fetched)
+        queue = self.app.amqp.queues[fetched.queue]
+        return can_requeue(queue, fetched) and not self._holding.holds(fetched)
 
     def requeue(self, messages: Sequence[Fetched]) -> None:
         for fetched in messages:
-            if fetched.handle.consumer is None:
-                self._replace(fetched, redelivered=True)
+            if self._holding.holds(fetched):
+                self.republish(fetched, redelivered=True)
             else:
-                self._return(fetched)
-
-    def _return(self, fetched: Fetched) -> None:
-        if fetched.handle.consumer is None:
-            self._holding.dead_letter(fetched.handle.tag)
-        else:
-            self._tasks.requeue(fetched)
-        self._forget(fetched)
+                fetched.handle.channel.requeue(fetched.handle.tag)
+                self._forget(fetched)
 
     def retry(self, fetched: Fetched) -> None:
         requeue = partial(self._reject, fetched, requeue=True)
@@ -215,36 +244,34 @@ class RabbitMQDriver(Driver):
         self._reject(fetched, requeue=False)
 
     def _reject(self, fetched: Fetched, *, requeue: bool) -> None:
-        if fetched.handle.consumer is not None:
-            self._tasks.reject(fetched, requeue=requeue)
+        if not self._holding.holds(fetched):
+            fetched.handle.channel.reject(fetched.handle.tag, requeue=requeue)
             self._forget(fetched)
         elif requeue:
-            self._replace(fetched, redelivered=True)
+            self.republish(fetched, redelivered=True)
         else:  # only its own queue knows the dead-letter exchange
             headers = {k: v for k, v in fetched.message.headers.items() if k != "x-death"}
             fetched.message = fetched.message._replace(headers=headers)
-            self._replace(fetched, rejected=True)
+            self.republish(fetched, rejected=True)
 
     def republish(self, fetched: Fetched, **notes: Any) -> None:
-        is_classic = not is_quorum(self.app.amqp.queues[fetched.queue])
-        if is_classic and self._is_overdue(fetched) and self.can_requeue(fetched):
-            self.requeue([fetched])  # it keeps its place before the backlog
-        else:
-            self._replace(fetched, **notes)
-
-    def _replace(self, fetched: Fetched, **notes: Any) -> None:
         def settle(error: Exception | None) -> None:
             if error is None:
                 self._ack([fetched])
+            elif self._holding.holds(fetched):
+                logger.warning(NOT_RETURNED, fetched.task_id, fetched.queue, error)
+                self._holding.dead_letter(fetched)
             else:
-                self._return(fetched)
+                self.requeue([fetched])
 
         self._holding.cancel(fetched)
+        self._deadlines.forget(fetched)
         self.send(fetched.queue, fetched.copy(**notes), settle)
 
     def _forget(self, fetched: Fetched) -> None:
+        self._consumers.settled(fetched)
         self._holding.cancel(fetched)
-        self._holding.held.discard(fetched)
+        self._deadlines.forget(fetched)
 
     # -- counting crashes
 
@@ -268,16 +295,16 @@ class RabbitMQDriver(Driver):
         self.wake()
 
     def put(self, queue: str, message: BrokerMessage) -> None:
-        if error := self._publisher.publish(queue, [message])[0]:
+        if error := self._own.publish(queue, [message])[0]:
             raise error
 
     # -- administration
 
     def browse(self, queue: str) -> AbstractContextManager[list[Fetched]]:
-        return self._reader.browse(queue)
+        return self._own.browse(queue)
 
     def remove(self, fetched: Fetched) -> None:
-        fetched.handle.ack()
+        self._own.remove(fetched)
 
     def depth(self, queue: str) -> int:
         return self._reader.depth(queue)
@@ -312,8 +339,8 @@ class RabbitMQDriver(Driver):
             )
         if "consumer_timeout" not in options:
             found.append(
-                "Workers renew long tasks and ETA tasks every 10 minutes. If the server's "
-                "consumer_timeout is shorter, set the transport option of that name (seconds)."
+                "Workers expect a consumer_timeout of 30 minutes or more. If the server's is "
+                "shorter, set the transport option of that name (seconds)."
             )
         return found
 
@@ -321,17 +348,22 @@ class RabbitMQDriver(Driver):
         """Finish publishing. A batch in flight is awaited, or its tasks could run twice."""
         self._starts.prune()
         deadline = time.monotonic() + LEAVE_TIMEOUT
+        self._finish_background(deadline)
+        self._holding.delete_if_empty()
+        self._finish_background(deadline)
+
+    def _finish_background(self, deadline: float) -> None:
+        """Each call in the background has a timeout of its own."""
         while self._background.pending or (self._publisher.waiting and time.monotonic() < deadline):
             self._publisher.send_batch()
             self.wait(0.1)
             self.connection.heartbeat_check()
-            self._tasks.drain()
+            self._consumers.drain()
             self._background.run_callbacks()
-        self._holding.delete_if_empty()
+            _ack(self._adopt_copies())
 
     def close(self) -> None:
-        channels = [self._tasks.channel, self._holding.channel] if self._is_open else []
-        close_quickly(self.connection, *channels)
+        close_quickly(self.connection, *(channel.amqp for channel in self._channels()))
         self._background.close()
         if not self._background.pending:  # otherwise they close when they are idle
             self._reader.close()
@@ -340,3 +372,11 @@ class RabbitMQDriver(Driver):
             self._selector.close()
             self._wake_reader.close()
             self._wake_writer.close()
+
+
+def _ack(handles: Sequence[Handle]) -> None:
+    tags: dict[Channel, list[int]] = defaultdict(list)
+    for channel, tag in handles:
+        tags[channel].append(tag)
+    for channel, own in tags.items():
+        channel.ack(own)

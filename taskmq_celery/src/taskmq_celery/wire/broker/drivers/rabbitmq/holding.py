@@ -1,4 +1,4 @@
-"""Hold a message for longer than ``consumer_timeout``, by exchanging it for a fresh copy.
+"""Let a running task outlast ``consumer_timeout``, by exchanging its message for a fresh copy.
 
 The copy passes through a quorum queue that only this connection consumes. If the worker dies, the
 copy expires there, and RabbitMQ dead-letters it to the original queue until that confirms it.
@@ -12,10 +12,13 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
+from taskmq_celery.wire.broker.drivers.base import NotPermitted
 from taskmq_celery.wire.broker.fetched import Fetched
+from taskmq_celery.wire.messages import BrokerMessage
 
 from .admin import MAX_PREFETCH, AdminConnection
 from .background import Background, batch_size
+from .channel import Channel, Handle
 
 __all__ = ["HoldingQueues"]
 
@@ -27,7 +30,6 @@ ARGUMENTS = {
     "x-dead-letter-strategy": "at-least-once",
     "x-dead-letter-exchange": "",
 }
-MAX_COPIES = MAX_PREFETCH - 1000
 PAUSE = 5.0
 """Seconds between two attempts after a failure."""
 
@@ -40,19 +42,20 @@ class HoldingQueues:
         connection: Any,
         background: Background,
         writer: AdminConnection,
-        on_copy: Callable[[Fetched, int], None],
-        on_error: Callable[[Exception], None],
+        on_error: Callable[[object], None],
     ) -> None:
-        """``on_copy`` receives a message and the delivery tag, on `channel`, of its replacement."""
-        self.channel: Any = None
-        self.held: set[Fetched] = set()
+        self.channel: Channel | None = None
+        self.arrived: list[Fetched] = []
         self._connection, self._background, self._writer = connection, background, writer
-        self._on_copy, self._on_error = on_copy, on_error
+        self._on_error = on_error
         self._names: dict[str, str] = {}
         self._awaited: dict[str, Fetched] = {}
         """The messages whose copies are on their way, by `_key`."""
         self._retry_at = 0.0
         self._has_dead_letters = False
+
+    def holds(self, fetched: Fetched) -> bool:
+        return fetched.handle.channel is self.channel
 
     def renew(self, queue: str, due: Sequence[Fetched]) -> None:
         """Take the next step towards replacing these messages."""
@@ -60,16 +63,22 @@ class HoldingQueues:
             return
         if queue not in self._names:
             name = f"taskmq.held.{uuid.uuid4().hex}"
-            arguments = {**ARGUMENTS, "x-dead-letter-routing-key": queue}
-            declare = partial(self._writer.declare, name, arguments)
+            declare = partial(self._declare, name, queue)
             self._background.submit(declare, partial(self._on_declared, queue, name))
             return
-        due = [message for message in due if message in self.held or len(self.held) < MAX_COPIES]
         due = due[: batch_size(fetched.message for fetched in due)]
         self._awaited.update((_key(fetched), fetched) for fetched in due)
         copies = [fetched.copy(id=_key(fetched), redelivered=True) for fetched in due]
-        publish = partial(self._writer.publish, self._names[queue], copies)
-        self._background.submit(publish, self._report)
+        self._background.submit(partial(self._publish, self._names[queue], copies), self._report)
+
+    def _declare(self, name: str, queue: str) -> None:
+        self._writer.declare(name, {**ARGUMENTS, "x-dead-letter-routing-key": queue})
+        with self._writer.channel() as channel:
+            channel.basic_get(name)  # a refusal to read must not come on the worker's connection
+
+    def _publish(self, name: str, copies: Sequence[BrokerMessage]) -> None:
+        if not all(self._writer.publish(name, copies)):
+            raise NotPermitted(f"the queue {name!r} refuses messages")
 
     def _report(self, outcome: object) -> None:
         if isinstance(outcome, Exception):
@@ -81,40 +90,50 @@ class HoldingQueues:
             self._report(outcome)
             return
         if self.channel is None:  # quorum queues refuse the main channel's global prefetch limit
-            self.channel = self._connection.channel()
-            self.channel.auto_decode = False
-            self.channel.basic_qos(0, MAX_PREFETCH, False)
-        self.channel.basic_consume(name, name, callback=partial(self._on_message, queue))
+            self.channel = Channel(self._connection)
+            self.channel.set_qos(MAX_PREFETCH, False)
+        channel = self.channel
+        channel.consume(
+            name,
+            lambda raw: self.arrived.append(channel.receive(queue, raw)),
+            lambda _tag: self._on_error(f"the queue {self._names.pop(queue, name)!r} is gone"),
+        )
         self._names[queue] = name
 
-    def _on_message(self, queue: str, raw: Any) -> None:
-        copy = Fetched.from_kombu(queue, self.channel.message_to_python(raw), None)
-        original = self._awaited.pop(copy.notes.get("id", ""), None)
-        if original is None:  # it has been settled, or another copy came first
-            self.channel.basic_ack(raw.delivery_tag)
-        else:
-            self._on_copy(original, raw.delivery_tag)
-            self.held.add(original)
+    def take_copies(self) -> dict[Fetched, Handle]:
+        """The messages whose copies have arrived, each with the handle of its copy."""
+        copies = {}
+        while self.arrived:
+            copy = self.arrived.pop()
+            if original := self._awaited.pop(copy.notes.get("id", ""), None):
+                copies[original] = copy.handle
+            else:  # it has been settled, or another copy came first
+                copy.handle.channel.ack([copy.handle.tag])
+        return copies
 
     def cancel(self, fetched: Fetched) -> None:
         """A message is being settled, so a copy that is on its way is not needed."""
         if self._awaited:
             self._awaited.pop(_key(fetched), None)
 
-    def round_trip(self) -> None:
-        """Wait until RabbitMQ has read the commands on `channel`."""
-        self.channel.basic_qos(0, MAX_PREFETCH, False)
+    def forget(self, closed: Channel) -> None:
+        """RabbitMQ has taken back the messages of a channel."""
+        self._awaited = {k: v for k, v in self._awaited.items() if v.handle.channel is not closed}
+        if closed is self.channel:
+            self.channel, self._names, self.arrived = None, {}, []
 
-    def dead_letter(self, tag: int) -> None:
+    def dead_letter(self, fetched: Fetched) -> None:
         """Leave it to RabbitMQ to move a copy to the original queue."""
-        self.channel.basic_reject(tag, requeue=False)
+        fetched.handle.channel.reject(fetched.handle.tag, requeue=False)
         self._has_dead_letters = True
 
     def delete_if_empty(self) -> None:
-        if not (self.held or self._has_dead_letters):
-            for name in self._names.values():
-                self.channel.basic_cancel(name)
-                self.channel.queue_delete(name)
+        if self.channel and not (self.channel.unsettled or self._has_dead_letters):
+            channel, names = self.channel, self._names.values()
+            self.forget(channel)
+            channel.close()
+            for name in names:
+                self._background.submit(partial(self._writer.delete, name), lambda _: None)
 
 
 def _key(fetched: Fetched) -> str:

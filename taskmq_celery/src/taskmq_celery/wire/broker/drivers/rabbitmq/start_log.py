@@ -18,10 +18,9 @@ from typing import TypeVar
 
 from taskmq_celery.wire.broker.drivers.base import STARTS_QUEUE
 from taskmq_celery.wire.broker.fetched import Fetched, json_message
-from taskmq_celery.wire.messages import BrokerMessage
 
-from .admin import AdminConnection
 from .background import Background
+from .own_queues import OwnQueues
 
 __all__ = ["StartLog"]
 
@@ -43,14 +42,13 @@ class StartLog:
     def __init__(
         self,
         background: Background,
-        reader: AdminConnection,
-        publish: Callable[[str, list[BrokerMessage]], object],
+        queues: OwnQueues,
         on_error: Callable[[Exception], None],
         own: set[bytes],
     ) -> None:
         """``own`` holds the tasks that this worker has counted and not ended, on any connection."""
-        self._background, self._reader = background, reader
-        self._publish, self._on_error, self._own = publish, on_error, own
+        self._background, self._queues = background, queues
+        self._on_error, self._own = on_error, own
         self._counts = Counter[bytes]()
         self._unsaved: list[Fetched] = []
         self._ended: set[bytes] = set()
@@ -79,7 +77,7 @@ class StartLog:
             if self._spend(is_free=any(map(self.count, started))):
                 self._own.update(map(_key, started))
                 entries = [json_message(_name(fetched)) for fetched in started]
-                self._wait_for(partial(self._publish, STARTS_QUEUE, entries), lambda _: None)
+                self._wait_for(partial(self._queues.publish, STARTS_QUEUE, entries), lambda _: None)
         return not self._is_waiting()
 
     def end(self, fetched: Fetched) -> bool:
@@ -104,10 +102,10 @@ class StartLog:
 
     def _read(self, ended: Collection[bytes]) -> Counter[bytes]:
         counts = Counter[bytes]()
-        with self._reader.browse(STARTS_QUEUE, timeout=MAX_WAIT / 2) as entries:
+        with self._queues.browse(STARTS_QUEUE, timeout=MAX_WAIT / 2) as entries:
             for entry in entries:
                 if entry.message.body in ended:
-                    entry.handle.ack()
+                    self._queues.remove(entry)
                 else:
                     counts[entry.message.body] += 1
         return counts

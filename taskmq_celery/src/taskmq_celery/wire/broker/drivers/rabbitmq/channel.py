@@ -1,0 +1,93 @@
+"""An AMQP channel and the messages that are unsettled on it."""
+
+from __future__ import annotations
+
+import time
+import uuid
+from collections.abc import Callable, Collection, Mapping
+from itertools import takewhile
+from typing import Any, NamedTuple
+
+from amqp import spec
+
+from taskmq_celery.wire.broker.fetched import Fetched
+
+__all__ = ["Channel", "Handle"]
+
+
+class Handle(NamedTuple):
+    channel: Channel
+    tag: int
+
+
+class Channel:
+    """A tag that is no longer unsettled is ignored: RabbitMQ would close the channel for it."""
+
+    def __init__(self, connection: Any) -> None:
+        self.amqp = connection.channel()
+        self.amqp.auto_decode = False
+        self.id: int = self.amqp.channel_id
+        self.unsettled: dict[int, float] = {}
+        """When each delivery tag arrived, in ascending order."""
+        self.qos = 0, False
+
+    def consume(
+        self,
+        queue: str,
+        on_message: Callable[[Any], None],
+        on_cancel: Callable[[str], None],
+        arguments: Mapping[str, Any] | None = None,
+    ) -> str:
+        """Start a consumer, and return its tag.
+
+        It does not wait for the reply. Another channel's error could interrupt that wait, and
+        py-amqp would then reject every message of this consumer.
+        """
+        tag = f"taskmq-{self.id}-{uuid.uuid4().hex}"
+        self.amqp.basic_consume(
+            queue, tag, nowait=True, callback=on_message, on_cancel=on_cancel, arguments=arguments
+        )
+        return tag
+
+    def receive(self, queue: str, raw: Any) -> Fetched:
+        self.unsettled[raw.delivery_tag] = time.monotonic()
+        message = self.amqp.message_to_python(raw)
+        return Fetched.from_kombu(queue, message, Handle(self, raw.delivery_tag))
+
+    def oldest_age(self) -> float:
+        """Seconds for which the oldest message has been unsettled."""
+        now = time.monotonic()
+        return now - next(iter(self.unsettled.values()), now)
+
+    def set_qos(self, limit: int, is_global: bool) -> None:
+        self.qos = limit, is_global
+        self.amqp.basic_qos(0, limit, is_global)
+
+    def round_trip(self) -> None:
+        """Wait until RabbitMQ has read the commands so far, since an ack has no reply."""
+        self.set_qos(*self.qos)
+
+    def ack(self, tags: Collection[int]) -> None:
+        """Acknowledge messages, with a single command for the oldest contiguous run."""
+        known = self.unsettled.keys() & tags
+        oldest = list(takewhile(known.__contains__, self.unsettled))
+        if oldest:
+            self.amqp.basic_ack(oldest[-1], multiple=True)
+        for tag in known.difference(oldest):
+            self.amqp.basic_ack(tag)
+        for tag in known:
+            del self.unsettled[tag]
+
+    def requeue(self, tag: int) -> None:
+        """Use a nack, which since RabbitMQ 4.3 does not count towards a delivery limit."""
+        if self.unsettled.pop(tag, None) is not None:
+            self.amqp.send_method(spec.Basic.Nack, "Lbb", (tag, False, True))
+
+    def reject(self, tag: int, *, requeue: bool) -> None:
+        if self.unsettled.pop(tag, None) is not None:
+            self.amqp.basic_reject(tag, requeue)
+
+    def close(self) -> None:
+        """RabbitMQ requeues the unsettled messages."""
+        self.unsettled.clear()
+        self.amqp.close()

@@ -1,0 +1,259 @@
+"""A worker's consumers on its task queues, and their prefetch limit.
+
+A channel-wide limit is raised by one for each scheduled message. Quorum queues and RabbitMQ 4 only
+have a fixed limit for each consumer, so there the consumer is replaced when its limit no longer
+fits. The messages of the old one stay unacknowledged.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Collection, Mapping
+from contextlib import suppress
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any
+
+from amqp import spec
+from amqp.exceptions import ChannelError, ConsumerCancelled
+
+from taskmq.transport import MAX_BATCH_BYTES
+from taskmq_celery.celery_app import CeleryApp
+from taskmq_celery.wire.broker.delayed_delivery import (
+    DELIVERY_EXCHANGE,
+    declare_delayed_delivery,
+    original_route,
+    uses_quorum_queues,
+)
+from taskmq_celery.wire.broker.drivers.base import Demand, logger
+from taskmq_celery.wire.broker.fetched import Fetched
+
+from .admin import MAX_PREFETCH, server_version
+from .background import BATCH
+from .channel import Channel, Handle
+from .consumer_timeout import timed_out_channel
+from .queue_arguments import can_requeue, has_single_consumer, needs_consumer
+
+__all__ = ["Consumers"]
+
+REDECLARE_INTERVAL = 2.0
+TOUCH_INTERVAL = 10.0
+"""Seconds between two declarations of a paused queue, which keep a policy from expiring it."""
+
+
+@dataclass(eq=False)
+class _Consumer:
+    prefetch: int
+    tag: str = ""
+    delivered: set[int] = field(default_factory=set)
+    """The tags of its unsettled messages."""
+
+
+class Consumers:
+    """``expects_quorum``: a queue is a quorum queue, although the app does not declare it so."""
+
+    def __init__(self, app: CeleryApp, connection: Any, *, expects_quorum: bool) -> None:
+        self.app, self.connection = app, connection
+        self.channel = Channel(connection)
+        self.queues: Mapping[str, Any] = {}
+        self._consumers: dict[str, _Consumer] = {}
+        self._superseded: list[tuple[Channel, str]] = []
+        """The consumers to cancel once their successors have started."""
+        self._cancelled: dict[str, float] = {}
+        """The queues whose consumer RabbitMQ has cancelled, and when to declare them again."""
+        self._touch_at = 0.0
+        self._demand = Demand(0, 0, 0, 0)
+        self._arrived: list[Fetched] = []
+        self._arrived_bytes = 0
+        self._surplus: list[Handle] = []
+        """Messages that were not kept, because too many bytes arrived at once."""
+        has_quorum = uses_quorum_queues(self.app) or expects_quorum
+        self._per_consumer = has_quorum or connection.qos_semantics_matches_spec
+        if has_quorum:
+            logger.info("Global QoS is disabled: the prefetch limit applies to each queue.")
+
+    def subscribe(self, queues: Mapping[str, Any]) -> None:
+        for name in self._consumers.keys() - queues.keys():
+            self._cancel(name)
+        self._cancelled = {name: at for name, at in self._cancelled.items() if name in queues}
+        added = queues.keys() - self.queues.keys()
+        for name in added:
+            queues[name].bind(self.channel.amqp).declare()
+        if added and uses_quorum_queues(self.app):
+            declare_delayed_delivery(self.app, self.connection)
+        self.queues = queues
+
+    def change_channel(self) -> None:
+        """Receive further messages on a new channel."""
+        old, self.channel = self.channel, Channel(self.connection)
+        self._superseded += [(old, consumer.tag) for consumer in self._consumers.values()]
+        self._consumers = {}
+
+    def forget(self, closed: Channel) -> None:
+        """RabbitMQ has taken back the messages of a channel."""
+        if closed is self.channel:
+            self.change_channel()
+            self._cancelled = dict.fromkeys(self.queues, 0.0)  # one may have been deleted
+        self._superseded = [each for each in self._superseded if each[0] is not closed]
+        self._arrived = [each for each in self._arrived if each.handle.channel is not closed]
+
+    # -- limits
+
+    def limit(self, demand: Demand, long_running: Collection[Fetched], leaving: int) -> None:
+        """Set the prefetch limits.
+
+        A long task counts against them wherever its message is. ``leaving`` messages of the channel
+        have a copy, and are acknowledged next.
+        """
+        self._demand = demand
+        self._redeclare()
+        if self._per_consumer:
+            for name in self.queues.keys() - self._cancelled.keys():
+                self._limit_consumer(name, [each for each in long_running if each.queue == name])
+        else:
+            self._limit_channel(demand, leaving)
+        while self._superseded:
+            channel, tag = self._superseded.pop()
+            channel.amqp.basic_cancel(tag)
+        self._return_surplus()
+        if len(self._consumers) < len(self.queues):
+            self._touch_paused()
+
+    def _limit_channel(self, demand: Demand, leaving: int) -> None:
+        # Messages that are being published again count for RabbitMQ, but not for the worker.
+        unacked = len(self.channel.unsettled) - len(self._arrived) - len(self._surplus) - leaving
+        wanted = min(unacked, demand.unacked + BATCH) + demand.window - demand.active
+        limit = max(1, wanted)
+        if limit > MAX_PREFETCH:
+            limit = 0 if demand.room else MAX_PREFETCH
+        if (limit, True) != self.channel.qos:
+            self.channel.set_qos(limit, True)
+        for name in self.queues.keys() - self._cancelled.keys():
+            if wanted < 1 and not needs_consumer(self.queues[name]):
+                self._cancel(name)  # a limit of 0 would mean none
+            elif name not in self._consumers:
+                self._consume(name, 0)
+
+    def _limit_consumer(self, name: str, long_running: Collection[Fetched]) -> None:
+        old, queue = self._consumers.get(name), self.queues[name]
+        window = min(self._demand.window, MAX_PREFETCH)
+        if old is not None and not self._needs_replacing(name, window, long_running):
+            return
+        prefetch = max(window - len(long_running), int(needs_consumer(queue)))
+        if old is not None and old.prefetch > prefetch and not queue.auto_delete:
+            self._cancel(name)
+            self._return_surplus()  # before later messages can overtake it
+        if prefetch:
+            self.channel.set_qos(prefetch, False)
+            self._consume(name, prefetch)
+
+    def _needs_replacing(self, name: str, window: int, long_running: Collection[Fetched]) -> bool:
+        consumer, queue, demand = self._consumers[name], self.queues[name], self._demand
+        is_starved = demand.room > 0 and len(consumer.delivered) >= consumer.prefetch
+        if has_single_consumer(queue):
+            # Another worker may become the active one, so no task may be running here.
+            return is_starved and not demand.active
+        uncounted = sum(not self._is_counted(each) for each in long_running)
+        most = max(window - uncounted, int(needs_consumer(queue)))
+        return consumer.prefetch > most or (is_starved and not self._arrived)
+
+    def _is_counted(self, fetched: Fetched) -> bool:
+        channel, tag = fetched.handle
+        return channel is self.channel and tag in self._consumers[fetched.queue].delivered
+
+    def settled(self, fetched: Fetched) -> None:
+        """A message no longer counts against its consumer's limit."""
+        if fetched.handle.channel is self.channel and fetched.queue in self._consumers:
+            self._consumers[fetched.queue].delivered.discard(fetched.handle.tag)
+
+    def takes_more(self, name: str) -> bool:
+        """Whether a message that is added to a queue now would be delivered at once."""
+        if not (self._demand.room and name in self._consumers):
+            return False
+        return not self.channel.amqp.queue_declare(name, passive=True).message_count
+
+    # -- consumers
+
+    def _consume(self, name: str, prefetch: int) -> None:
+        if name in self._consumers:
+            self._superseded.append((self.channel, self._consumers[name].tag))
+        consumer = self._consumers[name] = _Consumer(prefetch)
+        consumer.tag = self.channel.consume(
+            self.queues[name].name,
+            partial(self._on_message, self.channel, name, consumer),
+            partial(self._on_cancel, self.channel, name),
+            self.queues[name].consumer_arguments,
+        )
+
+    def _cancel(self, name: str) -> None:
+        if consumer := self._consumers.pop(name, None):
+            self.channel.amqp.basic_cancel(consumer.tag)
+
+    def _on_cancel(self, channel: Channel, name: str, tag: str) -> None:
+        """Handle a cancelled consumer: the queue was deleted, its node is down, or (since RabbitMQ
+        4.3) a message timed out. Only a timeout needs a new channel."""
+        if server_version(self.connection) >= (4, 3) and channel.oldest_age() >= 1:
+            raise ConsumerCancelled(tag, spec.Basic.Cancel)
+        logger.warning("RabbitMQ has cancelled the consumer of queue %r: declaring it again.", name)
+        if name in self._consumers and self._consumers[name].tag == tag:
+            del self._consumers[name]
+            self._cancelled[name] = 0.0
+
+    def _redeclare(self) -> None:
+        for name in [name for name, at in self._cancelled.items() if at < time.monotonic()]:
+            self._cancelled[name] = time.monotonic() + REDECLARE_INTERVAL
+            if self._declare(name):
+                del self._cancelled[name]
+
+    def _touch_paused(self) -> None:
+        if time.monotonic() > self._touch_at:
+            self._touch_at = time.monotonic() + TOUCH_INTERVAL
+            for name in self.queues.keys() - self._consumers.keys() - self._cancelled.keys():
+                if not self._declare(name):
+                    self._cancelled[name] = 0.0
+
+    def _declare(self, name: str) -> bool:
+        try:
+            with self.connection.channel() as channel:
+                self.queues[name].bind(channel).declare()
+        except ChannelError as error:
+            if timed_out_channel(error) is not None:
+                raise
+            return False
+        return True
+
+    # -- messages
+
+    def _on_message(self, channel: Channel, queue: str, consumer: _Consumer, raw: Any) -> None:
+        info = raw.delivery_info
+        if info["exchange"] == DELIVERY_EXCHANGE:  # a retry takes the original route
+            info["exchange"], info["routing_key"] = original_route(self.app.amqp.queues[queue])
+        fetched = channel.receive(queue, raw)
+        is_full = len(self._arrived) >= self._demand.minimum * len(self.queues)
+        is_surplus = is_full and self._arrived_bytes >= MAX_BATCH_BYTES
+        if is_surplus and can_requeue(self.app.amqp.queues[queue], fetched):
+            self._surplus.append(fetched.handle)
+        else:
+            consumer.delivered.add(raw.delivery_tag)
+            self._arrived.append(fetched)
+            self._arrived_bytes += len(fetched.message.body)
+
+    def _return_surplus(self) -> None:
+        surplus, self._surplus = self._surplus, []
+        for channel, tag in surplus:
+            channel.requeue(tag)
+
+    def drain(self) -> None:
+        drain = self.channel.amqp.connection.drain_events
+        with suppress(TimeoutError):
+            while len(self._arrived) < BATCH and self._arrived_bytes < MAX_BATCH_BYTES:
+                drain(timeout=0)
+
+    def fetch(self) -> list[Fetched]:
+        self.drain()
+        arrived, self._arrived, self._arrived_bytes = self._arrived, [], 0
+        return arrived
+
+    @property
+    def has_arrivals(self) -> bool:
+        return bool(self._arrived)
