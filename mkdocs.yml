@@ -147,3 +147,4 @@ nav:
       - adr/0034-a-batch-is-one-delivery.md
       - adr/0035-steps-are-written-under-the-lease.md
       - adr/0036-the-loop-and-supervisor-stay-threads.md
+      - adr/0037-waiting-tasks-stay-in-their-queue.md

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any, Generic, TypeVar
 
 from . import injection
@@ -15,6 +16,7 @@ B = TypeVar("B", bound=Broker)
 
 GRACE_PERIOD = 35
 """Seconds from SIGTERM to SIGKILL. The outage lasts as long."""
+LONGER_THAN_LEASE = 70
 
 
 @dataclass(frozen=True)
@@ -29,6 +31,10 @@ class Condition(Generic[B]):
     """Every task has to finish and the worker has to answer, even where Celery stays stuck."""
     sigterm: bool = False
     """The worker gets SIGTERM during the fault, and is replaced after it."""
+    deploys: bool = False
+    """The workers are replaced, with a warm shutdown, before the fault."""
+    autoscaled: bool = False
+    """A worker that has stopped is replaced only when Redis's list is not empty."""
     shared: tuple[str, ...] = tuple(SHARED)
     alone: tuple[str, ...] = ("acks-early",)
     workers: int = 1
@@ -80,6 +86,18 @@ REDIS: dict[str, Condition[RedisBroker]] = {
         worker_options=QUIET,
         settings=NO_BACKEND,
     ),
+    "long-outage": Condition(
+        injection.restart,
+        LONGER_THAN_LEASE,
+        shared=("plain", "long", "eta", "recovery"),
+        alone=(),
+        workers=2,
+        settings=NO_BACKEND,
+    ),
+    "scale-to-zero": Condition(
+        seconds=15, sigterm=True, autoscaled=True, shared=(), alone=("delayed",)
+    ),
+    "deploy-wiped": Condition(injection.wipe, 2, deploys=True, shared=(), alone=("delayed",)),
     **{f"sigterm-{name}": with_sigterm(outage) for name, outage in REDIS_OUTAGES.items()},
 }
 
@@ -116,6 +134,21 @@ _rabbitmq_restart = replace(
     shared=(*HELD, "revoked", "recovery"),
     settings=RENEW_OFTEN,
 )
+
+
+def _length_limits(overflow: str) -> dict[str, Condition[RabbitMQBroker]]:
+    """The queue is never full, but a worker holds more ETA tasks than would fit in it."""
+    held = replace(_rabbitmq, seconds=15, shared=(), alone=("eta-trickle",), settings=RENEW_OFTEN)
+    arguments = {"x-max-length": injection.LENGTH_LIMIT, "x-overflow": overflow}
+    queue = {"exchange": "celery", "routing_key": "celery", "queue_arguments": arguments}
+    return {
+        f"{overflow}-argument": replace(
+            held, settings=RENEW_OFTEN | {"task_queues": {"celery": queue}}
+        ),
+        f"{overflow}-policy": replace(held, prepare=partial(injection.limit_length, overflow)),
+    }
+
+
 RABBITMQ: dict[str, Condition[RabbitMQBroker]] = {
     "healthy": replace(
         _rabbitmq, shared=(), alone=("early-ack-backlog", "large-arguments", "idle-connections")
@@ -139,6 +172,11 @@ RABBITMQ: dict[str, Condition[RabbitMQBroker]] = {
         settings=_options(consumer_timeout=6, confirm_publish=False),
     ),
     "full-queue": replace(_alarm, fault=injection.full_queue),
+    **_length_limits("drop-head"),
+    **_length_limits("reject-publish"),
+    "deploy-crash": replace(
+        _rabbitmq_outage, fault=injection.crash, deploys=True, shared=(), alone=("delayed",)
+    ),
     "rpc-reset": replace(
         _rabbitmq_outage,
         fault=injection.reset,
@@ -164,6 +202,12 @@ RABBITMQ: dict[str, Condition[RabbitMQBroker]] = {
     "sigterm-reset": replace(_rabbitmq_restart, fault=injection.reset, disconnects=True),
     "sigterm-memory-alarm": replace(_rabbitmq_restart, fault=injection.memory_alarm),
     "sigterm-full-queue": replace(_rabbitmq_restart, fault=injection.full_queue),
+}
+CLUSTER: dict[str, Condition[RabbitMQBroker]] = {
+    "node-down": replace(
+        _rabbitmq_outage, fault=injection.lose_node, shared=(*HELD, "revoked", "recovery")
+    ),
+    "sigterm-node-down": replace(_rabbitmq_restart, fault=injection.lose_node, disconnects=True),
 }
 
 # The SDK's random backoff takes up to 15 s a call. It would decide by chance, for Celery too,

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 from tests import services
 
-from .brokers import Broker, RabbitMQBroker, RedisBroker, SentinelBroker
+from .brokers import Broker, ClusterBroker, RabbitMQBroker, RedisBroker, SentinelBroker
 
 LATENCY = 0.01
 CACHE_ROOM = 4_000_000
@@ -16,9 +16,10 @@ CACHE_VALUE = "x" * 20_000
 CONSUMER_TIMEOUT = 10
 MEMORY_LIMIT = "vm_memory_monitor:set_vm_memory_high_watermark({})"
 DISK_LIMIT = "rabbit_disk_monitor:set_disk_free_limit({})"
+LENGTH_LIMIT = 20
 SET_POLICY = (
     'ok = rabbit_policy:set(<<"/">>, <<"full">>, <<"^celery$">>,'
-    ' [{<<"max-length">>, 0}, {<<"overflow">>, <<"reject-publish">>}], 0, <<"queues">>, <<"test">>)'
+    ' [{{<<"max-length">>, {}}}, {{<<"overflow">>, <<"{}">>}}], 0, <<"queues">>, <<"test">>)'
 )
 DELETE_POLICY = 'ok = rabbit_policy:delete(<<"/">>, <<"full">>, <<"test">>)'
 
@@ -177,11 +178,23 @@ def full_queue(broker: RabbitMQBroker) -> Iterator[None]:
 
     A policy has the effect of ``x-max-length`` and ``x-overflow``, but can begin and end.
     """
-    broker.server.evaluate(SET_POLICY)
+    broker.server.evaluate(SET_POLICY.format(0, "reject-publish"))
     time.sleep(1)  # a queue applies a policy asynchronously
     yield
     broker.server.evaluate(DELETE_POLICY)
     time.sleep(1)
+
+
+def limit_length(overflow: str, broker: RabbitMQBroker) -> None:
+    broker.server.evaluate(SET_POLICY.format(LENGTH_LIMIT, overflow))
+
+
+@contextmanager
+def lose_node(broker: RabbitMQBroker) -> Iterator[None]:
+    """The node that everyone is connected to dies, and does not come back."""
+    assert isinstance(broker, ClusterBroker)
+    broker.cluster.entry.kill()
+    yield
 
 
 def shorten_consumer_timeout(broker: RabbitMQBroker) -> None:

@@ -42,9 +42,14 @@ def run(scenario: Scenario, host: Host, logs: Path) -> Evidence:
     return evidence
 
 
-def is_ready(worker: Process) -> bool:
+def is_ready(worker: Process, starts: int) -> bool:
+    """A worker shares its log with its predecessors."""
     worker.check_running()
-    return " ready." in worker.output()
+    return worker.output().count(" ready.") >= starts
+
+
+def has_stopped(worker: Process) -> bool:
+    return not worker.is_running
 
 
 def private_memory(pid: int) -> int:
@@ -71,6 +76,8 @@ class Run:
 
     def perform(self) -> Evidence:
         self._start()
+        if self._condition.deploys:
+            self._deploy()
         with self._traffic():
             self._inject_fault()
             self._drain()
@@ -82,10 +89,7 @@ class Run:
         if self._condition.prepare:
             self._condition.prepare(self._broker)
         if not self._backlog:
-            self._deployment.start_workers()
-            for worker in self._deployment.workers.values():
-                if not self._wait(partial(is_ready, worker), START_TIMEOUT):
-                    raise worker.problem(f"was not ready within {START_TIMEOUT} s")
+            self._start_workers_and_wait(starts=1)
         self._deployment.start_callers()
         if not self._wait(lambda: self._ledger.keys("ready") == self._names, START_TIMEOUT):
             late = ", ".join(sorted(self._names - self._ledger.keys("ready")))
@@ -94,6 +98,28 @@ class Run:
             self._deployment.start_workers()
         else:
             time.sleep(QUIET_SECONDS)  # for callers to enter get(), and retries to be published
+
+    def _start_workers_and_wait(self, starts: int) -> None:
+        self._deployment.start_workers()
+        for worker in self._deployment.workers.values():
+            if not self._wait(partial(is_ready, worker, starts), START_TIMEOUT):
+                raise worker.problem(f"was not ready within {START_TIMEOUT} s")
+
+    def _deploy(self) -> None:
+        for worker in self._deployment.workers.values():
+            worker.terminate()
+            if not self._wait(partial(has_stopped, worker), START_TIMEOUT):
+                raise worker.problem(f"did not stop within {START_TIMEOUT} s")
+        self._start_workers_and_wait(starts=2)
+        time.sleep(QUIET_SECONDS)  # for the new workers to take the delayed tasks
+
+    def _replace_workers(self) -> None:
+        """Start the workers that are not running, unless an autoscaler would not."""
+        if self._condition.autoscaled:
+            assert isinstance(self._broker, RedisBroker)
+            if not self._broker.queue_length():
+                return
+        self._deployment.start_workers()
 
     def _inject_fault(self) -> None:
         workers = list(self._deployment.workers.values())
@@ -111,7 +137,7 @@ class Run:
                 for worker in workers:
                     worker.kill()
         if self._condition.sigterm:
-            self._deployment.start_workers()
+            self._replace_workers()
         self._deployment.open(Gate.RELEASE)
         self._deployment.open(Gate.HEALED)
 
@@ -132,7 +158,7 @@ class Run:
     def _supervise(self) -> None:
         workers = self._deployment.workers.values()
         self._evidence.crashes += sum(not worker.is_running for worker in workers)
-        self._deployment.start_workers()
+        self._replace_workers()
         if "worker peak MB" in self._wanted:
             memory = sum(private_memory(worker.pid) for worker in workers)
             self._evidence.worker_peak = max(self._evidence.worker_peak, memory)

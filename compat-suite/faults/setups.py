@@ -10,7 +10,7 @@ from typing import Any, Generic
 from tests import services
 
 from . import conditions, rabbitmq4
-from .brokers import RabbitMQBroker, RedisBroker, SentinelBroker, SQSBroker
+from .brokers import ClusterBroker, RabbitMQBroker, RedisBroker, SentinelBroker, SQSBroker
 from .conditions import B, Condition
 
 
@@ -46,6 +46,10 @@ def system_rabbitmq(stack: ExitStack) -> RabbitMQBroker:
 def conda_rabbitmq(stack: ExitStack) -> RabbitMQBroker:
     server = services.RabbitMQ(program_folders=rabbitmq4.program_folders())
     return RabbitMQBroker(stack, stack.enter_context(server))
+
+
+def three_nodes(stack: ExitStack) -> RabbitMQBroker:
+    return ClusterBroker(stack, stack.enter_context(services.RabbitMQCluster()))
 
 
 def moto(stack: ExitStack) -> SQSBroker:
@@ -106,8 +110,17 @@ SETUPS: dict[str, Setup[Any]] = {
             "crash/redelivered",
             "disk-alarm/draining",
             "consumer-timeout",
+            "drop-head-argument/eta-trickle",
+            "drop-head-policy/eta-trickle",
             "sigterm-full-queue",
         ),
+        install=rabbitmq4.install,
+    ),
+    # RabbitMQ 4 gives a quorum queue a delivery limit.
+    "rabbitmq4-direct": Setup(
+        conda_rabbitmq,
+        _only(conditions.RABBITMQ, "known-consumer-timeout", "sigterm-full-queue/eta-backlog"),
+        QUORUM,
         install=rabbitmq4.install,
     ),
     # With a topic exchange, ETA tasks wait in Celery's delay queues instead of in a worker.
@@ -125,6 +138,7 @@ SETUPS: dict[str, Setup[Any]] = {
         QUORUM | {"task_default_exchange_type": "topic"},
         install=rabbitmq4.install,
     ),
+    "rabbitmq-cluster": Setup(three_nodes, conditions.CLUSTER, QUORUM, proxied=False),
     "sqs": Setup(moto, conditions.SQS),
     "sqs-fifo": Setup(
         moto,

@@ -18,6 +18,8 @@ from .program.gates import Gate
 
 MEGABYTE = 1_000_000
 COUNTDOWN = 20
+LONG_COUNTDOWN = 60
+"""Outlasts a deploy on a busy machine."""
 IDLE_SECONDS = 20
 PING_ATTEMPTS = 20
 
@@ -212,6 +214,27 @@ def eta_backlog(caller: Caller) -> None:
     caller.ready()
 
 
+def eta_trickle(caller: Caller) -> None:
+    """ETA tasks arrive no faster than the worker takes them, beside a long task."""
+    caller.send(caller.task(until=Gate.RELEASE.value))
+    for _ in range(20):
+        caller.wait_until_queue_is_empty()
+        for _ in range(10):
+            caller.send(caller.task(), countdown=COUNTDOWN)
+    caller.ready()
+
+
+def delayed(caller: Caller) -> None:
+    """Only delayed work is left when the fault begins, and nothing is sent afterwards."""
+    caller.send(caller.task("retry_once", delay=LONG_COUNTDOWN))
+    caller.wait_until_started()
+    for _ in range(10):
+        caller.send(caller.task(), countdown=LONG_COUNTDOWN)
+    caller.send(caller.task() | caller.task(), countdown=LONG_COUNTDOWN)
+    caller.wait_until_accepted()
+    caller.ready()
+
+
 def slow_backlog(caller: Caller) -> None:
     for _ in range(100):
         caller.send(caller.task("slow", seconds=1))
@@ -300,6 +323,9 @@ ALONE = {
         redelivered, held=8, observations=(*DELIVERY, "queues created", "backlog round trips")
     ),
     "eta-backlog": Workload(eta_backlog, observations=(*DELIVERY, "queues created")),
+    # On RabbitMQ 4, Celery holds no more ETA tasks than its prefetch limit.
+    "eta-trickle": Workload(eta_trickle, settings={"worker_prefetch_multiplier": 100}),
+    "delayed": Workload(delayed),
     "early-ack-backlog": Workload(
         slow_backlog, observations=(*DELIVERY, "prefetched"), settings={"task_acks_late": False}
     ),

@@ -23,6 +23,7 @@ from .postgres import Postgres
 from .programs import MissingProgram, find_program
 from .proxy import Proxy, Way
 from .rabbitmq import RabbitMQ
+from .rabbitmq_cluster import RabbitMQCluster
 from .redis import NO_SCRIPTING, Redis
 from .sentinel import SentinelSet
 from .service import Place, Service, ServiceError
@@ -42,6 +43,7 @@ __all__ = [
     "Postgres",
     "Proxy",
     "RabbitMQ",
+    "RabbitMQCluster",
     "Redis",
     "RedisCluster",
     "SentinelSet",

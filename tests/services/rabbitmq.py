@@ -15,8 +15,8 @@ from .ports import HOST
 from .programs import find_program
 from .service import START_SECONDS, Place, Service, ServiceError
 
-NODE = "taskmq@localhost"
 COOKIE = "taskmq"
+NO_SPINNING = "+sbwt none +sbwtdcpu none +sbwtdio none"
 ACTOR = '<<"tests">>'
 
 
@@ -28,6 +28,7 @@ class RabbitMQ(Service):
     """
 
     program = "rabbitmq-server"
+    node = "taskmq@localhost"
     port_names = ("amqp", "distribution", "epmd")
 
     def __init__(
@@ -74,7 +75,7 @@ class RabbitMQ(Service):
             "ERL_EPMD_PORT": str(self.place.ports["epmd"]),
             # Without it the script stays and hands on signals: the node is our own child.
             "RABBITMQ_ALLOW_INPUT": "1",
-            "RABBITMQ_NODENAME": NODE,
+            "RABBITMQ_NODENAME": self.node,
             "RABBITMQ_DIST_PORT": str(self.place.ports["distribution"]),
             "RABBITMQ_CONF_ENV_FILE": "/dev/null",
             "RABBITMQ_CONFIG_FILE": str(self.folder / "rabbitmq.conf"),
@@ -84,7 +85,7 @@ class RabbitMQ(Service):
             "RABBITMQ_MNESIA_BASE": str(self.folder / "mnesia"),
             "RABBITMQ_LOG_BASE": str(self.folder),
             "RABBITMQ_PID_FILE": str(self.folder / "node"),
-            "RABBITMQ_SERVER_START_ARGS": "-noinput -start_epmd false +S 1:1 +A 1",
+            "RABBITMQ_SERVER_START_ARGS": f"-noinput -start_epmd false +S 1:1 +A 1 {NO_SPINNING}",
         }
 
     def command(self) -> Sequence[str | Path]:
@@ -122,7 +123,7 @@ class RabbitMQ(Service):
         """
         # The node refuses a second caller of the same name.
         caller = f"caller{uuid.uuid4().hex}"
-        flags = ["-n", NODE, "-h", caller, "-c", COOKIE, "-e"]
+        flags = ["-n", self.node, "-h", caller, "-c", COOKIE, "-e"]
         command: list[str | Path] = [self._find("erl_call"), *flags]
         request = f"{expression}.\n"
         answer = self.run(*command, request=request)

@@ -1,8 +1,15 @@
 """The servers of one deployment, and the measurements taken on them."""
 
 from .base import Broker
-from .rabbitmq import RabbitMQBroker
+from .rabbitmq import ClusterBroker, RabbitMQBroker
 from .redis import RedisBroker, SentinelBroker
 from .sqs import SQSBroker
 
-__all__ = ["Broker", "RabbitMQBroker", "RedisBroker", "SQSBroker", "SentinelBroker"]
+__all__ = [
+    "Broker",
+    "ClusterBroker",
+    "RabbitMQBroker",
+    "RedisBroker",
+    "SQSBroker",
+    "SentinelBroker",
+]

@@ -31,13 +31,18 @@ class RabbitMQBroker(Broker):
 
     server: services.RabbitMQ
 
-    def __init__(self, stack: ExitStack, server: services.RabbitMQ) -> None:
-        super().__init__(stack, server)
+    def __init__(
+        self, stack: ExitStack, server: services.RabbitMQ, *, proxied: bool = True
+    ) -> None:
+        super().__init__(stack, server, proxied=proxied)
         self._results = stack.enter_context(services.Redis())
+
+    def url(self, role: str) -> str:
+        return self.proxies[role].url
 
     def settings(self, role: str) -> dict[str, Any]:
         return {
-            "broker_url": self.proxies[role].url,
+            "broker_url": self.url(role),
             # Without confirms, a call that returned does not show that RabbitMQ has the task.
             # Workers keep the default: Celery's block on their own events while confirms are late.
             "broker_transport_options": {"confirm_publish": role == "client"},
@@ -64,3 +69,19 @@ class RabbitMQBroker(Broker):
     def release_hidden(self) -> None:
         """A queue offers refused dead letters again only after minutes, or when it starts."""
         self.server.evaluate(RESTART_QUORUM_QUEUES)
+
+
+class ClusterBroker(RabbitMQBroker):
+    """Three nodes without proxies. `server` is a node that stays up."""
+
+    def __init__(self, stack: ExitStack, cluster: services.RabbitMQCluster) -> None:
+        super().__init__(stack, cluster.stable, proxied=False)
+        self.cluster = cluster
+
+    def url(self, role: str) -> str:
+        return self.cluster.url
+
+    def take_messages(self) -> Iterator[tuple[str, bytes]]:
+        if not self.cluster.entry.is_running:
+            self.cluster.entry.start()  # it may have classic queues
+        return super().take_messages()

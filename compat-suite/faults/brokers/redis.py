@@ -34,6 +34,10 @@ class RedisBroker(Broker):
     def statistic(self, name: str) -> int:
         return int(self.admin.info()[name])
 
+    def queue_length(self) -> int:
+        """What an autoscaler reads."""
+        return int(self.admin.llen("celery"))
+
     def take_messages(self) -> Iterator[tuple[str, bytes]]:
         self.admin.config_set("rdbcompression", "no")
         for key in self.admin.scan_iter(count=1000):

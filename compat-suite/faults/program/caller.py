@@ -33,6 +33,12 @@ def public_class(error: Exception) -> str:
     return next(name for name in names if name.partition(".")[0] in PUBLIC_PACKAGES)
 
 
+def queue_depth() -> int:
+    with current_app.connection_for_read() as connection:
+        name = current_app.conf.task_default_queue
+        return int(connection.default_channel.queue_declare(name, passive=True).message_count)
+
+
 class Caller:
     """Keys are ``WORKLOAD:CALL/STEP``: the tasks of one canvas share the part before the slash."""
 
@@ -75,9 +81,7 @@ class Caller:
 
     def measure_prefetch(self) -> None:
         """Record how many tasks have left the queue without starting, as an autoscaler sees it."""
-        with current_app.connection_for_read() as connection:
-            name = current_app.conf.task_default_queue
-            depth = connection.default_channel.queue_declare(name, passive=True).message_count
+        depth = queue_depth()
         waiting = self._first_steps - self._ledger.keys("started")
         record("prefetched", self._workload, value=len(waiting) - depth)
 
@@ -111,6 +115,10 @@ class Caller:
         key = f"marker-{self._workload}"
         signature("work", kwargs={"key": key}).apply_async(ignore_result=True)
         self._wait_for_start({key})
+
+    def wait_until_queue_is_empty(self) -> None:
+        while queue_depth():
+            time.sleep(POLL_INTERVAL)
 
     def _wait_for_start(self, keys: set[str]) -> None:
         deadline = time.monotonic() + START_TIMEOUT

@@ -1,12 +1,11 @@
-"""Topology, prefetch, timeouts and outages on RabbitMQ."""
+"""Topology, prefetch and outages on RabbitMQ."""
 
 import signal
 
 import pytest
-from tests import services
+from tests.shim.broker.rabbitmq_admin import copies
 from tests.waiting import wait_for
 
-from taskmq import ConfigError
 from taskmq_celery.wire.broker import findings
 
 QUORUM = "task_default_queue_type='quorum'"
@@ -14,14 +13,6 @@ DEAD_LETTERING = (
     "task_queues=[Queue('failed', routing_key='failed'), Queue('celery', queue_arguments="
     "{'x-dead-letter-exchange': '', 'x-dead-letter-routing-key': 'failed'})]"
 )
-
-
-@pytest.fixture(scope="module")
-def impatient(require_server):
-    require_server(services.RabbitMQ.program)
-    with services.RabbitMQ({"consumer_timeout": 3000}) as server:
-        server.evaluate("application:set_env(rabbit, channel_tick_interval, 200)")
-        yield server
 
 
 @pytest.mark.parametrize("settings", ["", QUORUM], ids=["classic", "quorum"])
@@ -93,13 +84,15 @@ def test_broadcast_and_queue_changes_work(rabbit):
     wait_for(lambda: rabbit.depth("extra") == 1)
 
 
-def test_rejections_reach_the_queues_own_dead_letter_exchange(rabbit):
-    rabbit.configure(DEAD_LETTERING, consumer_timeout=0.5)
+def test_rejections_reach_the_queues_own_dead_letter_exchange(rabbit, rabbitmq_server):
+    code = "@app.task(name='late', acks_late=True)\ndef late(): block('late'), reject()"
+    rabbit.configure(DEAD_LETTERING, code, consumer_timeout=0.5)
     rabbit.send("note", "declares the queue", queue="failed")
     rabbit.worker("-Q", "celery")
     rabbit.send("note")  # a TypeError, which is acknowledged
     rabbit.send("reject"), rabbit.send("fail")
-    rabbit.send("reject", countdown=1)  # after a renewal
+    rabbit.send("late"), rabbit.notes(1)
+    wait_for(lambda: copies(rabbitmq_server, rabbit)), rabbit.unblock()
     wait_for(lambda: rabbit.depth("failed") == 4)
     assert rabbit.depth("taskmq.dead") == 0
 
@@ -131,32 +124,6 @@ def test_an_unknown_task_waits_for_a_worker_that_knows_it(rabbit):
     rabbit.worker()
     assert rabbit.notes(2) == ["known", "new"]
     assert [letter.id for letter in rabbit.dead_letters.list()] == [forgotten]
-
-
-def test_long_tasks_and_etas_outlast_consumer_timeout(impatient, deploy):
-    site = deploy(impatient.url, consumer_timeout=3)
-    site.configure(QUORUM)
-    worker = site.worker("-c", "2", "-P", "threads")
-    site.send("block", "long"), site.send("note", "eta", countdown=4)
-    assert site.notes(2) == ["long", "eta"]
-    assert "Connection to broker lost" not in worker.output
-    worker.kill()
-    assert wait_for(site.depth)
-
-
-def test_an_unknown_consumer_timeout_is_learned(impatient, deploy):
-    site = deploy(impatient.create_vhost("learning"))
-    site.send("block", "long")
-    worker = site.worker("-c", "2")
-    worker.wait_for("consumer_timeout of 3 s")
-    site.send("note", "after")
-    assert site.notes(2) == ["long", "after"]
-
-
-def test_a_bad_consumer_timeout_is_named(rabbit):
-    rabbit.configure(consumer_timeout="soon")
-    with pytest.raises(ConfigError, match=r"consumer_timeout.*'soon'"):
-        findings(rabbit.app)
 
 
 @pytest.mark.parametrize(("cancels", "starts"), [(False, 1), (True, 2)])

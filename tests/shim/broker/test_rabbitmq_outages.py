@@ -2,15 +2,13 @@
 
 import itertools
 import json
-import re
 import time
 from contextlib import ExitStack, contextmanager, suppress
 
 import pytest
-from amqp.exceptions import MessageNacked
 from kombu import Connection
-from kombu.exceptions import OperationalError
 from tests import services
+from tests.shim.broker.rabbitmq_admin import own_queues
 from tests.waiting import wait_for
 
 from taskmq_celery.wire.broker.drivers.base import NotPermitted
@@ -20,10 +18,6 @@ from taskmq_celery.wire.broker.fetched import json_message
 from taskmq_celery.wire.broker.revocations import MAX_SPARE_ENTRIES
 
 QUORUM = "task_default_queue_type='quorum'"
-BOUNDED = (
-    "worker_prefetch_multiplier=1, task_queues=[Queue('celery', queue_arguments="
-    "{'x-max-length': 3, 'x-overflow': 'reject-publish'})]"
-)
 CHAIN = "@app.task(name='first')\ndef first(x): note.delay(f'after {x}'), note(x)\n"
 
 
@@ -50,14 +44,6 @@ def alarm(server):
         server.evaluate(f"rabbit_alarm:clear_alarm({name}), rabbit_alarm:get_alarms()")
 
 
-def queues(server, site, prefix="taskmq"):
-    vhost = site.url.rpartition("/")[2]
-    return server.evaluate(
-        f'[binary_to_atom(N) || {{_, _, _, <<"{prefix}", _/binary>> = N}} <- '
-        f'rabbit_amqqueue:list_names(<<"{vhost}">>)]'
-    )
-
-
 def redeliver(site, count):
     """Fetch and return messages, as a worker that dies does."""
     wait_for(lambda: site.depth() == count)
@@ -76,7 +62,7 @@ def test_a_redelivered_backlog_keeps_its_order_and_is_counted_within_a_budget(si
     worker = site.worker()
     assert site.notes(400) == [str(number) for number in range(400)]
     worker.stop()
-    assert queues(server, site) == "['taskmq.starts']"
+    assert own_queues(server, site) == ["taskmq.starts"]
     assert site.depth("taskmq.starts") == 0
     published = server.evaluate(
         f'{{ok, Q}} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"{vhost}">>, queue, '
@@ -151,69 +137,6 @@ def test_revoke_returns_during_an_alarm_and_takes_effect_after_it(site, server):
     with alarm(server):
         site.app.control.revoke(task_id)
     worker.wait_for("Discarding revoked task")
-
-
-def test_an_eta_task_survives_a_restart_while_its_queue_is_full(site):
-    site.configure(BOUNDED, consumer_timeout=1, confirm_publish=True)
-    site.send("note", "eta", countdown=8), site.send("block", "long")
-    worker = site.worker()
-    site.notes(1)
-    wait_for(lambda: len(re.findall(r"note\[.*received", worker.output)) > 1, "the renewal")
-    site.send("note", 1), site.send("note", 2)
-    with suppress(OperationalError, MessageNacked):  # unless the ETA task has the last place
-        site.send("reject")
-    worker.process.terminate(), site.unblock()
-    assert worker.exit_code() == 0
-    site.worker()
-    assert sorted(site.notes(5)) == ["1", "2", "eta", "long", "long done"]
-
-
-@pytest.mark.parametrize("kind", ["classic", "quorum"])
-@pytest.mark.parametrize("is_busy", [False, True], ids=["idle", "busy"])
-def test_renewal_outlasts_a_ttl_and_a_delivery_limit(site, server, kind, is_busy):
-    vhost = site.url.rpartition("/")[2]
-    site.configure(
-        f"task_default_queue_type={kind!r}, worker_prefetch_multiplier=1", consumer_timeout=6
-    )
-    policy = '[{<<"message-ttl">>, 3000}, {<<"delivery-limit">>, 0}]'
-    if kind == "classic":
-        policy = '[{<<"message-ttl">>, 3000}]'
-    worker = site.worker()
-    server.evaluate(
-        f'ok = rabbit_policy:set(<<"{vhost}">>, <<"short">>, <<"^celery$">>, {policy}, 0, '
-        '<<"queues">>, <<"tests">>)'
-    )
-    site.send("note", "eta", countdown=7), site.send("note", "tomorrow", countdown=86_400)
-    if is_busy:
-        site.send("block", "long")
-        time.sleep(7)  # the ETA: nothing can be observed while the only slot is taken
-        site.unblock()
-    assert "eta" in site.notes(3 if is_busy else 1)
-    assert ("taskmq.held" in queues(server, site)) == is_busy
-    if is_busy:  # a requeue would be over the delivery limit, as with Celery
-        assert worker.stop() == 0
-        assert queues(server, site) == "[]"
-
-
-def test_a_killed_workers_renewed_task_returns_when_its_full_queue_has_room(site, server):
-    retry_interval = "dead_letter_worker_publisher_confirm_timeout"
-    server.evaluate(f"application:set_env(rabbit, {retry_interval}, 500)")
-    site.configure(BOUNDED, consumer_timeout=9, confirm_publish=True)
-    site.send("block", "long")
-    worker = site.worker("-P", "threads")
-    vhost = site.url.rpartition("/")[2]
-    unacked = (
-        f'{{ok, Q}} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"{vhost}">>, queue, <<"celery">>)), '
-        "[{_, N}] = rabbit_amqqueue:info(Q, [messages_unacknowledged]), N"
-    )
-    site.notes(1)
-    wait_for(lambda: server.evaluate(unacked) == "0", "the renewal")
-    for number in range(3):
-        site.send("note", number)
-    worker.kill(), site.unblock()
-    time.sleep(16)  # the copy expires, and is refused
-    site.worker()
-    assert sorted(site.notes(6)) == ["0", "1", "2", "long", "long", "long done"]
 
 
 def test_early_acknowledgement_keeps_the_prefetch_limit(rabbit):
@@ -342,43 +265,6 @@ def test_a_deleted_queue_is_declared_again_without_disturbing_held_tasks(rabbit,
     wait_for(lambda: rabbit.send("note", "new", queue="other") and "new" in rabbit.notes())
     wait_for(lambda: "eta" in rabbit.notes())
     assert "Connection to broker lost" not in worker.output
-
-
-def cancel_consumers(server, site):
-    """What RabbitMQ 4.3 sends when a consumer timeout expires."""
-    vhost = site.url.rpartition("/")[2]
-    server.evaluate(
-        "[begin {resource, _, _, Name} = proplists:get_value(queue_name, C), "
-        "Channel = proplists:get_value(channel_pid, C), "
-        "Tag = proplists:get_value(consumer_tag, C), "
-        "rabbit_channel:send_command(Channel, {'basic.cancel', Tag, true}) end "
-        f'|| C <- rabbit_amqqueue:consumers_all(<<"{vhost}">>), '
-        'element(4, proplists:get_value(queue_name, C)) == <<"celery">>]'
-    )
-
-
-@pytest.fixture
-def claims_to_be_4_3(server):
-    setting = "application:set_env(rabbit, server_properties, {})"
-    server.evaluate(setting.format('[{version, "4.3.0"}]'))
-    yield
-    server.evaluate(setting.format("[]"))
-
-
-@pytest.mark.usefixtures("claims_to_be_4_3")
-def test_the_timeout_is_learned_from_cancellations_at_the_same_age(site, server):
-    site.configure(QUORUM)
-    site.send("block", "long")
-    worker = site.worker("-c", "2")
-    for connections in (1, 2):
-        wait_for(lambda n=connections: worker.output.count("Global QoS") == n)
-        assert "consumer_timeout" not in worker.output
-        site.send("note", connections), site.notes(connections + 1)
-        time.sleep(1)  # the age of the message is the estimate
-        cancel_consumers(server, site)
-    worker.wait_for("after its consumer_timeout of")
-    site.unblock(), site.send("note", "last")
-    assert sorted(site.notes(5)) == ["1", "2", "last", "long", "long done"]
 
 
 @pytest.mark.parametrize("moment", ["before_the_confirms", "after_the_confirms"])

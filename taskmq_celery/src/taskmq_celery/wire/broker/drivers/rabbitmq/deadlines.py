@@ -13,6 +13,7 @@ from typing import Any
 
 from taskmq_celery.wire.broker.fetched import Fetched
 
+from .channel import Channel
 from .consumer_timeout import ConsumerTimeout
 from .queue_arguments import drops_oldest, limits_requeues
 
@@ -27,8 +28,8 @@ GIVE_UP_AFTER = 5 / 6
 
 CHECK_DELAY = 130.0
 """RabbitMQ checks once a minute, so a channel that is this much older has a longer timeout."""
-COPY_GRACE = 5.0
-"""Seconds that a copy may take before a running task is acknowledged instead."""
+COPY_TIMEOUT = 20.0
+"""Seconds that a copy may take before it counts as failed."""
 LONG = 5.0
 """Seconds after which a running task is worth a change of the prefetch limit."""
 
@@ -48,10 +49,10 @@ class Deadlines:
     def forget(self, fetched: Fetched) -> None:
         self._running.pop(fetched, None)
 
-    def long_running(self) -> set[Fetched]:
-        """The tasks that have run for a while, or have a copy."""
-        before = time.monotonic() - LONG
-        return {each for each, at in self._running.items() if at < max(before, each.renewed_at)}
+    def long_running(self, current: Channel) -> list[Fetched]:
+        """The tasks that have run for a while, or whose message is on another channel."""
+        before, running = time.monotonic() - LONG, self._running.items()
+        return [each for each, at in running if at < before or each.handle.channel is not current]
 
     def need_copies(self) -> list[Fetched]:
         return [fetched for fetched in self._running if self._needs_copy(fetched)]
@@ -61,11 +62,11 @@ class Deadlines:
         is_at_risk = timeout * CHANNEL_AT_RISK < age < timeout + CHECK_DELAY
         return is_at_risk or self._time_without_copy(fetched) > timeout * COPY_AFTER
 
-    def is_overdue(self, fetched: Fetched) -> bool:
+    def is_overdue(self, fetched: Fetched, *, copies_fail: bool) -> bool:
         """Whether it is too late to wait for the copy of a running task."""
         timeout, age = self._timeout_of(fetched), fetched.handle.channel.oldest_age()
-        has_waited = self._time_without_copy(fetched) > min(COPY_GRACE, timeout / 2)
-        return has_waited and age > timeout * GIVE_UP_AFTER
+        has_failed = copies_fail or self._time_without_copy(fetched) > COPY_TIMEOUT
+        return has_failed and age > timeout * GIVE_UP_AFTER
 
     def _time_without_copy(self, fetched: Fetched) -> float:
         return time.monotonic() - max(self._running[fetched], fetched.renewed_at)

@@ -101,9 +101,10 @@ class RabbitMQDriver(Driver):
         self._background.run_callbacks()
         self._publisher.send_batch()
         originals = self._adopt_copies()
-        leaving = sum(each.channel is self._consumers.channel for each in originals)
+        current = self._consumers.channel
+        leaving = sum(each.channel is current for each in originals)
         try:  # the limits come first, or RabbitMQ would send another task for each original
-            self._consumers.limit(demand, self._deadlines.long_running(), leaving)
+            self._consumers.limit(demand, self._deadlines.long_running(current), leaving)
         finally:
             _ack(originals)
         return self._consumers.fetch()
@@ -144,13 +145,19 @@ class RabbitMQDriver(Driver):
         self._to_return = self._returnable(held)
         self._deadlines.update(held)
         due = self._deadlines.need_copies()
-        if due and self._can_copy() and not self._background.pending:
+        copies_fail = bool(due) and not self._can_copy()
+        if due and not copies_fail and not self._background.pending:
             queue = min(due, key=lambda fetched: fetched.renewed_at).queue
             self._holding.renew(queue, [fetched for fetched in due if fetched.queue == queue])
-        return [fetched for fetched in due if self._deadlines.is_overdue(fetched)]
+        return [
+            fetched
+            for fetched in due
+            if self._deadlines.is_overdue(fetched, copies_fail=copies_fail)
+        ]
 
     def _can_copy(self) -> bool:
-        return server_version(self.connection) >= (3, 10) and RESTRICTED not in self.learned
+        is_permitted = RESTRICTED not in self.learned and not self._holding.has_failed
+        return is_permitted and server_version(self.connection) >= (3, 10)
 
     def _retire_channel(self) -> None:
         """Only one channel is retired at a time: if it lasts, the server has a longer timeout."""

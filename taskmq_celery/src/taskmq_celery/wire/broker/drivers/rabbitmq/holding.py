@@ -54,13 +54,16 @@ class HoldingQueues:
         self._retry_at = 0.0
         self._has_dead_letters = False
 
+    @property
+    def has_failed(self) -> bool:
+        """Whether an attempt has failed just now."""
+        return time.monotonic() < self._retry_at
+
     def holds(self, fetched: Fetched) -> bool:
         return fetched.handle.channel is self.channel
 
     def renew(self, queue: str, due: Sequence[Fetched]) -> None:
         """Take the next step towards replacing these messages."""
-        if time.monotonic() < self._retry_at:
-            return
         if queue not in self._names:
             name = f"taskmq.held.{uuid.uuid4().hex}"
             declare = partial(self._declare, name, queue)
