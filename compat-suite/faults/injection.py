@@ -21,6 +21,10 @@ SET_POLICY = (
     'ok = rabbit_policy:set(<<"/">>, <<"full">>, <<"^celery$">>,'
     ' [{{<<"max-length">>, {}}}, {{<<"overflow">>, <<"{}">>}}], 0, <<"queues">>, <<"test">>)'
 )
+HAS_LEADER = (
+    '{ok, Q} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"/">>, queue, <<"celery">>)),'
+    " lists:member(element(2, amqqueue:get_pid(Q)), rabbit_nodes:all_running())"
+)
 DELETE_POLICY = 'ok = rabbit_policy:delete(<<"/">>, <<"full">>, <<"test">>)'
 
 
@@ -194,6 +198,8 @@ def lose_node(broker: RabbitMQBroker) -> Iterator[None]:
     """The node that everyone is connected to dies, and does not come back."""
     assert isinstance(broker, ClusterBroker)
     broker.cluster.entry.kill()
+    # Whether a call is refused during the election is a matter of chance, for Celery too.
+    services.wait_until(lambda: broker.server.evaluate(HAS_LEADER) == "true", "a new leader")
     yield
 
 

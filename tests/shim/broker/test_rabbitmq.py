@@ -204,3 +204,18 @@ def test_waiting_tasks_are_reported_as_received_once(rabbit):
     rabbit.unblock()
     worker.wait_for(rf"{behind}\] succeeded")
     assert worker.output.count(f"{behind}] received") == 1
+
+
+@pytest.mark.parametrize("gets_room", [True, False])
+def test_a_refused_successor_is_retried_briefly(rabbit, gets_room):
+    limit = "{'x-max-length': 1, 'x-overflow': 'reject-publish'}"
+    full = f"Queue('full', routing_key='full', queue_arguments={limit})"
+    rabbit.configure(f"task_queues=[Queue('celery'), {full}]")
+    rabbit.send("note", "takes the place", queue="full")
+    worker = rabbit.worker("-Q", "celery")
+    task_id = rabbit.send("note", "first", link=rabbit.app.signature("note", queue="full"))
+    worker.wait_for("broker or result backend unavailable")
+    if gets_room:
+        rabbit.transport.purge("full")
+    worker.wait_for(rf"{task_id}\] {'succeeded' if gets_room else 'raised'}")
+    assert (rabbit.notes(), rabbit.depth("full")) == (["first"], 1)

@@ -3,7 +3,7 @@
 import pytest
 from kombu import Connection
 from tests import services
-from tests.shim.broker.rabbitmq_admin import own_queues, set_policy
+from tests.shim.broker.rabbitmq_admin import consumer_tags, own_queues, set_policy
 from tests.waiting import wait_for
 
 from taskmq.errors import TransportUnavailable
@@ -25,7 +25,7 @@ def on_cluster(cluster, deploy, name):
     cluster.stable.create_vhost(name)
     nodes = cluster.entry, cluster.stable
     site = deploy(";".join(node.url_of(name) for node in nodes), confirm_publish=True)
-    site.configure(f"{QUORUM}, {SCHEDULE}")
+    site.configure(f"{QUORUM}, {SCHEDULE}, worker_prefetch_multiplier=1")
     return site
 
 
@@ -35,13 +35,16 @@ def ticks(site, more):
 
 
 @pytest.mark.timeout(400)  # three nodes start one after another
-def test_new_queues_outlive_a_node_and_old_ones_are_not_needed(cluster, deploy):
+def test_tasks_and_new_queues_outlive_a_node_and_old_queues_are_not_needed(cluster, deploy):
     new = on_cluster(cluster, deploy, "new")
-    worker, beat = new.worker(), new.program.beat("-s", "new")
+    survivor, beat = new.worker(), new.program.beat("-s", "new")
     new.app.control.revoke("early"), new.send("note", "refused", serializer="pickle")
     wait_for(lambda: own_queues(cluster.stable, new, only="amqqueue:is_quorum(Q)") == NAMES)
-    wait_for(new.dead_letters.list)
-    assert (beat.stop(), worker.stop()) == (0, 0)
+    wait_for(lambda: list(new.dead_letters.list()))
+    assert beat.stop() == 0
+    delayed = [new.send("note", "later", countdown=3600) for _ in range(5)]
+    wait_for(lambda: all(f"{each}] received" in survivor.output for each in delayed))
+    wait_for(lambda: len(consumer_tags(cluster.entry, new)) > len(delayed))
     old = on_cluster(cluster, deploy, "old")
     with Connection(old.url) as connection:  # as earlier releases created them
         for name in NAMES:
@@ -50,6 +53,7 @@ def test_new_queues_outlive_a_node_and_old_ones_are_not_needed(cluster, deploy):
 
     cluster.entry.kill()
     wait_for(lambda: cluster.stable.evaluate("length(rabbit_nodes:all_running())") == "2")
+    wait_for(lambda: all(survivor.output.count(f"{each}] received") > 1 for each in delayed))
     worker, beat = old.worker(), old.program.beat("-s", "old")
     ticks(old, 4)
     assert beat.output.count(NOT_SHARED) == 1
@@ -60,11 +64,12 @@ def test_new_queues_outlive_a_node_and_old_ones_are_not_needed(cluster, deploy):
     worker.wait_for("Discarding revoked task")
     assert old.transport.stats(["celery"])
     with pytest.raises(TransportUnavailable, match=r"taskmq\.dead"):
-        old.dead_letters.list()
+        list(old.dead_letters.list())
     beat.stop(), worker.stop()
 
+    survivor.stop()
     new.configure(QUORUM)
-    assert len(new.dead_letters.list()) == 1
+    assert len(list(new.dead_letters.list())) == 1
     new.send("note", "revoked", task_id="early"), new.send("note", "last")
     new.worker()
     wait_for(lambda: "last" in new.notes())

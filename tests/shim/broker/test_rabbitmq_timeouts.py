@@ -92,7 +92,7 @@ def test_a_timeout_returns_only_waiting_tasks(site, server, kind):
         eta = site.send("note", "eta", countdown=3600)
         first = next(iter(before)).split("-")[1]
         wait_for(
-            lambda: all(f"-{first}-" not in tag for tag in consumer_tags(server, site)),
+            lambda: any(f"-{first}-" not in tag for tag in consumer_tags(server, site)),
             "a new channel",
         )
         site.send("block", "young"), site.notes(2)

@@ -93,7 +93,9 @@ def requeue_on_outage(request: Any, action: Callable[[], T]) -> T:
                 with as_messages(), as_steps(is_step(request), once=once), resuming(published):
                     return action()
             except Exception as error:
-                if not is_outage(error):
+                # A quorum queue also refuses messages while it elects a leader.
+                may_pass = isinstance(error.__cause__, MessageNacked) and pause != BACKOFF[-1]
+                if not (may_pass or is_outage(error)):
                     raise
                 logger.warning(
                     "Task %s: broker or result backend unavailable: %r", request.id, error

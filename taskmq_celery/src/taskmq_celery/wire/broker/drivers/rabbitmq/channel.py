@@ -30,24 +30,33 @@ class Channel:
         self.unsettled: dict[int, float] = {}
         """When each delivery tag arrived, in ascending order."""
         self.qos = 0, False
+        self.saturated: set[str] = set()
+        """The consumers to cancel before a settlement gives them room."""
+        self._owners: dict[int, str] = {}
+
+    def new_tag(self) -> str:
+        return f"taskmq-{self.id}-{uuid.uuid4().hex}"
 
     def consume(
         self,
         queue: str,
+        tag: str,
         on_message: Callable[[Any], None],
         on_cancel: Callable[[str], None],
         arguments: Mapping[str, Any] | None = None,
-    ) -> str:
-        """Start a consumer, and return its tag.
+    ) -> None:
+        """Start a consumer.
 
         It does not wait for the reply. Another channel's error could interrupt that wait, and
         py-amqp would then reject every message of this consumer.
         """
-        tag = f"taskmq-{self.id}-{uuid.uuid4().hex}"
         self.amqp.basic_consume(
             queue, tag, nowait=True, callback=on_message, on_cancel=on_cancel, arguments=arguments
         )
-        return tag
+
+    def mark_saturated(self, consumer: str, delivered: Collection[int]) -> None:
+        self.saturated.add(consumer)
+        self._owners.update(dict.fromkeys(delivered, consumer))
 
     def receive(self, queue: str, raw: Any) -> Fetched:
         self.unsettled[raw.delivery_tag] = time.monotonic()
@@ -70,6 +79,7 @@ class Channel:
     def ack(self, tags: Collection[int]) -> None:
         """Acknowledge messages, with a single command for the oldest contiguous run."""
         known = self.unsettled.keys() & tags
+        self._cancel_saturated(known)
         oldest = list(takewhile(known.__contains__, self.unsettled))
         if oldest:
             self.amqp.basic_ack(oldest[-1], multiple=True)
@@ -80,14 +90,23 @@ class Channel:
 
     def requeue(self, tag: int) -> None:
         """Use a nack, which since RabbitMQ 4.3 does not count towards a delivery limit."""
+        self._cancel_saturated({tag})
         if self.unsettled.pop(tag, None) is not None:
             self.amqp.send_method(spec.Basic.Nack, "Lbb", (tag, False, True))
 
     def reject(self, tag: int, *, requeue: bool) -> None:
+        self._cancel_saturated({tag})
         if self.unsettled.pop(tag, None) is not None:
             self.amqp.basic_reject(tag, requeue)
+
+    def _cancel_saturated(self, settled: set[int]) -> None:
+        for tag in settled if self._owners else ():
+            if (consumer := self._owners.pop(tag, "")) in self.saturated:
+                self.saturated.remove(consumer)
+                self.amqp.basic_cancel(consumer)
 
     def close(self) -> None:
         """RabbitMQ requeues the unsettled messages."""
         self.unsettled.clear()
+        self.saturated.clear()
         self.amqp.close()

@@ -10,7 +10,7 @@ from __future__ import annotations
 import time
 from collections.abc import Collection, Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from copy import copy
 from functools import partial
 from typing import Any
 
@@ -32,21 +32,15 @@ from .admin import MAX_PREFETCH, server_version
 from .background import BATCH
 from .channel import Channel, Handle
 from .consumer_timeout import timed_out_channel
-from .queue_arguments import can_requeue, has_single_consumer, needs_consumer
+from .queue_arguments import argument, can_requeue, has_single_consumer, needs_consumer
+from .replaced_consumers import Consumer, ReplacedConsumers
 
 __all__ = ["Consumers"]
 
 REDECLARE_INTERVAL = 2.0
+CANCELLED = "RabbitMQ has cancelled the consumer of queue %r: declaring it again."
 TOUCH_INTERVAL = 10.0
 """Seconds between two declarations of a paused queue, which keep a policy from expiring it."""
-
-
-@dataclass(eq=False)
-class _Consumer:
-    prefetch: int
-    tag: str = ""
-    delivered: set[int] = field(default_factory=set)
-    """The tags of its unsettled messages."""
 
 
 class Consumers:
@@ -56,9 +50,12 @@ class Consumers:
         self.app, self.connection = app, connection
         self.channel = Channel(connection)
         self.queues: Mapping[str, Any] = {}
-        self._consumers: dict[str, _Consumer] = {}
-        self._superseded: list[tuple[Channel, str]] = []
+        self._consumers: dict[str, Consumer] = {}
+        self._superseded: list[Consumer] = []
         """The consumers to cancel once their successors have started."""
+        self._replaced = ReplacedConsumers(self._register_again)
+        self._expects_quorum = expects_quorum
+        self._probed: dict[str, bool] = {}
         self._cancelled: dict[str, float] = {}
         """The queues whose consumer RabbitMQ has cancelled, and when to declare them again."""
         self._touch_at = 0.0
@@ -74,7 +71,7 @@ class Consumers:
 
     def subscribe(self, queues: Mapping[str, Any]) -> None:
         for name in self._consumers.keys() - queues.keys():
-            self._cancel(name)
+            self._cancel(self._consumers.pop(name))
         self._cancelled = {name: at for name, at in self._cancelled.items() if name in queues}
         added = queues.keys() - self.queues.keys()
         for name in added:
@@ -85,8 +82,8 @@ class Consumers:
 
     def change_channel(self) -> None:
         """Receive further messages on a new channel."""
-        old, self.channel = self.channel, Channel(self.connection)
-        self._superseded += [(old, consumer.tag) for consumer in self._consumers.values()]
+        self.channel = Channel(self.connection)
+        self._superseded += self._consumers.values()
         self._consumers = {}
 
     def forget(self, closed: Channel) -> None:
@@ -94,7 +91,7 @@ class Consumers:
         if closed is self.channel:
             self.change_channel()
             self._cancelled = dict.fromkeys(self.queues, 0.0)  # one may have been deleted
-        self._superseded = [each for each in self._superseded if each[0] is not closed]
+        self._superseded = [each for each in self._superseded if each.channel is not closed]
         self._arrived = [each for each in self._arrived if each.handle.channel is not closed]
 
     # -- limits
@@ -113,8 +110,8 @@ class Consumers:
         else:
             self._limit_channel(demand, leaving)
         while self._superseded:
-            channel, tag = self._superseded.pop()
-            channel.amqp.basic_cancel(tag)
+            self._cancel(self._superseded.pop())
+        self._replaced.check()
         self._return_surplus()
         if len(self._consumers) < len(self.queues):
             self._touch_paused()
@@ -130,7 +127,7 @@ class Consumers:
             self.channel.set_qos(limit, True)
         for name in self.queues.keys() - self._cancelled.keys():
             if wanted < 1 and not needs_consumer(self.queues[name]):
-                self._cancel(name)  # a limit of 0 would mean none
+                self._cancel(self._consumers.pop(name, None))  # a limit of 0 would mean none
             elif name not in self._consumers:
                 self._consume(name, 0)
 
@@ -141,7 +138,7 @@ class Consumers:
             return
         prefetch = max(window - len(long_running), int(needs_consumer(queue)))
         if old is not None and old.prefetch > prefetch and not queue.auto_delete:
-            self._cancel(name)
+            self._cancel(self._consumers.pop(name))
             self._return_surplus()  # before later messages can overtake it
         if prefetch:
             self.channel.set_qos(prefetch, False)
@@ -176,46 +173,75 @@ class Consumers:
 
     def _consume(self, name: str, prefetch: int) -> None:
         if name in self._consumers:
-            self._superseded.append((self.channel, self._consumers[name].tag))
-        consumer = self._consumers[name] = _Consumer(prefetch)
-        consumer.tag = self.channel.consume(
-            self.queues[name].name,
-            partial(self._on_message, self.channel, name, consumer),
-            partial(self._on_cancel, self.channel, name),
-            self.queues[name].consumer_arguments,
+            self._superseded.append(self._consumers[name])
+        self._consumers[name] = Consumer(self.channel, name, prefetch, self.channel.new_tag())
+        self._start(self._consumers[name])
+
+    def _start(self, consumer: Consumer) -> None:
+        queue = self.queues[consumer.queue]
+        consumer.channel.consume(
+            queue.name,
+            consumer.tag,
+            partial(self._on_message, consumer),
+            partial(self._on_cancel, consumer),
+            queue.consumer_arguments,
         )
 
-    def _cancel(self, name: str) -> None:
-        if consumer := self._consumers.pop(name, None):
-            self.channel.amqp.basic_cancel(consumer.tag)
+    def _cancel(self, consumer: Consumer | None) -> None:
+        if consumer is not None:
+            self._replaced.add(consumer)
+            consumer.channel.amqp.basic_cancel(consumer.tag)
 
-    def _on_cancel(self, channel: Channel, name: str, tag: str) -> None:
+    def _register_again(self, consumer: Consumer) -> bool:
+        queue = self.queues.get(consumer.queue)
+        if queue is None or has_single_consumer(queue) or not self._is_quorum(queue):
+            return False
+        consumer.channel.set_qos(1, False)
+        consumer.channel.mark_saturated(consumer.tag, consumer.delivered)
+        self._start(consumer)
+        return True
+
+    def _is_quorum(self, queue: Any) -> bool:
+        """A queue without a type may be one by default. It then refuses to be declared classic."""
+        if kind := argument(queue, "x-queue-type"):
+            return bool(kind == "quorum")
+        if queue.name not in self._probed:
+            classic = copy(queue)
+            classic.queue_arguments = {**(queue.queue_arguments or {}), "x-queue-type": "classic"}
+            is_possible = self._expects_quorum or server_version(self.connection) >= (4,)
+            self._probed[queue.name] = (
+                is_possible and self._declare(queue) and not self._declare(classic)
+            )
+        return self._probed[queue.name]
+
+    def _on_cancel(self, consumer: Consumer, tag: str) -> None:
         """Handle a cancelled consumer: the queue was deleted, its node is down, or (since RabbitMQ
         4.3) a message timed out. Only a timeout needs a new channel."""
-        if server_version(self.connection) >= (4, 3) and channel.oldest_age() >= 1:
+        if server_version(self.connection) >= (4, 3) and consumer.channel.oldest_age() >= 1:
             raise ConsumerCancelled(tag, spec.Basic.Cancel)
-        logger.warning("RabbitMQ has cancelled the consumer of queue %r: declaring it again.", name)
-        if name in self._consumers and self._consumers[name].tag == tag:
+        name = consumer.queue
+        if self._consumers.get(name) is consumer:
+            logger.warning(CANCELLED, name)
             del self._consumers[name]
             self._cancelled[name] = 0.0
 
     def _redeclare(self) -> None:
         for name in [name for name, at in self._cancelled.items() if at < time.monotonic()]:
             self._cancelled[name] = time.monotonic() + REDECLARE_INTERVAL
-            if self._declare(name):
+            if self._declare(self.queues[name]):
                 del self._cancelled[name]
 
     def _touch_paused(self) -> None:
         if time.monotonic() > self._touch_at:
             self._touch_at = time.monotonic() + TOUCH_INTERVAL
             for name in self.queues.keys() - self._consumers.keys() - self._cancelled.keys():
-                if not self._declare(name):
+                if not self._declare(self.queues[name]):
                     self._cancelled[name] = 0.0
 
-    def _declare(self, name: str) -> bool:
+    def _declare(self, queue: Any) -> bool:
         try:
             with self.connection.channel() as channel:
-                self.queues[name].bind(channel).declare()
+                queue.bind(channel).declare()
         except ChannelError as error:
             if timed_out_channel(error) is not None:
                 raise
@@ -224,11 +250,11 @@ class Consumers:
 
     # -- messages
 
-    def _on_message(self, channel: Channel, queue: str, consumer: _Consumer, raw: Any) -> None:
-        info = raw.delivery_info
+    def _on_message(self, consumer: Consumer, raw: Any) -> None:
+        info, queue = raw.delivery_info, consumer.queue
         if info["exchange"] == DELIVERY_EXCHANGE:  # a retry takes the original route
             info["exchange"], info["routing_key"] = original_route(self.app.amqp.queues[queue])
-        fetched = channel.receive(queue, raw)
+        fetched = consumer.channel.receive(queue, raw)
         is_full = len(self._arrived) >= self._demand.minimum * len(self.queues)
         is_surplus = is_full and self._arrived_bytes >= MAX_BATCH_BYTES
         if is_surplus and can_requeue(self.app.amqp.queues[queue], fetched):

@@ -98,6 +98,7 @@ class HoldingQueues:
         channel = self.channel
         channel.consume(
             name,
+            channel.new_tag(),
             lambda raw: self.arrived.append(channel.receive(queue, raw)),
             lambda _tag: self._on_error(f"the queue {self._names.pop(queue, name)!r} is gone"),
         )
