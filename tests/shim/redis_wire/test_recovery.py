@@ -227,7 +227,8 @@ def test_a_purged_task_stays_purged(site):
 def test_a_worker_without_copies_skips_a_partially_lost_job(site):
     one, other = site.app(), site.app()
     (step(one, "ready") | step(one, "waiting")).delay()
-    step(one, "delayed").apply_async(link=step(one, "link"), countdown=SOON, expires=600)
+    native = site.app(taskmq_wire="native")
+    step(native, "delayed").apply_async(link=step(native, "link"), countdown=SOON, expires=600)
     evict("jobs")(site)
     step(one, "new").delay()
     take(site, other, "new")

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from celery._bridge.app.configured import properly_configured
+from celery._bridge.publishing.delays import HAS_DELAY, available, has_delay
 from celery._bridge.publishing.hooks import publish_hook
 from celery._bridge.publishing.route import AFTER_MESSAGE, AFTER_STEP, Form, Route, in_messages
 from celery._bridge.publishing.stepwise import as_steps, in_steps
-from celery.utils.sequences import is_concrete
-from taskmq_celery.graph.compiler import SLOW
 from taskmq_celery.graph.signatures import GROUP
 from taskmq_celery.wire.mode import Wire, wire_of
 
@@ -61,24 +60,16 @@ def _reason_for_messages(wire: Wire, canvas: Any, options: Mapping[str, Any]) ->
     if in_messages() or (wire.tasks and options.get("chord")):
         return AFTER_MESSAGE
     is_group = canvas["task"] == GROUP and not options.get("link")
-    if wire.tasks and is_group and all(map(_is_plain, _available_members(canvas))):
+    if wire.tasks and is_group and all(map(_is_plain, available(canvas.tasks))):
         return "its tasks do not depend on each other"
-    return None
+    return HAS_DELAY if wire.tasks and has_delay({**canvas, "options": options}) else None
 
 
 def _can_join(app: Celery, canvas: Any) -> bool:
     """Whether messages can carry the canvas's chords, if it has any."""
-    parts = _available_members(canvas) if canvas["task"] == GROUP else [canvas]
+    parts = available(canvas.tasks) if canvas["task"] == GROUP else [canvas]
     return counts_chords(app) or not any(map(has_chord, parts))
 
 
 def _is_plain(member: Any) -> bool:
     return not is_canvas(member) and not member["options"].get("link")
-
-
-def _available_members(group: Any) -> Iterator[Any]:
-    """The members of a group, without waiting for a slow generator to end."""
-    for member in group.tasks:
-        yield member
-        if not is_concrete(group.tasks) and group.tasks.pace > SLOW:
-            return
