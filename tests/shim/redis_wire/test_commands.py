@@ -82,8 +82,8 @@ def test_rollback_returns_plain_delayed_and_retrying_jobs(site):
     assert len(site.queued()) == 1
     done = site.program.celery("-A", "proj", "rollback")
     assert done.returncode == 0, done.stdout + done.stderr
-    delayed, retrying, native = messages = site.queued()
-    assert [each["body"][0] for each in messages] == [[1], [2], [3]]
+    retrying, delayed, native = messages = site.queued()
+    assert [each["body"][0] for each in messages] == [[2], [1], [3]]
     assert [bool(each["headers"]["eta"]) for each in messages] == [True, True, False]
     assert delayed["headers"]["_tenant"] == "acme"
     assert retrying["headers"]["retries"] == 1

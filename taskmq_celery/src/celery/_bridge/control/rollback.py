@@ -1,11 +1,11 @@
 """Return the jobs that the engine holds to Celery's queues.
 
-Each job is published before it is deleted: an interruption can repeat a task, but not lose one.
+On Redis, a job that came in a message is moved back atomically, as a stopping worker does it. Any
+other job is published before it is deleted: an interruption can repeat a task, but not lose one.
 """
 
 from __future__ import annotations
 
-import time
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
@@ -17,8 +17,7 @@ from taskmq import ConfigError, JobState, TaskmqError, Transport
 from taskmq.envelope import load
 from taskmq.errors import MessageError
 from taskmq.model import step_records
-from taskmq.records import JobFilter, JobRecord, WorkerRecord
-from taskmq.worker.process_liveness import has_ended, mark_of_this_process
+from taskmq.records import JobFilter, JobRecord
 from taskmq_celery.codec import PREFIX
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import delivery_of
@@ -26,6 +25,7 @@ from taskmq_celery.wire.job_pages import pages
 from taskmq_celery.wire.mode import wire_of
 from taskmq_celery.wire.policy import at_most_once_tasks
 from taskmq_celery.wire.republishing import publish_job
+from taskmq_celery.wire.worker_liveness import reclaim_from_gone
 
 from .revocation import UNFINISHED
 
@@ -74,6 +74,8 @@ def roll_back(app: Celery, *, dry_run: bool = False) -> Report:
             _reclaim_messages(engine_for(app).transport)
         for store in stores:
             _reclaim(store)
+        if kind == "redis":
+            report.returned += redis.return_delayed_tasks(engine_for(app).transport, app.conf)
     with app.connection_for_write(transport_options={"confirm_publish": True}) as connection:
         producer = None if dry_run else app.amqp.Producer(connection, auto_declare=False)
         with connection._reraise_as_library_errors():
@@ -94,23 +96,11 @@ def _reclaim_messages(transport: Any) -> None:
 
 
 def _reclaim(store: Transport) -> None:
-    workers = store.workers()
-    if live := [worker.id for worker in workers if not _is_gone(worker)]:
+    if live := [worker.id for worker in reclaim_from_gone(store)]:
         raise TaskmqError(
             f"taskmq workers are still running ({', '.join(live)}) and would take the tasks again: "
             "stop them first. A worker killed on another host counts as gone after 30 seconds"
         )
-    for worker in workers:
-        store.reclaim(worker)
-    while store.maintain().reclaimed:
-        pass
-
-
-def _is_gone(worker: WorkerRecord) -> bool:
-    here, there = mark_of_this_process(), worker.process
-    if here and there and (here.boot, here.namespaces) == (there.boot, there.namespaces):
-        return has_ended(worker.pid, there)
-    return worker.is_stale(time.time())
 
 
 def _jobs_with_steps(store: Transport, records: list[JobRecord]) -> dict[str, str]:

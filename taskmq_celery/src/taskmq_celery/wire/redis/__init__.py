@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from .diagnosis import findings
-from .handover import delete_revoked_messages, job_stores
+from .handover import delete_revoked_messages, job_stores, return_delayed_tasks
 from .transport import has_declared_queues, open_if_declared, open_lists, open_transport
 
 __all__ = [
@@ -14,4 +14,5 @@ __all__ = [
     "open_if_declared",
     "open_lists",
     "open_transport",
+    "return_delayed_tasks",
 ]

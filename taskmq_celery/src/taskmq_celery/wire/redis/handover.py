@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-from typing import cast
+from collections import Counter
+from typing import Any, cast
 
 from taskmq.records import JobFilter, JobRecord
 from taskmq.transport import Transport
 from taskmq_celery.wire.forwarding import ForwardingTransport
 
+from .delayed_tasks import return_all
 from .transport import RedisWire
 
-__all__ = ["delete_revoked_messages", "job_stores"]
+__all__ = ["delete_revoked_messages", "job_stores", "return_delayed_tasks"]
 
 
 class _StoredJobs(ForwardingTransport):
@@ -27,6 +29,13 @@ class _StoredJobs(ForwardingTransport):
 def job_stores(transport: Transport) -> list[Transport]:
     """The stores that hold jobs which Celery cannot see."""
     return [_StoredJobs(cast("RedisWire", transport))]
+
+
+def return_delayed_tasks(transport: Transport, conf: Any) -> Counter[str]:
+    """Return the jobs that came in messages to their lists. The result has their numbers by
+    queue."""
+    store = cast("RedisWire", transport).store
+    return return_all(store, conf, [each.queue for each in store.stats()])
 
 
 def delete_revoked_messages(transport: Transport) -> None:

@@ -83,6 +83,8 @@ class Intake(ForwardingTransport):
         self._queues: list[str] = []
         self._unsent: list[Settlement] = []
         self._consumers: set[ListConsumer] = set()
+        self.consumed_queues: set[str] = set()
+        """Every queue that a worker has consumed through this object."""
         self.on_outage: OnOutage | None = None
         """Set by a worker, which may be listening already."""
 
@@ -100,6 +102,7 @@ class Intake(ForwardingTransport):
         consumer = ListConsumer(self._app, self._store, queues, self._report_outage)
         consumer.listener.on_close.append(lambda: self._consumers.discard(consumer))
         self._consumers.add(consumer)
+        self.consumed_queues.update(queues)
         return consumer.listener
 
     def _report_outage(self, error: Exception, seconds: float) -> None:

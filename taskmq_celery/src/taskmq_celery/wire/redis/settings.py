@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import base64
-import json
+from collections.abc import Mapping
 from dataclasses import replace
 from itertools import islice
 from typing import Any
@@ -18,37 +17,28 @@ from taskmq.transports.redis.options import PORT, SENTINEL_PORT, Options, batch_
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.configuration.engine_config import failure_ttl, result_ttl
 from taskmq_celery.wire.mode import first_url, wire_of
-from taskmq_celery.wire.priorities import priority_steps
+from taskmq_celery.wire.placeholder import PLACEHOLDER, PLACEHOLDER_TAG
+from taskmq_celery.wire.priorities import DEFAULT_STEPS
 
-__all__ = ["connection_options", "list_layout", "store_options"]
+__all__ = ["connection_options", "layout_of", "list_layout", "options_of", "store_options"]
 
 SEPARATOR = "\x06\x16"
 DRIVER_OPTIONS = ("client_name", "socket_keepalive", "socket_keepalive_options")
 """Transport options that redis-py takes under the same name."""
 STRATEGY_SAMPLE = 100
 """How many items of a failover strategy are read, since it is an infinite iterator."""
-PLACEHOLDER_TAG = "taskmq-workflow-step"
-PLACEHOLDER_TEXT = "A taskmq workflow step waits. Set TASKMQ_WIRE=celery beside Celery workers."
-PLACEHOLDER = json.dumps(
-    {
-        "body": base64.b64encode(json.dumps({"taskmq": PLACEHOLDER_TEXT}).encode()).decode(),
-        "content-type": "application/json",
-        "content-encoding": "utf-8",
-        "headers": {},
-        "properties": {
-            "body_encoding": "base64",
-            "delivery_tag": PLACEHOLDER_TAG,
-            "delivery_info": {"exchange": "", "routing_key": PLACEHOLDER_TAG},
-        },
-    }
-)
-"""A valid kombu message that is not a task: a Celery worker logs its text and discards it."""
 
 
 def list_layout(app: CeleryApp) -> Lists:
     """The lists in which kombu keeps the app's queues. Raises `ConfigError`."""
-    options = app.conf.broker_transport_options or {}
-    steps, separator, wire = priority_steps(app.conf), options.get("sep", SEPARATOR), wire_of(app)
+    wire, options = wire_of(app), app.conf.broker_transport_options or {}
+    return layout_of(app.conf, options, counts_steps=wire.tasks and not wire.canvases)
+
+
+def layout_of(conf: Any, options: Mapping[str, Any], *, counts_steps: bool) -> Lists:
+    """The lists of a connection with these transport options. Raises `ConfigError`."""
+    steps = tuple(options.get("priority_steps", DEFAULT_STEPS))
+    separator = options.get("sep", SEPARATOR)
     if not steps or list(steps) != sorted(set(steps)):
         raise ConfigError(
             f"broker_transport_options: priority_steps must ascend, like [0, 3, 6, 9]; got {steps}"
@@ -58,10 +48,10 @@ def list_layout(app: CeleryApp) -> Lists:
         steps=steps,
         suffixes=[f"{separator}{step}" if step else "" for step in steps],
         in_order=options.get("queue_order_strategy") in ("priority", "sorted"),
-        counts_steps=wire.tasks and not wire.canvases,
+        counts_steps=counts_steps,
         placeholder=PLACEHOLDER,
         placeholder_tag=f'"{PLACEHOLDER_TAG}"',
-        result_ttl=result_ttl(app.conf.result_expires),
+        result_ttl=result_ttl(conf.result_expires),
     )
 
 
@@ -76,6 +66,18 @@ def store_options(app: CeleryApp) -> Options:
         others = [_server(app.conf, app.connection_for_read(url)) for url in _others(connection)]
     except ValueError as error:
         raise ConfigError(f"broker_url is not a valid Redis URL: {error}") from None
+    return _with_others(connection, first, others)
+
+
+def options_of(conf: Any, connection: Any) -> Options:
+    """The server of a kombu connection that need not be the app's. Raises `ConfigError`."""
+    shared = {"transport_options": connection.transport_options, "ssl": connection.ssl}
+    others = [_server(conf, type(connection)(url, **shared)) for url in _others(connection)]
+    return _with_others(connection, _server(conf, connection), others)
+
+
+def _with_others(connection: Any, first: Options, others: list[Options]) -> Options:
+    """Add the failover servers, or the sentinels."""
     if connection.transport_cls != "sentinel":
         return replace(first, alternates=tuple(others))
     options = connection.transport_options

@@ -30,6 +30,7 @@ from taskmq_celery.wire.queue_names import QueueNames
 from . import revocations
 from .backlog import MIN_POSITION, Backlog
 from .connection_limit import ConnectionLimit
+from .delayed_tasks import return_at_shutdown
 from .intake import Intake
 from .pushes import identity_of, push_command
 from .result_writer import ResultWriter, recent_successes
@@ -119,6 +120,12 @@ class RedisWire(ForwardingTransport):
         self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
     ) -> Exchange:
         return self.result_writer.exchange(settlements, reservation)
+
+    def deregister(self, worker_id: str) -> None:
+        """Also return the worker's delayed tasks to their lists. That comes second, so that of
+        several workers that stop together, the last one sees that it is the last."""
+        self.inner.deregister(worker_id)
+        return_at_shutdown(self.store, self._conf, sorted(self.intake.consumed_queues))
 
     def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
         with self._limit:

@@ -27,7 +27,7 @@ MAX_ENDED = 10_000
 
 @dataclass(slots=True, eq=False)
 class Delivered:
-    """A job that the worker holds, or has requeued with a delay."""
+    """A job that the worker holds, or has given back to the store."""
 
     delivery: Delivery
     step: int
@@ -101,14 +101,21 @@ class Copies:
             self.ended.append((copy.delivery.job_id, copy.delivery.token, step))
             if copy.dependents and isinstance(settlement, Ack):
                 self._keep_result(copy, settlement.result)
-        elif isinstance(settlement, (RetryLater, Nack)) or (
-            isinstance(settlement, Defer) and (settlement.delay or settlement.behind)
-        ):
+        else:
+            delay = 0.0 if isinstance(settlement, Release) else settlement.delay
             copy.delivery = _after(copy.delivery, settlement)
-            copy.step, copy.due_at = step, now + settlement.delay
-            if self._reserve(_size(copy)):
-                self.delayed[copy.delivery.job_id] = copy
-                self.audit_at(copy, copy.due_at)
+            copy.step, copy.due_at = step, now + delay
+            self.add_delayed(copy, copy.due_at)
+
+    def add_delayed(self, copy: Delivered, audit_at: float) -> None:
+        """Add a copy if it fits."""
+        self.drop_delayed(copy.delivery.job_id)
+        if self._reserve(_size(copy)):
+            self.delayed[copy.delivery.job_id] = copy
+            self.audit_at(copy, audit_at)
+
+    def delivered(self, job_id: str) -> Delivered | None:
+        return self.leased.get(job_id) or self.delayed.get(job_id)
 
     def _keep_result(self, copy: Delivered, result: Payload | None) -> None:
         for job_id in copy.dependents:
@@ -201,11 +208,11 @@ def _result_size(result: Payload | None) -> int:
     return 200 + (0 if result is None else len(result.data))
 
 
-def _after(delivery: Delivery, settlement: RetryLater | Nack | Defer) -> Delivery:
+def _after(delivery: Delivery, settlement: RetryLater | Nack | Defer | Release) -> Delivery:
     """The job's counters and envelope as the settlement has left them."""
     if isinstance(settlement, Nack):
         return replace(delivery, reclaims=delivery.reclaims + 1)
-    if isinstance(settlement, Defer):
+    if isinstance(settlement, (Defer, Release)):
         return replace(delivery, deliveries=delivery.deliveries - 1)
     delivery = replace(delivery, attempt=delivery.attempt + 1)
     if (sealed := settlement.envelope) is None:

@@ -168,6 +168,10 @@ class Answer(msgspec.Struct, gc=False):
     """If set, a settled job's dependency keys were lost and nothing was changed."""
     feeding: list[tuple[str, str, bool]] = []
     """Deliveries that other jobs wait for: the id, the first dependent, whether there are more."""
+    has_uncopied: bool = False
+    """Whether a stopped worker has left jobs of which no worker has a copy; see recovery.py."""
+    returned: set[str] = set()
+    """The settled jobs that have gone back to their lists, as messages."""
 
 
 def deliveries_of(

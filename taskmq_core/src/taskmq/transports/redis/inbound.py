@@ -6,7 +6,7 @@ the id and task of the message's ``headers``, and an envelope that wraps the mes
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -16,13 +16,16 @@ from msgspec.structs import replace
 from taskmq.clock import Clock
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportUnavailable
+from taskmq.model.deliveries import INDEFINITELY
+from taskmq.support.deadlines import anew
 from taskmq.transport import Delivery, Enqueued, Exchange, LeaseStatus, Reservation, Settlement
 
 from .enqueue import enqueue
 from .exchange import Answer
 from .list_watcher import ListWatcher, Watch
 from .options import Options
-from .recovery import Recovery
+from .recovery import PAGE_TIMEOUT, Recovery
+from .requeue import Rewrite, Slice, ensure_placeholders, return_messages
 from .server import Server
 from .slices import apply_slices
 from .transport import RedisTransport
@@ -97,12 +100,13 @@ def taken_at(envelope: bytes) -> float | None:
 
 
 class InboundStore(RedisTransport):
-    """`RedisTransport` with inbound lists. A released job goes back to the head of its list."""
+    """`RedisTransport` with inbound lists. A message that is released on its first delivery goes
+    back to the head of its list."""
 
     def __init__(self, options: Options, clock: Clock, lists: Lists) -> None:
         super().__init__(options, clock)
         self.lists = lists
-        self._recovery = Recovery(self._run, clock)
+        self._recovery = Recovery(self.run, clock)
         self._unanswered: list[int] = []  # the next exchange releases what these have leased
         self._local_time, self._reply_timeout = clock.now, options.timeout
         self._clock_offset: float | None = None  # the server's clock minus ours
@@ -134,7 +138,8 @@ class InboundStore(RedisTransport):
         answer, parts = self._exchange_restoring(arguments)
         exchange = self._exchange_of(answer, parts)
         recovery.record(arguments["marker"]["next"], settlements, reservation, exchange, answer)
-        audit_at = 0.0 if recovery.audit() else recovery.next_audit_at()
+        has_adopted = answer.has_uncopied and reservation and recovery.adopt(reservation)
+        audit_at = 0.0 if recovery.audit() or has_adopted else recovery.next_audit_at()
         due_at = exchange.next_due_at
         if reservation is None or audit_at is None or (due_at is not None and due_at <= audit_at):
             return exchange
@@ -175,12 +180,33 @@ class InboundStore(RedisTransport):
 
     def deregister(self, worker_id: str) -> None:
         self._recovery.finish()
-        super().deregister(worker_id)
+        with anew(PAGE_TIMEOUT):
+            super().deregister(worker_id)
+
+    def return_messages(
+        self, queue: str, rewrite: Rewrite, live_workers: Collection[str] = ()
+    ) -> Iterator[Slice]:
+        """See `requeue.return_messages`."""
+        horizon = self._local_time() + INDEFINITELY / 2
+        return return_messages(self.run, queue, rewrite, live_workers, horizon)
+
+    def ensure_placeholders(self, queue: str, counts: Mapping[int, int]) -> None:
+        """See `requeue.ensure_placeholders`."""
+        ensure_placeholders(self.run, queue, counts)
+
+    def forget_placeholders(self, queue: str) -> None:
+        """Record that a queue's lists have no placeholders."""
+        self._server.ask("HDEL", "placeholders", *self.lists.of(queue).values())
+
+    def edges(self, job_id: str) -> list[tuple[bytes, bytes]]:
+        """A job's dependencies with their edge values; see lua/dependencies.lua."""
+        return self._server.ask_pairs(f"edges:{job_id}")
 
     def _finish_batch(self, name: str) -> None:
         apply_slices(self._server, name, self._now(), self.lists)
 
-    def _run(self, script: str, arguments: Arguments) -> Any:
+    def run(self, script: str, arguments: Arguments) -> Any:
+        """Run one of the store's scripts. Raises `TransportError`."""
         return self._server.run(script, {"now": self._now(), "lists": self.lists, **arguments})
 
     def watch(

@@ -1,11 +1,12 @@
 """Restore a worker's jobs after Redis has lost them to eviction, a flush or an older snapshot.
 
-The worker keeps copies of the jobs that it holds, of those that it gave back with a delay, and of
+The worker keeps copies of the jobs that it holds, of those that it gave back to the store, and of
 the jobs that wait for either. A missing job alone proves nothing: another worker may have finished
 it. So each exchange stores a rising step number in a marker beside the jobs, and checks the last
 one first. If the marker is gone or older, the jobs of later steps were lost, and the copies are
 stored again, except those that another worker says it has finished. Audits find keys that
-were evicted alone, and copies that are no longer needed.
+were evicted alone, and copies that are no longer needed. A worker that stops lists the jobs
+that it leaves in the store, and the next worker of their queue adopts them: it reads its copies.
 
 See docs/adr/0022.
 """
@@ -25,6 +26,7 @@ from taskmq.clock import Clock
 from taskmq.codec import Payload
 from taskmq.envelope import load
 from taskmq.errors import MessageError, TransportError
+from taskmq.support.deadlines import anew
 from taskmq.transport import (
     MAX_BATCH_BYTES,
     Delivery,
@@ -36,7 +38,7 @@ from taskmq.transport import (
 )
 
 from .copies import Copies, Delivered, Successor
-from .exchange import Answer
+from .exchange import Answer, deliveries_of
 from .wire import Arguments, decode_stored, fields_of, raw_bytes
 
 __all__ = ["Recovery"]
@@ -54,6 +56,8 @@ JOIN_AUDIT_INTERVAL = 5.0
 MAX_AUDIT_BACKOFF = 60.0
 PAGE = 500
 """Jobs in one script."""
+PAGE_TIMEOUT = 5.0
+"""Seconds for each call of a stopping worker, whose number of calls depends on its copies."""
 MAX_AUDITED = 10 * PAGE
 PAGES_AT_ONCE = 4
 """Pages of successors read in one call. Later audits copy the rest of a larger workflow."""
@@ -110,19 +114,44 @@ class Recovery:
             self._stored_step = max(self._stored_step, step)
             for settlement, status in zip(settlements, exchange.settled, strict=True):
                 copy = copies.take_leased(settlement.delivery)
-                if copy is not None and status is not Settled.LEASE_LOST:
+                is_a_job = settlement.delivery.job_id not in answer.returned
+                if copy is not None and status is not Settled.LEASE_LOST and is_a_job:
                     copies.settle(copy, settlement, step, now)
             for readied in exchange.readied:
                 copies.drop_results(readied.job_id)
             for delivery in exchange.deliveries:
                 if wanted is not None and delivery.envelope:
                     copies.add_leased(Delivered(delivery, step, wanted.worker, wanted.lease))
-            for job_id, first, has_more in answer.feeding:
-                if copy := copies.leased.get(job_id):
-                    self._link(copy, first, has_more=has_more)
-            if self._unread:
-                with suppress(TransportError):  # `audit` tries again
-                    self._read_successors()
+            self._copy_successors(answer)
+
+    def adopt(self, wanted: Reservation) -> bool:
+        """Copy some of the jobs that a stopped worker has left in these queues. Returns false
+        after an error, which it does not raise."""
+        with self._lock:
+            marker = self.marker()
+            arguments = {"queues": list(wanted.queues), "worker": wanted.worker, "marker": marker}
+            try:
+                reply = self._run("adopt", {**arguments, "max_bytes": MAX_BATCH_BYTES})
+            except TransportError as error:
+                logger.debug("cannot copy the jobs of a stopped worker: %s", error)
+                return False
+            data, envelopes, edges, due_times = reply
+            answer, step = msgspec.msgpack.decode(data, type=Answer), marker["next"]
+            deliveries = deliveries_of(answer, envelopes, edges)
+            for delivery, due_at in zip(deliveries, map(float, due_times), strict=True):
+                copy = Delivered(delivery, step, wanted.worker, wanted.lease, due_at=due_at)
+                self._copies.add_delayed(copy, due_at)
+                self._stored_step = max(self._stored_step, step)
+            self._copy_successors(answer)
+        return True
+
+    def _copy_successors(self, answer: Answer) -> None:
+        for job_id, first, has_more in answer.feeding:
+            if copy := self._copies.delivered(job_id):
+                self._link(copy, first, has_more=has_more)
+        if self._unread:
+            with suppress(TransportError):  # `audit` tries again
+                self._read_successors()
 
     def _link(self, copy: Delivered, first: str, *, has_more: bool) -> None:
         is_known = len(copy.dependents) > 1 or not has_more
@@ -132,7 +161,7 @@ class Recovery:
 
     def _read_successors(self) -> None:
         for _ in range(PAGES_AT_ONCE):
-            running = [each for each in self._unread if each in self._copies.leased]
+            running = [each for each in self._unread if self._copies.delivered(each)]
             if not running and not self._frontier:
                 break
             arguments = {"running": running, "waiting": self._frontier[:PAGE]}
@@ -148,7 +177,8 @@ class Recovery:
         for name, names, *stored in found:
             job_id, dependents = name.decode(), _texts(names)
             if not stored:
-                self._copies.leased[job_id].dependents = dependents
+                if delivered := self._copies.delivered(job_id):
+                    delivered.dependents = dependents
                 continue
             record, envelope, after = stored
             after = _texts(after) or _dependencies_of(record, envelope)
@@ -206,7 +236,8 @@ class Recovery:
             if due or joins or self._unread or self._frontier:
                 self._audited_at = now
                 self._read_successors()
-                self._audit_pages(due, joins)
+                for page in _audit_pages(due, joins):
+                    self._audit(*page)
         except TransportError as error:
             logger.debug("cannot audit this worker's jobs: %s", error)
         finally:
@@ -219,13 +250,12 @@ class Recovery:
             copies = self._copies
             if not self._stored_step or copies.leased:
                 return
-            self._audit_pages(list(copies.delayed.values()), list(copies.joins.values()))
-            self._run("restore", {"entries": [], "unmark": self._name})
+            for page in _audit_pages(list(copies.delayed.values()), list(copies.joins.values())):
+                with anew(PAGE_TIMEOUT):
+                    self._audit(*page)
+            with anew(PAGE_TIMEOUT):
+                self._run("restore", {"entries": [], "unmark": self._name})
             self._copies, self._stored_step = Copies(), 0
-
-    def _audit_pages(self, delayed: Sequence[Delivered], joins: Sequence[Successor]) -> None:
-        for start in range(0, max(len(delayed), len(joins)), PAGE):
-            self._audit(delayed[start : start + PAGE], joins[start : start + PAGE])
 
     def _audit(self, delayed: Sequence[Delivered], joins: Sequence[Successor]) -> None:
         arguments = {
@@ -291,6 +321,13 @@ class Recovery:
             return sum(self._run("restore", {"entries": entries}) for entries in pages)
         finally:  # counted last, so that `statuses` repeats a check that ran during the writes
             self._restorations += 1
+
+
+def _audit_pages(
+    delayed: Sequence[Delivered], joins: Sequence[Successor]
+) -> Iterator[tuple[Sequence[Delivered], Sequence[Successor]]]:
+    for start in range(0, max(len(delayed), len(joins)), PAGE):
+        yield delayed[start : start + PAGE], joins[start : start + PAGE]
 
 
 def _texts(values: Iterable[bytes]) -> list[str]:

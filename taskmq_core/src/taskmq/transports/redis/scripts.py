@@ -45,6 +45,9 @@ COMMANDS: dict[str, tuple[str, ...]] = {
     "successors": READING,
     "audit": (*ALL, "inbound", "marker"),
     "restore": (*ALL, "inbound", "marker"),
+    "adopt": (*ALL, "marker"),
+    "find_messages": (*INDEXING, "inbound"),
+    "return_messages": (*ALL, "inbound"),
     "extend": INDEXING,
     "get": (*READING, "records"),
     "find": (*READING, "records"),
@@ -75,10 +78,12 @@ COMMANDS: dict[str, tuple[str, ...]] = {
 WHEN_FULL = frozenset(
     {
         "acquire",
+        "adopt",
         "apply_slice",
         "checkpoint",
         "delete",
         "extend",
+        "find_messages",
         "maintain",
         "pause",
         "pause_workflow",
@@ -88,6 +93,7 @@ WHEN_FULL = frozenset(
         "restore",
         "resume",
         "resume_workflow",
+        "return_messages",
         "revoke",
         "unpark",
         "wake",
@@ -200,6 +206,6 @@ MODULES: dict[str, Callable[[], str] | None] = {
 """The lazy modules, each a Lua table named after its file, and their generated constants."""
 CONTINUED_IN = {
     "dependencies": ("dependencies_repair",),
-    "inbound": ("inbound_lease", "inbound_take"),
+    "inbound": ("inbound_lease", "inbound_return", "inbound_take"),
 }
 """Further files of a module, which see the locals of those before them."""

@@ -62,6 +62,7 @@ if ARGS.settlements then
     answer.readied, answer.staged = Dependencies.readied(), Dependencies.staged
   end
 end
+if is_loaded(Inbound) and Inbound.returned_ids[1] then answer.returned = Inbound.returned_ids end
 local marker, wanted = ARGS.marker, ARGS.reservation
 if marker and marker.unanswered then Settle.all(Marker.releases()) end
 if marker then answer.now = NOW end
@@ -89,6 +90,7 @@ else
   answer.due = earliest(names, Signals.watched_due)
 end
 if is_unfinished or sweep_is_unfinished or ARGS.lists and Inbound.is_unfinished(wanted) then answer.due = NOW end
+answer.has_uncopied = wanted.has_uncopied or nil
 answer.lease_until = NOW + wanted.lease
 answer.deliveries = {}
 local ids, inputs = {}, {}

@@ -3,7 +3,7 @@
 --
 -- Order between a list and the ready jobs of its queue and priority:
 -- * A workflow step that becomes ready pushes a placeholder, so that it counts in the list's length
---   and waits its turn.
+--   and waits its turn. A delayed step has one until a worker has seen it.
 -- * A retry is held until the messages that were in the list have been taken. "behind:LIST" has the
 --   value that the list's counter in "taken" must reach. The counter exists only meanwhile.
 -- * A job that has already waited its turn (due, reclaimed) runs before the list.
@@ -20,6 +20,7 @@ local message_is_next = Store.counters('alternation')  -- by list: 1 or 0
 local released, bytes = 0, 0
 local returned = {}
 local unlisted
+Inbound.returned_ids = {}  -- the jobs that this call has turned back into messages
 
 local function key_of(queue, level)
   return (lists.keys[queue] or lists.prefix .. queue) .. lists.suffixes[level]
@@ -41,6 +42,21 @@ end
 
 local function push_placeholder(key)
   if count('LPUSH', key, lists.placeholder) > 0 then placeholders.add(key, 1) end
+end
+
+-- An entry at the head is one more that the retries behind the list wait for.
+local function count_pushed_to_head(key)
+  if taken.get(key) > 0 then taken.add(key, -1) end
+end
+
+-- A placeholder for a job that is not ready. The next worker that has room removes it, and finds
+-- it at the head without scanning the list.
+local function push_placeholder_to_head(key)
+  if count('RPUSH', key, lists.placeholder) > 0 then placeholders.add(key, 1) end
+end
+
+function Inbound.add_delayed_placeholder(job)
+  if lists.counts_steps then push_placeholder_to_head(key_of_job(job)) end
 end
 
 -- If the list is empty, the same exchange usually reserves the first step that becomes ready. Its
@@ -102,17 +118,6 @@ local function release_retries(line)
   end
 end
 
--- Turn a job that has no history back into its message. False if it has to stay a job.
-function Inbound.return_to_list(job)
-  if not job.list or job.attempt > 1 or job.reclaims > 0 or job.cancel_requested then return false end
-  if job.documents then return false end
-  local envelope = Store.call('HGET', 'envelopes', job.id)
-  if string.sub(envelope, 1, #HEAD) ~= HEAD then return false end
-  returned[#returned + 1] = {job.list, string.sub(envelope, string.find(envelope, '\n') + 1, -3)}
-  Endings.remove(job)
-  return true
-end
-
 -- Give a restored job the fields that `lease` sets for a message.
 function Inbound.adopt(job, envelope)
   if string.sub(envelope, 1, #HEAD) == HEAD then
@@ -140,7 +145,7 @@ local function save_lists()
   for index = #returned, 1, -1 do
     local key = returned[index][1]
     call('RPUSH', key, returned[index][2])
-    if taken.get(key) > 0 then taken.add(key, -1) end
+    count_pushed_to_head(key)
   end
   returned = {}
   placeholders.save()

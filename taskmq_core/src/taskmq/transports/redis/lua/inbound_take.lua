@@ -80,7 +80,10 @@ function Inbound.take(wanted)
   for _, queue in ipairs(wanted.queues) do
     queue.room, queue.quota = queue.quota or left, 0
     queue.has_jobs = Signals.top(queue.name) ~= nil
-    queue.has_held = Store.call('EXISTS', 'held:' .. queue.name) == 1
+    -- One command finds that neither key exists, which is the usual case.
+    local keys = Store.call('EXISTS', 'held:' .. queue.name, PREFIX .. 'uncopied:' .. queue.name)
+    local uncopied = keys > 0 and Store.call('EXISTS', 'uncopied:' .. queue.name) or 0
+    queue.has_held, wanted.has_uncopied = keys > uncopied, wanted.has_uncopied or uncopied > 0
   end
   for level = 1, #lists.steps do
     local lines, turn = {}, 1

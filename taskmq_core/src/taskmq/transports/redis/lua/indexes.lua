@@ -91,6 +91,7 @@ function Indexes.add(job, is_quiet)
       if ARGS.lists and job.workflow and job.token == 0 then Inbound.add_placeholder(job) end
     else
       Store.write('ZADD', 'delayed:' .. queue, job.visible_at, id)
+      if ARGS.lists and job.workflow and job.token == 0 then Inbound.add_delayed_placeholder(job) end
     end
   elseif state == 'RUNNING' then
     Store.write('ZADD', 'leased:' .. queue, job.lease_until, Indexes.leased_member(id))

@@ -1,0 +1,50 @@
+-- Read one page of the queued jobs that can go back to their list as messages. See requeue.py.
+--
+-- Examines the index ARGS.index of ARGS.queue backwards, starting before the member ARGS.cursor.
+-- Jobs stay if one of ARGS.live_workers had them last. Returns the next cursor (a job that stays),
+-- whether the set has ended, the messages, and the priority of each job that stays and needs a
+-- worker by ARGS.horizon. A job that stays and has lost its copy is listed for adopt.lua.
+
+local PAGE, UNCOPIED_TTL = 500, 7 * 86400
+local key = ARGS.index .. ':' .. ARGS.queue
+local rank = ARGS.cursor and Store.call('ZREVRANK', key, ARGS.cursor)
+local start = rank and rank + 1 or 0
+local members = Store.call('ZREVRANGE', key, start, start + PAGE - 1)
+local ids = ARGS.index == 'ready' and Indexes.ids(members) or members
+local cursor, messages, priorities, uncopied, bytes = rank and ARGS.cursor or false, {}, {}, {}, 0
+local is_done = #members < PAGE
+
+local function examine(job, member)
+  local is_orphan = not ARGS.live_workers[job.worker or '']
+  local message = is_orphan and Inbound.message_of(job)
+  if message then
+    local visible_at = string.format('%.6f', job.visible_at)
+    messages[#messages + 1] = {member, job.id, job.token, job.priority, message, job.attempt, visible_at}
+    bytes = bytes + #message
+    return
+  end
+  cursor = member
+  if job.visible_at < ARGS.horizon then priorities[#priorities + 1] = job.priority end
+  -- A copy would lack the job's steps.
+  if is_orphan and job.token > 0 and not job.documents then uncopied[#uncopied + 1] = job.id end
+end
+
+Jobs.load(ids)
+for index, id in ipairs(ids) do
+  local job = Jobs.get(id)
+  if bytes >= ARGS.max_bytes then
+    is_done = false
+    break
+  elseif job and not job.parked_at and Indexes.is_unstarted(job) then
+    examine(job, members[index])
+  else
+    cursor = members[index]
+  end
+end
+if #uncopied > 0 then
+  Store.send('SADD', 'uncopied:' .. ARGS.queue, uncopied)
+  Store.call('EXPIRE', 'uncopied:' .. ARGS.queue, UNCOPIED_TTL)
+  Signals.changed(ARGS.queue)
+  commit()
+end
+return {cursor, is_done and 1 or 0, messages, priorities}

@@ -1,0 +1,49 @@
+-- Turn jobs back into the messages that they came from. Continues inbound.lua.
+
+-- Whether a message can hold the job's whole state. It cannot hold steps, signals, dependents or a
+-- count of lost deliveries.
+function Inbound.is_only_a_message(job)
+  return job.list and job.reclaims == 0 and not (job.cancel_requested or job.documents or job.feeds)
+end
+
+-- The message that a job wraps, or nil if it has to stay a job.
+function Inbound.message_of(job)
+  local envelope = Inbound.is_only_a_message(job) and Store.call('HGET', 'envelopes', job.id)
+  if envelope and string.sub(envelope, 1, #HEAD) == HEAD then
+    return string.sub(envelope, string.find(envelope, '\n') + 1, -3)
+  end
+end
+
+-- Undo the first delivery of a message. False if the job stays: one that has waited in the store
+-- (an ETA task, a retry) keeps its place there, and its worker keeps a copy.
+function Inbound.return_to_list(job)
+  local message = job.token % TOKENS == 0 and Inbound.message_of(job)
+  if not message then return false end
+  returned[#returned + 1] = {job.list, message}
+  Inbound.returned_ids[#Inbound.returned_ids + 1] = job.id
+  Endings.remove(job)
+  return true
+end
+
+-- Replace a queued job by a message at the head of its list, or at the end if it is held behind
+-- the list. False if the server refuses the push.
+function Inbound.replace_by_message(job, message)
+  local key = key_of_job(job)
+  if count(job.behind and 'LPUSH' or 'RPUSH', key, message) == 0 then return false end
+  if job.behind then
+    Store.write('ZREM', 'behind:' .. key, job.id)
+    if Store.call('EXISTS', 'behind:' .. key) == 0 then taken.add(key, 0 - taken.get(key)) end
+  else
+    count_pushed_to_head(key)
+  end
+  Endings.remove(job)
+  return true
+end
+
+-- Push placeholders until the list of a queue and priority has this many.
+function Inbound.ensure_placeholders(job, wanted)
+  local key = key_of_job(job)
+  local present = math.min(placeholders.get(key), count('LLEN', key))
+  placeholders.add(key, present - placeholders.get(key))
+  for _ = present + 1, wanted do push_placeholder_to_head(key) end
+end
