@@ -3,7 +3,8 @@
 >>> migrate_tasks(Connection("amqp://old"), Connection("redis://new"))
 >>> move_by_taskmap({"proj.tasks.import": Queue("imports")})
 
-This module handles only messages in kombu's queues, not the jobs in an engine store.
+`migrate_tasks` also carries the jobs of a Redis broker's store. The functions that move tasks
+between queues see only messages.
 """
 
 from __future__ import annotations
@@ -17,9 +18,17 @@ from kombu.common import eventloop, maybe_declare
 from kombu.entity import Queue
 from kombu.utils.encoding import ensure_bytes
 
+from celery._bridge.app.connections import REDIS_TRANSPORTS
+from celery._bridge.control.migration import (
+    JobMigration,
+    Selection,
+    job_migration,
+    restore_placeholders,
+)
 from celery.app import app_or_default
 from celery.utils.nodenames import worker_direct
 from celery.utils.text import str_to_list
+from taskmq_celery.wire.placeholder import PLACEHOLDER_TAG
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -65,6 +74,10 @@ class State:
     count = 0
     filtered = 0
     total_apx = 0
+    jobs = 0
+    """How many of ``count`` were tasks and canvases in a Redis broker's job store."""
+    left: Mapping[str, str] = {}
+    """Why such tasks and canvases have stayed in the source, by id."""
 
     @property
     def strtotal(self) -> str:
@@ -72,6 +85,15 @@ class State:
 
     def __repr__(self) -> str:
         return f"^{self.filtered}" if self.filtered else f"{self.count}/{self.strtotal}"
+
+
+def task_fields(body: Any, message: Any) -> Mapping[str, Any]:
+    """The part of a message that has ``task`` and ``id``: the headers in protocol 2, and the body
+    in protocol 1."""
+    headers = None if message is None else message.headers
+    if isinstance(headers, Mapping) and "task" in headers:
+        return headers
+    return body if isinstance(body, Mapping) else {}
 
 
 def republish(
@@ -85,6 +107,8 @@ def republish(
     headers, properties = dict(message.headers or {}), dict(message.properties or {})
     for name in remove_props or DROPPED_PROPERTIES:
         properties.pop(name, None)
+    if properties.get("expiration") is not None:  # received in milliseconds, given in seconds
+        properties["expiration"] = float(properties["expiration"]) / 1000
     info = message.delivery_info
     producer.publish(
         ensure_bytes(message.body),
@@ -117,7 +141,7 @@ def filter_callback(
     wanted = frozenset(tasks)
 
     def filtered(body: Any, message: Any) -> Any:
-        if not wanted or body["task"] in wanted:
+        if not wanted or task_fields(body, message).get("task") in wanted:
             return callback(body, message)
         return None
 
@@ -135,6 +159,7 @@ def migrate_tasks(
     """Copy the messages from the kombu connection ``source`` to ``dest``.
 
     ``queues`` is a list or comma-separated string of queue names; ``old:new`` renames a queue.
+    From Redis, the jobs of the engine's store are copied too. `State.left` has those that are not.
     """
     app = app_or_default(app)
     names = prepare_queues(queues)
@@ -149,14 +174,23 @@ def migrate_tasks(
             new.exchange.name = names.get(queue.name, queue.name)
         new.declare()
 
-    return start_filter(
-        app,
-        source,
-        partial(migrate, producer, queues=names),
-        queues=names,
-        on_declare_queue=declare,
-        **kwargs,
+    selection = Selection(
+        names or {name: name for name in app.amqp.queues.consume_from},
+        str_to_list(kwargs.get("tasks")) or (),
+        remove=bool(kwargs.get("ack_messages")),
     )
+    # A job is no message, so a caller's own function cannot decide about it.
+    job_producer = producer if migrate is migrate_task else None
+    with job_migration(app, source, job_producer, selection) as jobs:
+        return start_filter(
+            app,
+            source,
+            partial(migrate, producer, queues=names),
+            queues=names,
+            on_declare_queue=declare,
+            jobs=jobs,
+            **kwargs,
+        )
 
 
 def prepare_queues(queues: Any) -> dict[str, str]:
@@ -225,16 +259,25 @@ def expand_dest(ret: Any, exchange: Any, routing_key: Any) -> tuple[Any, Any]:
 
 def task_id_eq(task_id: str, body: Any, message: Any) -> bool:
     """Whether the message has this task id."""
-    return bool(body["id"] == task_id)
+    return bool(task_fields(body, message).get("id") == task_id)
 
 
 def task_id_in(ids: Iterable[str], body: Any, message: Any) -> bool:
     """Whether the message has one of these task ids."""
-    return body["id"] in ids
+    return task_fields(body, message).get("id", "") in ids
 
 
 def _maybe_queue(app: Celery, q: Any) -> Any:
     return app.amqp.queues[q] if isinstance(q, str) else q
+
+
+def _is_placeholder(message: Any) -> bool:
+    return getattr(message, "delivery_tag", None) == PLACEHOLDER_TAG
+
+
+def _unless_placeholder(callback: Callable[[Any, Any], Any]) -> Callable[[Any, Any], Any]:
+    """``callback`` for all but the entries that stand in a Redis list for stored jobs."""
+    return lambda body, message: None if _is_placeholder(message) else callback(body, message)
 
 
 class Filterer:
@@ -256,6 +299,7 @@ class Filterer:
         consume_from: Any = None,
         state: State | None = None,
         accept: Any = None,
+        jobs: JobMigration | None = None,
         **kwargs: Any,
     ) -> None:
         self.app, self.conn, self.accept = app, conn, accept
@@ -266,18 +310,46 @@ class Filterer:
         self.tasks = set(str_to_list(tasks) or [])
         self.filter, self.ack_messages, self.callback = filter, ack_messages, callback
         self.timeout, self.forever, self.limit = timeout, forever, limit
-        self.state = state or State()
+        self.state, self._jobs = state or State(), jobs
+        self._has_dropped_placeholders = False
 
     def start(self) -> State:
         """Consume until no message arrives for ``timeout`` seconds, or indefinitely with
         ``forever``."""
-        with self.prepare_consumer(self.create_consumer()):
-            try:
-                for _ in eventloop(self.conn, timeout=self.timeout, ignore_timeouts=self.forever):
-                    pass
-            except (TimeoutError, StopFiltering):
-                pass
+        consumer = self.create_consumer()
+        try:
+            self._migrate_jobs()
+            with self.prepare_consumer(consumer):
+                while self._consume_until_idle() and self.forever:
+                    self._migrate_jobs()
+        except StopFiltering:
+            pass
+        finally:
+            if self._has_dropped_placeholders:
+                consumer.channel.close()  # or its last read would take one of the new ones
+                restore_placeholders(self.app, self.conn, [each.name for each in consumer.queues])
         return self.state
+
+    def _consume_until_idle(self) -> bool:
+        """Return whether it has ended because no message came."""
+        try:
+            for _ in eventloop(self.conn, timeout=self.timeout):
+                if self.forever:
+                    self._migrate_jobs()
+        except TimeoutError:
+            return True
+        return False
+
+    def _migrate_jobs(self) -> None:
+        if self._jobs is None:
+            return
+        state = self.state
+        count = self._jobs.run_if_due(self.limit - state.count if self.limit else None)
+        state.count += count
+        state.jobs += count
+        state.left = self._jobs.left
+        if self.limit and state.count >= self.limit:
+            raise StopFiltering
 
     def update_state(self, body: Any, message: Any) -> None:
         self.state.count += 1
@@ -287,9 +359,23 @@ class Filterer:
     def ack_message(self, body: Any, message: Any) -> None:
         message.ack()
 
+    def _drop_placeholder(self, message: Any) -> None:
+        """kombu would restore a placeholder to the wrong list, so `start` pushes new ones."""
+        if _is_placeholder(message):
+            self._has_dropped_placeholders = True
+            message.ack()
+
+    def _on_decode_error(self, message: Any, error: Exception) -> None:
+        if not _is_placeholder(message):  # which is JSON, whatever ``accept`` says
+            raise error
+        self._drop_placeholder(message)
+
     def create_consumer(self) -> Any:
+        is_redis = self.conn.transport_cls in REDIS_TRANSPORTS  # `start` may close its channel
         return self.app.amqp.TaskConsumer(
-            self.conn, queues=self.consume_from or None, accept=self.accept
+            self.conn.channel() if is_redis else self.conn,
+            queues=self.consume_from or None,
+            accept=self.accept,
         )
 
     def prepare_consumer(self, consumer: Any) -> Any:
@@ -299,7 +385,9 @@ class Filterer:
             calls.append(partial(self.callback, self.state))
         calls.append(self.update_state)
         for call in calls:
-            consumer.register_callback(filter_callback(call, self.tasks))
+            consumer.register_callback(_unless_placeholder(filter_callback(call, self.tasks)))
+        consumer.register_callback(lambda _, message: self._drop_placeholder(message))
+        consumer.on_decode_error = self._on_decode_error
         self.declare_queues(consumer)
         return consumer
 
@@ -377,14 +465,14 @@ def move_by_taskmap(map: Mapping[str, Any], **kwargs: Any) -> State:
     """Move messages to queues by the names of their tasks."""
 
     def destination_of(body: Any, message: Any) -> Any:
-        return map.get(body["task"])
+        return map.get(task_fields(body, message).get("task", ""))
 
     return move(destination_of, **kwargs)
 
 
 def filter_status(state: State, body: Any, message: Any, **kwargs: Any) -> None:
     """A callback that prints the progress."""
-    sys.stdout.write(PROGRESS.format(state=state, body=body))
+    sys.stdout.write(PROGRESS.format(state=state, body=task_fields(body, message)))
 
 
 move_direct = partial(move, transform=worker_direct)

@@ -6,6 +6,7 @@ import base64
 from typing import Any, NamedTuple
 
 from taskmq import App
+from taskmq.codec import Payload
 
 __all__ = ["Segment"]
 
@@ -25,3 +26,8 @@ class Segment(NamedTuple):
         """Raises `taskmq.errors.EncodeError`."""
         payload = engine.codecs.encode(self.signatures, codec)
         return [[payload.codec, base64.b64encode(payload.data).decode()], *self[1:]]
+
+    def decoded(self, engine: App) -> list[Any]:
+        """The signatures of a segment from a header. Raises `taskmq.errors.DecodeError`."""
+        codec, text = self.signatures
+        return list(engine.codecs.decode(Payload(codec, base64.b64decode(text))))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import time
+from collections.abc import Mapping
 from typing import Any
 
 from kombu.serialization import registry
@@ -39,12 +40,19 @@ NOT_PROPERTIES = frozenset(
 )
 
 
-def publish_job(app: CeleryApp, producer: Any, record: JobRecord, job: ReceivedJob) -> None:
+def publish_job(
+    app: CeleryApp,
+    producer: Any,
+    record: JobRecord,
+    job: ReceivedJob,
+    successors: Mapping[str, Any] | None = None,
+) -> None:
     """Send a job straight to its queue. Routers and publish signals have seen it already.
+    ``successors`` has the ``chain`` and ``callbacks`` of a job in a native workflow.
 
     Raises `taskmq.errors.DecodeError`; kombu's errors propagate.
     """
-    request = job.full_request
+    request = {**job.full_request, **(successors or {})}
     headers = {name: value for name, value in request.items() if name not in NOT_HEADERS}
     if record.visible_at > time.time():
         due = datetime.datetime.fromtimestamp(record.visible_at, datetime.timezone.utc)

@@ -8,7 +8,6 @@ ones.
 
 from __future__ import annotations
 
-import base64
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cached_property
@@ -91,8 +90,7 @@ class Successors:
                 custom_states.delete(self._app, custom_states.CANVAS, self._ctx.id)
 
     def _decoded(self, segment: Segment) -> list[Any]:
-        codec, text = segment.signatures
-        return list(self._ctx.app.codecs.decode(Payload(codec, base64.b64decode(text))))
+        return segment.decoded(self._ctx.app)
 
     def _encoded(self, signatures: Any) -> Payload:
         return self._ctx.app.codecs.encode(signatures, self._ctx.envelope.codec)
