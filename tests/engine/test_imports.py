@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 200, "redis": 185, "postgres": 180}
+MODULES = {"sqlite": 204, "redis": 188, "postgres": 183}
 """The most taskmq modules that a worker may import."""
 
 

@@ -75,6 +75,21 @@ def test_a_worker_runs_an_embedded_beat(ticking: Any) -> None:
     assert list(ticking.folder.glob("kept*"))
 
 
+def test_a_worker_stops_while_its_beat_waits_for_a_lock(program: Any) -> None:
+    program.add_to_tasks("""
+        import threading
+        from celery import signals
+
+        @signals.beat_init.connect
+        def stand_by(**_):
+            logger.warning("standing by")
+            threading.Event().wait()
+    """)
+    worker = program.worker("-P", "threads", "-B", "-l", "INFO")
+    worker.wait_for("standing by")
+    assert worker.stop() == os.EX_OK
+
+
 def test_beat_answers_ping(ticking: Any, redis_url: str) -> None:
     ticking.environment["CELERY_BROKER_URL"] = redis_url
     beat = ticking.beat("--enable-remote-control", "-n", "b@box")

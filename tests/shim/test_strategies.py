@@ -142,8 +142,10 @@ def test_a_batch_whose_worker_dies_runs_again(program: Any, pool: str, late: Any
     assert program.ask(ask % get) == [0, 10, 20]
 
 
-@pytest.mark.parametrize("how", ["stop", "kill"])
-def test_an_unfinished_batch_is_left_for_the_next_worker(program: Any, how: str) -> None:
+@pytest.mark.parametrize(
+    ("how", "pool"), [("stop", "threads"), ("stop", "prefork"), ("kill", "threads")]
+)
+def test_an_unfinished_batch_is_left_for_the_next_worker(program: Any, how: str, pool: str) -> None:
     program.add_to_tasks(
         BATCHED
         + """
@@ -153,7 +155,7 @@ def collect(requests):
 """
     )
     short = {"TASKMQ_LEASE": "1"}
-    first = program.ready_worker("-P", "threads", "-c", "1", **short)
+    first = program.ready_worker("-P", pool, "-c", "1", **short)
     ask = "import json; from proj import add, collect; print(json.dumps(%s))"
     ids = program.ask(ask % "[collect.delay(number).id for number in range(4)]")
     assert program.ask(ask % "add.delay(1, 2).get(timeout=50)") == 3  # it has those before it, too

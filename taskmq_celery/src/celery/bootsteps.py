@@ -30,6 +30,8 @@ logger = get_logger(__name__)
 debug = logger.debug
 
 RUN, CLOSE, TERMINATE = 1, 2, 3
+CLOSE_TIMEOUT = 10.0
+"""Seconds to wait for a broker to confirm that a channel or connection is closed."""
 
 IGNORE_ERRORS: tuple[type[BaseException], ...] = ()
 """Exceptions that `Blueprint.join` ignores. Applications with green threads add the exception that
@@ -163,15 +165,22 @@ class ConsumerStep(StartStopStep):
         self._close(c, cancel=False)
 
     def _close(self, c: Any, cancel: bool = True) -> None:
-        channels = {}
-        for consumer in self.consumers or ():
-            if cancel:
-                ignore_errors(c.connection, consumer.cancel)
-            if consumer.channel:
-                channels[id(consumer.channel)] = consumer.channel
-        for channel in channels.values():
-            ignore_errors(c.connection, channel.close)
-        self.consumers = None
+        from celery._bridge.bounded_waits import call_or_abandon  # loads the engine
+
+        consumers, self.consumers = self.consumers, None
+
+        def close() -> None:
+            channels = {}
+            for consumer in consumers:
+                if cancel:
+                    ignore_errors(c.connection, consumer.cancel)
+                if consumer.channel:
+                    channels[id(consumer.channel)] = consumer.channel
+            for channel in channels.values():
+                ignore_errors(c.connection, channel.close)
+
+        if consumers:
+            call_or_abandon(close, CLOSE_TIMEOUT, f"closing the consumers of {self.alias}")
 
 
 class StepFormatter(GraphFormatter):

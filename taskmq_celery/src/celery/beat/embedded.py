@@ -13,6 +13,12 @@ if TYPE_CHECKING:
 
 __all__ = ("EmbeddedService", "WorkerBeat")
 
+START_TIMEOUT = 2.0
+"""Seconds to wait for a beat that has not begun to tick. It has nothing to save, and may be a
+standby that waits for a lock, as RedBeat's does in ``beat_init``."""
+STOP_TIMEOUT = 10.0
+"""Seconds to wait for the current tick to end and the schedule to be saved."""
+
 
 class _Threaded(Thread):
     """Runs beat in a thread."""
@@ -28,8 +34,15 @@ class _Threaded(Thread):
         self.service.start()
 
     def stop(self) -> None:
-        """Stop the service and wait for it."""
-        self.service.stop(wait=True)
+        """Stop the service, and wait a limited time for it to save its schedule."""
+        self.service.stop()
+        if self.ident is None:
+            return
+        self.join(START_TIMEOUT)
+        if self.service._last_tick is not None:
+            self.join(STOP_TIMEOUT)
+            if self.is_alive():
+                beat.warning("beat: the scheduler did not stop in %g s", STOP_TIMEOUT)
 
 
 class WorkerBeat(_Threaded):
@@ -59,7 +72,10 @@ class _Process(multiprocessing.get_context("fork").Process):  # type: ignore[mis
         """Stop the service and its process."""
         self.service.stop()
         self.terminate()
-        self.join()
+        self.join(STOP_TIMEOUT)
+        if self.is_alive():
+            self.kill()
+            self.join(START_TIMEOUT)
 
 
 def EmbeddedService(  # noqa: N802  # Celery's name

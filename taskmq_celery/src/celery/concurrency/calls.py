@@ -24,6 +24,7 @@ from typing import Any
 from billiard.einfo import ExceptionInfo
 from billiard.exceptions import WorkerLostError
 
+from celery._bridge.bounded_waits import reap
 from celery.utils.log import get_logger
 
 from .base import accepting
@@ -34,6 +35,7 @@ logger = get_logger("celery.pool")
 
 EXIT_TIMEOUT = 5
 """Seconds that running calls get to finish after the worker exits."""
+KILL_TIMEOUT = 1.0
 
 ACCEPTED, RETURNED, RAISED = range(3)
 
@@ -129,15 +131,20 @@ class CallProcesses:
         for pid in list(self._busy):
             with contextlib.suppress(ProcessLookupError):
                 os.kill(pid, signal.SIGKILL)
-        self._threads.shutdown(wait=True, cancel_futures=True)
+        self._threads.shutdown(wait=False, cancel_futures=True)
         self._close()
 
     def _close(self) -> None:
         while not self._idle.empty():
             self._idle.get().connection.close()
+        # Processes that were forked later have a copy of the socket, so closing it is not enough.
+        with contextlib.suppress(OSError):
+            self._fork_server.shutdown(socket.SHUT_RDWR)
         self._fork_server.close()
-        with contextlib.suppress(ChildProcessError):
-            os.waitpid(self._pid, 0)
+        with contextlib.suppress(ChildProcessError, ProcessLookupError):
+            if reap(self._pid, EXIT_TIMEOUT + KILL_TIMEOUT) is None:
+                os.killpg(self._pid, signal.SIGKILL)
+                reap(self._pid, KILL_TIMEOUT)
 
 
 class Child:

@@ -14,10 +14,12 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable
+from functools import partial
 from time import monotonic, sleep
 from typing import Any
 
 from celery import bootsteps
+from celery._bridge.bounded_waits import call_or_abandon
 from celery.utils.log import get_logger
 from celery.utils.threads import bgThread
 
@@ -29,6 +31,7 @@ __all__ = ("Autoscaler", "WorkerComponent")
 logger = get_logger(__name__)
 debug, info, error = logger.debug, logger.info, logger.error
 
+STOP_TIMEOUT = 5.0
 AUTOSCALE_KEEPALIVE = float(os.environ.get("AUTOSCALE_KEEPALIVE", 30))
 """Seconds to wait after the last peak in demand before shrinking the pool."""
 
@@ -68,7 +71,8 @@ class WorkerComponent(bootsteps.StartStopStep):
         self.obj.start()
 
     def stop(self, parent: Any) -> Any:
-        return super().stop(parent) if self.is_started else None
+        if self.is_started:
+            call_or_abandon(partial(super().stop, parent), STOP_TIMEOUT, "stopping the autoscaler")
 
     def terminate(self, parent: Any) -> Any:
         return super().terminate(parent) if self.is_started else None

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from celery import bootsteps, signals
 from celery._bridge.app.cluster_discovery import discover_clusters
+from celery._bridge.bounded_waits import call_or_abandon
 from celery._bridge.control.inspection import Inspection
 from celery._bridge.worker import EngineWorker, WorkerReport
 from celery.concurrency.custom import pool_caller
@@ -44,6 +45,7 @@ __all__ = ("WorkController",)
 
 logger = get_logger("celery.worker")
 
+TIMER_TIMEOUT = 10.0
 POLL_INTERVAL = 0.5
 """Seconds to cache the count of waiting jobs, and between checks during a soft shutdown."""
 
@@ -302,7 +304,7 @@ class WorkController(StartupOptions):
                 self.on_engine_stopped(self._engine.run())
         finally:
             self.blueprint.stop(self, terminate=self._terminated)
-            self.timer.stop()
+            self._stop_timer()
             if self.persistence is not None:
                 self.persistence.save()
             if self.consumer is not None:
@@ -349,10 +351,16 @@ class WorkController(StartupOptions):
         except Exception:
             logger.exception("Cannot shut down pool %s", type(self.pool).__name__)
 
+    def _stop_timer(self) -> None:
+        if self.pool_cls.engine_pool == "solo" and self.strategies.wanted:
+            self.timer.stop()  # its thread may be running a strategy's task
+        else:
+            call_or_abandon(self.timer.stop, TIMER_TIMEOUT, "stopping the worker's timer")
+
     def end_strategies(self) -> None:
         """Shut down custom strategies: finish their running pool calls, and release their remaining
         messages."""
-        self.timer.stop()  # strategies use it to start calls
+        self._stop_timer()  # strategies use it to start calls
         self.stop_pool()
         if self._engine is not None:
             self._engine.give_back()

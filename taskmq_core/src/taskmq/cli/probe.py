@@ -107,7 +107,7 @@ class HealthServer:
             return
         if self._thread.ident is not None:
             self._server.shutdown()
-            self._thread.join()
+            self._thread.join(REQUEST_TIMEOUT)
         self._server.server_close()
         if isinstance(self._address, Path):
             self._address.unlink(missing_ok=True)

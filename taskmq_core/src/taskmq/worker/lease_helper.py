@@ -17,6 +17,7 @@ from pathlib import Path
 
 import msgspec
 
+from taskmq.support.bounded_waits import reap
 from taskmq.transport import Delivery, reopen_specs
 
 from .lease_helper_main import BEAT, HEADER, SIZE
@@ -26,6 +27,7 @@ __all__ = ["LeaseHelper"]
 logger = logging.getLogger("taskmq.worker")
 
 PROGRAM = Path(__file__).with_name("lease_helper_main.py")
+KILL_TIMEOUT = 1.0
 
 _encode = msgspec.json.Encoder().encode
 
@@ -94,7 +96,7 @@ class LeaseHelper:
         with contextlib.suppress(ChildProcessError):  # a task has already reaped it
             if pid is not None and not os.waitpid(pid, os.WNOHANG)[0]:
                 os.kill(pid, signal.SIGKILL)
-                os.waitpid(pid, 0)
+                reap(pid, KILL_TIMEOUT)
 
 
 def _anonymous_file() -> int:

@@ -50,11 +50,12 @@ class Watchdog:
     def start(self) -> None:
         self._thread.start()
 
-    def stop(self) -> None:
+    def stop(self, timeout: float = 5.0) -> None:
+        """Stop the thread, waiting up to ``timeout`` seconds for its call to the store."""
         self._stop.set()
         self._requests.put(None)
         if self._thread.ident is not None:
-            self._thread.join()
+            self._thread.join(timeout)
 
     def turn(self) -> None:
         """Run one turn of the pool, monitored if a delivery waits behind the first job."""

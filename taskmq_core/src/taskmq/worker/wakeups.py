@@ -79,15 +79,15 @@ class WakeupWatcher:
         if not calls_back:
             self._requests.put(None)
 
-    def stop(self) -> None:
-        """Stop the thread and close the listener."""
+    def stop(self, timeout: float = 5.0) -> None:
+        """Stop the thread, waiting up to ``timeout`` seconds for it, and close the listener."""
         with self._listener_lock:
             if self._listener is None:
                 return
             self._stop.set()
             self._listener.wake()
         self._requests.put(None)
-        self._thread.join()
+        self._thread.join(timeout)
         self._listener.close()
         self._listener = None
 

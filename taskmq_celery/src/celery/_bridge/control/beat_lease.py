@@ -26,6 +26,7 @@ logger = logging.getLogger("celery.beat")
 
 MAX_TICK_DURATION = 120.0
 """Seconds after which a beat that hangs in a tick stops renewing the lease."""
+STOP_TIMEOUT = 5.0
 NO_STORE = (
     "taskmq_beat_leader needs a store for its lease, and this broker has none: add "
     "broker_transport_options={'state': 'postgresql://…'} (or a redis:// URL)"
@@ -99,7 +100,7 @@ class BeatLease:
         """Release the lease, so that another beat need not wait for it to expire."""
         self._stopping.set()
         if self._thread.is_alive():
-            self._thread.join()
+            self._thread.join(STOP_TIMEOUT)
         self._leadership.release()
 
     def confirm(self, term: int) -> bool:

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 
 from kombu.common import ignore_errors
 from kombu.utils.url import maybe_sanitize_url
 
 from celery import bootsteps
+from celery._bridge.bounded_waits import call_or_abandon
 from celery.utils.functional import maybe_list
 from taskmq_celery.configuration.broker_urls import carries_control
 
@@ -26,7 +28,8 @@ class Connection(bootsteps.StartStopStep):
         """Close the connection, if it was opened."""
         opened, c.connection = c.opened, None
         if opened is not None:
-            ignore_errors(opened, opened.close)
+            close = partial(ignore_errors, opened, opened.close)
+            call_or_abandon(close, bootsteps.CLOSE_TIMEOUT, "closing the broker connection")
 
     def info(self, c: Any) -> dict[str, Any]:
         """Kombu's connection details without passwords; empty if the broker is not a kombu one."""

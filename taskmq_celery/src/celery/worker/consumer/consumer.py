@@ -40,6 +40,8 @@ __all__ = ("Consumer", "dump_body")
 
 logger = get_logger(__name__)
 
+DRAIN_STOP_TIMEOUT = 30.0
+"""Seconds that a step's message handler gets to finish, after the worker's last task."""
 DRAIN_TIMEOUT = 0.2
 """Seconds to wait for a message before checking whether the worker is stopping."""
 
@@ -313,7 +315,10 @@ class Consumer(MessageHandling):
         thread-safe."""
         self.closing = True
         if self._drainer is not None and self._drainer is not current_thread():
-            self._drainer.join()
+            drainer, self._drainer = self._drainer, None
+            drainer.join(DRAIN_STOP_TIMEOUT)
+            if drainer.is_alive():
+                logger.warning("The consumer steps did not stop in %g s", DRAIN_STOP_TIMEOUT)
 
     def _drain(self) -> None:
         lost = False

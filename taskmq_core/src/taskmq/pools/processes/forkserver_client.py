@@ -10,7 +10,6 @@ import socket
 import subprocess
 import sys
 import threading
-import time
 from dataclasses import dataclass
 from typing import Literal
 
@@ -18,6 +17,7 @@ from msgspec.structs import replace
 
 from taskmq.errors import ConfigError
 from taskmq.pools.forking import HEALTH_THREAD, flush_standard_streams
+from taskmq.support.bounded_waits import reap
 
 from .child_settings import ChildSettings, hello_for
 from .forks import forking
@@ -32,7 +32,6 @@ logger = logging.getLogger("taskmq.pools")
 Method = Literal["fork", "forkserver", "spawn"]
 EXIT_TIMEOUT = 5.0
 READ_SIZE = 65536
-REAP_INTERVAL = 0.001
 
 
 class ForkServerLost(Exception):
@@ -196,7 +195,8 @@ class ForkServerClient:
                 self.was_killed = self._process.wait(EXIT_TIMEOUT) == -signal.SIGKILL
             except subprocess.TimeoutExpired:
                 self._process.kill()
-                self._process.wait()
+                with contextlib.suppress(subprocess.TimeoutExpired):
+                    self._process.wait(EXIT_TIMEOUT)
         elif self.pid:
             self.was_killed = _wait_for(self.pid) == -signal.SIGKILL
         self.pid = 0
@@ -204,15 +204,11 @@ class ForkServerClient:
 
 def _wait_for(pid: int) -> int | None:
     """Reap the fork server and return its exit code, or kill it if it does not exit in time."""
-    until = time.monotonic() + EXIT_TIMEOUT
     with contextlib.suppress(ChildProcessError):  # other code in this process has reaped it
-        while time.monotonic() < until:
-            reaped, status = os.waitpid(pid, os.WNOHANG)
-            if reaped:
-                return os.waitstatus_to_exitcode(status)
-            time.sleep(REAP_INTERVAL)
+        if (code := reap(pid, EXIT_TIMEOUT)) is not None:
+            return code
         os.kill(pid, signal.SIGKILL)
-        os.waitpid(pid, 0)
+        reap(pid, EXIT_TIMEOUT)
     return None
 
 

@@ -1,0 +1,58 @@
+"""Time limits for waits that have none of their own. A shutdown uses them."""
+
+from __future__ import annotations
+
+import logging
+import os
+import threading
+import time
+from collections.abc import Callable
+
+__all__ = ["call_or_abandon", "reap"]
+
+logger = logging.getLogger("taskmq.worker")
+
+FIRST_POLL, MAX_POLL = 0.001, 0.02
+
+
+def call_or_abandon(call: Callable[[], object], timeout: float, what: str) -> bool:
+    """Run ``call`` in a daemon thread, and raise its error. After ``timeout`` seconds, leave it
+    running, log that ``what`` did not finish, and return false."""
+    errors: list[BaseException] = []
+
+    def run() -> None:
+        try:
+            call()
+        except BaseException as error:
+            errors.append(error)
+
+    thread = threading.Thread(target=run, name="taskmq-closing", daemon=True)
+    try:
+        thread.start()
+    except RuntimeError:  # the process is out of threads, or is exiting
+        call()
+        return True
+    thread.join(timeout)
+    if errors:
+        raise errors[0]
+    if thread.is_alive():
+        logger.warning("%s did not finish in %g s; continuing without it", what, timeout)
+        return False
+    return True
+
+
+def reap(pid: int, timeout: float) -> int | None:
+    """The exit code of a child process; ``None`` if it still runs after ``timeout`` seconds.
+
+    Even a killed process can hang in the kernel. Raises ``ChildProcessError`` if other code has
+    reaped it.
+    """
+    until, pause = time.monotonic() + timeout, FIRST_POLL
+    while True:
+        reaped, status = os.waitpid(pid, os.WNOHANG)
+        if reaped:
+            return os.waitstatus_to_exitcode(status)
+        if time.monotonic() >= until:
+            return None
+        time.sleep(pause)
+        pause = min(2 * pause, MAX_POLL)
