@@ -21,6 +21,7 @@ from taskmq.errors import TransportUnavailable
 from taskmq.events import Event, TransportFailed
 from taskmq.plugins import open_transport
 from taskmq.testing import TransportWrapper
+from taskmq.transport import LeaseStatus, ReopenSpec, reopen_specs
 
 HERE = Path.cwd()
 R = TypeVar("R")
@@ -33,6 +34,10 @@ class Store(TransportWrapper):
         if (HERE / "outage").exists():
             raise TransportUnavailable("outage")
         return call()
+
+    def reopen_specs(self) -> list[ReopenSpec]:
+        """Another program can open the store only while there is a file ``reopenable``."""
+        return reopen_specs(self.inner) if (HERE / "reopenable").exists() else []
 
 
 class Glue:
@@ -70,6 +75,16 @@ def hold(name: str, seconds: float) -> int:
             note(name, "lost")
     note(name, "ended")
     return os.getpid()
+
+
+@app.task(concurrency_key="one" if app.transport.capabilities.limits else None)
+def exclusive(name: str) -> None:
+    """Holds a concurrency key for a minute, and notes if its job is released meanwhile."""
+    note(name, "started")
+    end, delivery = time.monotonic() + 60, current_task().delivery
+    while time.monotonic() < end:
+        if app.transport.check([delivery]) == [LeaseStatus.LOST]:
+            note(name, "released")
 
 
 @app.task

@@ -59,6 +59,40 @@ def test_the_grace_period_also_ends_a_job_in_the_loop_thread(fleet: Any, task: s
     assert job.state == JobState.QUEUED
 
 
+@pytest.mark.parametrize(
+    ("store_url", "pool"),
+    [("sqlite", "threads"), ("redis", "solo"), ("postgres", "threads")],
+    indirect=["store_url"],
+)
+def test_a_concurrency_key_is_freed_only_after_its_thread_has_ended(
+    fleet: Any, store_url: str, pool: str
+) -> None:
+    worker = fleet.start(*LEASE, "-P", pool, "--shutdown-timeout", "0.2")
+    job = fleet.submit("exclusive", "a")
+    fleet.wait_until("a", "started")
+    fleet.touch("reopenable")
+    worker.send(signal.SIGTERM)
+    assert worker.wait() == 0, worker.err
+    assert not fleet.pids("a", "released")
+    assert (job.state, job.info["deliveries"], job.info["reclaims"]) == (JobState.QUEUED, 0, 0)
+
+
+@pytest.mark.parametrize("is_reopenable", [True, False])
+def test_a_concurrency_key_stays_leased_if_the_last_release_fails(
+    fleet: Any, is_reopenable: bool
+) -> None:
+    worker = fleet.start(*LEASE, "--shutdown-timeout", "0.2")
+    job = fleet.submit("exclusive", "a")
+    fleet.wait_until("a", "started")
+    if is_reopenable:
+        fleet.touch("reopenable")
+        (fleet.folder / "sqlite3.py").write_text("raise ImportError('broken by a deployment')")
+    worker.send(signal.SIGTERM)
+    assert worker.wait() == (1 if is_reopenable else 0)
+    assert "cannot release 1 jobs with a concurrency key" in worker.err
+    assert job.state == JobState.RUNNING
+
+
 def test_a_failed_release_gives_exit_code_1(fleet: Any) -> None:
     worker = fleet.start(*LEASE, "-c", "1", "--shutdown-timeout", "0.2")
     job = fleet.submit("hold", "a", 60)

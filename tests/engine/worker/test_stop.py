@@ -210,6 +210,20 @@ def test_hand_over_releases_running_jobs(run_worker: Start) -> None:
     bench.go.set()
 
 
+def test_hand_over_keeps_the_lease_of_a_job_with_a_concurrency_key(run_worker: Start) -> None:
+    bench = Bench(concurrency=1, shutdown_timeout=0.05)
+    exclusive = bench.app.task(name="exclusive", concurrency_key="one")(bench._hold)
+    running = run_worker(bench.app)
+    job = exclusive.delay(1)
+    bench.wait_until_running(1)
+    running.worker.stop()
+    assert running.result().abandoned == 1
+    assert running.worker.hand_over() == 0
+    assert [each.job_id for each in running.worker.still_leased] == [job.id]
+    assert job.state == JobState.RUNNING
+    bench.go.set()
+
+
 def test_hand_over_settles_jobs_that_finished_after_the_stop(run_worker: Start) -> None:
     bench = Bench(concurrency=1, shutdown_timeout=0.05)
     running = run_worker(bench.app)

@@ -208,7 +208,7 @@ class WorkerProcess(WorkerHook):
         if self._thread.ident is not None:
             self._reader.settimeout(None)
             self._wake_thread(STOP_THREAD)
-            self._thread.join()
+            self._thread.join(CLEANUP_TIMEOUT)
         for probe in self.probes:
             probe.stop()
         self._reader.close()
@@ -231,6 +231,10 @@ class WorkerProcess(WorkerHook):
             for stream in (sys.stdout, sys.stderr):
                 with contextlib.suppress(OSError, ValueError):
                     stream.flush()
+            if self._worker.still_leased:
+                from taskmq.worker.release_after_exec import release_after_exec  # rarely needed
+
+                release_after_exec(self._worker.app.transport, self._worker.still_leased, code)
 
         # Use a thread that can be abandoned: running jobs may hold any lock.
         cleanup_thread = threading.Thread(target=clean_up, daemon=True)

@@ -4,9 +4,18 @@ from __future__ import annotations
 
 from taskmq.envelope import load
 from taskmq.errors import MessageError
+from taskmq.model.limits import concurrency_gate
 from taskmq.transport import Defer, Delivery, Nack, Settlement
 
-__all__ = ["interrupted_settlement"]
+__all__ = ["has_concurrency_key", "interrupted_settlement"]
+
+
+def has_concurrency_key(delivery: Delivery) -> bool:
+    """Whether settling the job lets another one with its key start."""
+    try:
+        return concurrency_gate(load(delivery.envelope).limits) is not None
+    except MessageError:
+        return False
 
 
 def interrupted_settlement(delivery: Delivery) -> Settlement:

@@ -74,6 +74,8 @@ class Worker:
         """Epoch seconds; 0 before the first run."""
         self.interrupted: Sequence[Delivery] = ()
         """The deliveries that the last shutdown stopped in the middle of their run."""
+        self.still_leased: Sequence[Delivery] = ()
+        """The running deliveries that `hand_over` has not released."""
         self._hook = hook or WorkerHook()
         self._metrics: list[Any] = []  # the metrics server, during a run that has one
         self._inbox = Inbox()
@@ -269,12 +271,17 @@ class Worker:
 
         Call it only just before ``os._exit``: until the process exits, a job may run in two
         places. Call it after `run` returns, or from another thread if a job is blocking the
-        loop. Jobs that have finished are settled.
+        loop. Jobs that have finished are settled. Running jobs with a concurrency key keep their
+        leases, or another job could start beside them; they are listed in `still_leased`.
 
         Raises `TransportError`, in which case the leases stay in force.
         """
         session, self._session = self._session, None
-        return 0 if session is None else session.hand_over()
+        if session is None:
+            return 0
+        count = session.hand_over()
+        self.still_leased = session.still_leased
+        return count
 
     # -- one run -----------------------------------------------------------------------------
 

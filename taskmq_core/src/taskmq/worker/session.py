@@ -34,7 +34,7 @@ from .heartbeat import Heartbeat, describe_worker
 from .history import HistoryRecorder
 from .hook_deliveries import HookDeliveries, Take
 from .inbox import Inbox
-from .interrupt import interrupted_settlement
+from .interrupt import has_concurrency_key, interrupted_settlement
 from .lease_helper import LeaseHelper
 from .lease_renewal import RENEW_EVERY, LeaseKeeper
 from .local_workers import LocalWorkers
@@ -64,7 +64,7 @@ T = TypeVar("T")
 logger = logging.getLogger("taskmq.worker")
 
 JOIN_TIMEOUT = 5.0
-"""Seconds to wait for idle slots to stop; they need microseconds."""
+"""Seconds to wait for idle slots, and for each background thread, to stop."""
 CHECK_INTERVAL = 0.5
 """Seconds between checks for revoked jobs among those held longer than this, for paused queues with
 waiting deliveries, and for exited workers on this host.
@@ -128,6 +128,8 @@ class Session:
         self._inbox = inbox
         self._setting = setting
         self._start_retries: int | None = 0
+        self.still_leased: list[Delivery] = []
+        """The jobs that `hand_over` has not released, because their threads hold a key."""
         remote = self.pool.remote
         self._running: Mapping[str, RunningJob] = (
             self._executor.running if remote is None else remote
@@ -362,7 +364,8 @@ class Session:
         return abandoned
 
     def hand_over(self) -> int:
-        """Before the process exits, settle finished jobs and release running ones.
+        """Before the process exits, settle finished jobs and release running ones, except those
+        with a concurrency key: see `still_leased`.
 
         Returns the number of released jobs, including those that the loop interrupted. Raises
         `TransportError`.
@@ -376,7 +379,9 @@ class Session:
         done = [outcome.settlement for outcome in outcomes]
         done += [*self.fetcher.sending, *self.fetcher.unsent]
         settled = {id(settlement.delivery) for settlement in done}
-        running = [each for each in self.keeper.held() if id(each) not in settled]
+        held = [each for each in self.keeper.held() if id(each) not in settled]
+        running = [each for each in held if not has_concurrency_key(each)]
+        self.still_leased = list(filter(has_concurrency_key, held))
         if done or running:
             settlements = [*done, *map(interrupted_settlement, running)]
             self.keeper.stop_renewing(settlements)
