@@ -55,9 +55,9 @@ def consumers(client):
 
 
 def abandon(app, client, limit):
-    """Take entries as a worker that then stays silent for longer than its lease."""
+    """Take entries as a worker that then stays silent for too long to get a grace period."""
     taken = reserve(app, limit, worker="lost", lease=0.01)
-    wait_for(lambda: all(each["idle"] > 10 for each in consumers(client).values()))
+    wait_for(lambda: all(each["idle"] > 100 for each in consumers(client).values()))
     return taken
 
 
@@ -209,6 +209,17 @@ def test_reclaims_are_counted_apart_from_attempts_and_have_a_ceiling(subscribed,
     app.dead_letters.replay(letter.id)
     drain(app)
     assert got == [1]
+
+
+def test_a_new_worker_gives_a_silent_consumer_time_to_send_a_heartbeat(subscribed, client):
+    holder, other = subscribed()[0], subscribed()[0]
+    fill(client, 1)
+    (entry,) = reserve(holder, 1, worker="holder", lease=1.5)
+    wait_for(lambda: all(each["idle"] > 1500 for each in consumers(client).values()))
+    assert not reserve(other, 1, lease=1.5)
+    assert holder.transport.extend([entry], 1.5)[0].value == "held"
+    (reclaimed,) = wait_for(lambda: reserve(other, 1, lease=1.5))  # it is silent again
+    assert (reclaimed.job_id, reclaimed.reclaims) == (entry.job_id, 1)
 
 
 def test_a_released_entry_keeps_its_place_and_is_not_counted(subscribed, client):

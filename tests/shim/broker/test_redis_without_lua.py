@@ -190,6 +190,46 @@ def test_a_lease_ends_and_a_late_owner_changes_nothing(no_lua_server):
         assert plain.keys() == [b"q"]
 
 
+def test_a_missing_owner_gets_one_grace_period_for_each_outage(no_lua_server):
+    plain = redis.Redis.from_url(no_lua_server.url)
+    plain.lpush("q", "message")
+    with closing(plain), closing(Pipelines(parse(no_lua_server.url))) as connection:
+        claims = Claims("", lease=60)
+        key = f"taskmq.claims:{claims.owner}"
+        claims.take(connection, {"q": 1})
+        for _ in range(2):
+            claims.resume(connection)
+            plain.delete(f"{key}:lease")
+            assert claims.owner in recover(connection, "", lambda: 20)
+            assert plain.llen("q") == 0
+            plain.pexpire(f"{key}:missed", plain.pttl(f"{key}:missed") - 20_000)
+        assert recover(connection, "", lambda: 20) == {}
+        assert plain.keys() == [b"q"]
+
+
+def test_a_worker_keeps_its_task_through_an_outage_longer_than_its_lease(
+    no_lua_server, start_service, deploy
+):
+    proxy = start_service(services.Proxy, no_lua_server)
+    site = deploy(proxy.url, lease=6)
+    holder = site.worker("-P", "threads")
+    site.send("block", "long")
+    site.notes(1)
+    with closing(redis.Redis.from_url(no_lua_server.url)) as plain:
+        proxy.refuse()
+        proxy.reset()
+        holder.wait_for("Trying again in 6.00 seconds")
+        wait_for(lambda: not plain.keys("taskmq.claims:*:lease"))
+        with closing(Pipelines(parse(no_lua_server.url))) as connection:
+            assert recover(connection, "", lambda: 3)
+        proxy.heal()
+        wait_for(lambda: not plain.keys("taskmq.claims:*:missed"))
+    site.unblock()
+    site.notes(2)
+    assert holder.stop() == 0
+    assert site.notes() == ["long", "long done"]
+
+
 def test_broken_connections_lose_and_repeat_nothing(no_lua_server, start_service, deploy):
     proxy = start_service(services.Proxy, no_lua_server)
     with client(no_lua_server.url) as app:

@@ -85,7 +85,8 @@ class Reader:
         except TransportError as error:
             if not self._retry_at:
                 logger.warning("cannot consume a stream, retrying until it recovers: %s", error)
-            self._reclaimer.failed_at = now = time.monotonic()
+            self._reclaimer.silent.record_outage()
+            now = time.monotonic()
             self._retry_at = now + min(
                 MAX_BACKOFF, max(MIN_BACKOFF, BACKOFF_FACTOR * (now - began))
             )

@@ -10,6 +10,7 @@ from itertools import islice
 from taskmq.clock import Clock, SystemClock
 from taskmq.errors import PayloadLost, TransportError, TransportUnavailable, WorkerLost
 from taskmq.model.failures import describe
+from taskmq.model.silent_holders import SilentHolders
 from taskmq.transport import DeadLetter, Delivery, Transport
 
 from . import cleanup
@@ -41,8 +42,7 @@ class Reclaimer:
     ) -> None:
         self.due_at = 0.0
         """When the next sweep is due (monotonic)."""
-        self.failed_at = 0.0
-        """When a command last failed (monotonic)."""
+        self.silent = SilentHolders[bytes]()
         self.active_at: dict[bytes, float] = {}
         """When each consumer of this process was last active, by the app's clock."""
         self._subscription = subscription
@@ -61,8 +61,15 @@ class Reclaimer:
         """
         busy = {*held, *(entry_id_of(letter.delivery) for letter in self._builder.rejected)}
         consumers = consumers_of(self._group.server, self._group.name)
+        dead = self.silent.dead(
+            {
+                each.name: (each.silent_for, each.lease or lease)
+                for each in consumers
+                if each.pending
+            }
+        )
         for consumer in consumers:
-            if not consumer.pending or not self._is_claimable(consumer, me, lease):
+            if not consumer.pending or not self._is_claimable(consumer, me, lease, dead):
                 continue
             pending = self._group.pending(consumer.name)
             if consumer.name == me:  # the reply to a read was lost
@@ -77,15 +84,13 @@ class Reclaimer:
         if self._subscription.owned:
             cleanup.trim(self._group.server)
 
-    def _is_claimable(self, consumer: Consumer, me: bytes, lease: float) -> bool:
+    def _is_claimable(self, consumer: Consumer, me: bytes, lease: float, dead: set[bytes]) -> bool:
         if consumer.name in (me, RELEASED.encode()):
             return True
         if consumer.name in self.active_at and not isinstance(self._clock, SystemClock):
             # A test moves the app's clock to end the leases of a worker that it has crashed.
             return self._clock.now() >= self.active_at[consumer.name] + (consumer.lease or lease)
-        # After an outage or a failover, live workers need time to send a heartbeat.
-        settled = not self.failed_at or time.monotonic() - self.failed_at > lease / 2
-        return settled and consumer.is_dead(lease)
+        return consumer.name in dead
 
     def _claim(
         self, me: bytes, page: Sequence[Pending], lease: float, store: Transport

@@ -12,11 +12,14 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from taskmq.app import App
+from taskmq.clock import SystemClock
 from taskmq.config import Config
 from taskmq.errors import TransportError
 from taskmq.events import QueueDepth, WorkerHeartbeat
+from taskmq.model import lease_grace
 from taskmq.records import WorkerRecord
 from taskmq.support.deadlines import within
+from taskmq.transport import known_capabilities
 
 from .process_liveness import mark_of_this_process
 
@@ -182,6 +185,10 @@ def describe_worker(
 ) -> WorkerRecord:
     """The registry entry of a worker that starts now."""
     now = app.clock.now()
+    meta: dict[str, bool | float] = {"job_logs": True} if config.job_logs else {}
+    # A test that moves the app's clock past a lease expects the reclaim at once.
+    if isinstance(app.clock, SystemClock) and known_capabilities(app.transport).shared:
+        meta[lease_grace.META_KEY] = lease_grace.grace_period(config.lease)
     return WorkerRecord(
         id=name,
         queues=queues,
@@ -194,5 +201,5 @@ def describe_worker(
         pid=os.getpid(),
         process=mark_of_this_process(),
         tasks=tuple(app.tasks.names()),
-        meta={"job_logs": True} if config.job_logs else {},
+        meta=meta,
     )

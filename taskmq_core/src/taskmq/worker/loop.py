@@ -34,6 +34,7 @@ from .interrupt import interrupted_settlement
 from .outcome_journal import OutcomeJournal
 from .prefetch import Prefetch
 from .rate_limits import Throttle
+from .reconnection import Reconnection
 from .stall_detection import LoopPhase
 from .timing import REAL, Timing
 from .wakeups import WakeupWatcher
@@ -91,6 +92,8 @@ class Parts:
     timing: Timing = REAL
     batches: BatchCollector | None = None
     """Set if the app has batch tasks."""
+    lease_grace: float | None = None
+    """Seconds that the store is asked to give other workers after an outage."""
 
 
 class Loop:
@@ -134,6 +137,7 @@ class Loop:
         self.interrupted: Sequence[Delivery] = ()
         """The running deliveries that this loop aborted and released at shutdown."""
         self.journal = OutcomeJournal(app.transport)
+        self._reconnection = Reconnection(app.transport, parts.lease_grace)
         self.activity = 0
         """Counts the rounds in which the store signalled a change or a job finished."""
         self.stall_detector = parts.fetcher.stall_detector
@@ -299,12 +303,16 @@ class Loop:
         if not self._fetcher.is_store_available and self._shutdown_deadline is None:
             with suppress(TransportError):  # before this exchange reclaims ended leases
                 self.journal.replay()
+        if self._reconnection.is_pending and limit is not None:
+            self._reconnection.announce()
         self._wakeups.prepare()
         self._should_poll = False
         wanted = limit + self._throttle.extra if limit else limit
         requested_at = self._app.clock.now() if self._throttle else 0.0
         response = self._fetcher.exchange(wanted)
-        if response is not None and self._throttle:
+        if response is None:
+            self._reconnection.is_pending = True
+        elif self._throttle:
             self._throttle.confirm_deferrals()
         if response is None or limit is None:
             self._should_poll = True
@@ -632,6 +640,8 @@ class Loop:
         self._is_maintained = True
         interval = self._idle_interval
         self.stall_detector.at(LoopPhase.STORE)
+        if self._reconnection.is_pending:
+            self._reconnection.announce()
         try:
             report = self._app.transport.maintain()
             if report.dropped:
@@ -646,6 +656,7 @@ class Loop:
                 interval = BACKLOG_INTERVAL
         except TransportError as error:
             logger.debug("cannot run maintenance: %s", error)
+            self._reconnection.is_pending = True
             interval = min(interval, IDLE_MAINTENANCE_INTERVAL)
         except Exception:
             logger.exception("maintenance failed")

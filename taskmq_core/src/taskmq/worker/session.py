@@ -16,6 +16,7 @@ from taskmq.errors import ConfigError, TransportUnavailable
 from taskmq.execution.dedup import Dedup
 from taskmq.execution.executor import Executor, Outcome
 from taskmq.hooks import WorkerHook
+from taskmq.model import lease_grace
 from taskmq.model.deliveries import BatchDelivery
 from taskmq.model.limits import Rate
 from taskmq.pools import Done, Pool, RunningJob, Setting, make_pool
@@ -168,6 +169,10 @@ class Session:
         self.watchdog = Watchdog(
             self.pool, transport, self.keeper, inbox, long_job=self._prefetch.long
         )
+        record = describe_worker(
+            app, config, name=name, queues=tuple(queues), slots=self.pool.slots
+        )
+        grace = record.meta.get(lease_grace.META_KEY)
         self.loop = Loop(
             app,
             Parts(
@@ -181,6 +186,7 @@ class Session:
                 turn=self.watchdog.turn if self.pool.inline else self.pool.turn,
                 timing=timing,
                 batches=self._batches,
+                lease_grace=grace if keeps_jobs(transport) else None,
             ),
             worker=name,
             shutdown_timeout=config.shutdown_timeout,
@@ -189,9 +195,6 @@ class Session:
             on_outcomes=on_outcomes,
             hook_deliveries=HookDeliveries(inbox, take, most_taken),
             idle_interval=config.idle_interval,
-        )
-        record = describe_worker(
-            app, config, name=name, queues=tuple(queues), slots=self.pool.slots
         )
         self.heartbeat = Heartbeat(app, record, self._load, self._idle_gate(), self.running)
         self._local_workers = LocalWorkers(

@@ -15,6 +15,7 @@ from celery.worker import state
 from celery.worker.reconnecting import NO_RETRY, RetryLogger
 from taskmq_celery.message import MESSAGE
 from taskmq_celery.wire.kombu_sockets import is_py_amqp, socket_options
+from taskmq_celery.wire.mode import is_redis
 
 from .task_consumer import QoS
 
@@ -66,6 +67,9 @@ class BrokerLink:
             # A worker that is finishing its tasks still has to renew and acknowledge them.
             if is_stopped() or (self._consumer.closing and self._uri is None):
                 raise _ClosingError
+            # kombu's backoff grows to 32 s, longer than the grace period for renewing leases.
+            if self._uri and tries.count and is_redis(self._conf) and _answers(connection):
+                raise _ReachableError
 
         connection = self._consumer.connection_for_read(heartbeat=self._consumer.amqheartbeat)
         if options := socket_options(self._conf):
@@ -79,6 +83,8 @@ class BrokerLink:
             connection.ensure_connection(tries, max_retries or None, callback=check)
         except _ClosingError:
             return None
+        except _ReachableError:
+            return self.connect(is_stopped)
         if self._uri or tries.count:  # the worker has logged its broker at start
             connection_logger.info("Connected to %s", connection.as_uri())
         self._uri = connection.as_uri()
@@ -110,6 +116,18 @@ class BrokerLink:
                 )
                 with suppress(ProcessLookupError):
                     os.kill(active.pid, signal.SIGKILL)
+
+
+def _answers(connection: Any) -> bool:
+    """Whether the server accepts a connection now."""
+    with suppress(Exception), connection.clone() as probe:
+        probe.ensure_connection(max_retries=0)
+        return True
+    return False
+
+
+class _ReachableError(BaseException):
+    """Raised to cut a backoff short, because the server is back."""
 
 
 class _ClosingError(BaseException):

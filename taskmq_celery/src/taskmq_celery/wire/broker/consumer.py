@@ -8,8 +8,11 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from typing import Any, Protocol
 
+from taskmq import Config
+from taskmq.model.lease_grace import grace_period
 from taskmq.transport import Delivery, Exchange, LeaseStatus, Reservation, Settlement
 from taskmq_celery.celery_app import CeleryApp
+from taskmq_celery.wire.polling import lease_settings
 
 from .dispatcher import Dispatcher
 from .drivers import driver_class
@@ -183,6 +186,9 @@ class QueueConsumer:
                 if not self._serve(driver):
                     break
                 pause = TICK if time.monotonic() - began > MAX_PAUSE else min(2 * pause, MAX_PAUSE)
+                if driver.outlives_connection and self.dispatcher.jobs.by_id:
+                    lease = lease_settings(self._app.conf).get("lease", Config().lease)
+                    pause = min(pause, grace_period(lease) / 4)  # renew the leases in time
                 if self.stopped.wait(pause):
                     break
         except Exception as error:

@@ -6,6 +6,7 @@ is therefore always in Redis, and acknowledging it is a ``DEL``. Keys, after the
     taskmq.claims                   set of owners
     taskmq.claims:OWNER             hash: number of slots for each source list
     taskmq.claims:OWNER:lease       exists while the owner renews it
+    taskmq.claims:OWNER:missed      set when its lease is found gone after a possible outage
     taskmq.claims:OWNER:N:LIST      slot N for the source list LIST
 """
 
@@ -18,7 +19,7 @@ import os
 import time
 import uuid
 from collections import Counter, defaultdict
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -30,13 +31,14 @@ from taskmq.worker.process_liveness import has_ended, mark_of_this_process
 
 from .pipelines import Command, Pipelines
 
-__all__ = ["OWNERS", "Claims", "Owner", "Slot", "recover"]
+__all__ = ["MISSING", "OWNERS", "Claims", "Owner", "Slot", "recover"]
 
 logger = logging.getLogger("celery.worker.consumer.consumer")
 
 OWNERS = "taskmq.claims"
 BATCH = 500
 FINISHED_SUFFIX = ".finished1"
+MISSED_TTL_MS = 30 * 86_400_000
 
 
 class Slot(NamedTuple):
@@ -57,6 +59,10 @@ class Owner(msgspec.Struct):
         if here and there and (here.boot, here.namespaces) == (there.boot, there.namespaces):
             return has_ended(self.pid, there)
         return False
+
+
+MISSING = Owner(0, None)
+"""Stands for an owner that has no lease, and is in its grace period."""
 
 
 class Claims:
@@ -128,7 +134,9 @@ class Claims:
         now = time.monotonic()
         if now < self._renewed_at + self._lease / (2 if is_idle else 4):
             return
-        if not (is_idle and redis.call("PEXPIRE", f"{self._key}:lease", self._lease_ms)):
+        if now >= self._renewed_at + self._lease:  # another worker may have missed this one
+            redis.atomically([*self._registration(), ("DEL", f"{self._key}:missed")])
+        elif not (is_idle and redis.call("PEXPIRE", f"{self._key}:lease", self._lease_ms)):
             redis.atomically(self._registration())
         self._renewed_at = now
 
@@ -181,15 +189,34 @@ def _return_messages(redis: Pipelines, slots: Sequence[Slot]) -> bool:
     return redis.atomically([*pushes, ("DEL", *keys)]) is not None
 
 
-def recover(redis: Pipelines, prefix: str) -> dict[str, Owner]:
-    """Return the messages of dead workers to their lists. The result is the live owners."""
+def recover(
+    redis: Pipelines, prefix: str, grace: Callable[[], float] = lambda: 0.0
+) -> dict[str, Owner]:
+    """Return the messages of dead workers to their lists. The result is the other owners.
+
+    ``grace`` is called after the leases were read. It returns the seconds that an owner without a
+    lease gets to renew it, counted from when any worker first missed it.
+    """
     names = [each.decode() for each in redis.call("SMEMBERS", prefix + OWNERS)]
     keys = [f"{prefix}{OWNERS}:{name}:lease" for name in names]
-    owners = zip(names, map(_live_owner, redis.call("MGET", *keys) if keys else ()), strict=True)
-    alive = {name: owner for name, owner in owners if owner is not None}
+    leases = dict(zip(names, redis.call("MGET", *keys) if keys else (), strict=True))
+    alive = {name: owner for name, lease in leases.items() if (owner := _live_owner(lease))}
+    period = grace()
+    for name, lease in leases.items():
+        if lease is None and _is_in_grace_period(redis, f"{prefix}{OWNERS}:{name}", period):
+            alive[name] = MISSING
     if count := sum(_recover_owner(redis, prefix, name) for name in names if name not in alive):
         logger.warning("Returned %d messages of dead workers to their queues", count)
     return alive
+
+
+def _is_in_grace_period(redis: Pipelines, owner_key: str, period: float) -> bool:
+    """The remaining lifetime of the key ``missed`` tells how long ago it was set."""
+    if not period:
+        return False
+    key = f"{owner_key}:missed"
+    _, left = redis.send([("SET", key, 1, "NX", "PX", MISSED_TTL_MS), ("PTTL", key)])
+    return bool(left < 0 or MISSED_TTL_MS - left < period * 1000)  # negative: it is back
 
 
 def _recover_owner(redis: Pipelines, prefix: str, owner: str) -> int:
@@ -204,7 +231,7 @@ def _recover_owner(redis: Pipelines, prefix: str, owner: str) -> int:
             redis.call("UNWATCH")
             return count
         if not fields:
-            redis.atomically([("SREM", prefix + OWNERS, owner), ("DEL", lease)])
+            redis.atomically([("SREM", prefix + OWNERS, owner), ("DEL", lease, f"{key}:missed")])
             return count
         source, end = fields[0].decode(), int(fields[1])
         start = max(0, end - BATCH)

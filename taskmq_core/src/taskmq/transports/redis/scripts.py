@@ -21,7 +21,7 @@ __all__ = ["COMMANDS", "Script", "script", "script_with_receipt"]
 
 READING = ("modules", "store")
 INDEXING = (*READING, "jobs", "signals", "gates", "admission", "fair", "indexes", "transitions")
-ALL = (*INDEXING, "dependencies", "endings", "sweep")
+ALL = (*INDEXING, "dependencies", "endings", "grace", "sweep")
 COMMANDS: dict[str, tuple[str, ...]] = {
     "enqueue": (*ALL, "capacity", "unique", "intake", "inbound"),
     "enqueue_one": (),
@@ -196,6 +196,7 @@ MODULES: dict[str, Callable[[], str] | None] = {
     "transitions": lambda: f"{_terminal()}\n{_transitions()}",
     "dependencies": lambda: f"local MOST_READIED = {MOST_READIED}",
     "endings": None,
+    "grace": None,
     "sweep": None,
     "capacity": None,
     "unique": _unique_constants,

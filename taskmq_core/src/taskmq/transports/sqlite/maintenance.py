@@ -11,6 +11,7 @@ from taskmq.states import Event
 
 from . import dependencies
 from .gates import refill
+from .grace import grant_grace
 from .reserve import drop_expired, dropped_of, reclaim
 from .rows import DEAD, FINISHED, RUNNING, Row, json_of, json_of_numbers, load
 from .statements import CONTROL, FAIR, REGISTRY, SETTLE
@@ -59,6 +60,7 @@ def is_due(connection: sqlite3.Connection, now: float) -> bool:
 
 def maintain(connection: sqlite3.Connection, now: float, limit: int) -> MaintenanceReport:
     """See `taskmq.transport.Transport.maintain`."""
+    grant_grace(connection, now)
     reclaimed: list[Row] = []
     for queue in _queues_in(connection, RUNNING):
         reclaimed += reclaim(connection, queue, now, limit - len(reclaimed))

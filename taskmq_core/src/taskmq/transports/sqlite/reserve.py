@@ -16,6 +16,7 @@ from . import fair
 from .claim import Claim, highest, without_exhausted
 from .control import respect_pauses
 from .gates import Departure, refill
+from .grace import grant_grace
 from .rows import WAITING, Row, json_of, json_of_numbers, load
 from .statements import RESERVE as SQL
 from .statements import SETTLE
@@ -87,6 +88,8 @@ def reserve(
     wanted = respect_pauses(connection, wanted)
     found = survey(connection, wanted.queues)
     if found.needs_sweep(now):
+        if found.lease_until is not None and found.lease_until <= now:
+            grant_grace(connection, now)
         dropped = _sweep(connection, wanted.queues, now)
         found = survey(connection, wanted.queues)
     claim = Claim(connection, turns, wanted, now)

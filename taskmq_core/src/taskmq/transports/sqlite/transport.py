@@ -134,15 +134,14 @@ class SqliteTransport:
     def exchange(
         self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
     ) -> Exchange:
-        now = self._clock.now()
         if not settlements:
             if reservation is None:
                 return Exchange()
             # Check first, so that an idle worker neither writes nor waits for the lock.
             found, top = self._database.read(look, reservation)
-            if not found.needs_sweep(now) and (top is None or reservation.limit < 1):
+            if not found.needs_sweep(self._clock.now()) and (top is None or reservation.limit < 1):
                 return Exchange(next_due_at=found.next_due_at, waiting_priority=top)
-        return self._database.write(_exchange, self._turns, settlements, reservation, now)
+        return self._database.write(_exchange, self._turns, settlements, reservation, self._clock)
 
     def reserve(self, reservation: Reservation) -> Sequence[Delivery]:
         return self.exchange((), reservation).deliveries
@@ -153,7 +152,7 @@ class SqliteTransport:
     def extend(self, deliveries: Sequence[Delivery], lease: float) -> list[LeaseStatus]:
         if not deliveries:
             return []
-        return self._database.write(extend, deliveries, self._clock.now() + lease)
+        return self._database.write(lambda db: extend(db, deliveries, self._clock.now() + lease))
 
     def check(self, deliveries: Sequence[Delivery]) -> list[LeaseStatus]:
         return self._database.read(check, deliveries) if deliveries else []
@@ -271,10 +270,10 @@ class SqliteTransport:
         return self._database.write(checkpoints.wake, job_id, added, any_delay, now)
 
     def maintain(self, limit: int = 1000) -> MaintenanceReport:
-        now = self._clock.now()
+        now = self._clock.now
         report = MaintenanceReport()
-        if self._database.read(maintenance.is_due, now):
-            report = self._database.write(maintenance.maintain, now, limit)
+        if self._database.read(maintenance.is_due, now()):
+            report = self._database.write(lambda db: maintenance.maintain(db, now(), limit))
         if not self._database.is_shared and self._database.read(maintenance.is_mostly_unused):
             self._database.write(maintenance.shrink)
         return report
@@ -289,8 +288,9 @@ def _exchange(
     turns: Turns,
     settlements: Sequence[Settlement],
     reservation: Reservation | None,
-    now: float,
+    clock: Clock,
 ) -> Exchange:
+    now = clock.now()  # under the lock, which may have taken longer than a lease to get
     if not settlements:
         return reserve(connection, turns, reservation, now) if reservation else Exchange()
     settled, readied = settle(connection, settlements, now)

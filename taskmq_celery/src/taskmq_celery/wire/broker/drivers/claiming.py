@@ -14,7 +14,7 @@ from taskmq_celery.wire.broker.fetched import Fetched
 from .base import Demand
 from .generic import ChannelDriver
 
-__all__ = ["ClaimingDriver"]
+__all__ = ["RECOVERY_INTERVAL", "ClaimingDriver"]
 
 RECOVERY_INTERVAL = 2.0
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
@@ -14,6 +15,7 @@ from redis import ResponseError
 
 from taskmq import Config
 from taskmq.errors import TransportUnavailable
+from taskmq.model.lease_grace import grace_period
 from taskmq.worker.idle import IdleGate
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.fetched import NOTES, Fetched
@@ -23,7 +25,7 @@ from taskmq_celery.wire.placeholder import PLACEHOLDER_TAG
 from taskmq_celery.wire.polling import idle_interval, lease_settings, polling_interval
 from taskmq_celery.wire.priorities import priority_step
 from taskmq_celery.wire.redis.arrivals import Arrivals
-from taskmq_celery.wire.redis.claims import Claims, Owner, Slot, recover
+from taskmq_celery.wire.redis.claims import MISSING, Claims, Owner, Slot, recover
 from taskmq_celery.wire.redis.diagnosis import connection_findings
 from taskmq_celery.wire.redis.fanout import FanoutReader
 from taskmq_celery.wire.redis.kombu_queues import KombuQueues
@@ -34,7 +36,7 @@ from taskmq_celery.wire.redis.pipelines import Options, Pipelines, is_temporary
 from taskmq_celery.wire.redis.settings import connection_options, list_layout
 
 from .base import BEAT_QUEUE, REVOKED_QUEUE, Demand, logger
-from .claiming import ClaimingDriver
+from .claiming import RECOVERY_INTERVAL, ClaimingDriver
 
 __all__ = ["RedisDriver"]
 
@@ -64,6 +66,7 @@ class RedisDriver(ClaimingDriver):
         self._has_backlog = True
         self._others: list[Owner] = []
         self._others_at = self._stranded_at = 0.0
+        self._looked_at = self._steady_since = -math.inf
 
     @cached_property
     def channel(self) -> Any:
@@ -202,14 +205,23 @@ class RedisDriver(ClaimingDriver):
                     self._gate.reopen()
         is_overdue = self._others and time.monotonic() >= self._others_at
         if is_due or is_overdue or any(other.has_exited() for other in self._others):
-            alive = recover(self._redis, self._lists.prefix)
+            alive = recover(self._redis, self._lists.prefix, self._grace_period)
             self._others = [item for name, item in alive.items() if name != self._claims.owner]
             interval = max(self._lease / 4, 6 * (polling_interval(self.app.conf) or 0))
-            self._others_at = time.monotonic() + interval
+            self._others_at = 0.0 if MISSING in self._others else time.monotonic() + interval
         if is_due and time.monotonic() >= self._stranded_at:
             self._stranded_at = time.monotonic() + STRANDED_INTERVAL
             for text in stranded_jobs(self._redis, self._options, list(self.queues)):
                 logger.warning("%s", text)
+
+    def _grace_period(self) -> float:
+        """Record a look at the leases. Missing owners need no grace period if this connection has
+        looked regularly for a whole one: Redis was then reachable for them too."""
+        now, period = time.monotonic(), grace_period(self._lease)
+        if now - self._looked_at > max(self._lease / 2, 1.5 * RECOVERY_INTERVAL):
+            self._steady_since = now
+        self._looked_at = now
+        return period if now - self._steady_since < period else 0.0
 
     def _activity(self) -> int:
         return self._arrivals.count if self._arrivals else -1

@@ -9,7 +9,7 @@ from __future__ import annotations
 import datetime
 import secrets
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cached_property
 from typing import Any
@@ -18,6 +18,9 @@ from sqlalchemy import func, select
 from sqlalchemy.exc import DBAPIError
 
 from taskmq import Config
+from taskmq.model.lease_grace import grace_period
+from taskmq.model.silent_holders import SilentHolders
+from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.fetched import Fetched
 from taskmq_celery.wire.messages import BrokerMessage
 from taskmq_celery.wire.polling import lease_settings
@@ -34,6 +37,15 @@ class SqlDriver(ClaimingDriver):
     """A message's handle is the id and the version of its row."""
 
     outlives_connection = True
+
+    def __init__(self, app: CeleryApp, connection: Any, learned: dict[str, Any]) -> None:
+        super().__init__(app, connection, learned)
+        self._silent: dict[str, SilentHolders[int]] = {}
+        self._has_reconnected = "has_consumed" in learned
+
+    def subscribe(self, queues: Mapping[str, Any]) -> None:
+        self.learned["has_consumed"] = True
+        super().subscribe(queues)
 
     @cached_property
     def _table(self) -> Any:
@@ -97,9 +109,28 @@ class SqlDriver(ClaimingDriver):
         return super().keep_alive(held)
 
     def recover(self) -> None:
-        expired = (self._table.c.version < 0) & (self._table.c.timestamp < _after(0))
         for queue in self.queues:
-            self.requeue(self._take(queue, self._in_queue(queue) & expired, RECOVERY_BATCH))
+            if dead := self._dead_claims(queue):
+                expired = self._ending_by(queue, _after(0)) & self._table.c.id.in_(dead)
+                self.requeue(self._take(queue, expired, RECOVERY_BATCH))
+
+    def _ending_by(self, queue: str, moment: datetime.datetime) -> Any:
+        columns = self._table.c
+        return self._in_queue(queue) & (columns.version < 0) & (columns.timestamp < moment)
+
+    def _dead_claims(self, queue: str) -> list[int]:
+        """The ids of the rows whose holders have had their grace period."""
+        columns, lease = self._table.c, self._lease
+        ending = self._ending_by(queue, _after(grace_period(lease)))
+        with self._transaction() as database:
+            rows = list(database.execute(select(columns.id, columns.timestamp).where(ending)))
+        fresh = _after(lease)
+        silences = {row.id: ((fresh - row.timestamp).total_seconds(), lease) for row in rows}
+        if queue not in self._silent:
+            self._silent[queue] = SilentHolders()
+            if self._has_reconnected:
+                self._silent[queue].record_outage()
+        return sorted(self._silent[queue].dead(silences))[:RECOVERY_BATCH]
 
     def ack(self, messages: Sequence[Fetched]) -> None:
         self._apply(self._table.delete(), messages)

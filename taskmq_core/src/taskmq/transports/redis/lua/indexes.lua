@@ -68,10 +68,10 @@ function Indexes.extend(job, lease_until)
   Store.write('ZADD', 'leased:' .. job.queue, lease_until, Indexes.leased_member(job.id))
 end
 
--- Up to "limit" running jobs of a queue whose lease ends by "deadline".
-function Indexes.leased(queue, deadline, limit)
+-- Up to "limit" running jobs of a queue whose lease ends by "deadline", and not before "earliest".
+function Indexes.leased(queue, deadline, limit, earliest)
   local ids = {}
-  local found = Store.call('ZRANGEBYSCORE', 'leased:' .. queue, '-inf', deadline, 'LIMIT', 0, limit)
+  local found = Store.call('ZRANGEBYSCORE', 'leased:' .. queue, earliest or '-inf', deadline, 'LIMIT', 0, limit)
   for index, member in ipairs(found) do ids[index] = string.sub(member, 1, (#member - 2) / 3) end
   return Indexes.jobs_in('leased:' .. queue, found, ids, Indexes.is_running)
 end

@@ -2,6 +2,7 @@
 -- server.
 
 local SWEEP_LIMIT = 1000  -- per kind and queue in one exchange: about 30 ms
+local has_checked_grace = false
 
 local function drop(dropped, jobs)
   for _, job in ipairs(jobs) do
@@ -20,6 +21,10 @@ end
 -- Reclaim a queue's jobs whose lease has ended. Returns their number.
 function Sweep.reclaim(queue, limit, dropped)
   local jobs = Indexes.leased(queue, NOW, limit)
+  if #jobs > 0 and not has_checked_grace then
+    has_checked_grace = true
+    if Grace.grant() then jobs = Indexes.leased(queue, NOW, limit) end
+  end
   reclaim_jobs(jobs, 'its lease ended')
   drop(dropped, jobs)
   return #jobs

@@ -12,6 +12,7 @@ from taskmq.transports.memory.reserve import PROMOTED_AT_ONCE, dropped_of, recla
 from taskmq.transports.memory.unique import retire_keys
 
 from . import registry
+from .grace import grant_grace
 from .keys import Keys
 from .records import StoredJob, index_entries, scored
 from .transaction import Command, Database, Transaction
@@ -58,7 +59,10 @@ class Deadlines:
 
     def reclaim(self, queues: Iterable[str], limit: int = STEP) -> list[StoredJob]:
         indexes = [n for n in indexes_of(queues, "leased") if self._is_due(n)]
-        jobs = self.due(indexes, limit)[:limit] if indexes else []
+        if not indexes:
+            return []
+        grant_grace(self._store)
+        jobs = self.due(indexes, limit)[:limit]
         self._store.load_dependents(jobs)
         for job in jobs:
             reclaim_job(self._store, job, self._now, "its lease ended")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 import msgspec
 
@@ -20,11 +20,14 @@ __all__ = [
     "acquire",
     "forget_ended_leases",
     "forget_silent",
+    "lease_end",
     "reclaim",
+    "records_of",
     "register",
     "surrender",
     "workers",
     "write_documents",
+    "write_lease",
 ]
 
 _decode_worker = msgspec.json.Decoder(WorkerRecord).decode
@@ -45,6 +48,12 @@ def register(database: Database, worker: WorkerRecord) -> None:
 def workers(database: Database) -> list[WorkerRecord]:
     (entries,) = database.read([("HVALS", database.keys.workers)])
     return sorted(map(_decode_worker, entries), key=lambda worker: worker.id)
+
+
+def records_of(transaction: Transaction, ids: Iterable[str]) -> dict[str, WorkerRecord]:
+    """The records of the registered workers among these, by id."""
+    entries = transaction.read([("HGET", transaction.keys.workers, each) for each in ids])
+    return {worker.id: worker for worker in map(_decode_worker, filter(None, entries))}
 
 
 def reclaim(database: Database, worker: WorkerRecord) -> Reclaimed:
@@ -83,7 +92,7 @@ def acquire(database: Database, name: str, owner: str, ttl: float) -> bool:
     def step(transaction: Transaction) -> bool:
         if _holder(transaction.replies[0], transaction.now) not in (None, owner):
             return False
-        transaction.writes.append(("HSET", key, name, encode((owner, transaction.now + ttl))))
+        write_lease(transaction, name, owner, transaction.now + ttl)
         return True
 
     return database.transact(step, [("HGET", key, name)], lock="leases")
@@ -110,6 +119,15 @@ def forget_ended_leases(database: Database) -> None:
                 transaction.writes.append(("HDEL", key, name))
 
     database.transact(step, [("HKEYS", key), ("HVALS", key)], lock="leases")
+
+
+def write_lease(transaction: Transaction, name: str, owner: str, expires_at: float) -> None:
+    transaction.writes.append(("HSET", transaction.keys.leases, name, encode((owner, expires_at))))
+
+
+def lease_end(entry: bytes | None) -> float:
+    """When a stored named lease ends or has ended; 0 without one."""
+    return 0.0 if entry is None else _decode_lease(entry)[1]
 
 
 def _holder(entry: bytes | None, now: float) -> str | None:

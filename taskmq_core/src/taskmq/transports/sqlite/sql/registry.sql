@@ -30,6 +30,10 @@ DELETE FROM workers WHERE json_extract(record, '$.heartbeat_at') <= ?;
 -- The owner of a named lease at the given time.
 SELECT owner FROM leases WHERE name = ? AND expires_at > ?;
 
+-- name: lease_end
+-- When a named lease ends or has ended.
+SELECT expires_at FROM leases WHERE name = ?;
+
 -- name: acquire
 -- Acquire or renew a named lease, unless another owner holds it.
 INSERT INTO leases (name, owner, expires_at) VALUES (?, ?, ?)

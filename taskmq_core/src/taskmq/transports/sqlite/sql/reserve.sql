@@ -113,6 +113,16 @@ SELECT seq FROM jobs
 WHERE phase = {RUNNING} AND queue = ? AND due_at IS NOT NULL AND due_at <= ?
 ORDER BY due_at LIMIT ?;
 
+-- name: ended_leases
+-- The holder and the end of each lease that ended in a period. Scans all running jobs, which are few.
+SELECT worker, due_at FROM jobs
+WHERE phase = {RUNNING} AND due_at IS NOT NULL AND due_at > ? AND due_at <= ?;
+
+-- name: postpone
+-- Move the leases that end in a period to its end.
+UPDATE jobs SET due_at = :until
+WHERE phase = {RUNNING} AND due_at IS NOT NULL AND due_at > :covered AND due_at < :until;
+
 -- name: held_by
 -- The running jobs of a worker. Scans all running jobs, which are few.
 SELECT seq FROM jobs WHERE phase = {RUNNING} AND due_at IS NOT NULL AND worker = ?;

@@ -38,6 +38,54 @@ BEGIN
     END IF;
 END $$;
 
+-- Postpone the leases that may have ended during an outage. taskmq.model.lease_grace has the rule
+-- and explains the constants.
+CREATE OR REPLACE FUNCTION taskmq.grant_grace(p_now double precision) RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    -- The statement may have waited for a lock since it read `p_now`, and so may the holders.
+    v_now CONSTANT double precision := p_now + extract(epoch FROM clock_timestamp() - statement_timestamp());
+    v_record_ttl CONSTANT double precision := 30 * 86400;
+    v_covered CONSTANT double precision := coalesce(
+        (SELECT expires_at FROM taskmq.leases WHERE name = 'taskmq:last-grace'), 0) - v_record_ttl + 0.001;
+    v_period double precision;
+    v_ended_at double precision;
+    v_until double precision;
+    v_handouts bigint[];
+BEGIN
+    SELECT max(holder.period), min(overdue.ended_at) INTO v_period, v_ended_at
+    FROM (
+        SELECT worker, min(due_at) AS ended_at FROM taskmq.handouts
+        WHERE due_at > v_covered AND due_at <= p_now GROUP BY worker
+    ) AS overdue
+    CROSS JOIN LATERAL (
+        SELECT substring(record FROM '"lease_grace":([0-9.e+-]+)')::double precision AS period
+        FROM taskmq.workers WHERE id = overdue.worker OFFSET 0
+    ) AS holder
+    WHERE holder.period IS NOT NULL;
+    IF v_now - v_ended_at > least(0.5, v_period / 4) THEN
+        v_until := v_now + v_period;
+    ELSIF v_period IS NOT NULL THEN
+        SELECT expires_at INTO v_until FROM taskmq.leases WHERE name = 'taskmq:reconnected' AND expires_at > v_now;
+    END IF;
+    IF v_until IS NULL THEN
+        RETURN;
+    END IF;
+    PERFORM taskmq.require_exclusive_lock();  -- or another sweep would reclaim before this commits
+    v_handouts := ARRAY(
+        SELECT id FROM taskmq.handouts WHERE due_at > v_covered AND due_at < v_until ORDER BY id FOR UPDATE);
+    UPDATE taskmq.handouts SET due_at = v_until WHERE id = ANY (v_handouts);
+    UPDATE taskmq.jobs SET lease_until = v_until WHERE seq = ANY (ARRAY(
+        SELECT jobs.seq
+        FROM taskmq.handouts
+        CROSS JOIN LATERAL unnest(handouts.seqs) AS place
+        JOIN taskmq.jobs
+            ON jobs.seq = ANY (ARRAY[place]) AND jobs.state = 'RUNNING' AND jobs.handout = handouts.id
+        WHERE handouts.id = ANY (v_handouts) FOR UPDATE OF jobs SKIP LOCKED));
+    INSERT INTO taskmq.leases (name, owner, expires_at)
+    VALUES ('taskmq:last-grace', 'taskmq', v_until + v_record_ttl)
+    ON CONFLICT (name) DO UPDATE SET expires_at = excluded.expires_at;
+END $$;
+
 -- Reclaim the jobs of these queues (NULL: all) whose lease has ended.
 CREATE OR REPLACE FUNCTION taskmq.reclaim_overdue(
     p_queues text[], p_now double precision, p_limit integer, INOUT queues text[],
@@ -46,6 +94,14 @@ CREATE OR REPLACE FUNCTION taskmq.reclaim_overdue(
 DECLARE
     v_seqs bigint[];
 BEGIN
+    taken := 0;
+    dropped := '{}';
+    IF NOT EXISTS (
+        SELECT 1 FROM taskmq.handouts WHERE due_at <= p_now AND (p_queues IS NULL OR queue = ANY (p_queues))
+    ) THEN
+        RETURN;
+    END IF;
+    PERFORM taskmq.grant_grace(p_now);
     WITH found AS (
         SELECT jobs.seq
         FROM taskmq.handouts
@@ -56,8 +112,6 @@ BEGIN
         ORDER BY handouts.due_at LIMIT p_limit FOR UPDATE OF jobs SKIP LOCKED
     )
     SELECT array_agg(seq) INTO v_seqs FROM found;
-    taken := 0;
-    dropped := '{}';
     IF v_seqs IS NOT NULL THEN
         SELECT * INTO queues, ended, lanes, taken, dropped
         FROM taskmq.reclaim_jobs(v_seqs, p_now, '"its lease ended"', queues, ended, lanes);
