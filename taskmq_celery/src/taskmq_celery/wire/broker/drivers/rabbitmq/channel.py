@@ -30,8 +30,7 @@ class Channel:
         self.unsettled: dict[int, float] = {}
         """When each delivery tag arrived, in ascending order."""
         self.qos = 0, False
-        self.saturated: set[str] = set()
-        """The consumers to cancel before a settlement gives them room."""
+        self._saturated: dict[str, Callable[[], None]] = {}
         self._owners: dict[int, str] = {}
 
     def new_tag(self) -> str:
@@ -54,8 +53,11 @@ class Channel:
             queue, tag, nowait=True, callback=on_message, on_cancel=on_cancel, arguments=arguments
         )
 
-    def mark_saturated(self, consumer: str, delivered: Collection[int]) -> None:
-        self.saturated.add(consumer)
+    def cancel_before_settling(
+        self, consumer: str, delivered: Collection[int], then: Callable[[], None]
+    ) -> None:
+        """Cancel a consumer before the settlement of one of these tags gives it room."""
+        self._saturated[consumer] = then
         self._owners.update(dict.fromkeys(delivered, consumer))
 
     def receive(self, queue: str, raw: Any) -> Fetched:
@@ -101,12 +103,12 @@ class Channel:
 
     def _cancel_saturated(self, settled: set[int]) -> None:
         for tag in settled if self._owners else ():
-            if (consumer := self._owners.pop(tag, "")) in self.saturated:
-                self.saturated.remove(consumer)
+            if (consumer := self._owners.pop(tag, "")) in self._saturated:
+                self._saturated.pop(consumer)()
                 self.amqp.basic_cancel(consumer)
 
     def close(self) -> None:
         """RabbitMQ requeues the unsettled messages."""
         self.unsettled.clear()
-        self.saturated.clear()
+        self._saturated.clear()
         self.amqp.close()

@@ -33,7 +33,7 @@ from .background import BATCH
 from .channel import Channel, Handle
 from .consumer_timeout import timed_out_channel
 from .queue_arguments import argument, can_requeue, has_single_consumer, needs_consumer
-from .replaced_consumers import Consumer, ReplacedConsumers
+from .replaced_consumers import INTERVAL, Consumer, ReplacedConsumers
 
 __all__ = ["Consumers"]
 
@@ -197,7 +197,6 @@ class Consumers:
         if queue is None or has_single_consumer(queue) or not self._is_quorum(queue):
             return False
         consumer.channel.set_qos(1, False)
-        consumer.channel.mark_saturated(consumer.tag, consumer.delivered)
         self._start(consumer)
         return True
 
@@ -280,6 +279,8 @@ class Consumers:
         arrived, self._arrived, self._arrived_bytes = self._arrived, [], 0
         return arrived
 
-    @property
-    def has_arrivals(self) -> bool:
-        return bool(self._arrived)
+    def longest_wait(self, wanted: float) -> float:
+        """Seconds until `limit` or `fetch` has something to do, at most ``wanted``."""
+        if self._arrived:
+            return 0.0
+        return min(wanted, INTERVAL) if self._replaced.pending else wanted

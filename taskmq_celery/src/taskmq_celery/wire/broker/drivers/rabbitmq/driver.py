@@ -119,8 +119,8 @@ class RabbitMQDriver(Driver):
         return originals
 
     def wait(self, timeout: float) -> None:
-        has_arrivals = self._consumers.has_arrivals or self._holding.arrived
-        for key, _ in self._selector.select(0 if has_arrivals else timeout):
+        timeout = 0.0 if self._holding.arrived else self._consumers.longest_wait(timeout)
+        for key, _ in self._selector.select(timeout):
             if key.fileobj is self._wake_reader:
                 self._wake_reader.recv(4096)
 

@@ -10,12 +10,13 @@ from __future__ import annotations
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 
 from .channel import Channel
 
-__all__ = ["Consumer", "ReplacedConsumers"]
+__all__ = ["INTERVAL", "Consumer", "ReplacedConsumers"]
 
-INTERVAL = 1.0
+INTERVAL = 0.05
 """Seconds without a settlement before a consumer is registered again. An acknowledgement that the
 queue has not applied yet would give it room."""
 
@@ -31,27 +32,27 @@ class Consumer:
 
 
 class ReplacedConsumers:
-    """``register`` consumes with a consumer's tag, if its queue needs that."""
+    """``register`` consumes with a consumer's tag if its queue needs that, and says whether so."""
 
     def __init__(self, register: Callable[[Consumer], bool]) -> None:
+        self.pending: dict[Consumer, int] = {}
+        """The cancelled consumers, and how many messages each had at the last check."""
         self._register = register
-        self._held: dict[Consumer, int] = {}
-        """How many messages each had at the last check."""
         self._check_at = 0.0
 
     def add(self, consumer: Consumer) -> None:
-        self._held[consumer] = 0
+        self.pending[consumer] = 0
 
     def check(self) -> None:
-        if not self._held or time.monotonic() < self._check_at:
+        if not self.pending or time.monotonic() < self._check_at:
             return
         self._check_at = time.monotonic() + INTERVAL
-        for consumer, before in list(self._held.items()):
+        for consumer, before in list(self.pending.items()):
             channel = consumer.channel
-            if consumer.tag in channel.saturated:
+            held = consumer.delivered = channel.unsettled.keys() & consumer.delivered
+            if held and len(held) != before:
+                self.pending[consumer] = len(held)
                 continue
-            consumer.delivered = channel.unsettled.keys() & consumer.delivered
-            self._held[consumer] = len(consumer.delivered)
-            is_quiet = len(consumer.delivered) == before
-            if not consumer.delivered or (is_quiet and not self._register(consumer)):
-                del self._held[consumer]
+            if held and self._register(consumer):
+                channel.cancel_before_settling(consumer.tag, held, partial(self.add, consumer))
+            del self.pending[consumer]
