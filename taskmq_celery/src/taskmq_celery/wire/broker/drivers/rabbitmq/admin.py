@@ -38,6 +38,7 @@ class AdminConnection:
         self._lock = threading.RLock()
         self._connection: Any = None
         self._used_at = self._blocked_until = 0.0
+        self._delivered: list[Any] = []
 
     @contextmanager
     def channel(self) -> Iterator[Any]:
@@ -184,12 +185,20 @@ class AdminConnection:
                 if raw is not None:
                     messages = map(channel.message_to_python, raw)
                     yield [Fetched.from_kombu(queue, message, message) for message in messages]
+                    self._delivered = []
                     return
             time.sleep(random.uniform(0.01, 0.1))  # jitter
         raise TimeoutError(f"another client is reading the queue {queue!r}")
 
+    def await_deliveries(self, total: int) -> None:
+        """Wait briefly until `browse` has received this many messages. py-amqp warns of one that
+        arrives while the channel closes."""
+        with suppress(TimeoutError):
+            while len(self._delivered) < total:
+                self._drain(1.0)
+
     def _read_alone(self, channel: Any, queue: str) -> list[Any] | None:
-        raw: list[Any] = []
+        raw = self._delivered = []
         try:
             _, expected, readers = channel.queue_declare(queue, passive=True)
         except NotFound as error:

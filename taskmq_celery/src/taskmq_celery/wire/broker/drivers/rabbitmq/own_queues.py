@@ -96,6 +96,7 @@ class OwnQueues:
             if entry.message.headers.get("x-delivery-count", 0) >= MAX_READS[queue]
             and not entry.handle.acknowledged
         ]
+        total = len(entries)
         while worn:
             count = batch_size(entry.message for entry in worn)
             batch, worn = worn[:count], worn[count:]
@@ -103,6 +104,8 @@ class OwnQueues:
             for entry, error in zip(batch, errors, strict=True):
                 if error is None:
                     self.remove(entry)
+                    total += 1
+        self._reader.await_deliveries(total)
 
 
 @contextmanager
