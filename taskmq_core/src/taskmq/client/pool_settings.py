@@ -11,6 +11,8 @@ from taskmq.transport import Delivery
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
 
+    from taskmq.context import TaskContext
+
 __all__ = ["PoolSettings"]
 
 
@@ -34,6 +36,10 @@ class PoolSettings:
     """In a child of the processes pool: its slot, counted from 0."""
     send_to_worker: Callable[[bytes], None] | None = None
     """In a child: passes a message about the running job to `WorkerHook.on_child_message`."""
+    keep_outcome: Callable[[TaskContext, object, bytes], None] | None = None
+    """In a child: takes the value or exception with which the running job is about to end. If the
+    child then dies or is killed, the job is settled with that, and `WorkerHook.on_child_message`
+    gets the bytes, unless they are empty. The task's hooks are called for this outcome too."""
     survives_fork_server = True
     """Whether the worker replaces a fork server that got SIGKILL. If not, it kills itself too."""
     kills_jobs_without_lease = False
@@ -50,4 +56,9 @@ class PoolSettings:
 
     def termination_signal(self, delivery: Delivery) -> int | None:
         """The signal that a terminated job gets before its child is killed. For subclasses."""
+        return None
+
+    def recover_outcome(self, context: TaskContext, cause: BaseException, since: float) -> object:
+        """In the worker, after ``cause`` has ended a child's run that began at the epoch time
+        ``since``: a value or an exception to settle the job with, or ``None``. For subclasses."""
         return None

@@ -78,10 +78,14 @@ class BatchExecutor(Executor):
         return self._run_batch(attempt.delivery)
 
     def conclude(
-        self, delivery: Delivery, cause: Interrupted | JobCancelled, runtime: float
+        self,
+        delivery: Delivery,
+        cause: Interrupted | JobCancelled,
+        runtime: float,
+        kept: Settlement | None = None,
     ) -> Outcome:
         if type(delivery) is not BatchDelivery:
-            return super().conclude(delivery, cause, runtime)
+            return super().conclude(delivery, cause, runtime, kept)
         _log_split(load(delivery.envelope).task, len(delivery.jobs), cause)
         return Outcome(Release(delivery), runtime)
 

@@ -234,10 +234,36 @@ class Executor:
         foreign = self._app.foreign
         return (foreign and foreign.task_for(envelope)) or self._find(envelope.task)
 
+    def settlement_for(self, context: TaskContext, ending: object) -> Settlement:
+        """The settlement of a job that returns ``ending``, or raises it if it is an exception."""
+        delivery, envelope = context.delivery, context.envelope
+        task = self._task_of(envelope) or self._app.tasks[envelope.task]
+        if isinstance(ending, BaseException):
+            return self._outcomes.on_exception(ending, delivery, envelope, task, context)
+        settlement = self._outcomes.on_result(ending, delivery, envelope, task, context)
+        return self._offload_result(settlement, envelope)
+
+    def recover(self, delivery: Delivery, cause: BaseException, since: float) -> Settlement | None:
+        """The settlement that `App.recover_outcome` gives a run whose process ended, if any."""
+        try:
+            envelope = load(delivery.envelope)
+        except (MalformedEnvelope, UnsupportedVersion):
+            return None
+        if self._task_of(envelope) is None:
+            return None
+        context = TaskContext(self._app, delivery, envelope, worker=self._worker, clock=self._clock)
+        ending = self._app.recover_outcome(context, cause, since)
+        return None if ending is None else self.settlement_for(context, ending)
+
     def conclude(
-        self, delivery: Delivery, cause: Interrupted | JobCancelled, runtime: float
+        self,
+        delivery: Delivery,
+        cause: Interrupted | JobCancelled,
+        runtime: float,
+        kept: Settlement | None = None,
     ) -> Outcome:
-        """The outcome of a run whose process ended. The task's hooks are called here instead."""
+        """The outcome of a run whose process ended. The task's hooks are called here instead.
+        ``kept`` is its settlement, if that is known from ``App.keep_outcome`` or `recover`."""
         try:
             envelope = load(delivery.envelope)
         except (MalformedEnvelope, UnsupportedVersion):
@@ -249,7 +275,9 @@ class Executor:
             delivery = self._with_current_reclaims(delivery)
         context = TaskContext(self._app, delivery, envelope, worker=self._worker, clock=self._clock)
         state: JobState | None = None
-        if isinstance(cause, WorkerLost):
+        if kept is not None:
+            settlement = kept
+        elif isinstance(cause, WorkerLost):
             settlement, state = self._outcomes.on_loss(cause, delivery, envelope, task, context)
         else:
             settlement = self._outcomes.on_raise(cause, delivery, envelope, task, context)

@@ -52,7 +52,7 @@ if TYPE_CHECKING:
     from taskmq.middleware import Run
     from taskmq.tasks import Task
 
-__all__ = ["OUTAGE_DELAY", "Killed", "OutcomeResolver", "call_hook", "state_after"]
+__all__ = ["NULL", "OUTAGE_DELAY", "Killed", "OutcomeResolver", "call_hook", "state_after"]
 
 logger = logging.getLogger("taskmq.executor")
 
@@ -134,17 +134,29 @@ class OutcomeResolver:
         if isinstance(error, Killed):
             error = error.cause.with_traceback(error.__traceback__)
         try:
+            return self.on_exception(error, delivery, envelope, task, context)
+        finally:
+            if run is None:
+                forget_frames(error)
+            else:
+                run.error = error
+
+    def on_exception(
+        self,
+        error: BaseException,
+        delivery: Delivery,
+        envelope: Envelope,
+        task: Task[..., Any],
+        context: TaskContext,
+    ) -> Settlement:
+        """Like `on_raise`, but ``error`` keeps its frames."""
+        try:
             if isinstance(error, ControlSignal):
                 return self._on_signal(error, delivery, envelope, task, context)
             return self._on_error(error, delivery, envelope, task, context)
         except Exception as problem:  # a malformed signal, or a retry policy that raised
             call_hook(task, "on_failure", context, problem)
             return DeadLetter(delivery, "error", describe(problem))
-        finally:
-            if run is None:
-                forget_frames(error)
-            else:
-                run.error = error
 
     def after_run(self, run: Run, settlement: Settlement, state: JobState | None = None) -> None:
         """Tell the middleware how an attempt ended, then release the frames of its error."""

@@ -24,6 +24,7 @@ from collections.abc import Sequence
 from types import FrameType
 from typing import NoReturn
 
+from taskmq.context import TaskContext
 from taskmq.errors import ConfigError
 from taskmq.events import Event, JobStarted
 from taskmq.execution.batches import BatchOutcome, executor_class
@@ -48,6 +49,7 @@ from .wire import (
     EventBatch,
     Exiting,
     JobMessage,
+    KeptOutcome,
     Logged,
     ProgressUpdate,
     Ready,
@@ -138,6 +140,7 @@ class Child:
         app.host_loop = None  # The parent's loop does not survive a fork.
         app.emitter.redirect(self if settings.events else None)
         app.send_to_worker = lambda message: self._send_now(JobMessage(message))
+        app.keep_outcome = self._keep_outcome
         if not settings.shared:
             app.save_progress = lambda report: self._send_now(ProgressUpdate(report))
             app.deny_transport(
@@ -225,6 +228,10 @@ class Child:
         self._reports.append(EventBatch([event for event in events if type(event) in RELAYED]))  # type: ignore[misc]  # just checked
         if any(type(event) is JobStarted for event in events):
             self._flush()  # send it now, or it is lost if the task is killed
+
+    def _keep_outcome(self, context: TaskContext, ending: object, message: bytes) -> None:
+        verdict = verdict_of(self._executor.settlement_for(context, ending))
+        self._send_now(KeptOutcome(verdict, message))
 
     def _send_log(self, delivery: Delivery, line: LogLine) -> None:
         if (work := self._running) is not None:

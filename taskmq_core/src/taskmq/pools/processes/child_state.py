@@ -12,7 +12,7 @@ from taskmq.transport import Delivery
 
 from .channel import Channel
 from .subprocesses import Process
-from .wire import Work
+from .wire import Acked, KeptOutcome, Retried, Work
 
 __all__ = ["ChildState", "RemoteJob", "is_at_most_once"]
 
@@ -88,6 +88,8 @@ class ChildState:
         self.soft_limits: dict[int, float] = {}
         self.has_messages = False
         """Whether the running job has sent messages to the worker's hooks."""
+        self.kept: KeptOutcome | None = None
+        """The outcome that the running job has reported before its end."""
         self.subprocesses: set[Process] = set()
         """The subprocesses to kill once the child has exited."""
         self.was_signalled = False
@@ -135,6 +137,18 @@ class ChildState:
         numbers = self.channel.take_back()
         self.dispatched -= len(numbers)
         return [(number, self.take(number)) for number in numbers]
+
+    def keep(self, outcome: KeptOutcome) -> None:
+        """Remember the running job's outcome, unless it may be an effect of the worker's signal."""
+        if self.killed_for != self.current or type(outcome.verdict) is Acked:
+            self.kept = outcome
+
+    def take_kept(self) -> KeptOutcome | None:
+        """Remove and return the kept outcome. A job that was revoked is not retried."""
+        kept, self.kept = self.kept, None
+        if kept and type(kept.verdict) is Retried and isinstance(self.cause, JobCancelled):
+            return None
+        return kept
 
     def kill_at(self) -> float | None:
         """When to send SIGKILL (monotonic clock)."""

@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 import queue
 import threading
+import time
 from collections.abc import Callable, Sequence
 from functools import partial
 
@@ -16,7 +17,7 @@ from taskmq.errors import Interrupted, JobCancelled
 from taskmq.execution.executor import Executor, Outcome
 from taskmq.hooks import WorkerHook
 from taskmq.pools.base import Done, internal_error_outcome
-from taskmq.transport import Delivery
+from taskmq.transport import Delivery, Settlement
 
 __all__ = ["HookThread"]
 
@@ -33,9 +34,16 @@ class HookThread:
         self._calls: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
         self._thread: threading.Thread | None = None
 
-    def settle(self, delivery: Delivery, cause: Interrupted | JobCancelled, runtime: float) -> None:
-        """Compute the outcome of a job that ``cause`` ended after ``runtime`` seconds."""
-        self._put(partial(self._conclude, delivery, cause, runtime))
+    def settle(
+        self,
+        delivery: Delivery,
+        cause: Interrupted | JobCancelled,
+        runtime: float,
+        kept: Settlement | None = None,
+    ) -> None:
+        """Compute the outcome of a job that ``cause`` ended after ``runtime`` seconds. See
+        `Executor.conclude`."""
+        self._put(partial(self._conclude, delivery, cause, runtime, time.time() - runtime, kept))
 
     def pass_on(self, outcome: Outcome) -> None:
         """Deliver an outcome after the pending hooks. Its job counts against the worker's prefetch
@@ -72,10 +80,16 @@ class HookThread:
                 logger.exception("a worker hook failed")
 
     def _conclude(
-        self, delivery: Delivery, cause: Interrupted | JobCancelled, runtime: float
+        self,
+        delivery: Delivery,
+        cause: Interrupted | JobCancelled,
+        runtime: float,
+        started_at: float,
+        kept: Settlement | None,
     ) -> None:
         try:
-            outcome = self._executor.conclude(delivery, cause, runtime)
+            kept = kept or self._executor.recover(delivery, cause, started_at)
+            outcome = self._executor.conclude(delivery, cause, runtime, kept)
         except BaseException as error:
             outcome = internal_error_outcome(delivery, error)
         self._done(outcome)

@@ -29,6 +29,7 @@ from .wire import (
     EventBatch,
     Exiting,
     JobMessage,
+    KeptOutcome,
     Logged,
     ProgressUpdate,
     Ready,
@@ -90,7 +91,10 @@ class ReplyReader:
                 child.finished += 1
                 self._dispatcher.runtimes.add(report.runtime)
                 settlement = settlement_of(report.verdict, delivery)
-                was_signalled = child.was_signalled and child.killed_for == report.seq
+                is_kept = child.kept is not None and child.take_kept() is not None
+                was_signalled = (
+                    child.was_signalled and child.killed_for == report.seq and not is_kept
+                )
                 if report.jobs and type(delivery) is BatchDelivery:
                     child.has_messages = False
                     self.outcomes.append(_batch_outcome(delivery, report))
@@ -101,6 +105,8 @@ class ReplyReader:
                     self.hooks.pass_on(Outcome(settlement, report.runtime))
                 else:
                     self.outcomes.append(Outcome(settlement, report.runtime))
+            elif isinstance(report, KeptOutcome):
+                child.keep(report)
             elif isinstance(report, EventBatch):
                 self.events += report.events
             elif isinstance(report, JobMessage):

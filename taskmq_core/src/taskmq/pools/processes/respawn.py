@@ -70,7 +70,7 @@ class Respawner:
         job = next(iter(child.running), None)
         activity = f"while it ran job {job.delivery.job_id} of task {job.task}" if job else "idle"
         logger.error("child %d %s, %s", child.pid, describe_exit(exited.status), activity)
-        wait = self.crash_backoff.failed(lived=bool(child.finished))
+        wait = self.crash_backoff.failed(lived=bool(child.finished or child.kept))
         if wait:
             logger.warning("child processes keep crashing; starting the next in %.2f s", wait)
         if self.crash_backoff.failures >= RespawnBackoff.MAX_STARTUP_FAILURES and not was_ready:

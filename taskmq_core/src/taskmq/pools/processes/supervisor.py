@@ -43,6 +43,7 @@ from .signal_relay import SignalRelay
 from .start_timeout import StartTimeout
 from .subprocesses import SubprocessKiller
 from .termination import ABORTED, Terminator
+from .wire import settlement_of
 
 __all__ = ["Supervisor"]
 
@@ -89,6 +90,7 @@ class Supervisor:
         self._initial_slots = slots
         self._stopping = False
         self._aborted: list[Delivery] = []
+        self._kept_at_abort: list[Outcome] = []
         self._done: Done
         self._selector = selectors.DefaultSelector()
         self._dispatcher = Dispatcher(self._children, max_jobs)
@@ -204,7 +206,7 @@ class Supervisor:
         self.wake()
 
     def abort(self, timeout: float) -> list[Delivery]:
-        """Kill every busy child; return the deliveries that they were running."""
+        """Kill every busy child; return the running deliveries that had no outcome yet."""
         with self.changed:
             self._stopping = True
             for child in self._children.values():
@@ -215,7 +217,10 @@ class Supervisor:
                 lambda: not any(c.outstanding for c in self._children.values()), timeout
             )
             aborted, self._aborted = self._aborted, []
-            return aborted
+            kept, self._kept_at_abort = self._kept_at_abort, []
+        for outcome in kept:  # in this thread, because the worker collects only once more
+            self._done(outcome)
+        return aborted
 
     def stop(self, timeout: float) -> bool:
         """Stop each child after its running job, then the fork server and this thread."""
@@ -372,11 +377,22 @@ class Supervisor:
         """Settle a delivery that the child had started when it exited."""
         runtime = time.monotonic() - child.job_started_at if number == child.current else 0.0
         delivery = child.take(number)
-        if child.killed_for == ABORTED:
+        lost = WorkerLost(f"child {child.pid} {describe_exit(exited.status)}")
+        if number == child.current and (kept := child.take_kept()) is not None:
+            cause, settlement = child.cause or lost, settlement_of(kept.verdict, delivery)
+            logger.warning(
+                "job %s keeps the outcome that it had before: %s", delivery.job_id, cause
+            )
+            if child.killed_for == ABORTED:
+                self._kept_at_abort.append(Outcome(settlement, runtime))
+                return
+            if kept.message:
+                self._replies.hooks.child_message(delivery, kept.message)
+            self._replies.hooks.settle(delivery, cause, runtime, settlement)
+        elif child.killed_for == ABORTED:
             self._aborted.append(delivery)
         elif child.killed_for is None:
-            description = f"child {child.pid} {describe_exit(exited.status)}"
-            self._replies.hooks.settle(delivery, WorkerLost(description), runtime)
+            self._replies.hooks.settle(delivery, lost, runtime)
         elif child.cause is not None and child.killed_for == number:
             logger.warning("job %s was killed: %s", delivery.job_id, child.cause)
             self._replies.hooks.settle(delivery, child.cause, runtime)

@@ -43,6 +43,7 @@ __all__ = [
     "Frames",
     "Hello",
     "JobMessage",
+    "KeptOutcome",
     "Logged",
     "ProgressUpdate",
     "Ready",
@@ -256,6 +257,13 @@ class Ended(msgspec.Struct, frozen=True, array_like=True, gc=False, tag="ended")
     """The verdict and runtime of each job of a batch."""
 
 
+class KeptOutcome(msgspec.Struct, frozen=True, array_like=True, gc=False, tag="kept"):
+    """How to settle the running job if its child dies, and a message for the hooks in that case."""
+
+    verdict: Verdict
+    message: bytes
+
+
 class EventBatch(msgspec.Struct, frozen=True, array_like=True, tag="events"):
     """Events for the parent's sinks."""
 
@@ -288,7 +296,16 @@ class Exiting(msgspec.Struct, frozen=True, array_like=True, tag="leaving"):
 
 
 Report = (
-    Ready | Broken | Started | Ended | EventBatch | ProgressUpdate | Logged | JobMessage | Exiting
+    Ready
+    | Broken
+    | Started
+    | Ended
+    | KeptOutcome
+    | EventBatch
+    | ProgressUpdate
+    | Logged
+    | JobMessage
+    | Exiting
 )
 
 # -- frames ----------------------------------------------------------------------------------------
