@@ -149,3 +149,4 @@ nav:
       - adr/0036-the-loop-and-supervisor-stay-threads.md
       - adr/0037-waiting-tasks-stay-in-their-queue.md
       - adr/0039-a-grace-period-after-an-outage.md
+      - adr/0040-outcomes-stand.md

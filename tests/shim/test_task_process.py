@@ -54,7 +54,8 @@ def die():
     os.kill(os.getpid(), signal.SIGKILL)
 
 app.task(die, name="proj.die_once", acks_late=True, reject_on_worker_lost=False)
-app.task(die, name="proj.die_twice", acks_late=True, retry_on_worker_lost=True, max_retries=1)
+app.task(die, name="proj.die_twice", acks_late=True, retry_on_worker_lost=True, max_retries=1,
+         default_retry_delay=0)
 """
 ASK = {"reply": True, "limit": 1, "timeout": PATIENCE}
 

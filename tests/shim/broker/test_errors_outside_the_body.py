@@ -54,9 +54,9 @@ def test_every_observer_sees_the_failure(request, redis_url, broker, pool):
     for where, error in (("before", "OSError('no database')"), ("hook", "KeyError('body')")):
         site.send("start", where)
         expected += [
+            f"errback {error}, stored FAILURE {error}",
             f"on_failure {error}",
             f"signal {error}",
-            f"errback {error}, stored FAILURE {error}",
         ]
         site.notes(len(expected))
     assert worker.stop() == 0

@@ -5,7 +5,8 @@ import os
 import signal
 from pathlib import Path
 
-from celery import Celery, chain, chord, group, signals, signature
+from celery import Celery, Task, chain, chord, group, signals, signature
+from celery.exceptions import Reject
 
 FOLDER = Path(os.environ["APP_FOLDER"])
 SETTINGS = json.loads(os.environ["APP_SETTINGS"])
@@ -19,7 +20,15 @@ if SETTINGS.get("result_backend") == "django-db":
     settings.configure(INSTALLED_APPS=["django_celery_results"], DATABASES={"default": database})
     django.setup()
 
-app = Celery("canvas_app")
+
+class RequeuedOnce(Task):
+    def on_success(self, retval, task_id, *_):
+        """Have a finished task delivered again, as after the death of its whole worker."""
+        if task_id.startswith("crash-after-") and first_time(task_id):
+            raise Reject(requeue=True)
+
+
+app = Celery("canvas_app", task_cls=RequeuedOnce)
 app.conf.update(result_chord_retry_interval=0.2, **SETTINGS)
 
 
@@ -40,12 +49,6 @@ def crash_once(name):
 def crash_before_publishing(headers, **_):
     if str(headers.get("id")).startswith("crash-before-"):
         crash_once(headers["id"])
-
-
-@signals.task_postrun.connect
-def crash_before_ack(task_id, **_):
-    if task_id.startswith("crash-after-"):
-        crash_once(task_id)
 
 
 @app.task

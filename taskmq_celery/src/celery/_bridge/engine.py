@@ -58,6 +58,7 @@ __all__ = [
     "engine_for",
     "job_named",
     "kombu_codecs",
+    "lost_error",
     "purge",
     "register_task",
     "translated",
@@ -126,13 +127,16 @@ class CeleryJob(taskmq.Task[..., Any]):
         except SystemExit as error:
             if ctx.app.child_index is not None and ctx.cancelled:
                 raise  # terminated; the worker reports it
-            raise self._exited(task, ctx, error) from None
+            ending = self._exited(task, ctx, error)
+            if isinstance(ending, BaseException):
+                raise ending from None
+            return ending
         finally:
             if exits:
                 _act_on_exit(ctx, exits[0])
 
-    def _exited(self, task: Any, ctx: taskmq.TaskContext, error: SystemExit) -> BaseException:
-        """The outcome of a task that raised ``SystemExit`` before it had one."""
+    def _exited(self, task: Any, ctx: taskmq.TaskContext, error: SystemExit) -> object:
+        """The ending of a task that raised ``SystemExit`` before it had one."""
         code = error.code if isinstance(error.code, int) else int(error.code is not None)
         reruns = task.retry_on_worker_lost or (task.acks_late and task.reject_on_worker_lost)
         if reruns and ctx.app.child_index is not None:
@@ -143,6 +147,10 @@ class CeleryJob(taskmq.Task[..., Any]):
         lost = lost_error(f"exit code {code}", ctx)
         from celery.worker.task_reporting import report_lost
 
+        from .execution.lost_runs import retry_lost
+
+        if task.retry_on_worker_lost and (ending := retry_lost(task, ctx, lost)) is not None:
+            return ending
         report_lost(*self._report_arguments(ctx), lost)
         return lost
 
@@ -301,6 +309,15 @@ class CeleryEngine(taskmq.App):
                 )
             calls = list(expanded(self._celery_app, self, calls))
         return super().before_submit(calls)
+
+    def recover_outcome(
+        self, context: taskmq.TaskContext, cause: BaseException, since: float
+    ) -> object:
+        from .execution.lost_runs import recover_outcome
+
+        if not isinstance(self.tasks.find(context.task), CeleryJob):
+            return None
+        return recover_outcome(self._celery_app._tasks[context.task], context, cause, since)
 
     def termination_signal(self, delivery: Delivery) -> int:
         from celery._bridge.control import revocation

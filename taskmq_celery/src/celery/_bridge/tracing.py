@@ -29,7 +29,7 @@ from taskmq.observability.spans import (
     start_producer_span,
 )
 from taskmq.observability.tracing_middleware import SubmitTracing
-from taskmq.transport import DeadLetter, Nack, Settlement
+from taskmq.transport import DeadLetter, Delegate, Nack, RetryLater, Settlement
 from taskmq_celery.execution.received_job import ReceivedJob
 
 __all__ = ["trace_celery_app"]
@@ -37,6 +37,7 @@ __all__ = ["trace_celery_app"]
 RUN_SPAN = "_taskmq_span"
 """The attribute of ``task.request`` that holds the run's span and its context token."""
 HARD_TIME_LIMIT = f"{HardTimeLimit.__module__}.{HardTimeLimit.__qualname__}"
+WORKER_LOST = "billiard.exceptions.WorkerLostError"
 RECEIVERS = ("before_task_publish", "after_task_publish", "task_prerun", "task_postrun")
 
 
@@ -74,6 +75,13 @@ def _kill_reason(settlement: Settlement) -> tuple[str, str] | None:
         return "WorkerLostError", settlement.detail
     if isinstance(settlement, DeadLetter) and settlement.failure.type == HARD_TIME_LIMIT:
         return "TimeLimitExceeded", settlement.failure.message
+    # With retry_on_worker_lost, a lost run ends as a retry or a failure.
+    if isinstance(settlement, DeadLetter) and settlement.reason == "worker_lost":
+        return "WorkerLostError", settlement.failure.message
+    if isinstance(settlement, RetryLater) and settlement.failure.type == WORKER_LOST:
+        return "WorkerLostError", settlement.failure.message
+    if isinstance(settlement, Delegate) and settlement.error_type == WORKER_LOST:
+        return "WorkerLostError", "its process was lost"
     return None
 
 

@@ -7,13 +7,14 @@ takes exactly four positional arguments: ``(uuid, args, kwargs, request)``.
 Around the body, in this order: ``task_prerun``, ``before_start``; the body; then
 
 * success: ``on_success``, ``task_success``, the log line, ``after_return``;
-* failure: ``on_failure``, ``task_failure``, the log line, error callbacks, ``after_return``;
+* failure: error callbacks, ``on_failure``, ``task_failure``, the log line, ``after_return``;
 * retry: ``on_retry``, ``task_retry``, the log line;
 * `Ignore`, `Reject` and a suspension: the log line;
 
 and ``task_postrun`` last. The tracer's result becomes one settlement in the engine
 (`celery._bridge.execution.run_job`). A result backend other than the engine's store is written
 before that settlement, from here or in a batch (`celery._bridge.execution.batched_results`).
+The outcome stands from the first of these hooks on, even if the task is killed in one of them.
 """
 
 from __future__ import annotations
@@ -82,7 +83,7 @@ from celery.utils.log import get_logger
 from celery.utils.nodenames import gethostname
 from celery.utils.objects import mro_lookup
 from celery.utils.saferepr import saferepr
-from taskmq_celery.execution.request_state import RESULT_SLOT
+from taskmq_celery.execution.request_state import KEEP_OUTCOME, RESULT_SLOT
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -157,6 +158,7 @@ class TraceInfo:
         try:
             einfo = ExceptionInfo((kind, self.retval, trace))
             record_retry(task.backend, req, self.retval, einfo.traceback, store=store_errors)
+            self._keep(task, req, einfo, "on_retry", signals.task_retry)
             with deferring_exit(req):
                 returned = task.on_retry(self.retval.exc, req.id, req.args, req.kwargs, einfo)
                 finish_hook(task.app, returned)
@@ -178,21 +180,41 @@ class TraceInfo:
             if req.get("_children"):
                 _keep_children(task, req)
             try:
-                with deferring_exit(req):
-                    returned = task.on_failure(exc, req.id, req.args, req.kwargs, einfo)
-                    finish_hook(task.app, returned)
-            except (MemoryError, Reject):
-                raise
-            except Exception:  # a broken hook must not hide the failure from the others
-                self._announce_failure(task, req, einfo, trace, call_errbacks)
-                raise
-            self._announce_failure(task, req, einfo, trace, call_errbacks)
+                if call_errbacks:
+                    _call_errbacks(task.app, req, exc, einfo.traceback)
+                self._keep(task, req, einfo, "on_failure", signals.task_failure)
+            finally:
+                self._call_failure_hooks(task, req, einfo, trace)
             return _unwrapped(einfo)
         finally:
             del trace
 
+    def _keep(self, task: Any, req: Any, einfo: Any, hook: str, signal: Any) -> None:
+        """Make this outcome stand, if a hook or a receiver is about to run."""
+        if KEEP_OUTCOME in vars(req) and (
+            task_has_custom(task, hook)
+            or task_has_custom(task, "after_return")
+            or signal.receivers
+            or has_result_observers(task)
+        ):
+            _keep_outcome(req, trace_ok_t(einfo, self, None, None))
+
+    def _call_failure_hooks(
+        self, task: Any, req: Any, einfo: Any, trace: TracebackType | None
+    ) -> None:
+        try:
+            with deferring_exit(req):
+                returned = task.on_failure(self.retval, req.id, req.args, req.kwargs, einfo)
+                finish_hook(task.app, returned)
+        except (MemoryError, Reject):
+            raise
+        except Exception:  # a broken hook must not hide the failure from the others
+            self._announce_failure(task, req, einfo, trace)
+            raise
+        self._announce_failure(task, req, einfo, trace)
+
     def _announce_failure(
-        self, task: Any, req: Any, einfo: Any, trace: TracebackType | None, call_errbacks: bool
+        self, task: Any, req: Any, einfo: Any, trace: TracebackType | None
     ) -> None:
         with deferring_exit(req):
             signals.task_failure.send(
@@ -205,8 +227,6 @@ class TraceInfo:
                 einfo=einfo,
             )
         self._log_error(task, req, einfo)
-        if call_errbacks:
-            _call_errbacks(task.app, req, self.retval, einfo.traceback)
 
     def _log_error(self, task: Any, req: Any, einfo: Any) -> None:
         exc = self.retval
@@ -226,6 +246,13 @@ class TraceInfo:
         logger.log(
             policy.severity, policy.format, context, exc_info=exc_info, extra={"data": context}
         )
+
+
+def _keep_outcome(req: Any, traced: Any) -> None:
+    """In a worker, make an outcome stand before the hooks that follow it."""
+    fields = vars(req)
+    if KEEP_OUTCOME in fields:
+        fields[KEEP_OUTCOME](fields, traced)
 
 
 def _keep_children(task: Any, req: Any) -> None:
@@ -473,8 +500,11 @@ class _Tracer:
             check = context.get("_check_result")
             encoded = None if check is None else check(retval)
             self._send_successors(context, uuid, retval)
+            is_observed = self.has_on_success or self.has_after_return
+            if signals.task_success.receivers or signals.task_postrun.receivers:
+                is_observed = is_observed or has_result_observers(task)
             if is_reported(task.backend, context):
-                self._record_success(context, uuid, retval, encoded)
+                self._record_success(context, uuid, retval, encoded, is_observed=is_observed)
             elif context.get("_children"):
                 _keep_children(task, context)
         except JobSuspended as exc:
@@ -488,16 +518,23 @@ class _Tracer:
                 if is_reported(task.backend, context):
                     stored = self._stores(context)
                     record_failure(task.backend, context, exc, einfo.traceback, store=stored)
-                send_failure(task, context, exc, einfo)
                 _call_errbacks(task.app, context, exc, einfo.traceback)
+                _keep_outcome(context, trace_ok_t(einfo, outcome, None, None))
+                send_failure(task, context, exc, einfo)
             return self._cleared(exc, outcome, einfo)
         except Ignore as exc:
             outcome = self.outcome_type(IGNORED, exc)
-            return self._cleared(exc, outcome, outcome.handle_ignore(task, context))
+            einfo = outcome.handle_ignore(task, context)
+            # A native replacement is stored only with the settlement, so the task may run again.
+            if getattr(exc, "graph", None) is None and has_result_observers(task):
+                _keep_outcome(context, trace_ok_t(einfo, outcome, None, None))
+            return self._cleared(exc, outcome, einfo)
         except Retry as exc:
             return self._on_error(context, RETRY, exc)
         except Exception as exc:
             return self._on_error(context, FAILURE, exc)
+        if is_observed:
+            _keep_outcome(context, trace_ok_t(retval, None, runtime, None))
         if self.has_on_success:
             self._call_hook_safely(context, "on_success", retval, uuid, args, kwargs)
         if signals.task_success.receivers:
@@ -505,17 +542,18 @@ class _Tracer:
                 send_success(sender=task, result=retval, runtime=runtime)
         return None, retval, runtime, self._log_success(context, retval, runtime)
 
-    def _record_success(self, context: Any, uuid: str, retval: Any, encoded: Any) -> None:
+    def _record_success(
+        self, context: Any, uuid: str, retval: Any, encoded: Any, *, is_observed: bool
+    ) -> None:
         backend = self.task.backend
         if self.eager:
             record(backend, "mark_as_done", uuid, retval, context, self._stores(context))
             return
         store = not is_result_ignored(self.task, context)
         slot = context.get(RESULT_SLOT) if store else None
-        is_observed = self.has_on_success or self.has_after_return
         if (
             slot is not None
-            and not (is_observed or has_result_observers(self.task))
+            and not is_observed
             and batch_result(slot, backend, context, retval, encoded)
         ):
             return

@@ -21,7 +21,14 @@ from taskmq_celery.execution.received_job import ReceivedJob
 
 from .strategy import received_requests, request_of
 
-__all__ = ("call_hook", "report_accepted", "report_outcome", "running_request", "take_request")
+__all__ = (
+    "call_hook",
+    "pickleable_info",
+    "report_accepted",
+    "report_outcome",
+    "running_request",
+    "take_request",
+)
 
 logger = logging.getLogger("celery.worker.request")
 
@@ -42,7 +49,7 @@ def report_outcome(task: Any, job: ReceivedJob, hostname: str, answer: Any) -> N
     if answer.info is None and answer.runtime is not None:
         end = 0, answer.retstr, answer.runtime
     else:
-        info = answer.retval if job.send_to_worker is None else _pickleable(answer.retval)
+        info = answer.retval if job.send_to_worker is None else pickleable_info(answer.retval)
         end = 1, info, answer.runtime
     _call_in_worker(task, job, hostname, "on_success", end)
 
@@ -80,7 +87,7 @@ def take_request(task: Any, job: ReceivedJob, hostname: str) -> Any:
     return known[1] or known[0] or request_of(task.app, hostname, job, task)
 
 
-def _pickleable(einfo: Any) -> Any:
+def pickleable_info(einfo: Any) -> Any:
     """A copy of an ``ExceptionInfo`` with an exception that the worker can unpickle."""
     error = einfo.exception
     if isinstance(error, ExceptionWithTraceback):

@@ -34,7 +34,7 @@ from celery.exceptions import (
 from celery.platforms import EX_FAILURE
 from celery.utils.shutdown_requests import request_shutdown
 
-from .custom_requests import call_hook, running_request, take_request
+from .custom_requests import call_hook, pickleable_info, running_request, take_request
 from .strategy import revoked_requests
 
 if TYPE_CHECKING:
@@ -43,7 +43,9 @@ if TYPE_CHECKING:
 __all__ = (
     "announce_dropped",
     "announce_unheld",
+    "end_message",
     "receive_report",
+    "report_end",
     "report_hard_limit",
     "report_lost",
     "report_revoked",
@@ -55,7 +57,9 @@ __all__ = (
 logger = logging.getLogger("celery.worker.request")
 
 LOST = "lost"
-"""The message of a child whose task raised ``SystemExit``. Other messages name a request hook."""
+"""The message of a child whose task raised ``SystemExit``."""
+ENDED = "ended"
+"""The message of a child that died in a hook after its task. Other messages name a request hook."""
 
 
 def receive_report(app: Celery, job: Any, hostname: str, message: bytes) -> None:
@@ -64,8 +68,26 @@ def receive_report(app: Celery, job: Any, hostname: str, message: bytes) -> None
     kind, args = pickle.loads(message)  # noqa: S301  # from our own child
     if kind == LOST:
         report_lost(task, job, hostname, *args)
+    elif kind == ENDED:
+        report_end(task, job, hostname, args)
     else:
         call_hook(task, job, hostname, kind, *args)
+
+
+def end_message(traced: Any) -> bytes:
+    """In a child: what `report_end` needs if the child dies before it has reported this outcome."""
+    if traced.info is None:
+        end = 0, traced.retstr, traced.runtime
+    else:
+        end = 1, pickleable_info(traced.retval), None
+    return pickle.dumps((ENDED, end))
+
+
+def report_end(task: Any, job: Any, hostname: str, end: tuple[int, Any, float | None]) -> None:
+    """Send the event of a run whose outcome is stored already, through ``Request.on_success``."""
+    request = _reporting_request(task, job, hostname)
+    request._report_to_backend = lambda _: None
+    _guarded(request, lambda: request.on_success(end))
 
 
 def stop_for_exit(error: SystemExit, pool: str) -> bool:

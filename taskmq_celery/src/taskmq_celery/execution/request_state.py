@@ -26,6 +26,8 @@ RESULT_SLOT = "_result_slot"
 """The key of a `ResultSlot`, if the worker can store results with its settlements."""
 EXITS = "_exits"
 """The key of a list for each ``SystemExit`` that a hook raises after the outcome is decided."""
+KEEP_OUTCOME = "_keep_outcome"
+"""The key of a function that the tracer calls with the outcome, before the hooks that follow it."""
 RUN_STATE_KEYS = frozenset(
     {
         PENDING_RETRY,
@@ -39,6 +41,7 @@ RUN_STATE_KEYS = frozenset(
         RESULT_SLOT,
         SUCCESSORS,
         EXITS,
+        KEEP_OUTCOME,
     }
 )
 

@@ -56,9 +56,7 @@ def acks_failure(task: Any, setting: str) -> bool:
 
 def _lost_run_limit(task: Any) -> int | None:
     """The number of lost runs after which the task fails, if its settings give one."""
-    if task.retry_on_worker_lost:
-        return None if task.max_retries is None else int(task.max_retries) + 1
-    return 1 if task.reject_on_worker_lost is False else None
+    return 1 if task.reject_on_worker_lost is False and not task.retry_on_worker_lost else None
 
 
 class WorkerPolicy(ForwardingTransport):

@@ -1,0 +1,231 @@
+"""Convert the tracer's outcome to a job's ending: the value or exception that the engine settles.
+
+| Celery | engine |
+|---|---|
+| success | the return value, with the results of the tasks that it called |
+| `Ignore` | the job delegates to `NO_JOB_ID`: there is no result, and no successor runs |
+| ``Task.replace`` | the job delegates |
+| ``Task.add_to_chord`` | the job succeeds, and is extended |
+| `Retry` | `RetryJob`, with the envelope of the next attempt; or a new Celery message |
+| `Reject(requeue=True)` | `RetryJob`, with an envelope that says so |
+| `Reject` | `RejectJob` |
+| a wait for a step | `JobSuspended` |
+| failure, or an error in what surrounds the body | the original exception |
+"""
+
+from __future__ import annotations
+
+import datetime
+import logging
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+from billiard.einfo import ExceptionWithTraceback
+from kombu.exceptions import EncodeError, OperationalError
+
+from celery._bridge.engine import job_named
+from celery._bridge.publishing.route import as_messages
+from celery._bridge.publishing.stored_messages import next_attempt, store_received
+from celery._bridge.steps.suspension import SUSPENDED, is_broker_message
+from celery.utils.saferepr import saferepr
+from taskmq import TaskContext, errors
+from taskmq.call import Call, Extension, Options, Replacement
+from taskmq.envelope import Sealed
+from taskmq.errors import RejectJob, RetryJob
+from taskmq.execution.outcomes import Killed
+from taskmq.model.failures import type_of
+from taskmq.model.ids import new_id
+from taskmq_celery.codec import codec_name
+from taskmq_celery.execution import backend_record
+from taskmq_celery.execution.request_state import (
+    PENDING_RETRY,
+    PREVIOUS_RESULT,
+    RESULT_SLOT,
+)
+from taskmq_celery.execution.result_encoding import ResultEncoder
+from taskmq_celery.message import (
+    MEMBER_TASK,
+    MESSAGE,
+    NO_JOB_ID,
+    Member,
+    WorkflowAdditions,
+    requeued_envelope,
+    retry_envelope,
+)
+from taskmq_celery.wire.mode import wire_of
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
+__all__ = ["TracedRun", "rejection", "replacement_by", "retry_ending"]
+
+logger = logging.getLogger("celery.worker.request")
+
+REPUBLISH_DELAY = 5.0
+
+
+class TracedRun(msgspec.Struct):
+    """One run of a Celery task. ``traced`` is the tracer's `celery.app.trace.trace_ok_t`."""
+
+    ctx: TaskContext
+    task: Any
+    encoder: ResultEncoder
+    additions: WorkflowAdditions
+    is_observed: bool
+    """Whether an event or a custom ``Request`` reports the end of the run."""
+    kept: Any = None
+    """The outcome, from the moment at which it is stored and only hooks are left to run."""
+
+    def keep(self, request: dict[str, Any], traced: Any) -> None:
+        """Make an outcome stand, even if one of the remaining hooks ends the process or hangs."""
+        if self.is_observed and traced.info is None:
+            traced = traced._replace(retstr=saferepr(traced.retval, self.task.resultrepr_maxsize))
+        self.kept = traced
+        send = self.ctx.app.keep_outcome
+        if send is None:
+            return
+        from celery.worker.task_reporting import end_message
+
+        try:
+            message = end_message(traced) if self.is_observed else b""
+            send(self.ctx, self.ending(request, traced), message)
+        except Exception:
+            logger.exception("Cannot report the outcome of task %s before its hooks", self.ctx.id)
+
+    def outlasts(self, error: Killed | SystemExit) -> bool:
+        """Whether a kept outcome stands after this interruption. A revoked task is not retried."""
+        if self.kept is None:
+            return False
+        is_revoked = isinstance(error, Killed) and isinstance(error.cause, errors.JobCancelled)
+        return not (is_revoked and self.kept.info is not None and self.kept.info.state == "RETRY")
+
+    def ending(self, request: dict[str, Any], traced: Any) -> Any:
+        """The value that the job returns, or the exception that it raises."""
+        ctx, additions, outcome = self.ctx, self.additions, traced.info
+        if outcome is not None and outcome.state == SUSPENDED:
+            return _suspend(self.task.app, ctx, outcome.retval)
+        if outcome is not None and outcome.state == "RETRY":
+            return retry_ending(ctx, self.task, outcome.retval)
+        if request[PENDING_RETRY]:  # retry(throw=False), or the body caught the exception
+            return retry_ending(ctx, self.task, request[PENDING_RETRY][-1])
+        if outcome is None:
+            if traced.runtime is None:  # an error outside the task body
+                return _exception_in(traced.retval)
+            is_duplicate = PREVIOUS_RESULT in request and request[PREVIOUS_RESULT]
+            value = request[PREVIOUS_RESULT][0] if is_duplicate else traced.retval
+            encoded = self.encoder.encode(value, [result.as_tuple() for result in additions.trail])
+            slot = request[RESULT_SLOT]
+            if slot is not None and slot.record is not None:
+                encoded = backend_record.pack(slot.record, encoded)
+            if not additions.members and not additions.calls:
+                return encoded
+            members = (_member_call(ctx, member) for member in additions.members)
+            return Extension((*members, *additions.calls), encoded)
+        if outcome.state == "REJECTED":
+            return rejection(ctx, outcome.retval)
+        if outcome.state == "IGNORED":
+            graph = getattr(outcome.retval, "graph", None)
+            if graph is None:
+                return Replacement((), NO_JOB_ID)
+            return replacement_by(self.task.app, ctx, graph)
+        return outcome.retval
+
+
+def _suspend(app: Celery, ctx: TaskContext, suspension: BaseException) -> Any:
+    """The suspension itself. A broker's message is acknowledged instead, once it is a job."""
+    if not is_broker_message(app.conf, ctx.envelope):
+        return suspension
+    ctx.journal = None  # or the executor would suspend the message
+    try:
+        store_received(app, ctx.envelope)
+    except OperationalError as error:
+        logger.error("Cannot store task %s for its steps; it will run again: %r", ctx.id, error)
+        return errors.ReleaseJob("it was not stored", delay=REPUBLISH_DELAY)
+    return Replacement((), NO_JOB_ID)
+
+
+def replacement_by(app: Celery, ctx: TaskContext, graph: Any) -> Replacement:
+    """The engine stores the jobs in the step that settles this one."""
+    calls = graph.calls(partial(job_named, app, ctx.app), ctx.app, ctx.envelope.workflow or ctx.id)
+    return Replacement(tuple(calls), graph.end.job)
+
+
+def _member_call(ctx: TaskContext, member: Member) -> Call[Any]:
+    """One job that stands in for a whole canvas and delegates to it, because the engine treats
+    every job that extends another as a member of its group."""
+    options = Options(id=new_id(), queue=ctx.queue, codec=codec_name("json"))
+    return Call(
+        ctx.app.tasks[MEMBER_TASK],
+        (member.signature, member.place.options()),
+        with_=options,
+        workflow=ctx.envelope.workflow or ctx.id,
+        feeds=True,
+    )
+
+
+def _exception_in(einfo: Any) -> BaseException:
+    error = getattr(einfo, "exception", einfo)
+    if isinstance(error, ExceptionWithTraceback):
+        error = error.exc
+    return error if isinstance(error, BaseException) else RuntimeError(str(error))
+
+
+def retry_ending(
+    ctx: TaskContext, celery_task: Any, retry: Any
+) -> Replacement | RetryJob | errors.ReleaseJob:
+    """Publish the next attempt as a message, once, or return `RetryJob` to have the store keep it.
+
+    Celery has counted the retries already, so the engine's own limit is off.
+    """
+    if getattr(retry, "is_published", False):
+        return _published(retry)
+    app, is_message = celery_task.app, MESSAGE in ctx.envelope.headers and retry.sig is not None
+    envelope: Sealed | None
+    if getattr(retry, "next_attempt", None):
+        envelope = next_attempt(app, ctx, *retry.next_attempt)
+    elif is_message and (getattr(retry.sig, "retry_changes", None) or wire_of(app).canvases):
+        return _publish_retry(ctx, retry)
+    else:
+        envelope = retry_envelope(ctx, celery_task, retry)
+    return RetryJob(
+        str(retry),
+        delay=_seconds_until(retry.when, ctx.clock.now()),
+        error=retry.exc,
+        envelope=envelope,
+        unlimited=True,
+    )
+
+
+def _publish_retry(ctx: TaskContext, retry: Any) -> Replacement | errors.ReleaseJob:
+    try:
+        with as_messages():
+            retry.sig.apply_async()
+    except EncodeError:
+        raise
+    except Exception as error:  # each broker's client has errors of its own
+        logger.error("Cannot publish the retry of task %s; it will run again: %r", ctx.id, error)
+        return errors.ReleaseJob("its retry was not published", delay=REPUBLISH_DELAY)
+    retry.is_published = True
+    return _published(retry)
+
+
+def _published(retry: Any) -> Replacement:
+    """End an attempt whose retry is a new message."""
+    cause = retry.exc if isinstance(retry.exc, BaseException) else RetryJob()
+    return Replacement((), NO_JOB_ID, is_retry=True, error_type=type_of(cause))
+
+
+def _seconds_until(when: float | datetime.datetime | None, now: float) -> float:
+    if isinstance(when, datetime.datetime):
+        aware = when if when.tzinfo else when.replace(tzinfo=datetime.timezone.utc)
+        return max(0.0, aware.timestamp() - now)
+    return max(0.0, float(when or 0))
+
+
+def rejection(ctx: TaskContext, reject: Any) -> RejectJob | RetryJob:
+    """The ending of a task that raised `Reject`."""
+    if reject.requeue:  # without limit, as in Celery
+        envelope = requeued_envelope(ctx)
+        return RetryJob("requeued", delay=0.0, error=reject, envelope=envelope, unlimited=True)
+    return RejectJob("rejected", error=reject)
