@@ -17,6 +17,7 @@ from celery.exceptions import BackendGetMetaError, BackendStoreError, TaskRevoke
 from celery.utils.log import get_logger
 from celery.utils.time import get_exponential_backoff_interval
 
+from .django_connections import reconnecting
 from .payloads import Payloads
 
 __all__ = ("Records",)
@@ -232,7 +233,7 @@ class Records(Payloads):
         retries = 0
         while True:
             try:
-                return call()
+                return reconnecting(call)
             except Exception as exc:
                 if not self.always_retry or not self.exception_safe_to_retry(exc):
                     raise
@@ -291,7 +292,7 @@ class Records(Payloads):
 
     def task_result_exists(self, task_id: str) -> bool:
         """Whether there is a record of the task."""
-        meta: dict[str, Any] = self._get_task_meta_for(task_id)
+        meta: dict[str, Any] = reconnecting(partial(self._get_task_meta_for, task_id))
         return bool(meta["status"] != states.PENDING)
 
     def is_cached(self, task_id: str) -> bool:
@@ -309,7 +310,7 @@ class Records(Payloads):
     def forget(self, task_id: str) -> None:
         """Delete the record of a task."""
         self._cache.pop(task_id, None)
-        self._forget(task_id)
+        reconnecting(partial(self._forget, task_id))
 
     def _forget(self, task_id: str) -> Any:
         raise NotImplementedError("backend does not implement forget.")
@@ -321,7 +322,7 @@ class Records(Payloads):
         self._ensure_not_eager()
         if cache and group_id in self._cache:
             return self._cache[group_id]
-        meta = self._restore_group(group_id)
+        meta = reconnecting(partial(self._restore_group, group_id))
         if cache and meta is not None:
             self._cache[group_id] = meta
         return meta
@@ -333,12 +334,12 @@ class Records(Payloads):
 
     def save_group(self, group_id: str, result: Any) -> Any:
         """Save a group, for `restore_group`."""
-        return self._save_group(group_id, result)
+        return reconnecting(partial(self._save_group, group_id, result))
 
     def delete_group(self, group_id: str) -> Any:
         """Delete a saved group."""
         self._cache.pop(group_id, None)
-        return self._delete_group(group_id)
+        return reconnecting(partial(self._delete_group, group_id))
 
     def _save_group(self, group_id: str, result: Any) -> Any:
         raise NotImplementedError("backend does not implement save_group.")
