@@ -12,8 +12,9 @@ from typing import Any
 
 from celery import states
 from celery.canvas.message_form import derived_id
+from celery.result import ResultSet
 
-__all__ = ("AFTER_HEADER", "is_added", "record_added", "with_added")
+__all__ = ("AFTER_HEADER", "is_added", "record_added", "record_ids", "with_added")
 
 AFTER_HEADER = 2**30
 """Added parts get indexes from here on, so that their results come last."""
@@ -30,8 +31,9 @@ def record_added(backend: Any, request: Any, task_id: str) -> None:
     added = list(_added_by(backend, request.id))
     if task_id not in added:
         # The group's record saves ordinary chords a lookup for each part.
-        backend.store_result(_key(request.group, 0), task_id, states.SUCCESS)
-        backend.store_result(_key(request.id, len(added)), task_id, states.SUCCESS)
+        for key in (_key(request.group, 0), _key(request.id, len(added))):
+            backend.store_result(key, task_id, states.SUCCESS)
+            backend._keep_result(key)
 
 
 def with_added(backend: Any, parts: Any) -> Any:
@@ -42,6 +44,30 @@ def with_added(backend: Any, parts: Any) -> Any:
     new = [each for part in parts for each in _added_by(backend, part.id) if each not in known]
     app = backend.app
     return app.GroupResult(parts.id, [*parts, *map(app.AsyncResult, new)]) if new else None
+
+
+def record_ids(backend: Any, parts: Any) -> list[str]:
+    """The ids of all records that a chord reads: its parts, the added ones, and their lists."""
+    ids = list(_task_ids(parts))
+    if not any(_added_by(backend, parts.id)):
+        return ids
+    lists, known = [_key(parts.id, 0)], set(ids)
+    for owner in ids:  # grows, since an added part can add more
+        for index, added in enumerate(_added_by(backend, owner)):
+            lists.append(_key(owner, index))
+            if added not in known:
+                known.add(added)
+                ids.append(added)
+    return [*ids, *lists]
+
+
+def _task_ids(result: Any) -> Iterator[str]:
+    """A header that Celery has published can contain groups."""
+    if isinstance(result, ResultSet):
+        for each in result.results:
+            yield from _task_ids(each)
+    else:
+        yield result.id
 
 
 def _added_by(backend: Any, owner: str) -> Iterator[str]:

@@ -19,6 +19,7 @@ import time
 import warnings
 from collections.abc import Iterable
 from datetime import timedelta
+from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple, NoReturn
 
 from kombu.compression import get_encoder as get_compression_encoder
@@ -44,6 +45,7 @@ from .chords import (
 from .chords import (
     _create_fake_task_request as _create_fake_task_request,
 )
+from .django_chords import cleanup_sparing_chords, uses_django_counter
 from .encoding import COMPRESSED_PAYLOAD_MAGIC, compress_payload, decompress_payload
 from .keyvalue import KeyValueRecords
 from .records import logger as logger
@@ -165,6 +167,9 @@ class Backend(Chords):
         self._pending_results = pending_results_t({}, {})
         self._pending_messages = BufferMap(MESSAGE_BUFFER_MAX)
         self.url = url
+        if uses_django_counter(self):
+            self._registers_open_chords = True
+            self.cleanup = partial(cleanup_sparing_chords, self, self.cleanup)  # type: ignore[method-assign]  # the package's own
 
     def _warn_of_failure_expires(self) -> None:
         if not self.supports_failure_expires:

@@ -232,7 +232,8 @@ class CacheBackend(KeyValueStoreBackend):
         chord_key = self.get_key_for_chord(header_result_args[0])
         expires = int(self.chord_expires or 0)
         if expires > MAX_RELATIVE_EXPIRES:
-            logger.warning(W_CHORD_EXPIRES_TOO_LONG)
+            if self.app.conf.get("result_chord_expires", None) is not None:
+                logger.warning(W_CHORD_EXPIRES_TOO_LONG)
             expires = MAX_RELATIVE_EXPIRES
         self.client.set(chord_key, 0, expires)
         super()._apply_chord_incr(header_result_args, body, **kwargs)

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 from kombu.utils.encoding import bytes_to_str
@@ -22,14 +23,19 @@ from celery.result import allow_join_result
 from celery.utils.log import get_logger
 from taskmq_celery.execution.request_state import FROM_MESSAGE
 
-from .added_parts import is_added, with_added
+from . import open_chords
+from .added_parts import is_added, record_ids, with_added
 from .arity import takes_new_style
 from .django_chords import count_part, poll_if_open, uses_django_counter
+from .django_connections import reconnecting
 from .records import Records
 
 __all__ = ("Chords", "CountedChords")
 
 logger = get_logger("celery.backends.base")
+
+CHORD_GRACE = 7 * 24 * 3600
+"""Seconds for which an unfinished chord outlasts ``result_expires``, by default."""
 
 
 def _create_chord_error_with_cause(
@@ -97,6 +103,18 @@ class Chords(Records):
 
     stores_chord_parts = False
     """Whether each part's value is kept with the count. If not, chords read stored results."""
+    _registers_open_chords = False
+    """Whether ``cleanup()`` spares the results that `open_chords` lists."""
+    expires: Any
+    prepare_expires: Any
+
+    @property
+    def chord_expires(self) -> Any:
+        """Seconds for which an unfinished chord is kept; 0 or ``None`` means no expiry."""
+        configured = self.app.conf.get("result_chord_expires", None)
+        if configured is not None:
+            return self.prepare_expires(configured)
+        return self.prepare_expires(self.expires) + CHORD_GRACE if self.expires else None
 
     def _signature(self, stored: Any) -> Any:
         """Rebuild a signature from its stored form."""
@@ -255,14 +273,16 @@ class Chords(Records):
 
     def _open_chord(self, group_id: str, parts: list[Any], body: Any, **polling: Any) -> None:
         """Prepare for the parts of a chord. After a redelivery it may be open already."""
-        if not (uses_django_counter(self) and poll_if_open(self, group_id, body)):
+        is_django = uses_django_counter(self)
+        if not (is_django and reconnecting(partial(poll_if_open, self, group_id, body))):
             self.apply_chord((group_id, parts), body, **polling)
 
     def _count_part(self, request: Any, state: Any, result: Any) -> None:
         if not self.stores_chord_parts and is_added(request):
+            self._keep_result(request.id)
             return
         if uses_django_counter(self) and can_requeue():
-            count_part(self, request)
+            reconnecting(partial(count_part, self, request))
         else:
             self.on_chord_part_return(request, state, result)
 
@@ -284,6 +304,22 @@ class Chords(Records):
             self.chord_error_from_stack(callback, _create_chord_error_with_cause(reason, error))
         else:
             self._send_body(callback, parts.id, values)
+        if can_requeue():
+            self._close_chord(parts)
+
+    def _close_chord(self, parts: Any) -> None:
+        """Give a finished chord's results their usual expiry. An error must not repeat the body."""
+        try:
+            self._release_results(parts)
+        except Exception as error:
+            logger.warning("The results of chord %s will expire late: %r", parts.id, error)
+
+    def _keep_result(self, task_id: str) -> None:
+        """Keep a record that a chord will read, on backends whose records expire by themselves."""
+
+    def _release_results(self, parts: Any) -> None:
+        if self._registers_open_chords and self.expires:
+            open_chords.unregister(self, parts.id)
 
     def _send_body(self, callback: Any, group_id: str, values: list[Any]) -> None:
         try:
@@ -324,6 +360,8 @@ class Chords(Records):
         }
         routing["queue"] = queue_of(self.app, {**first, "options": options})
         kwargs["result"] = [each.as_tuple() for each in header_result]
+        if self._registers_open_chords and self.expires:
+            open_chords.register(self, header_result)
         unlock = self.app.tasks["celery.chord_unlock"]
         return unlock.apply_async((header_result.id, body), kwargs, countdown=countdown, **routing)
 
@@ -333,8 +371,6 @@ class CountedChords(Chords):
 
     implements_incr = False
     """Whether it can count the parts of a chord."""
-    expires: Any
-    prepare_expires: Any
     get: Any
     set: Any
     incr: Any
@@ -343,12 +379,6 @@ class CountedChords(Chords):
     get_key_for_chord: Any
     get_key_for_group: Any
     get_key_for_task: Any
-
-    @property
-    def chord_expires(self) -> Any:
-        """The lifetime of a chord's counter in seconds; 0 or ``None`` means no expiry."""
-        configured = self.app.conf.get("result_chord_expires", None)
-        return self.expires if configured is None else self.prepare_expires(configured)
 
     def _apply_chord_incr(self, header_result_args: Any, body: Any, **kwargs: Any) -> Any:
         self.ensure_chords_allowed()
@@ -376,8 +406,6 @@ class CountedChords(Chords):
         if count is None:  # evicted: the stored results decide
             count = size
         if count < size:
-            if self.chord_expires:
-                self.expire(key, self.chord_expires)
             self._keep_for_chord(request)
             return
         if count > size:
@@ -391,12 +419,29 @@ class CountedChords(Chords):
                 self.set(self.get_key_for_chord(request.group, ".done"), self.encode(True))
             parts.delete()
             self.delete(key)
+        elif can_requeue():
+            self._keep_for_chord(request)
 
     def _keep_for_chord(self, request: Any) -> None:
-        """Keep the header and this part's result for as long as the counter."""
-        seconds = self.expires and self.chord_expires and max(self.expires, self.chord_expires)
-        for key in (self.get_key_for_group(request.group), self.get_key_for_task(request.id)):
-            self.expire(key, seconds or 0)
+        """Renew the counter, and keep the header and this part's result for as long."""
+        if self.chord_expires:
+            self.expire(self.get_key_for_chord(request.group), self.chord_expires)
+        self.expire(self.get_key_for_group(request.group), self._part_expires)
+        self._keep_result(request.id)
+
+    @property
+    def _part_expires(self) -> Any:
+        return max(self.expires, self.chord_expires) if self.expires and self.chord_expires else 0
+
+    def _keep_result(self, task_id: str) -> None:
+        if self.implements_incr:
+            self.expire(self.get_key_for_task(task_id), self._part_expires)
+
+    def _release_results(self, parts: Any) -> None:
+        super()._release_results(parts)
+        if self.implements_incr and self.expires and self._part_expires != self.expires:
+            for task_id in record_ids(self, parts):
+                self.expire(self.get_key_for_task(task_id), self.expires)
 
     def _is_late_duplicate(self, request: Any) -> bool:
         """Whether the chord's state is gone because its body was sent already."""

@@ -7,12 +7,19 @@ wrong is replaced by ``celery.chord_unlock``, which reads the results themselves
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from datetime import timedelta
 from importlib import import_module
 from typing import Any
 
-__all__ = ("count_part", "poll_if_open", "uses_django_counter")
+from .added_parts import record_ids
+from .open_chords import OPEN_CHORD, in_batches, needed_results
+
+__all__ = ("cleanup_sparing_chords", "count_part", "poll_if_open", "uses_django_counter")
+
+RENEWAL_MARGIN = 3600.0
+"""Seconds. Rows that expire this soon are renewed too, since the cleanup starts a little later."""
 
 
 def uses_django_counter(backend: Any) -> bool:
@@ -52,9 +59,34 @@ def poll_if_open(backend: Any, group_id: str, body: Any) -> bool:
         return True
 
 
+def cleanup_sparing_chords(backend: Any, cleanup: Callable[[], Any]) -> Any:
+    """Call the package's ``cleanup``, after renewing the rows that open chords need."""
+    if not backend.expires:
+        return cleanup()
+    now = import_module("django.utils.timezone").now()
+    age = max(0.0, backend.prepare_expires(backend.expires) - RENEWAL_MARGIN)
+    due = {"date_done__lt": now - timedelta(seconds=age)}
+    recent = {}
+    if backend.chord_expires:
+        recent["date_created__gte"] = now - timedelta(seconds=backend.chord_expires)
+    polled = backend.GroupModel._default_manager.filter(group_id__startswith=OPEN_CHORD, **recent)
+    polled.filter(**due).update(date_done=now)
+    needed = list(needed_results(backend, polled.values_list("group_id", flat=True)))
+    for counter in _counter_model().objects.all():
+        needed += record_ids(backend, counter.group_result(app=backend.app))
+    results = backend.TaskModel._default_manager.filter(**due, **recent)
+    for batch in in_batches(needed):
+        results.filter(task_id__in=batch).update(date_done=now)
+    return cleanup()
+
+
+def _counter_model() -> Any:
+    return import_module("django_celery_results.models").ChordCounter
+
+
 @contextmanager
 def _locked_counter(group_id: str) -> Iterator[Any]:
-    model = import_module("django_celery_results.models").ChordCounter
+    model = _counter_model()
     database = import_module("django.db").router.db_for_write(model)
     rows = model.objects.using(database).filter(group_id=group_id)
     with import_module("django.db.transaction").atomic(using=database):

@@ -16,6 +16,7 @@ from kombu.utils.uuid import uuid
 from celery.exceptions import ImproperlyConfigured
 
 from .base import KeyValueStoreBackend
+from .open_chords import OPEN_CHORD, needed_results
 
 __all__ = ("FilesystemBackend",)
 
@@ -38,6 +39,8 @@ class FilesystemBackend(KeyValueStoreBackend):
     """Stores records as files. Writes are atomic."""
 
     supports_result_compression = True
+
+    _registers_open_chords = True
 
     def __init__(
         self,
@@ -113,10 +116,27 @@ class FilesystemBackend(KeyValueStoreBackend):
             ensure_bytes(each)
             for each in (self.task_keyprefix, self.group_keyprefix, self.chord_keyprefix)
         )
-        for name in os.listdir(self.path):  # noqa: PTH208  # names are bytes
-            path = Path(os.fsdecode(self._filename(name)))
-            if name.startswith(prefixes) and path.stat().st_mtime < oldest:
-                path.unlink(missing_ok=True)
+        names = [name for name in os.listdir(self.path) if name.startswith(prefixes)]  # noqa: PTH208  # names are bytes
+        needed = self._needed_by_chords(names)
+        for name in names:
+            if name not in needed and self._is_older(name, oldest):
+                self.delete(name)
+
+    def _needed_by_chords(self, names: list[bytes]) -> frozenset[bytes]:
+        """The files of the open chords among ``names``, and of their parts."""
+        oldest = time.time() - self.chord_expires if self.chord_expires else 0.0
+        prefix = self.get_key_for_group(OPEN_CHORD)
+        keys = [
+            name for name in names if name.startswith(prefix) and not self._is_older(name, oldest)
+        ]
+        chords = [OPEN_CHORD + key.removeprefix(prefix).decode() for key in keys]
+        return frozenset((*keys, *map(self.get_key_for_task, needed_results(self, chords))))
+
+    def _is_older(self, name: bytes, oldest: float) -> bool:
+        try:
+            return Path(os.fsdecode(self._filename(name))).stat().st_mtime < oldest
+        except FileNotFoundError:  # another process has deleted it
+            return False
 
     def __reduce__(self, args: tuple[Any, ...] = (), kwargs: Any = None) -> Any:
         return super().__reduce__(args, {**(kwargs or {}), "url": self.url})

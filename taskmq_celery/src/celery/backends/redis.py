@@ -428,7 +428,15 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
             self._chord_cleanup_script,
             redis_transactions.clean_up,
             [keys[name] for name in (".c", ".j", ".t", ".s", ".d")],
-            [token, int(self.chord_expires or 0) or CHORD_DONE_TTL],
+            [token, self._chord_done_expires],
+        )
+
+    @property
+    def _chord_done_expires(self) -> int:
+        """Seconds to remember that a chord's body was sent."""
+        configured = self.app.conf.get("result_chord_expires", None)
+        return (
+            int((self.expires if configured is None else self.chord_expires) or CHORD_DONE_TTL) or 1
         )
 
     def _finish_chord(self, request: Any, key: Any, size: int) -> None:
@@ -449,6 +457,8 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
 
     def _chord_values(self, group_id: str, key: Any, size: int) -> list[Any]:
         saved = base.GroupResult.restore(group_id, app=self.app)
+        if saved is not None and can_requeue():
+            return self._nested_values(saved, key, size)
         if saved is not None:
             join = saved.join_native if saved.supports_native_join else saved.join
             with base.allow_join_result():
@@ -456,9 +466,28 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
                     timeout=self.app.conf.result_chord_join_timeout, propagate=True
                 )
                 return values
+        return [self._unpack_chord_result(each, self.decode) for each in self._parts(key, size)]
+
+    def _parts(self, key: Any, size: int) -> Any:
         read = self.client.zrangebyscore if self._chord_zset else self.client.lrange
-        bounds = ("-inf", "+inf") if self._chord_zset else (0, size)
-        return [self._unpack_chord_result(each, self.decode) for each in read(key, *bounds)]
+        return read(key, *(("-inf", "+inf") if self._chord_zset else (0, size)))
+
+    def _nested_values(self, saved: Any, key: Any, size: int) -> list[Any]:
+        """The values of a header with groups in it, which Celery has saved. They are taken from the
+        counted parts where possible, because the tasks' own records may have expired."""
+        counted = {self.decode(each)[1]: each for each in self._parts(key, size)}
+
+        def value_of(result: Any) -> Any:
+            if isinstance(result, base.GroupResult):
+                return list(map(value_of, result.results))
+            if result.id in counted:
+                return self._unpack_chord_result(counted[result.id], self.decode)
+            return result.get(timeout=self.app.conf.result_chord_join_timeout)
+
+        if self.expires:
+            self.expire(self.get_key_for_group(saved.id), self.expires)
+        with base.allow_join_result():
+            return list(map(value_of, saved.results))
 
     def _unpack_chord_result(
         self,

@@ -36,4 +36,5 @@ def unlock(
     except MaxRetriesExceededError:
         error = ChordError(f"Header {group_id} is unfinished after {request.retries + 1} checks")
         continue_canvas(request, lambda: app.backend.chord_error_from_stack(body, error))
+        app.backend._close_chord(parts)
         raise

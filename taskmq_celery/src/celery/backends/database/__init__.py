@@ -22,6 +22,7 @@ from kombu.utils.imports import symbol_by_name
 
 from celery import states
 from celery.backends.base import BaseBackend
+from celery.backends.open_chords import OPEN_CHORD, in_batches, needed_results
 from celery.exceptions import ImproperlyConfigured
 from celery.result import result_from_tuple
 from celery.utils.log import get_logger
@@ -96,10 +97,16 @@ class _PlainDataUnpickler(pickle.Unpickler):
         )
 
 
+def _seconds_ago(seconds: float) -> datetime:
+    """A value for ``date_done``, which is UTC without a time zone."""
+    return datetime.fromtimestamp(time.time() - seconds, timezone.utc).replace(tzinfo=None)
+
+
 class DatabaseBackend(BaseBackend):
     """Stores records in tables of a database."""
 
     subpolling_interval = 0.5
+    _registers_open_chords = True
     supports_result_compression = True
 
     task_cls: Any = Task
@@ -378,14 +385,26 @@ class DatabaseBackend(BaseBackend):
     def _cleanup(self) -> None:
         if not self.expires:
             return
-        expires = getattr(self.expires, "total_seconds", lambda: self.expires)()
-        # The column has no time zone: it is UTC.
-        oldest = datetime.fromtimestamp(time.time() - expires, timezone.utc).replace(tzinfo=None)
+        tasks, groups = self.task_cls, self.taskset_cls
+        oldest = _seconds_ago(self.prepare_expires(self.expires))
+        is_open_chord = groups.taskset_id.startswith(OPEN_CHORD)
+        if self.chord_expires:
+            is_open_chord &= groups.date_done >= _seconds_ago(self.chord_expires)
         session = self.ResultSession()
         with session_cleanup(session):
-            for model in (self.task_cls, self.taskset_cls):
-                session.query(model).filter(model.date_done < oldest).delete()
-                session.commit()
+            chords = [name for (name,) in session.query(groups.taskset_id).filter(is_open_chord)]
+        needed = list(needed_results(self, chords))
+        session = self.ResultSession()
+        with session_cleanup(session):
+            expired = session.query(tasks).filter(tasks.date_done < oldest)
+            for batch in in_batches(needed):
+                renewed = expired.filter(tasks.task_id.in_(batch))
+                renewed.update({"date_done": _seconds_ago(0)}, synchronize_session=False)
+            expired.delete()
+            session.commit()
+            expired = session.query(groups).filter(groups.date_done < oldest, ~is_open_chord)
+            expired.delete(synchronize_session=False)
+            session.commit()
 
     def __reduce__(self, args: tuple[Any, ...] = (), kwargs: Any = None) -> Any:
         given = {"dburi": self.url, "expires": self.expires, "engine_options": self.engine_options}
