@@ -224,7 +224,7 @@ def test_without_micromamba_rabbitmq4_is_skipped_unless_it_was_asked_for(monkeyp
     monkeypatch.delenv(rabbitmq4.VARIABLE, raising=False)
     monkeypatch.setattr(rabbitmq4, "CACHE", tmp_path)
     skipped = install_servers(list(scenarios()), required=[])
-    assert skipped.keys() == {"rabbitmq4", "rabbitmq4-quorum"}
+    assert skipped.keys() == {"rabbitmq4", "rabbitmq4-direct", "rabbitmq4-quorum"}
     assert "install micromamba" in skipped["rabbitmq4"]
     with pytest.raises(Unavailable):
         install_servers(list(scenarios()), required=["rabbitmq4"])

@@ -3,7 +3,7 @@
 import signal
 
 import pytest
-from tests.shim.broker.rabbitmq_admin import copies
+from tests.shim.broker.rabbitmq_admin import consumer_tags, copies
 from tests.waiting import wait_for
 
 from taskmq_celery.wire.broker import findings
@@ -77,11 +77,23 @@ def test_broadcast_and_queue_changes_work(rabbit):
     rabbit.worker(), rabbit.worker()
     rabbit.send("note", "both", queue="all")
     assert rabbit.notes(2) == ["both", "both"]
-    rabbit.send("note", "later", queue="extra", countdown=3600)
+    rabbit.send("note", "extra", queue="extra")
     rabbit.app.control.add_consumer("extra")
-    wait_for(lambda: rabbit.depth("extra") == 0)
-    rabbit.app.control.cancel_consumer("extra")
-    wait_for(lambda: rabbit.depth("extra") == 1)
+    assert rabbit.notes(3)[2] == "extra"
+
+
+def test_a_cancelled_consumer_runs_the_tasks_that_it_has_accepted(rabbit, rabbitmq_server):
+    worker = rabbit.worker()
+    rabbit.send("note", "tomorrow", countdown=86_400)
+    rabbit.send("note", "due", countdown=5)
+    rabbit.send("block", "long"), rabbit.notes(1)
+    assert rabbit.app.control.cancel_consumer("celery", reply=True, limit=1, timeout=60)
+    wait_for(lambda: not consumer_tags(rabbitmq_server, rabbit))
+    rabbit.send("note", "new"), rabbit.unblock()
+    assert sorted(rabbit.notes(3)) == ["due", "long", "long done"]
+    assert rabbit.depth() == 1
+    assert worker.stop() == 0
+    wait_for(lambda: rabbit.depth() == 2)
 
 
 def test_rejections_reach_the_queues_own_dead_letter_exchange(rabbit, rabbitmq_server):

@@ -7,6 +7,7 @@ import re
 import signal
 import time
 from contextlib import contextmanager, suppress
+from functools import partial
 
 import pytest
 from amqp.exceptions import MessageNacked
@@ -31,6 +32,10 @@ QUORUM = "task_default_queue_type='quorum'"
 BOUNDED = (
     "worker_prefetch_multiplier=1, task_queues=[Queue('celery', queue_arguments="
     "{'x-max-length': 3, 'x-overflow': 'reject-publish'})]"
+)
+ASSUME = (
+    "from taskmq_celery.wire.broker.drivers.rabbitmq import consumer_timeout\n"
+    "consumer_timeout.DEFAULT = {}\n"
 )
 KINDS = pytest.mark.parametrize("kind", ["classic", "quorum"])
 
@@ -84,7 +89,7 @@ def send_within_limit(site, count, countdown):
 @KINDS
 def test_a_timeout_returns_only_waiting_tasks(site, server, kind):
     """The second long task starts shortly before the timeout of the ETA task."""
-    site.configure(f"task_default_queue_type={kind!r}", consumer_timeout=12)
+    site.configure(f"task_default_queue_type={kind!r}", ASSUME.format(12))
     with enforced_timeout(server, 12):
         worker = site.worker("-c", "3", "-P", "threads")
         site.send("block", "long"), site.notes(1)
@@ -124,14 +129,11 @@ def test_a_bad_consumer_timeout_is_named(site):
 
 
 @KINDS
-def test_waiting_tasks_are_left_alone_until_the_server_shows_a_timeout(site, server, kind):
-    """A copy or a requeue would be dropped by one of these policies."""
-    site.configure(f"task_default_queue_type={kind!r}", consumer_timeout=1)
+def test_waiting_tasks_are_left_alone_while_the_timeout_is_only_assumed(site, kind):
+    site.configure(f"task_default_queue_type={kind!r}", ASSUME.format(1))
     worker = site.worker()
-    limits = {"max-length": 2, "message-ttl": 2000}
-    set_policy(server, site, limits | ({"delivery-limit": 0} if kind == "quorum" else {}))
-    ids = send_within_limit(site, 10, countdown=4)
-    assert sorted(site.notes(10)) == list("0123456789")
+    ids = send_within_limit(site, 5, countdown=3)
+    assert sorted(site.notes(5)) == list("01234")
     assert {receipts(worker, task_id) for task_id in ids} == {1}
 
 
@@ -141,18 +143,32 @@ def test_waiting_tasks_are_left_alone_until_the_server_shows_a_timeout(site, ser
         ({"x-max-length": 2}, {}),
         ({"x-message-ttl": 1000}, {}),
         ({"x-queue-type": "quorum", "x-delivery-limit": 0}, {}),
-        ({"x-queue-type": "quorum", "x-consumer-timeout": 1000}, {"delivery-limit": 1}),
-        ({"x-consumer-timeout": 1000}, {"max-length": 2}),
+        ({"x-queue-type": "quorum", "x-consumer-timeout": 1000}, {"delivery-limit": 0}),
+        ({"x-consumer-timeout": 1000}, {"max-length": 2, "message-ttl": 1000}),
     ],
-    ids=["length", "ttl", "deliveries", "deliveries-policy", "length-policy"],
+    ids=["length", "ttl", "deliveries", "deliveries-policy", "length-and-ttl-policy"],
 )
-def test_waiting_tasks_return_early_without_exceeding_a_limit(site, server, arguments, policy):
-    site.configure(with_arguments(arguments), consumer_timeout=1)
+def test_waiting_tasks_are_renewed_without_exceeding_a_limit(site, server, arguments, policy):
+    site.configure(with_arguments(arguments), ASSUME.format(1))
     worker = site.worker()
     if policy:
         set_policy(server, site, policy)
     ids = send_within_limit(site, 6, countdown=3600)
     wait_for(lambda: min(receipts(worker, each) for each in ids) >= 4, "three rounds for each task")
+
+
+def test_renewal_ends_at_its_first_failure(site, server):
+    site.configure(consumer_timeout=2)
+    worker = site.worker()
+    server.evaluate(
+        f'rabbit_auth_backend_internal:set_permissions(<<"guest">>, <<"{vhost(site)}">>, '
+        '<<".*">>, <<"^(?!amq.default)">>, <<".*">>, <<"tests">>)'
+    )
+    send = partial(site.send, "note", exchange="celery", routing_key="celery")
+    ids = [send(name, countdown=3600) for name in "abc"]
+    wait_for(lambda: sum(receipts(worker, each) for each in ids) > 3, "the first renewal")
+    send("later", countdown=3), site.notes(1)
+    assert sum(receipts(worker, each) for each in ids) == 4
 
 
 @KINDS

@@ -24,7 +24,7 @@ from celery.utils.shutdown_requests import listening
 from celery.utils.text import str_to_list
 from taskmq_celery.configuration.broker_urls import carries_control
 from taskmq_celery.execution.rate_limits import rate_of_task
-from taskmq_celery.wire.mode import is_redis
+from taskmq_celery.wire.mode import is_plain_broker, is_redis
 from taskmq_celery.wire.scripting import detect
 
 from . import state
@@ -44,6 +44,8 @@ if TYPE_CHECKING:
 __all__ = ("WorkController",)
 
 logger = get_logger("celery.worker")
+
+NO_QUEUE = "taskmq.none"
 
 TIMER_TIMEOUT = 10.0
 POLL_INTERVAL = 0.5
@@ -195,7 +197,9 @@ class WorkController(StartupOptions):
         """Consume from exactly these kombu queues, given by name."""
         self.consumed = dict(queues)
         if self._engine is not None:
-            self._engine.consume(list(queues))
+            # Without any queue, the engine would not ask for the messages that are still held.
+            is_idle = not queues and is_plain_broker(self.app.conf)
+            self._engine.consume([NO_QUEUE] if is_idle else list(queues))
 
     def announce(self, deliveries: Sequence[Any]) -> None:
         """Log and signal as received the tasks that the broker has sent and that wait here."""

@@ -38,6 +38,9 @@ class BrokerLink:
     def queues(self) -> Collection[str]:
         return () if self._consumer.closing else tuple(self._controller.consumed)
 
+    def is_stopping(self) -> bool:
+        return bool(self._consumer.closing)
+
     def slots(self) -> int:
         controller = self._controller
         return 1 if controller.pool_cls.engine_pool == "solo" else int(controller.concurrency)

@@ -393,7 +393,7 @@ class Consumer(MessageHandling):
             logger.info("Started consuming from %s", name)
 
     def cancel_task_queue(self, queue: Any) -> None:
-        """Stop consuming from a queue, given by name or alias. Its unstarted jobs are released."""
+        """Stop consuming from a queue, given by name or alias."""
         queues, controller = self.app.amqp.queues, self.controller
         given = getattr(queue, "name", queue)
         name = queues.aliases[given].name if given in queues.aliases else given

@@ -58,7 +58,7 @@ class TaskConsumer:
             self._consumer.add_task_queue(queue)
 
     def cancel(self) -> None:
-        """Take no more tasks until `consume`. Unstarted ones go back to their queues."""
+        """Take no more tasks until `consume`."""
         self._inactive.update(self._active)
         self._consumer.controller.consume({})
 

@@ -45,6 +45,8 @@ class WorkerLink(Protocol):
     def queues(self) -> Collection[str]:
         """Empty once the worker is stopping."""
 
+    def is_stopping(self) -> bool: ...
+
     def slots(self) -> int: ...
 
     def prefetch_multiplier(self) -> int | None:
@@ -284,18 +286,23 @@ class QueueConsumer:
 
     def _subscribe(self, driver: Driver, queues: Collection[str]) -> None:
         driver.subscribe({name: self._app.amqp.queues[name] for name in queues})
+        if driver.requeue_may_drop:
+            self.dispatcher.cancelled.update(self._queues or ())
+            self.dispatcher.cancelled.difference_update(queues)
         self._queues = queues
         self._give_back_unsubscribed(queues)
 
     def _give_back_unsubscribed(self, queues: Collection[str]) -> None:
-        jobs = self.dispatcher.jobs
-        self.dispatcher.give_back(
-            [j for j in jobs if not j.token and j.fetched.queue not in queues]
-        )
+        jobs, cancelled = self.dispatcher.jobs, self.dispatcher.cancelled
+        if cancelled and (self.stopped.is_set() or self.link.is_stopping()):
+            cancelled.clear()
+        kept = cancelled.union(queues)
+        self.dispatcher.give_back([j for j in jobs if not j.token and j.fetched.queue not in kept])
 
     def _give_back_surplus(self, driver: Driver, queues: Collection[str], demand: Demand) -> None:
         """Requeue messages that were prefetched for short tasks and now wait behind long ones."""
         ready = [job for job in self.dispatcher.jobs.ready if not job.sealed.envelope.eta]
+        ready = [job for job in ready if job.fetched.queue in queues]
         if len(ready) > demand.window * (len(queues) + 1):  # more than the broker would send again
             self.dispatcher.give_back(
                 [job for job in ready if not job.is_revoked and driver.can_requeue(job.fetched)]

@@ -91,6 +91,8 @@ class Dispatcher:
         self.ended = LRUCache(CACHE_SIZE)
         """Records of the jobs that ended without a run, for the worker's hook."""
         self.dropped: list[Dropped] = []
+        self.cancelled: set[str] = set()
+        """The queues that are no longer consumed, but whose held jobs still run."""
         self._app = app
         self._reader = MessageReader(app)
         self._revocations = revocations
@@ -186,7 +188,8 @@ class Dispatcher:
             if len(chosen) >= wanted.limit:
                 break
             queue = job.fetched.queue
-            is_wanted = queue in wanted.queues and quotas.get(queue, 1) > 0
+            is_consumed = queue in wanted.queues or queue in self.cancelled
+            is_wanted = is_consumed and quotas.get(queue, 1) > 0
             if is_wanted and job.crashes is None and not driver.load_crashes(job.fetched):
                 return None
             if is_wanted and self._may_start(driver, job, chosen):
@@ -343,8 +346,7 @@ class Dispatcher:
         fetched = driver.next_expiring()
         job = None if fetched is None else self.jobs.by_id.get(fetched.task_id)
         if job is not None and job.fetched is fetched and not job.token:
-            is_requeued = driver.can_requeue(fetched) and not job.parked_reason
-            self._finish(job, _requeue if is_requeued else _republish)
+            self._finish(job, _republish)
 
     def unacknowledged(self) -> list[Fetched]:
         """The finished messages whose acknowledgement is still queued. Thread-safe."""

@@ -92,6 +92,9 @@ class Driver(ABC):
     """The broker sends messages up to a limit, so a fetch is needed only when that changes."""
     counts_prefetch: ClassVar[bool] = False
     """Whether `crashes` also counts deliveries that never started."""
+    requeue_may_drop: ClassVar[bool] = False
+    """Whether a queue's limits apply to requeued messages. If so, a worker keeps the tasks of a
+    queue that it no longer consumes, as Celery does."""
     outlives_connection: ClassVar[bool] = False
     """Whether another driver can settle what this one fetched."""
     close_timeout: ClassVar[float] = 22.0
@@ -133,7 +136,7 @@ class Driver(ABC):
         return []
 
     def next_expiring(self) -> Fetched | None:
-        """A waiting message to give back now, before the broker takes it back."""
+        """A waiting message to `republish` now, before the broker takes it back."""
         return None
 
     def resume(self, error: Exception) -> Callable[[Fetched], bool] | None:

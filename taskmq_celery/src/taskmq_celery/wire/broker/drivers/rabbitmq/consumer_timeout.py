@@ -42,7 +42,7 @@ class ConsumerTimeout:
     """The configured value, until the server shows its own."""
 
     def __init__(self, app: CeleryApp) -> None:
-        self.is_configured = "consumer_timeout" in (app.conf.broker_transport_options or {})
+        self._is_configured = "consumer_timeout" in (app.conf.broker_transport_options or {})
         self._configured = seconds_option(app.conf, "consumer_timeout", DEFAULT)
         self._learned: float | None = None
         self._cancelled_at_age = 0
@@ -55,9 +55,8 @@ class ConsumerTimeout:
         own = argument(queue, "x-consumer-timeout")
         return float(min(own / 1000, self._learned or own)) if own else self.general
 
-    def is_enforced(self, queue: Any) -> bool:
-        """Whether the timeout is certain. Many servers have a longer one than the default."""
-        return bool(self._learned or argument(queue, "x-consumer-timeout"))
+    def is_known(self, queue: Any) -> bool:
+        return bool(self._is_configured or self._learned or argument(queue, "x-consumer-timeout"))
 
     def learn(self, error: Exception, age: int) -> None:
         """Note a timeout. ``age`` is the age of the oldest message on its channel."""

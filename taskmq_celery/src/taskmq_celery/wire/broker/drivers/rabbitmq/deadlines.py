@@ -26,6 +26,8 @@ CHANNEL_AT_RISK = 2 / 3
 RETURN_AFTER = 3 / 4
 GIVE_UP_AFTER = 5 / 6
 
+UNKNOWN_COPY_AFTER = 240.0
+"""Seconds, while the timeout is only assumed. RabbitMQ advises against less than five minutes."""
 CHECK_DELAY = 130.0
 """RabbitMQ checks once a minute, so a channel that is this much older has a longer timeout."""
 COPY_TIMEOUT = 20.0
@@ -60,7 +62,9 @@ class Deadlines:
     def _needs_copy(self, fetched: Fetched) -> bool:
         timeout, age = self._timeout_of(fetched), fetched.handle.channel.oldest_age()
         is_at_risk = timeout * CHANNEL_AT_RISK < age < timeout + CHECK_DELAY
-        return is_at_risk or self._time_without_copy(fetched) > timeout * COPY_AFTER
+        is_known = self._timeout.is_known(self._queues[fetched.queue])
+        longest = timeout * COPY_AFTER if is_known else UNKNOWN_COPY_AFTER
+        return is_at_risk or self._time_without_copy(fetched) > longest
 
     def is_overdue(self, fetched: Fetched, *, copies_fail: bool) -> bool:
         """Whether it is too late to wait for the copy of a running task."""
@@ -81,13 +85,12 @@ class Deadlines:
         return RETIRE_AFTER * min(self._timeout.of(self._queues[name]) for name in names)
 
     def should_return(self, name: str, retired_for: float) -> bool:
-        """Whether to return the waiting tasks of a queue from the retired channel.
+        """Whether to publish the waiting tasks of a queue again, from the retired channel.
 
-        A requeue is subject to policies that we cannot see, and Celery makes none. So it has to be
-        certain that RabbitMQ will requeue them, or likely that it will and would then drop them.
+        Celery leaves them alone, and many servers never time out. So the timeout has to be known,
+        or a declared limit has to make it fatal.
         """
         queue, timeout = self._queues[name], self._timeout
         if retired_for < timeout.of(queue) * (RETURN_AFTER - RETIRE_AFTER):
             return False
-        would_drop = limits_requeues(queue) or (timeout.is_configured and drops_oldest(queue))
-        return would_drop or timeout.is_enforced(queue)
+        return timeout.is_known(queue) or limits_requeues(queue) or drops_oldest(queue)

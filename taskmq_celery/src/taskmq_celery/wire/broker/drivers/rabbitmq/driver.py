@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import selectors
 import socket
 import time
@@ -54,6 +55,7 @@ class RabbitMQDriver(Driver):
 
     revocation_interval = 2.0
     is_pushed = True
+    requeue_may_drop = True
 
     def __init__(self, app: CeleryApp, connection: Any, learned: dict[str, Any]) -> None:
         super().__init__(app, connection, learned)
@@ -172,7 +174,7 @@ class RabbitMQDriver(Driver):
             self._retired, self._retired_at = channel, time.monotonic()
 
     def _returnable(self, held: Sequence[Fetched]) -> list[Fetched]:
-        """The waiting tasks to return before the timeout, the oldest last."""
+        """The waiting tasks to publish again before the timeout, the oldest last."""
         if self._retired is None:
             return []
         retired_for, queues = time.monotonic() - self._retired_at, self._consumers.queues
@@ -265,7 +267,9 @@ class RabbitMQDriver(Driver):
         def settle(error: Exception | None) -> None:
             if error is None:
                 self._ack([fetched])
-            elif self._holding.holds(fetched):
+                return
+            self._to_return, self._retired_at = [], math.inf  # the others are safer where they are
+            if self._holding.holds(fetched):
                 logger.warning(NOT_RETURNED, fetched.task_id, fetched.queue, error)
                 self._holding.dead_letter(fetched)
             else:
