@@ -124,6 +124,29 @@ def test_a_due_retry_stays_behind_the_messages_that_came_before_it(site):
     assert not site.redis.exists("{taskmq}:taken", "{taskmq}:behind:celery")
 
 
+def test_due_retries_return_in_their_order(site):
+    worker = Consumer(site)
+    for name in "abcd":
+        worker.send(name)
+    worker.store.settle([RetryLater(each, 0, FAILURE) for each in worker.take(3)])
+    worker.stop()
+    assert listed(site) == list("dabc")
+
+
+@pytest.mark.parametrize("size", [2, 500])
+def test_rate_limited_tasks_return_in_the_order_in_which_they_were_sent(site, monkeypatch, size):
+    monkeypatch.setattr(requeue, "SLICE", size)
+    monkeypatch.setattr(requeue, "PAGES_AT_ONCE", 1)
+    worker = Consumer(site)
+    for name in "ebfadcg":
+        worker.send(name)
+    delays = [2 * HOUR, HOUR, HOUR, 1e-6, 3 * HOUR, HOUR]
+    worker.store.settle(list(map(Defer, worker.take(6), delays)))
+    worker.take(0)  # one of them becomes ready
+    worker.stop()
+    assert listed(site) == list("ebfadcg")
+
+
 def test_revocations_hold_before_and_after_the_return(site):
     worker = Consumer(site)
     for name in ("before", "after"):

@@ -122,7 +122,7 @@ class Intake(ForwardingTransport):
         if reservation is None:
             return self._call(settlements, None)
         unsent = self._unsent
-        first = last = self._call([*settlements, *unsent], self._ordered(reservation))
+        first = last = self._call(settlements, self._ordered(reservation), unsent)
         ready, dropped = list[Delivery](), list(first.dropped)
         for rounds_left in range(MAX_ROUNDS, -1, -1):
             unsent = self._unsent = self._sort(last.deliveries, reservation.lease, ready)
@@ -130,7 +130,7 @@ class Intake(ForwardingTransport):
                 break
             room = reservation.limit - len(ready) if rounds_left and not is_full(ready) else 0
             try:
-                last = self._call(unsent, replace(self._ordered(reservation), limit=room))
+                last = self._call((), replace(self._ordered(reservation), limit=room), unsent)
             except TransportError:  # the caller's settlements are done; ours go with the next
                 break
             self._unsent = []
@@ -152,16 +152,23 @@ class Intake(ForwardingTransport):
             self._order.update(list(queues))
         return replace(reservation, queues=dict.fromkeys(self._order.consume(len(queues)), 1))
 
-    def _call(self, settlements: Sequence[Settlement], reservation: Reservation | None) -> Exchange:
+    def _call(
+        self,
+        settlements: Sequence[Settlement],
+        reservation: Reservation | None,
+        own: Sequence[Settlement] = (),
+    ) -> Exchange:
+        """``own`` are the settlements from `_admit`."""
+        etas = [each.delivery.job_id for each in own if isinstance(each, Defer) and not each.park]
         sent, unrecorded = [], []
-        for settlement in settlements:
+        for settlement in (*settlements, *own):
             if _leaves_no_record(settlement):
                 is_ignored = isinstance(settlement, Ack) and settlement.result is None
                 unrecorded.append((settlement.delivery, is_ignored))
                 settlement = Ack(settlement.delivery)
             sent.append(settlement)
         budgeted = budgeted_failures(sent, self._app._tasks, self._failure_bytes)
-        return self._store.exchange(sent, reservation, unrecorded, budgeted)
+        return self._store.exchange(sent, reservation, unrecorded, budgeted, etas)
 
     def _sort(
         self, deliveries: Sequence[Delivery], lease: float, ready: list[Delivery]

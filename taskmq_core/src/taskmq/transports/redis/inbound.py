@@ -120,15 +120,18 @@ class InboundStore(RedisTransport):
         reservation: Reservation | None = None,
         unrecorded: Sequence[tuple[Delivery, bool]] = (),
         budgeted: Budgeted | None = None,
+        etas: Sequence[str] = (),
     ) -> Exchange:
         """``unrecorded`` are acked inbound jobs whose records are deleted at once, each with
-        whether its result is ignored."""
+        whether its result is ignored. ``etas`` are the ids of those deferred until their ETA."""
         if not settlements and reservation is None:
             return Exchange()
         arguments = self._arguments(settlements, reservation)
         arguments["lists"] = self.lists
         if unrecorded:
             arguments["unrecorded"] = [(d.job_id, d.token, ignored) for d, ignored in unrecorded]
+        if etas:
+            arguments["etas"] = dict.fromkeys(etas, True)
         if budgeted is not None:
             kept = budgeted.envelopes.items()
             arguments["failure_bytes"] = budgeted.max_bytes

@@ -1,25 +1,30 @@
 """Move queued inbound jobs back to their lists, as messages.
 
-One script reads a slice of them, and another replaces each job by its message if the job has not
-changed in between. A task is therefore in exactly one place, wherever the caller is interrupted.
+The jobs are listed first and sorted, because the store's indexes do not have them in the order in
+which they were queued. Then one script reads a slice of them, and another replaces each job by its
+message if the job has not changed in between. A task is therefore in exactly one place, wherever
+the caller is interrupted.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from taskmq.transport import MAX_BATCH_BYTES
 
 from .recovery import Run
-from .wire import raw_bytes
+from .wire import Arguments, raw_bytes
 
 __all__ = ["QueuedMessage", "Slice", "ensure_placeholders", "return_messages"]
 
 INDEXES = ("delayed", "held", "ready")
-"""In the order in which a job passes through them, so that a job which moves on is still seen.
-Slices are pushed to the head of the list, so the job that is due first ends up in front."""
+"""In the order in which a job passes through them, so that a job which moves on is still seen."""
+SLICE = 500
+"""The most jobs in one script."""
+PAGES_AT_ONCE = 20
+"""Pages that are listed before the caller can stop."""
 
 
 class QueuedMessage(NamedTuple):
@@ -34,10 +39,26 @@ Rewrite = Callable[[QueuedMessage], bytes | None]
 """Gives the message to push for a job, or ``None`` to leave the job in the store."""
 
 
-class _Found(NamedTuple):
-    """A message in the reply of lua/find_messages.lua."""
+class _Listed(NamedTuple):
+    """A job in the reply of lua/find_messages.lua."""
 
-    member: bytes
+    id: bytes
+    token: int
+    seq: int
+    queued_at: bytes
+    is_behind_list: int
+
+    def push_order(self) -> tuple[int, float, int]:
+        """The last job is pushed to the head of the list first, so that the first one ends up in
+        front. Those that are pushed to the end go in their own order."""
+        if self.is_behind_list:
+            return 0, 0.0, self.seq
+        return 1, -float(self.queued_at), -self.seq
+
+
+class _Found(NamedTuple):
+    """A message in the reply of lua/read_messages.lua."""
+
     id: bytes
     token: int
     priority: int
@@ -72,6 +93,28 @@ def return_messages(
         "horizon": horizon,
         "max_bytes": MAX_BATCH_BYTES,
     }
+    listed, left = dict[bytes, _Listed](), Counter[int]()
+    for number, (rows, priorities) in enumerate(_pages(run, wanted), 1):
+        listed.update((row[0], _Listed(*row)) for row in rows)
+        left.update(priorities)
+        if number % PAGES_AT_ONCE == 0:
+            yield Slice(0, left)
+            left = Counter()
+    jobs, start = sorted(listed.values(), key=_Listed.push_order), 0
+    while start < len(jobs):
+        named = [(raw_bytes(each.id), each.token) for each in jobs[start : start + SLICE]]
+        examined, rows = run("read_messages", {"jobs": named, "max_bytes": MAX_BATCH_BYTES})
+        start += examined
+        stayed = _replace(run, [_Found(*row) for row in rows], rewrite) if rows else []
+        left.update(each.priority for each in stayed)
+        yield Slice(len(rows) - len(stayed), left)
+        left = Counter()
+    if left:
+        yield Slice(0, left)
+
+
+def _pages(run: Run, wanted: Arguments) -> Iterator[tuple[list[Any], list[int]]]:
+    """For each page of each index: the jobs that can go back, and the priorities of the others."""
     for index in INDEXES:
         cursor, is_done = None, False
         while not is_done:
@@ -79,11 +122,7 @@ def return_messages(
             if cursor:
                 arguments["cursor"] = raw_bytes(cursor)
             cursor, is_done, rows, priorities = run("find_messages", arguments)
-            found = [_Found(*row) for row in rows]
-            left = _replace(run, found, rewrite) if found else []
-            cursor = left[-1].member if left else cursor
-            priorities += [each.priority for each in left]
-            yield Slice(len(found) - len(left), Counter(priorities))
+            yield rows, priorities
 
 
 def _replace(run: Run, found: Sequence[_Found], rewrite: Rewrite) -> list[_Found]:

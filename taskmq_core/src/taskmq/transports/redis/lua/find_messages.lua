@@ -1,9 +1,9 @@
--- Read one page of the queued jobs that can go back to their list as messages. See requeue.py.
+-- List one page of the queued jobs that can go back to their list as messages. See requeue.py.
 --
 -- Examines the index ARGS.index of ARGS.queue backwards, starting before the member ARGS.cursor.
--- Jobs stay if one of ARGS.live_workers had them last. Returns the next cursor (a job that stays),
--- whether the set has ended, the messages, and the priority of each job that stays and needs a
--- worker by ARGS.horizon. A job that stays and has lost its copy is listed for adopt.lua.
+-- Jobs stay if one of ARGS.live_workers had them last. Returns the next cursor, whether the set has
+-- ended, the jobs that can go back, and the priority of each job that stays and needs a worker by
+-- ARGS.horizon. A job that stays and has lost its copy is listed for adopt.lua.
 
 local PAGE, UNCOPIED_TTL = 500, 7 * 86400
 local key = ARGS.index .. ':' .. ARGS.queue
@@ -11,19 +11,23 @@ local rank = ARGS.cursor and Store.call('ZREVRANK', key, ARGS.cursor)
 local start = rank and rank + 1 or 0
 local members = Store.call('ZREVRANGE', key, start, start + PAGE - 1)
 local ids = ARGS.index == 'ready' and Indexes.ids(members) or members
-local cursor, messages, priorities, uncopied, bytes = rank and ARGS.cursor or false, {}, {}, {}, 0
+local cursor, found, priorities, uncopied, bytes = rank and ARGS.cursor or false, {}, {}, {}, 0
 local is_done = #members < PAGE
 
-local function examine(job, member)
+-- The time from which a job has its place in line. A rate limit changes "visible_at", but not this.
+local function queued_at(job)
+  return job.due_at or job.attempt > 1 and job.visible_at or job.enqueued_at
+end
+
+local function examine(job)
   local is_orphan = not ARGS.live_workers[job.worker or '']
   local message = is_orphan and Inbound.message_of(job)
   if message then
-    local visible_at = string.format('%.6f', job.visible_at)
-    messages[#messages + 1] = {member, job.id, job.token, job.priority, message, job.attempt, visible_at}
+    local since = string.format('%.6f', queued_at(job))
+    found[#found + 1] = {job.id, job.token, job.seq, since, job.behind and 1 or 0}
     bytes = bytes + #message
     return
   end
-  cursor = member
   if job.visible_at < ARGS.horizon then priorities[#priorities + 1] = job.priority end
   -- A copy would lack the job's steps.
   if is_orphan and job.token > 0 and not job.documents then uncopied[#uncopied + 1] = job.id end
@@ -35,11 +39,9 @@ for index, id in ipairs(ids) do
   if bytes >= ARGS.max_bytes then
     is_done = false
     break
-  elseif job and not job.parked_at and Indexes.is_unstarted(job) then
-    examine(job, members[index])
-  else
-    cursor = members[index]
   end
+  if job and not job.parked_at and Indexes.is_unstarted(job) then examine(job) end
+  cursor = members[index]
 end
 if #uncopied > 0 then
   Store.send('SADD', 'uncopied:' .. ARGS.queue, uncopied)
@@ -47,4 +49,4 @@ if #uncopied > 0 then
   Signals.changed(ARGS.queue)
   commit()
 end
-return {cursor, is_done and 1 or 0, messages, priorities}
+return {cursor, is_done and 1 or 0, found, priorities}

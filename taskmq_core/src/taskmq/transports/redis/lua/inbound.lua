@@ -8,6 +8,8 @@
 --   value that the list's counter in "taken" must reach. The counter exists only meanwhile.
 -- * A job that has already waited its turn (due, reclaimed) runs before the list.
 -- * New native jobs alternate with messages.
+--
+-- The job of a message has "due_at" if it was delayed for its ETA or for a retry.
 local lists = ARGS.lists
 local HEAD = '{"v":1,"codec":"inbound","id":'
 local TOKENS = 1024  -- per job: a later message may reuse its id, but never one of its tokens
