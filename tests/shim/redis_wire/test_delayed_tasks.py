@@ -402,3 +402,50 @@ def test_the_next_worker_runs_a_returned_retry_once(site):
     wait_for(lambda: [each for each in site.store(app).get(["a"]) if each and not each.deliveries])
     run_now(site.store(app), "a")
     assert site.notes(4) == ["received", "attempt 0", "received", "attempt 1"]
+
+
+def test_a_cancelled_queue_gets_back_what_its_worker_requeues_later(site):
+    worker, other = Consumer(site), Consumer(site, "other")
+    other.send("kept", countdown=HOUR)
+    other.take()
+    worker.send("eta", countdown=HOUR)
+    worker.send("running")
+    (running,) = worker.take()
+    worker.store.cancelled.update(["celery"], [])
+    assert listed(site) == ["eta"]
+    worker.store.settle([RetryLater(running, HOUR, FAILURE)])
+    assert listed(site) == ["eta", "running"]
+    assert (worker.take(), sorted(listed(site))) == ([], ["eta", "running"])  # was under way
+    worker.store.cancelled.update([], ["celery"])
+    assert (worker.take(), listed(site)) == ([], [])
+
+
+def test_cancelling_a_queue_in_an_outage_leaves_its_tasks_in_the_store(site, monkeypatch, caplog):
+    worker = Consumer(site)
+    worker.send("a", countdown=HOUR)
+    worker.take()
+
+    def failing(*_):
+        raise TransportUnavailable("timed out")
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Server, "send", failing)
+        worker.store.cancelled.update(["celery"], [])
+    assert "Cannot return delayed tasks" in caplog.text
+    worker.stop()
+    assert listed(site) == ["a"]
+
+
+def test_cancel_consumer_returns_eta_tasks_at_once(site):
+    site.tasks("")
+    app = site.app()
+    app.send_task("mark", ["a"], task_id="a", countdown=HOUR)
+    site.worker("-c", "1")
+    wait_for(lambda: [each for each in site.store(app).get(["a"]) if each and not each.deliveries])
+    app.control.cancel_consumer("celery")
+    wait_for(lambda: listed(site) == ["a"])
+    app.control.add_consumer("celery")
+    wait_for(lambda: [each for each in site.store(app).get(["a"]) if each and not each.deliveries])
+    assert listed(site) == []
+    run_now(site.store(app), "a")
+    assert site.notes(1) == ["a"]

@@ -6,7 +6,7 @@ import datetime
 import os
 import time
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar
 
@@ -82,6 +82,8 @@ class WorkController(StartupOptions):
     state_name = "INIT"
     persistence: Any = None
     """The `state_db` file of revoked ids."""
+    on_queues_changed: Callable[[Collection[str], Collection[str]], None] | None = None
+    """Gets the names of the consumed queues before and after each change."""
 
     def __init__(
         self, app: Celery | None = None, hostname: str | None = None, **kwargs: Any
@@ -195,11 +197,13 @@ class WorkController(StartupOptions):
 
     def consume(self, queues: Mapping[str, Any]) -> None:
         """Consume from exactly these kombu queues, given by name."""
-        self.consumed = dict(queues)
+        before, self.consumed = self.consumed, dict(queues)
         if self._engine is not None:
             # Without any queue, the engine would not ask for the messages that are still held.
             is_idle = not queues and is_plain_broker(self.app.conf)
             self._engine.consume([NO_QUEUE] if is_idle else list(queues))
+        if self.on_queues_changed is not None:
+            self.on_queues_changed(before, queues)
 
     def announce(self, deliveries: Sequence[Any]) -> None:
         """Log and signal as received the tasks that the broker has sent and that wait here."""

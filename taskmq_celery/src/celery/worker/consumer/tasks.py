@@ -41,6 +41,7 @@ class Tasks(bootsteps.StartStopStep):
         transport: Any = engine_for(c.app).transport
         if kind == "redis":
             transport.intake.on_outage = partial(stop_if_out_of_retries, c)
+            c.controller.on_queues_changed = transport.cancelled.update
             return
         consumer = transport.queues.consume(c.hostname, BrokerLink(c))
         c._is_receiving = lambda: consumer.is_connected

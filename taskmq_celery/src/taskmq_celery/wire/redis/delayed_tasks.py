@@ -12,7 +12,8 @@ import json
 import logging
 import time
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
 
@@ -30,7 +31,7 @@ from taskmq_celery.wire.worker_liveness import is_gone, is_local
 
 from .payloads import parse_payload
 
-__all__ = ["MAX_PLACEHOLDERS", "return_all", "return_at_shutdown"]
+__all__ = ["MAX_PLACEHOLDERS", "return_after_cancel", "return_all", "return_at_shutdown"]
 
 logger = logging.getLogger("celery.worker")
 
@@ -61,14 +62,33 @@ def return_at_shutdown(store: InboundStore, conf: Any, queues: Sequence[str]) ->
     """
     if not queues:
         return
-    deadline = time.monotonic() + SHUTDOWN_BUDGET
+    with _bounded() as deadline:
+        live = [worker for worker in store.workers() if not is_gone(worker)]
+        for queue in queues:
+            peers = [worker for worker in live if queue in worker.queues]
+            left = _return_until(store, conf, queue, peers, deadline)
+            _show_jobs_left(store, queue, left, peers)
+
+
+def return_after_cancel(
+    store: InboundStore, conf: Any, queues: Iterable[str], worker_id: str
+) -> None:
+    """Like `return_at_shutdown`, for a worker that goes on without these queues."""
+    with _bounded() as deadline:
+        live = [each for each in store.workers() if each.id != worker_id and not is_gone(each)]
+        for queue in queues:
+            peers = [worker for worker in live if queue in worker.queues]
+            left = _return_until(store, conf, queue, peers, deadline)
+            if left and not peers:
+                _show_jobs_left(store, queue, left, peers)
+
+
+@contextmanager
+def _bounded() -> Iterator[float]:
+    """Gives the time (monotonic) after which no slice should start, and logs a store's error."""
     try:
         with anew(SHUTDOWN_BUDGET + LAST_CALLS_TIMEOUT):
-            live = [worker for worker in store.workers() if not is_gone(worker)]
-            for queue in queues:
-                peers = [worker for worker in live if queue in worker.queues]
-                left = _return_until(store, conf, queue, peers, deadline)
-                _show_jobs_left(store, queue, left, peers)
+            yield time.monotonic() + SHUTDOWN_BUDGET
     except TransportError as error:
         logger.warning(
             "Cannot return delayed tasks to their queues. They stay in Redis for the next worker, "

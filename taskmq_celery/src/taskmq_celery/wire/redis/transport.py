@@ -14,7 +14,7 @@ from taskmq.envelope import Sealed
 from taskmq.errors import StoreFull, TransportError, TransportUnavailable
 from taskmq.model.event_source import EventSource
 from taskmq.model.scans import JobScan, ScanPage, scan_of
-from taskmq.records import JobFilter, JobRecord, QueueStats
+from taskmq.records import JobFilter, JobRecord, QueueStats, WorkerRecord
 from taskmq.states import JobState
 from taskmq.transport import Enqueued, Exchange, Reservation, Settlement, Transport
 from taskmq.transports.redis.inbound import InboundStore
@@ -29,6 +29,7 @@ from taskmq_celery.wire.queue_names import QueueNames
 
 from . import revocations
 from .backlog import MIN_POSITION, Backlog
+from .cancelled_queues import CancelledQueues
 from .connection_limit import ConnectionLimit
 from .delayed_tasks import return_at_shutdown
 from .intake import Intake
@@ -85,6 +86,7 @@ class RedisWire(ForwardingTransport):
         super().__init__(jobs)
         self.result_writer = ResultWriter(jobs, self.store, options, recent_successes(app.conf))
         self.backlog = Backlog(app, self.store, self.inner, MessageReader(app, checks_bodies=False))
+        self.cancelled = CancelledQueues(self.store, app.conf)
         self._limit = ConnectionLimit(app.conf, options)
         self._app, self._conf, self._may_push = app, app.conf, True
 
@@ -119,7 +121,14 @@ class RedisWire(ForwardingTransport):
     def exchange(
         self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
     ) -> Exchange:
-        return self.result_writer.exchange(settlements, reservation)
+        answer = self.result_writer.exchange(settlements, reservation)
+        if self.cancelled.names:
+            self.cancelled.after_exchange(settlements, reservation)
+        return answer
+
+    def register(self, worker: WorkerRecord) -> None:
+        self.cancelled.worker_id = worker.id
+        self.inner.register(worker)
 
     def deregister(self, worker_id: str) -> None:
         """Also return the worker's delayed tasks to their lists. That comes second, so that of
