@@ -1,11 +1,16 @@
 """Messages, retries, due jobs, workflow steps and native jobs share one queue fairly."""
 
+import time
+from datetime import datetime, timezone
+from types import SimpleNamespace
+
 import pytest
 from tests.waiting import wait_for
 
 from taskmq.envelope import VERSION, Envelope, seal
 from taskmq.records import Failure
 from taskmq.transport import MAX_BATCH_BYTES, Ack, Defer, Release, RetryLater
+from taskmq.transports.redis.inbound import InboundStore
 
 pytestmark = pytest.mark.integration
 
@@ -83,6 +88,92 @@ def test_a_task_that_releases_itself_goes_to_the_back_too(site):
     send(app, *"abc")
     site.store(app).settle([Defer(site.reserve(app, 1)[0], 0.0, behind=True)])
     assert drain(site, app, 1) == "bca"
+
+
+BOTH = ("celery", "mail")
+IN_ORDER = {"broker_transport_options": {"queue_order_strategy": "priority"}}
+LATER_LISTS = {
+    "priority": ({}, {"priority": 9}),
+    "queue": (IN_ORDER, {"queue": "mail"}),
+    "both": (IN_ORDER, {"queue": "mail", "priority": 9}),
+}
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    """The store's time, which a test moves by less than an exchange's timeout."""
+    clock = SimpleNamespace(now=time.time())
+    monkeypatch.setattr(InboundStore, "_now", lambda _: clock.now)
+    return clock
+
+
+def soon(clock):
+    return datetime.fromtimestamp(clock.now + 0.5, timezone.utc)
+
+
+def take(site, app, limit):
+    return site.reserve(app, limit, BOTH, lease=3600)
+
+
+def ids(deliveries):
+    return "".join(each.job_id for each in deliveries)
+
+
+@pytest.mark.parametrize("kind", ["eta", "retry"])
+@pytest.mark.parametrize("case", LATER_LISTS)
+def test_an_accepted_task_runs_before_all_lists_once_it_is_due(site, clock, case, kind):
+    settings, options = LATER_LISTS[case]
+    app = site.app(**settings)
+    send(app, "x", eta=soon(clock) if kind == "eta" else None, **options)
+    site.store(app).settle([RetryLater(each, 0.5, FAILURE) for each in take(site, app, 1)])
+    assert take(site, app, 1) == []
+    send(app, *"abcd")
+    assert ids(take(site, app, 1)) == "a"
+    clock.now += 1
+    (due,) = take(site, app, 1)
+    assert (due.job_id, due.priority) == ("x", 0)  # the worker orders its prefetch by priority
+    site.store(app).settle([Release(due)])
+    assert ids(take(site, app, 3)) == "xbc"
+
+
+@pytest.mark.parametrize("delay", [0, 0.5])
+@pytest.mark.parametrize("case", LATER_LISTS)
+def test_a_retry_stays_behind_the_backlog_of_an_earlier_list(site, clock, case, delay):
+    settings, options = LATER_LISTS[case]
+    app = site.app(**settings)
+    send(app, "x", **options)
+    (first,) = take(site, app, 1)
+    send(app, *"ab")
+    site.store(app).settle([RetryLater(first, delay, FAILURE)])
+    clock.now += 1
+    assert [ids(take(site, app, 1)) for _ in range(4)] == ["a", "b", "x", ""]
+    assert site.redis.keys("{taskmq}:behind:*") == []
+
+
+@pytest.mark.parametrize("case", LATER_LISTS)
+def test_a_rate_limited_task_keeps_its_priority(site, clock, case):
+    settings, options = LATER_LISTS[case]
+    app = site.app(**settings)
+    send(app, "x", **options)
+    site.store(app).settle([Defer(take(site, app, 1)[0], 0.5)])
+    send(app, "a")
+    clock.now += 1
+    assert [ids(take(site, app, 1)) for _ in range(2)] == ["a", "x"]
+
+
+@pytest.mark.parametrize("case", LATER_LISTS)
+def test_native_jobs_keep_their_priority_beside_a_due_task(site, clock, case):
+    settings, options = LATER_LISTS[case]
+    app = site.app(**settings)
+    send(app, "x", eta=soon(clock), **options)
+    assert take(site, app, 1) == []
+    common = {"v": VERSION, "task": "mark", "queue": "celery", "enqueued_at": clock.now}
+    high = Envelope(id="h", priority=5, **common)
+    low = Envelope(id="l", priority=-9, eta=clock.now + 0.1, **common)
+    site.store(app).enqueue([seal(high, 1000), seal(low, 1000)])
+    send(app, "a")
+    clock.now += 1
+    assert [ids(take(site, app, 1)) for _ in range(4)] == list("hxal")
 
 
 def test_native_jobs_and_messages_alternate(site):

@@ -172,6 +172,8 @@ class Answer(msgspec.Struct, gc=False):
     """Whether a stopped worker has left jobs of which no worker has a copy; see recovery.py."""
     returned: set[str] = set()
     """The settled jobs that have gone back to their lists, as messages."""
+    raised: set[str] = set()
+    """The deliveries that have priority 0 instead of their own; see lua/indexes.lua."""
 
 
 def deliveries_of(

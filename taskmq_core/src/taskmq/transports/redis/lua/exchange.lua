@@ -99,6 +99,10 @@ for index, job in ipairs(leased) do
     ids[index], answer.deliveries[index] = job, job
   else
     ids[index], answer.deliveries[index] = job.id, delivery(job)
+    if job.priority < 0 and Indexes.is_timed(job) then
+      answer.raised = answer.raised or {}
+      table.insert(answer.raised, job.id)
+    end
     if job.joins then Dependencies.collect_inputs(job, index, inputs) end
     if job.child and marker then
       answer.feeding = answer.feeding or {}

@@ -9,7 +9,8 @@
 -- * A job that has already waited its turn (due, reclaimed) runs before the list.
 -- * New native jobs alternate with messages.
 --
--- The job of a message has "due_at" if it was delayed for its ETA or for a retry.
+-- The job of a message has "due_at" if it was delayed for its ETA or for a retry. Once it is
+-- due and has had its turn, it runs before the lists of all priorities and queues.
 local lists = ARGS.lists
 local HEAD = '{"v":1,"codec":"inbound","id":'
 local TOKENS = 1024  -- per job: a later message may reuse its id, but never one of its tokens
@@ -73,11 +74,13 @@ function Inbound.add_placeholder(job)
   end
 end
 
--- Keep a job that has just returned to its queue behind the messages that wait there.
+-- Keep a job that has just returned to its queue behind the messages that wait there. A timed one
+-- is also held behind an empty list if other lists come first, or it would overtake those.
 function Inbound.hold_behind_list(job)
   local key = key_of_job(job)
   local size = count('LLEN', key)
-  if size == 0 then return end
+  local may_overtake = Indexes.is_timed(job) and (job.priority < 0 or lists.in_order)
+  if size == 0 and not may_overtake then return end
   if taken.get(key) <= 0 then taken.add(key, FIRST_COUNT - taken.get(key)) end
   job.behind = taken.get(key) + size
   Transitions.hold(job)

@@ -3,9 +3,10 @@
 -- The state of a queue at one priority level, or nil if it is empty. Removes stale placeholders.
 local function line_of(queue, level)
   local key, steps, ready = key_of(queue.name, level), lists.steps, 0
-  if queue.has_jobs then
+  if queue.top then
     local below = steps[level + 1] and '(' .. steps[level + 1] or '+inf'
     ready = Store.call('ZCOUNT', 'ready:' .. queue.name, level > 1 and steps[level] or '-inf', below)
+    if level == 1 then ready = ready - queue.quota end  -- taken by `take_timed`
   end
   local size = count('LLEN', key)
   local has_retries = queue.has_held and Store.call('EXISTS', 'behind:' .. key) == 1
@@ -68,6 +69,25 @@ local function take_one(line, popped)
   return true
 end
 
+-- Add the due timed messages at the front of each queue to its quota, so that they do not wait for
+-- the lists of earlier queues. Returns how many more jobs are wanted.
+local function take_timed(queues, left)
+  for _, queue in ipairs(queues) do
+    if queue.room > 0 and queue.top and queue.top > 0 then return left end  -- native jobs come first
+  end
+  for _, queue in ipairs(queues) do
+    local most = math.min(left, queue.room)
+    local members = most > 0 and queue.top == 0
+      and Store.call('ZRANGEBYSCORE', 'ready:' .. queue.name, 0, 0, 'LIMIT', 0, most)
+    for _, member in ipairs(members or {}) do
+      local job = Jobs.get(Indexes.id(member))
+      if not (job and Indexes.is_timed(job)) then break end
+      left, queue.room, queue.quota = left - 1, queue.room - 1, queue.quota + 1
+    end
+  end
+  return left
+end
+
 -- Whether `Inbound.take` has stopped before the reservation was filled, although more may wait.
 function Inbound.is_unfinished(wanted)
   return released >= MAX_RELEASED or bytes >= wanted.max_bytes
@@ -79,12 +99,13 @@ function Inbound.take(wanted)
   local popped, left = {}, wanted.limit
   for _, queue in ipairs(wanted.queues) do
     queue.room, queue.quota = queue.quota or left, 0
-    queue.has_jobs = Signals.top(queue.name) ~= nil
+    queue.top = Signals.top(queue.name)
     -- One command finds that neither key exists, which is the usual case.
     local keys = Store.call('EXISTS', 'held:' .. queue.name, PREFIX .. 'uncopied:' .. queue.name)
     local uncopied = keys > 0 and Store.call('EXISTS', 'uncopied:' .. queue.name) or 0
     queue.has_held, wanted.has_uncopied = keys > uncopied, wanted.has_uncopied or uncopied > 0
   end
+  if lists.in_order and #wanted.queues > 1 then left = take_timed(wanted.queues, left) end
   for level = 1, #lists.steps do
     local lines, turn = {}, 1
     for _, queue in ipairs(wanted.queues) do
