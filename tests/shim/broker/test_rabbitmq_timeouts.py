@@ -157,6 +157,16 @@ def test_waiting_tasks_are_renewed_without_exceeding_a_limit(site, server, argum
     wait_for(lambda: min(receipts(worker, each) for each in ids) >= 4, "three rounds for each task")
 
 
+def test_auto_delete_queues_survive_a_change_of_channel(site):
+    names = [f"all{number}" for number in range(8)]
+    site.configure(f"task_queues=[Broadcast(name) for name in {names}]", ASSUME.format(1))
+    worker = site.worker()
+    for name in names:
+        site.send("note", name, queue=name, countdown=3)
+    assert sorted(site.notes(8)) == names
+    assert "Connection to broker lost" not in worker.output
+
+
 def test_renewal_ends_at_its_first_failure(site, server):
     site.configure(consumer_timeout=2)
     worker = site.worker()

@@ -109,6 +109,8 @@ class Consumers:
                 self._limit_consumer(name, [each for each in long_running if each.queue == name])
         else:
             self._limit_channel(demand, leaving)
+        if any(each.channel is not self.channel for each in self._superseded):
+            self.channel.round_trip()  # or an auto-delete queue could be without a consumer
         while self._superseded:
             self._cancel(self._superseded.pop())
         self._replaced.check()

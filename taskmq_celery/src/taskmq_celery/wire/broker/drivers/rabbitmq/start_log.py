@@ -30,6 +30,9 @@ BUDGET = 12
 """The burst size: reads and writes that a worker may do in a row."""
 REFILL = 0.5
 """The reads and writes that are added to the budget per second."""
+SLOW_CALL = 0.05
+"""A longer read or write costs one unit for each this many seconds, so a distant broker delays
+a backlog no more than a near one."""
 MAX_WAIT = 4.0
 """Seconds after which tasks start without being counted."""
 PAUSE = 30.0
@@ -55,6 +58,7 @@ class StartLog:
         self._budget, self._budget_at = float(BUDGET), time.monotonic()
         self._read_at = self._paused_until = 0.0
         self._deadline: float | None = None
+        self._has_saved = False
 
     def load(self, fetched: Fetched) -> bool:
         """Whether `count` is as current for a message as it will get."""
@@ -71,10 +75,11 @@ class StartLog:
         self._unsaved.append(fetched)
 
     def save(self) -> bool:
-        """Whether the added tasks may start. One that has crashed before is always counted."""
+        """Whether the added tasks may start. The first ones, and any that crashed, always count."""
         if self._unsaved and not self._is_waiting():
             started, self._unsaved = self._unsaved, []
-            if self._spend(is_free=any(map(self.count, started))):
+            is_first, self._has_saved = not self._has_saved, True
+            if self._spend(is_free=is_first or any(map(self.count, started))):
                 self._own.update(map(_key, started))
                 entries = [json_message(_name(fetched)) for fetched in started]
                 self._wait_for(partial(self._queues.publish, STARTS_QUEUE, entries), lambda _: None)
@@ -123,12 +128,15 @@ class StartLog:
         return True
 
     def _wait_for(self, call: Callable[[], T], then: Callable[[T], None]) -> None:
-        deadline = self._deadline = time.monotonic() + MAX_WAIT
+        began_at = time.monotonic()
+        deadline = self._deadline = began_at + MAX_WAIT
 
         def finish(outcome: T | Exception) -> None:
             if self._deadline != deadline:
                 return
             self._deadline = None
+            extra = max(0.0, (time.monotonic() - began_at) / SLOW_CALL - 1)
+            self._budget = max(0.0, self._budget - extra)
             if isinstance(outcome, Exception):
                 self._pause(outcome)
             else:
