@@ -100,6 +100,7 @@ class RabbitMQDriver(Driver):
         self._consumers.subscribe(queues)
 
     def fetch(self, demand: Demand) -> list[Fetched]:
+        self._starts.slots = demand.minimum
         self._background.run_callbacks()
         self._publisher.send_batch()
         originals = self._adopt_copies()

@@ -31,8 +31,8 @@ BUDGET = 12
 REFILL = 0.5
 """The reads and writes that are added to the budget per second."""
 SLOW_CALL = 0.05
-"""A longer read or write costs one unit for each this many seconds, so a distant broker delays
-a backlog no more than a near one."""
+"""A read or write that takes longer than this many seconds costs more, so that a distant broker
+delays a backlog no more than a near one."""
 MAX_WAIT = 4.0
 """Seconds after which tasks start without being counted."""
 PAUSE = 30.0
@@ -58,7 +58,9 @@ class StartLog:
         self._budget, self._budget_at = float(BUDGET), time.monotonic()
         self._read_at = self._paused_until = 0.0
         self._deadline: float | None = None
-        self._has_saved = False
+        self._started = 0
+        self.slots = 1
+        """This many starts are always counted: a crash returns that many running tasks."""
 
     def load(self, fetched: Fetched) -> bool:
         """Whether `count` is as current for a message as it will get."""
@@ -78,7 +80,8 @@ class StartLog:
         """Whether the added tasks may start. The first ones, and any that crashed, always count."""
         if self._unsaved and not self._is_waiting():
             started, self._unsaved = self._unsaved, []
-            is_first, self._has_saved = not self._has_saved, True
+            is_first = self._started < self.slots
+            self._started += len(started)
             if self._spend(is_free=is_first or any(map(self.count, started))):
                 self._own.update(map(_key, started))
                 entries = [json_message(_name(fetched)) for fetched in started]
@@ -135,7 +138,7 @@ class StartLog:
             if self._deadline != deadline:
                 return
             self._deadline = None
-            extra = max(0.0, (time.monotonic() - began_at) / SLOW_CALL - 1)
+            extra = 3 * max(0.0, (time.monotonic() - began_at) / SLOW_CALL - 1)
             self._budget = max(0.0, self._budget - extra)
             if isinstance(outcome, Exception):
                 self._pause(outcome)
