@@ -32,7 +32,7 @@ def grow(self):
 
 @app.task(name="mark")
 def mark(value):
-    note("mark", value)
+    note("body", value)
 
 def outlive_results():
     "Return once everything that is stored now has expired."
@@ -80,7 +80,7 @@ def test_nested_chords_outlast_their_first_results(
     site.notes("grow", 1)
     site.client("outlive_results()")
     site.open_gate()
-    assert site.notes("mark", 1) == [[[1, None], 2, None, "added"]]
+    assert site.notes("body", 1) == [[[1, None], 2, None, "added"]]
     wait_for(lambda: site.client("outlive_results()") or not leftovers(site, backend))
 
 

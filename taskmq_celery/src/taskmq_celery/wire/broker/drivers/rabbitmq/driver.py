@@ -201,11 +201,11 @@ class RabbitMQDriver(Driver):
         if closed is None:
             return None
         self._timeout.learn(error, int(closed.oldest_age()))
+        closed.close()  # first, so that the cancellations of its other consumers are ignored
         self._holding.forget(closed)
         self._consumers.forget(closed)
         if closed is self._retired:
             self._retired, self._to_return = None, []
-        closed.close()  # py-amqp has reopened it
         return lambda fetched: fetched.handle.channel is closed
 
     def _channels(self) -> list[Channel]:
