@@ -109,7 +109,7 @@ class RabbitMQDriver(Driver):
         try:  # the limits come first, or RabbitMQ would send another task for each original
             self._consumers.limit(demand, self._deadlines.long_running(current), leaving)
         finally:
-            _ack(originals)
+            _ack_handles(originals)
         return self._consumers.fetch()
 
     def _adopt_copies(self) -> list[Handle]:
@@ -220,7 +220,7 @@ class RabbitMQDriver(Driver):
             self._starts.end(fetched)
 
     def _ack(self, messages: Sequence[Fetched]) -> None:
-        _ack([fetched.handle for fetched in messages])
+        _ack_handles([fetched.handle for fetched in messages])
         for fetched in messages:
             self._forget(fetched)
 
@@ -372,7 +372,7 @@ class RabbitMQDriver(Driver):
             self.connection.heartbeat_check()
             self._consumers.drain()
             self._background.run_callbacks()
-            _ack(self._adopt_copies())
+            _ack_handles(self._adopt_copies())
 
     def close(self) -> None:
         close_quickly(self.connection, *(channel.amqp for channel in self._channels()))
@@ -386,7 +386,7 @@ class RabbitMQDriver(Driver):
             self._wake_writer.close()
 
 
-def _ack(handles: Sequence[Handle]) -> None:
+def _ack_handles(handles: Sequence[Handle]) -> None:
     tags: dict[Channel, list[int]] = defaultdict(list)
     for channel, tag in handles:
         tags[channel].append(tag)

@@ -83,23 +83,23 @@ class OwnQueues:
         with _optional(queue), self._reader.browse(queue, timeout) as entries:
             yield entries
             with suppress(NotPermitted):
-                self._replace_worn(queue, entries)
+                self._replace_often_read(queue, entries)
 
     def remove(self, entry: Fetched) -> None:
         """Delete an entry that `browse` has returned."""
         entry.handle.ack()
 
-    def _replace_worn(self, queue: str, entries: Sequence[Fetched]) -> None:
-        worn = [
+    def _replace_often_read(self, queue: str, entries: Sequence[Fetched]) -> None:
+        due = [
             entry
             for entry in entries
             if entry.message.headers.get("x-delivery-count", 0) >= MAX_READS[queue]
             and not entry.handle.acknowledged
         ]
         total = len(entries)
-        while worn:
-            count = batch_size(entry.message for entry in worn)
-            batch, worn = worn[:count], worn[count:]
+        while due:
+            count = batch_size(entry.message for entry in due)
+            batch, due = due[:count], due[count:]
             errors = self.publish(queue, [entry.copy() for entry in batch])
             for entry, error in zip(batch, errors, strict=True):
                 if error is None:
