@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import TypeVar
 
 T = TypeVar("T")
 
-__all__ = ["PATIENCE", "wait_for"]
+__all__ = ["PATIENCE", "wait_for", "whole_lines"]
 
 PATIENCE = 60.0
 """Seconds. Nobody waits so long for a test that passes: what is waited for comes within moments on
@@ -26,3 +27,12 @@ def wait_for(condition: Callable[[], T], what: str = "what was waited for") -> T
         assert time.monotonic() < deadline, f"{what} did not come"
         time.sleep(POLL)
     return value
+
+
+def whole_lines(path: Path) -> list[str]:
+    """The finished lines of a file that another process appends to; none if it does not exist.
+
+    Even a single write becomes visible in two parts when it crosses a page boundary.
+    """
+    lines = path.read_bytes().split(b"\n") if path.exists() else []
+    return [line.decode() for line in lines[:-1]]

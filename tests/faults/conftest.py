@@ -21,7 +21,7 @@ from typing import Any
 
 import pytest
 from tests.faults.freezing import freeze
-from tests.waiting import PATIENCE, wait_for
+from tests.waiting import PATIENCE, wait_for, whole_lines
 
 from taskmq import App, Task
 from taskmq.result import Result
@@ -173,9 +173,7 @@ class Fleet:
 
     def records(self) -> list[tuple[int, int, float]]:
         """Every run of ``record``: number, process, instant on the monotonic clock."""
-        file = self.folder / "records"
-        # A line is appended in one step, but a reader may come in the middle of it.
-        lines = file.read_text().split("\n")[:-1] if file.exists() else []
+        lines = whole_lines(self.folder / "records")
         return [(int(a), int(b), float(c)) for a, b, c in map(str.split, lines)]
 
     def longest_wait(self, since: float) -> float:

@@ -11,6 +11,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from tests.waiting import whole_lines
+
 __all__ = ["DEADLINE", "Crew"]
 
 LEASE = 1.0
@@ -53,8 +55,7 @@ class Crew:
             self.hire(*self._options[worker.pid])
 
     def effects(self) -> list[str]:
-        file = self.folder / "effects"
-        return [line.split()[0] for line in file.read_text().splitlines()] if file.exists() else []
+        return [line.split()[0] for line in whole_lines(self.folder / "effects")]
 
     def wait(self, done: Callable[[], bool], what: str) -> None:
         end = time.monotonic() + DEADLINE

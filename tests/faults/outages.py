@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from tests import services
-from tests.waiting import PATIENCE, wait_for
+from tests.waiting import PATIENCE, wait_for, whole_lines
 
 from taskmq import App, Config, JobState, Task
 from taskmq.errors import StoreFull, TransportError, TransportUnavailable
@@ -212,8 +212,7 @@ class Crew:
 
     def runs(self) -> Iterator[tuple[str, str, float]]:
         """Pool, name and instant of each run so far."""
-        file = self.folder / "runs"
-        for line in file.read_text().splitlines() if file.exists() else []:
+        for line in whole_lines(self.folder / "runs"):
             pool, name, at = line.split()
             yield pool, name, float(at)
 

@@ -15,7 +15,7 @@ from pathlib import Path
 
 import psutil
 from tests.real_celery import celery_folder
-from tests.waiting import PATIENCE, wait_for
+from tests.waiting import PATIENCE, wait_for, whole_lines
 
 ON_CELERY = os.environ.get("INVENTORY_ON") == "celery"
 HERE = Path(__file__).parent
@@ -175,7 +175,7 @@ class Deployment:
         path.touch()
 
         def read():
-            notes = map(json.loads, path.read_text().split("\n")[:-1])
+            notes = map(json.loads, whole_lines(path))
             return [value for name, value in notes if name == key]
 
         wait_for(lambda: len(read()) >= count, f"note {count} of {key!r}")

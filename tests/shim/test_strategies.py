@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from tests.waiting import PATIENCE, wait_for
+from tests.waiting import PATIENCE, wait_for, whole_lines
 
 from celery import Celery, Task
 from celery.contrib.testing.worker import start_worker
@@ -83,8 +83,7 @@ def finish(requests):
 
 
 def notes_of(program: Any) -> list[list[str]]:
-    file = program.folder / "notes"
-    return [line.split() for line in file.read_text().splitlines()] if file.exists() else []
+    return [line.split() for line in whole_lines(program.folder / "notes")]
 
 
 @pytest.mark.parametrize("pool", ["prefork", "threads", "solo"])

@@ -7,7 +7,7 @@ import sys
 from typing import Any
 
 import pytest
-from tests.waiting import wait_for
+from tests.waiting import wait_for, whole_lines
 
 from celery.apps.worker import safe_say
 
@@ -37,7 +37,7 @@ for name in NAMES:
 
 
 def told(program: Any) -> list[tuple[str, str, dict[str, str]]]:
-    return [json.loads(line) for line in (program.folder / "told").read_text().splitlines()]
+    return [json.loads(line) for line in whole_lines(program.folder / "told")]
 
 
 def test_worker_signals_are_sent_in_order(program: Any) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.waiting import wait_for
+from tests.waiting import wait_for, whole_lines
 
 pytestmark = pytest.mark.faults
 
@@ -46,7 +46,7 @@ def slow(program: Any, tmp_path: Path) -> Callable[..., Any]:
 
 
 def starts(folder: Path) -> list[int]:
-    return [int(line) for line in (folder / "starts").read_text().splitlines()]
+    return [int(line) for line in whole_lines(folder / "starts")]
 
 
 @pytest.mark.parametrize("pool", ["solo", "threads"])

@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 import pytest
-from tests.waiting import PATIENCE, wait_for
+from tests.waiting import PATIENCE, wait_for, whole_lines
 
 from taskmq import (
     App,
@@ -513,8 +513,7 @@ def start_worker(folder: Path, *arguments: str) -> subprocess.Popen[bytes]:
 
 
 def log_of(folder: Path) -> list[str]:
-    log = folder / "log"
-    return log.read_text().splitlines() if log.exists() else []
+    return whole_lines(folder / "log")
 
 
 @pytest.mark.parametrize("pool", ["threads", "processes"])

@@ -19,7 +19,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from tests.waiting import PATIENCE
+from tests.waiting import PATIENCE, whole_lines
 
 from taskmq import App, Config, JobState, Result
 from taskmq.records import JobFilter
@@ -139,8 +139,7 @@ class Ground:
         return [(hook, told, pid) for id, hook, told, pid in lines if id == job.id]
 
     def lines(self, file: str) -> list[Any]:
-        path = self.folder / file
-        return [json.loads(line) for line in path.read_text().splitlines()] if path.exists() else []
+        return [json.loads(line) for line in whole_lines(self.folder / file)]
 
     def until(self, true: Callable[[], object]) -> None:
         end = time.monotonic() + PATIENCE

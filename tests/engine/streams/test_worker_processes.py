@@ -6,7 +6,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.waiting import wait_for
+from tests.waiting import wait_for, whole_lines
 
 from taskmq import App, Config
 
@@ -34,7 +34,7 @@ def start(redis_url, tmp_path):
 
 @pytest.fixture
 def runs(tmp_path):
-    return lambda kind: path.read_text().split() if (path := tmp_path / kind).exists() else []
+    return lambda kind: whole_lines(tmp_path / kind)
 
 
 def kill(process):

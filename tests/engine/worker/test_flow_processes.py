@@ -13,7 +13,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from types import ModuleType
 
-from tests.waiting import PATIENCE
+from tests.waiting import PATIENCE, whole_lines
 
 from taskmq import JobState
 
@@ -46,7 +46,7 @@ def a_worker(url: str, file: Path) -> Iterator[subprocess.Popen[str]]:
 def most_at_once(file: Path) -> dict[str, int]:
     """How many jobs of each resource ran at once, at most."""
     changes: defaultdict[str, list[tuple[float, int]]] = defaultdict(list)
-    for line in file.read_text().splitlines():
+    for line in whole_lines(file):
         name, began, ended = line.split()
         changes[name] += [(float(began), 1), (float(ended), -1)]
     most: dict[str, int] = {}

@@ -8,7 +8,7 @@ import pytest
 from kombu import Exchange, Queue
 from kombu.common import Broadcast
 from tests import services
-from tests.waiting import wait_for
+from tests.waiting import wait_for, whole_lines
 
 from celery import Celery
 from celery._bridge.engine import engine_for
@@ -99,8 +99,8 @@ class Deployment:
         """What the tasks have written, once there are ``count`` lines."""
         path = self.program.folder / "notes"
         path.touch()
-        wait_for(lambda: len(path.read_text().splitlines()) >= count, f"note {count}")
-        return path.read_text().splitlines()
+        wait_for(lambda: len(whole_lines(path)) >= count, f"note {count}")
+        return whole_lines(path)
 
     def unblock(self):
         (self.program.folder / "go").touch()

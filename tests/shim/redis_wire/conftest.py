@@ -8,7 +8,7 @@ import uuid
 import pytest
 import redis
 from tests import services
-from tests.waiting import wait_for
+from tests.waiting import wait_for, whole_lines
 
 from celery import Celery
 from celery._bridge.engine import engine_for
@@ -61,8 +61,8 @@ class Site:
     def notes(self, count):
         path = self.program.folder / "notes"
         path.touch()
-        wait_for(lambda: len(path.read_text().splitlines()) >= count, f"note {count}")
-        return path.read_text().splitlines()
+        wait_for(lambda: len(whole_lines(path)) >= count, f"note {count}")
+        return whole_lines(path)
 
     def payload(self, body, **headers):
         return {

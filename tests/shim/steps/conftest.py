@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from tests import services
 from tests.shim.steps import steps_project
-from tests.waiting import wait_for
+from tests.waiting import wait_for, whole_lines
 
 PROJECT = """
 import steps_project
@@ -32,8 +32,7 @@ class Deployment:
     def notes(self, *start):
         """The rest of each note that starts with these words."""
         path, size = Path(self.program.folder, "notes"), len(start)
-        lines = path.read_text().splitlines(keepends=True) if path.exists() else []
-        found = (json.loads(line) for line in lines if line.endswith("\n"))
+        found = map(json.loads, whole_lines(path))
         return [words[size:] for words in found if words[:size] == list(map(str, start))]
 
     def wait_until_waiting(self, result, kind="wait"):

@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from tests.waiting import PATIENCE, wait_for
+from tests.waiting import PATIENCE, wait_for, whole_lines
 
 from taskmq import App, Config, JobState
 
@@ -51,7 +51,7 @@ def worker(folder, framework, pool, **variables):
 def test_teardown_runs_after_every_outcome(tmp_path, framework, pool):
     def events():
         assert process.poll() in (None, 0)
-        return (tmp_path / "events").read_text().splitlines()
+        return whole_lines(tmp_path / "events")
 
     def submit(name, mode, **options):
         return app.call(name, mode).options(queue="high", **options).submit()
