@@ -16,6 +16,7 @@ from taskmq.model.deliveries import INDEFINITELY
 from taskmq.records import Failure, WorkerRecord
 from taskmq.transport import Ack, Defer, Nack, Release, Reservation, RetryLater
 from taskmq.transports.redis import requeue
+from taskmq.transports.redis import transport as redis_transport
 from taskmq.transports.redis.server import Server
 from taskmq.worker.process_liveness import mark_of_this_process
 from taskmq_celery.wire.messages import timestamp
@@ -449,3 +450,44 @@ def test_cancel_consumer_returns_eta_tasks_at_once(site):
     assert listed(site) == []
     run_now(site.store(app), "a")
     assert site.notes(1) == ["a"]
+
+
+@pytest.mark.parametrize("options", [{}, {"global_keyprefix": "shop:"}])
+def test_purge_keeps_the_eta_tasks_and_retries_of_a_live_worker(site, monkeypatch, options):
+    monkeypatch.setattr(redis_transport, "PURGED_AT_ONCE", 2)
+    worker = Consumer(site, broker_transport_options=options)
+    worker.send("retry"), worker.retry()
+    (worker.step("retried step") | worker.step("next step")).delay(), worker.retry()
+    kept = ["retry", "retried step", "next step"]
+    for number in range(5):  # in the delayed set, the two kinds alternate
+        worker.send(f"limited {number}")
+        worker.store.settle([Defer(worker.take(1)[0], 60 * number + 30)])
+        kept.append(worker.send(f"eta {number}", countdown=60 * number + 60).id)
+        assert worker.take() == []
+    worker.send("waiting"), worker.send("untaken eta", countdown=HOUR)
+    assert worker.app.control.purge() == 7
+    assert None not in worker.store.get(kept)
+    assert worker.store.stats(["celery"])[0].delayed == 7
+    assert worker.app.control.purge() == 0
+
+
+def test_purge_deletes_the_eta_tasks_of_a_queue_without_a_worker(site):
+    worker = Consumer(site, is_local=False, heartbeat_age=HOUR)
+    worker.send("eta", countdown=HOUR)
+    assert worker.take() == []
+    assert (worker.app.control.purge(), worker.store.get(["eta"])) == (1, [None])
+
+
+def test_purge_deletes_a_due_retry(site):
+    worker = Consumer(site)
+    worker.send("a"), worker.retry(0)
+    assert (worker.app.control.purge(), worker.take()) == (1, [])
+
+
+def test_a_worker_that_starts_with_purge_leaves_the_eta_tasks_of_another(site):
+    worker = Consumer(site)
+    worker.send("eta", countdown=HOUR)
+    assert worker.take() == []
+    worker.send("waiting")
+    assert "Erased 1 message " in site.worker("-P", "solo", "--purge").output
+    assert worker.store.get(["eta"]) != [None]

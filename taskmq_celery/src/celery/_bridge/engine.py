@@ -13,7 +13,7 @@ import os
 import signal
 from collections.abc import Mapping, Sequence
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, cast
 from weakref import WeakSet, WeakValueDictionary
 
 from billiard.exceptions import SoftTimeLimitExceeded, WorkerLostError
@@ -40,7 +40,7 @@ from taskmq_celery.execution.rate_limits import rate_of_task
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.worker_lost import worker_lost_message
 from taskmq_celery.message import ERRBACKS_TASK, MEMBER_TASK, remaining_countdown
-from taskmq_celery.wire.mode import BrokerKind, is_redis, is_signed, wire_of
+from taskmq_celery.wire.mode import BrokerKind, broker_kind, is_redis, is_signed, wire_of
 from taskmq_celery.wire.opening import connection_settings, open_transport
 from taskmq_celery.wire.policy import WorkerPolicy
 from taskmq_celery.wire.scripting import detect, known
@@ -48,6 +48,7 @@ from taskmq_celery.wire.scripting import detect, known
 if TYPE_CHECKING:
     from celery.app.base import Celery
     from taskmq.steps.journal import Journal
+    from taskmq_celery.wire.redis.transport import RedisWire
 
 __all__ = [
     "ERRBACKS_TASK",
@@ -461,7 +462,9 @@ def purge(app: Celery, queues: Sequence[str]) -> int:
     """Delete the waiting jobs of these queues and return their number."""
     with translated():
         transport = engine_for(app).transport
-        return sum(transport.purge(queue) for queue in queues)
+        if broker_kind(app.conf) == "redis":
+            return sum(map(cast("RedisWire", transport).purge_as_celery, queues))
+        return sum(map(transport.purge, queues))
 
 
 def job_named(app: Celery, engine: taskmq.App, name: str) -> taskmq.Task[..., Any]:

@@ -29,7 +29,7 @@ from taskmq_celery.wire.mode import is_redis
 from taskmq_celery.wire.policy import at_most_once_tasks
 from taskmq_celery.wire.polling import check_interval, idle_interval, lease_settings
 
-from .engine import OWN_TASKS, close_engine, engine_for
+from .engine import OWN_TASKS, close_engine, engine_for, purge
 from .execution import run_job  # noqa: F401  # loaded before any fork, so that children share it
 
 if TYPE_CHECKING:
@@ -245,7 +245,7 @@ class EngineWorker:
 
     def purge(self) -> int:
         """Delete the waiting jobs in the worker's queues and return their number."""
-        return sum(self.engine.transport.purge(queue) for queue in self._worker.queues)
+        return purge(self._celery_app, list(self._worker.queues))
 
     def consume(self, queues: Sequence[str]) -> None:
         """Consume from these queues from now on. Thread-safe."""

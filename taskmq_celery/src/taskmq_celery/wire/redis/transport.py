@@ -26,6 +26,7 @@ from taskmq_celery.wire.forwarding import ForwardingTransport
 from taskmq_celery.wire.messages import MessageReader
 from taskmq_celery.wire.priorities import priority_step
 from taskmq_celery.wire.queue_names import QueueNames
+from taskmq_celery.wire.worker_liveness import is_gone
 
 from . import revocations
 from .backlog import MIN_POSITION, Backlog
@@ -135,6 +136,15 @@ class RedisWire(ForwardingTransport):
         several workers that stop together, the last one sees that it is the last."""
         self.inner.deregister(worker_id)
         return_at_shutdown(self.store, self._conf, sorted(self.intake.consumed_queues))
+
+    def purge_as_celery(self, queue: str) -> int:
+        """Like `purge`, but ETA tasks and retries stay while the queue has a worker: Celery's would
+        hold them in memory."""
+        workers = self.store.workers()
+        if not any(queue in worker.queues and not is_gone(worker) for worker in workers):
+            return self.purge(queue)
+        old = self.inner.purge_unprefixed(queue) if isinstance(self.inner, Draining) else 0
+        return old + self.store.purge_unscheduled(queue)
 
     def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
         with self._limit:

@@ -58,12 +58,18 @@ class Draining(ForwardingTransport):
     def inner(self) -> Transport:  # type: ignore[override]  # set once, like the attribute
         if not _is_unclaimed(self._server):
             return self._own
-        old = RedisTransport(replace(self._options, key_prefix=""), SystemClock())
-        return MergedTransport(self._own, [_Unclaimed(old, self._server)])
+        return MergedTransport(self._own, [_Unclaimed(self._old, self._server)])
+
+    @cached_property
+    def _old(self) -> Transport:
+        return RedisTransport(replace(self._options, key_prefix=""), SystemClock())
 
     @property
     def capabilities(self) -> Capabilities:
         return self._own.capabilities
+
+    def purge_unprefixed(self, queue: str) -> int:
+        return 0 if self.inner is self._own else self._old.purge(queue)
 
     def close(self) -> None:
         vars(self).get("inner", self._own).close()

@@ -231,10 +231,16 @@ class InboundStore(RedisTransport):
         return self._server.ask("GET", f"claim:{key}") in (None, owner.encode())
 
     def purge(self, queue: str) -> int:
+        return self._delete_lists(queue) + super().purge(queue)
+
+    def purge_unscheduled(self, queue: str) -> int:
+        """Like `purge`, but jobs that wait for a message's ETA or for a retry stay."""
+        return self._delete_lists(queue) + sum(self._purge(queue, keeps_scheduled=True))
+
+    def _delete_lists(self, queue: str) -> int:
         counters = self._server.name("placeholders")
         keys = self.lists.of(queue).values()
-        messages: int = sum(self.command("EVAL", DELETE_LIST, "2", key, counters) for key in keys)
-        return messages + super().purge(queue)
+        return sum(int(self.command("EVAL", DELETE_LIST, "2", key, counters)) for key in keys)
 
     def command(self, *words: bytes | str) -> Any:
         """Send one command, whose keys are outside the namespace. Raises `TransportError`."""

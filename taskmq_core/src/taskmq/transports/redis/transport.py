@@ -272,14 +272,16 @@ class RedisTransport:
         first."""
         return sum(self._purge(queue))
 
-    def _purge(self, queue: str) -> Iterator[int]:
-        left = limit = PURGED_AT_ONCE
+    def _purge(self, queue: str, *, keeps_scheduled: bool = False) -> Iterator[int]:
+        arguments: Arguments = {"queue": queue, "keeps_scheduled": keeps_scheduled, "kept": 0}
+        left, is_first = PURGED_AT_ONCE, True
         while left > 0:
-            arguments: Arguments = {"now": self._now(), "queue": queue, "limit": min(limit, left)}
-            count, remaining = self._server.run("purge", arguments)
+            arguments.update(now=self._now(), limit=min(PURGED_AT_ONCE, left))
+            count, kept, remaining = self._server.run("purge", arguments)
             yield count
-            is_first = left is limit
-            left = remaining if is_first else min(left - count, remaining)
+            arguments["kept"] += kept
+            left = remaining if is_first else min(left - count - kept, remaining)
+            is_first = False
 
     # -- dead letters ------------------------------------------------------------------------
 
