@@ -99,7 +99,7 @@ def test_cold_shutdown_cancels_the_running_task(deploy):
     running = site.client("block.delay().id")
     monitor.wait_for("task-started", uuid=running)
     site.notes("gate", 1)
-    worker.stop(signal.SIGTERM)
+    assert worker.stop(signal.SIGTERM) == 0
     assert "Cold shutdown" in worker.output
     monitor.wait_for("worker-offline", **HOST)
     monitor.wait_for("task-cancelled", uuid=running, **HOST)

@@ -205,5 +205,5 @@ def test_cold_shutdown_lets_a_running_task_finish(deploy):
 def test_idle_worker_shuts_down_softly_on_request(deploy, on_idle):
     site = deploy(worker_soft_shutdown_timeout=0.1, worker_enable_soft_shutdown_on_idle=on_idle)
     worker = site.worker()
-    worker.stop(signal.SIGQUIT)
+    assert worker.stop(signal.SIGQUIT) == 0
     assert ("Initiating Soft Shutdown" in worker.output) == on_idle

@@ -79,13 +79,13 @@ def test_the_first_interrupt_is_warm_the_second_cold(
 
 def test_quit_is_cold_at_once(slow: Callable[..., Any]) -> None:
     worker, _ = slow("-P", "threads")
-    assert worker.stop(signal.SIGQUIT) == 1
+    assert worker.stop(signal.SIGQUIT) == 0
     assert "worker: Cold shutdown (MainProcess)" in worker.output
 
 
 def test_term_can_be_made_cold(slow: Callable[..., Any]) -> None:
     worker, _ = slow("-P", "threads", REMAP_SIGTERM="SIGQUIT")
-    assert worker.stop(signal.SIGTERM) == 1
+    assert worker.stop(signal.SIGTERM) == 0
 
 
 def test_running_tasks_get_a_grace_period_before_a_cold_shutdown(
@@ -96,7 +96,7 @@ def test_running_tasks_get_a_grace_period_before_a_cold_shutdown(
     worker.wait_for(r"Initiating Soft Shutdown, terminating in 60\.0 seconds$")
     (tmp_path / "go").touch()
     worker.wait_for(r"^worker: Cold shutdown \(MainProcess\)$")
-    assert worker.exit_code() == 1
+    assert worker.exit_code() == 0
     assert f"proj.slow[{sent}] succeeded" in worker.output
     assert "Restoring" not in worker.output
 
@@ -105,7 +105,7 @@ def test_tasks_that_outlast_the_grace_period_are_requeued(
     slow: Callable[..., Any], program: Any, tmp_path: Path
 ) -> None:
     worker, sent = slow("-P", "prefork", "-c", "1", more=GRACE.format(0.2))
-    assert worker.stop(signal.SIGQUIT) == 1
+    assert worker.stop(signal.SIGQUIT) == 0
     assert "Restoring 1 unacknowledged message(s)" in worker.output
     (tmp_path / "go").touch()
     program.ready_worker().wait_for(rf"slow\[{sent}\] succeeded")
@@ -115,20 +115,20 @@ def test_a_second_signal_skips_the_grace_period(slow: Callable[..., Any], progra
     worker, _ = slow("-P", "prefork", "-c", "1", more=GRACE.format(60.0))
     worker.send(signal.SIGQUIT)
     worker.wait_for("Initiating Soft Shutdown")
-    assert worker.stop(signal.SIGQUIT) == 1
+    assert worker.stop(signal.SIGQUIT) == 0
     assert "Waiting gracefully for cold shutdown to complete..." in worker.output
 
 
 def test_an_idle_worker_skips_the_grace_period_unless_configured(program: Any) -> None:
     program.add_to_tasks(GRACE.format(60.0))
     worker = program.ready_worker("-P", "solo")
-    assert worker.stop(signal.SIGQUIT) == 1
+    assert worker.stop(signal.SIGQUIT) == 0
     assert "Soft Shutdown" not in worker.output
     program.add_to_tasks(
         GRACE.format(60.0) + "app.conf.worker_enable_soft_shutdown_on_idle = True\n"
     )
     worker = program.ready_worker("-P", "solo")
-    assert worker.stop(signal.SIGQUIT) == 1
+    assert worker.stop(signal.SIGQUIT) == 0
     assert "Initiating Soft Shutdown" in worker.output
 
 

@@ -294,7 +294,10 @@ def _shutdown_handler(
     exitcode: int = EX_OK,
     verbose: bool = True,
 ) -> None:
-    """Make ``sig`` call ``callback`` and then start a "Warm" or "Cold" shutdown."""
+    """Make ``sig`` call ``callback`` and then start a "Warm" or "Cold" shutdown.
+
+    As in Celery, a cold one reports ``exitcode`` to receivers but does not exit with it.
+    """
 
     def say(text: str) -> None:
         if verbose:
@@ -314,13 +317,12 @@ def _shutdown_handler(
         grace = worker.grace
         if grace:
             send_signal()
-            worker.soft_shutdown(grace, exitcode=exitcode)
+            worker.soft_shutdown(grace)
             return
         if worker.in_soft_shutdown:
             say("Waiting gracefully for cold shutdown to complete...")
         say("worker: Cold shutdown (MainProcess)")
         send_signal()
-        worker.exitcode = exitcode
         worker.terminate(in_sighandler=True)
 
     def handle(number: int, frame: Any) -> None:
