@@ -208,6 +208,14 @@ def test_a_paused_consumer_resumes_after_its_long_task(site, server, kind):
     assert site.notes(3) == ["long", "long done", "short"]
 
 
+def test_a_worker_warns_when_it_leaves_a_quorum_queue_without_a_consumer(site):
+    site.configure(f"{QUORUM}, worker_prefetch_multiplier=1", consumer_timeout=1.5)
+    site.send("block", "long"), site.send("note", "short")
+    worker = site.worker()
+    worker.wait_for("The quorum queue 'celery' has no consumer")
+    assert site.depth() == 1
+
+
 def test_a_queue_that_would_expire_keeps_its_consumer(site, server):
     settings = with_arguments({"x-expires": 60_000})
     site.configure(f"{settings}, worker_prefetch_multiplier=1", consumer_timeout=1.5)

@@ -39,8 +39,13 @@ __all__ = ["Consumers"]
 
 REDECLARE_INTERVAL = 2.0
 CANCELLED = "RabbitMQ has cancelled the consumer of queue %r: declaring it again."
+MAY_EXPIRE = (
+    "The quorum queue %r has no consumer while its workers are full of long tasks, so an `expires` "
+    "policy would delete it with its tasks. If it has one, make that policy longer than your "
+    "longest task."
+)
 TOUCH_INTERVAL = 10.0
-"""Seconds between two declarations of a paused queue, which keep a policy from expiring it."""
+"""Seconds between two declarations of a paused queue, which keep a classic one from expiring."""
 
 
 class Consumers:
@@ -59,6 +64,7 @@ class Consumers:
         self._cancelled: dict[str, float] = {}
         """The queues whose consumer RabbitMQ has cancelled, and when to declare them again."""
         self._touch_at = 0.0
+        self._warned: set[str] = set()
         self._demand = Demand(0, 0, 0, 0)
         self._arrived: list[Fetched] = []
         self._arrived_bytes = 0
@@ -238,6 +244,14 @@ class Consumers:
             for name in self.queues.keys() - self._consumers.keys() - self._cancelled.keys():
                 if not self._declare(self.queues[name]):
                     self._cancelled[name] = 0.0
+                elif name not in self._warned and self._is_unused_quorum(name):
+                    self._warned.add(name)
+                    logger.warning(MAY_EXPIRE, name)
+
+    def _is_unused_quorum(self, name: str) -> bool:
+        if not self._is_quorum(self.queues[name]):
+            return False
+        return not self.channel.amqp.queue_declare(name, passive=True).consumer_count
 
     def _declare(self, queue: Any) -> bool:
         try:
