@@ -69,6 +69,10 @@ class Consumer:
         self.store.deregister(self.name)
 
 
+def ids(deliveries):
+    return [each.job_id for each in deliveries]
+
+
 def listed(site, key="celery"):
     """The ids of a list's tasks in the order in which they will be taken; ``*``: a placeholder."""
     return [
@@ -478,7 +482,29 @@ def test_purge_deletes_the_eta_tasks_of_a_queue_without_a_worker(site):
     assert (worker.app.control.purge(), worker.store.get(["eta"])) == (1, [None])
 
 
-def test_purge_deletes_a_due_retry(site):
+def test_purge_keeps_the_eta_tasks_that_a_busy_worker_has_not_taken_yet(site):
+    worker = Consumer(site)
+    worker.send("a", countdown=HOUR), worker.send("b", countdown=HOUR)
+    (worker.step("first") | worker.step("second")).delay()
+    worker.send("waiting"), worker.send("behind the backlog", countdown=HOUR)
+    assert (worker.app.control.purge(), listed(site)) == (3, ["a", "b"])
+    assert worker.store.stats(["celery"])[0].ready == 2
+
+
+def test_purge_keeps_delayed_tasks_that_are_due_and_wait_for_a_slot(site, monkeypatch):
+    monkeypatch.setattr(redis_transport, "PURGED_AT_ONCE", 2)
+    worker = Consumer(site)
+    for name in "abcd":
+        worker.send(name)
+    worker.store.settle([RetryLater(each, 0.001, FAILURE) for each in worker.take()])
+    wait_for(lambda: worker.store.stats(["celery"])[0].ready == 4)
+    assert ids(wait_for(lambda: worker.take(1))) == ["a"]
+    (worker.step("first") | worker.step("second")).delay()
+    assert worker.app.control.purge() == 1
+    assert ids(worker.take()) == ["b", "c", "d"]
+
+
+def test_purge_deletes_a_retry_without_a_delay(site):
     worker = Consumer(site)
     worker.send("a"), worker.retry(0)
     assert (worker.app.control.purge(), worker.take()) == (1, [])

@@ -160,6 +160,13 @@ class Backlog:
             return record
         return replace(record, task=sealed.envelope.task, envelope=sealed.data)
 
+    def has_eta(self, queue: str, payload: bytes) -> bool:
+        """Whether an entry of a list is a task with an ETA."""
+        try:
+            return self._reader.read(parse_payload(payload), queue).envelope.eta is not None
+        except MalformedMessage:
+            return False
+
     def _messages(self, queues: Sequence[str]) -> Iterator[tuple[str, int, bytes]]:
         return ((queue, *each) for queue in queues for each in self._store.messages(queue))
 

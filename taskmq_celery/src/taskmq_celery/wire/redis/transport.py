@@ -144,7 +144,7 @@ class RedisWire(ForwardingTransport):
         if not any(queue in worker.queues and not is_gone(worker) for worker in workers):
             return self.purge(queue)
         old = self.inner.purge_unprefixed(queue) if isinstance(self.inner, Draining) else 0
-        return old + self.store.purge_unscheduled(queue)
+        return old + self.store.purge_unscheduled(queue, partial(self.backlog.has_eta, queue))
 
     def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
         with self._limit:

@@ -6,8 +6,9 @@ the id and task of the message's ``headers``, and an envelope that wraps the mes
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import partial
+from itertools import takewhile
 from typing import Any, NamedTuple
 
 import msgspec
@@ -38,10 +39,13 @@ PAGE = 1000
 MAX_RESTORES = 4
 MAX_UNANSWERED = 10_000
 DELETE_LIST = (
-    "local size = redis.call('LLEN', KEYS[1]) redis.call('UNLINK', KEYS[1]) "
+    "local kept = tonumber(ARGV[1]) local size = redis.call('LLEN', KEYS[1]) - kept "
+    "if kept > 0 then redis.call('LTRIM', KEYS[1], -kept, -1) "
+    "else redis.call('UNLINK', KEYS[1]) end "
     "local marked = redis.call('HGET', KEYS[2], KEYS[1]) redis.call('HDEL', KEYS[2], KEYS[1]) "
     "return math.max(0, size - tonumber(marked or 0))"
 )
+"""Deletes all but the ARGV[1] oldest entries of a list, and returns the number of messages."""
 
 
 class Lists(msgspec.Struct, kw_only=True):
@@ -231,16 +235,21 @@ class InboundStore(RedisTransport):
         return self._server.ask("GET", f"claim:{key}") in (None, owner.encode())
 
     def purge(self, queue: str) -> int:
-        return self._delete_lists(queue) + super().purge(queue)
+        messages = sum(self._delete_list(key, 0) for key in self.lists.of(queue).values())
+        return messages + super().purge(queue)
 
-    def purge_unscheduled(self, queue: str) -> int:
-        """Like `purge`, but jobs that wait for a message's ETA or for a retry stay."""
-        return self._delete_lists(queue) + sum(self._purge(queue, keeps_scheduled=True))
+    def purge_unscheduled(self, queue: str, has_eta: Callable[[bytes], bool]) -> int:
+        """Like `purge`, but ETA tasks and delayed retries stay: those in the store, and those that
+        are next in a list."""
+        messages = 0
+        for key in self.lists.of(queue).values():
+            kept = sum(1 for _ in takewhile(has_eta, self._oldest_first(key)))
+            messages += self._delete_list(key, kept)
+        return messages + sum(self._purge(queue, keeps_scheduled=True))
 
-    def _delete_lists(self, queue: str) -> int:
+    def _delete_list(self, key: str, kept: int) -> int:
         counters = self._server.name("placeholders")
-        keys = self.lists.of(queue).values()
-        return sum(int(self.command("EVAL", DELETE_LIST, "2", key, counters)) for key in keys)
+        return int(self.command("EVAL", DELETE_LIST, "2", key, counters, str(kept)))
 
     def command(self, *words: bytes | str) -> Any:
         """Send one command, whose keys are outside the namespace. Raises `TransportError`."""
@@ -275,6 +284,8 @@ class InboundStore(RedisTransport):
         """Step and bytes of the waiting messages, in the order in which they will be taken."""
         tag = self.lists.placeholder_tag.encode()
         for step, key in self.lists.of(queue).items():
-            for end in range(self.command("LLEN", key), 0, -PAGE):
-                page = self.command("LRANGE", key, str(max(0, end - PAGE)), str(end - 1))
-                yield from ((step, each) for each in reversed(page) if tag not in each)
+            yield from ((step, each) for each in self._oldest_first(key) if tag not in each)
+
+    def _oldest_first(self, key: str) -> Iterator[bytes]:
+        for end in range(self.command("LLEN", key), 0, -PAGE):
+            yield from reversed(self.command("LRANGE", key, str(max(0, end - PAGE)), str(end - 1)))

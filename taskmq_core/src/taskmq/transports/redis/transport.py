@@ -273,14 +273,14 @@ class RedisTransport:
         return sum(self._purge(queue))
 
     def _purge(self, queue: str, *, keeps_scheduled: bool = False) -> Iterator[int]:
-        arguments: Arguments = {"queue": queue, "keeps_scheduled": keeps_scheduled, "kept": 0}
-        left, is_first = PURGED_AT_ONCE, True
+        arguments: Arguments = {"queue": queue, "keeps_scheduled": keeps_scheduled}
+        left, is_first, all_kept = PURGED_AT_ONCE, True, [0, 0, 0]
         while left > 0:
-            arguments.update(now=self._now(), limit=min(PURGED_AT_ONCE, left))
+            arguments.update(now=self._now(), limit=min(PURGED_AT_ONCE, left), kept=all_kept)
             count, kept, remaining = self._server.run("purge", arguments)
             yield count
-            arguments["kept"] += kept
-            left = remaining if is_first else min(left - count - kept, remaining)
+            all_kept = [before + now for before, now in zip(all_kept, kept, strict=True)]
+            left = remaining if is_first else min(left - count - sum(kept), remaining)
             is_first = False
 
     # -- dead letters ------------------------------------------------------------------------

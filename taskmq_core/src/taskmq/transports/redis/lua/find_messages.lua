@@ -14,11 +14,16 @@ local ids = ARGS.index == 'ready' and Indexes.ids(members) or members
 local cursor, found, priorities, uncopied, bytes = rank and ARGS.cursor or false, {}, {}, {}, 0
 local is_done = #members < PAGE
 
+-- The time from which a job has its place in line. A rate limit changes "visible_at", but not this.
+local function queued_at(job)
+  return job.due_at or job.attempt > 1 and job.visible_at or job.enqueued_at
+end
+
 local function examine(job)
   local is_orphan = not ARGS.live_workers[job.worker or '']
   local message = is_orphan and Inbound.message_of(job)
   if message then
-    local since = string.format('%.6f', Indexes.queued_at(job))
+    local since = string.format('%.6f', queued_at(job))
     found[#found + 1] = {job.id, job.token, job.seq, since, job.behind and 1 or 0}
     bytes = bytes + #message
     return

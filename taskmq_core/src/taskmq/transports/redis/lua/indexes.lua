@@ -18,11 +18,6 @@ function Indexes.is_timed(job)
   return job.due_at == job.visible_at and not job.limits
 end
 
--- The time from which a job has its place in line. A rate limit changes "visible_at", but not this.
-function Indexes.queued_at(job)
-  return job.due_at or job.attempt > 1 and job.visible_at or job.enqueued_at
-end
-
 -- A job's score in the ready set. A timed message has already had its turn in its list, so no list
 -- comes before it: it has at least priority 0, which is that of the first list.
 local function ready_score(job)
