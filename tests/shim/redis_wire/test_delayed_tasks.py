@@ -517,3 +517,9 @@ def test_a_worker_that_starts_with_purge_leaves_the_eta_tasks_of_another(site):
     worker.send("waiting")
     assert "Erased 1 message " in site.worker("-P", "solo", "--purge").output
     assert worker.store.get(["eta"]) != [None]
+
+
+def test_purge_beside_a_worker_also_deletes_jobs_outside_the_key_prefix(site):
+    site.app(broker_url=f"{site.url}?namespace=taskmq").send_task("mark", [1], task_id="old")
+    worker = Consumer(site, broker_transport_options={"global_keyprefix": "shop:"})
+    assert (worker.app.control.purge(), worker.take()) == (1, [])
