@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 import uuid
 from collections.abc import Callable, Collection, Mapping
@@ -30,6 +31,7 @@ class Channel:
         self.unsettled: dict[int, float] = {}
         """When each delivery tag arrived, in ascending order."""
         self.qos = 0, False
+        self.requeued_at = -math.inf
         self._saturated: dict[str, Callable[[], None]] = {}
         self._owners: dict[int, str] = {}
 
@@ -62,6 +64,8 @@ class Channel:
 
     def receive(self, queue: str, raw: Any) -> Fetched:
         self.unsettled[raw.delivery_tag] = time.monotonic()
+        if self._saturated and (consumer := raw.delivery_info["consumer_tag"]) in self._saturated:
+            self._owners[raw.delivery_tag] = consumer  # the queue applied a settlement late
         message = self.amqp.message_to_python(raw)
         return Fetched.from_kombu(queue, message, Handle(self, raw.delivery_tag))
 
@@ -95,11 +99,14 @@ class Channel:
         self._cancel_saturated({tag})
         if self.unsettled.pop(tag, None) is not None:
             self.amqp.send_method(spec.Basic.Nack, "Lbb", (tag, False, True))
+            self.requeued_at = time.monotonic()
 
     def reject(self, tag: int, *, requeue: bool) -> None:
         self._cancel_saturated({tag})
         if self.unsettled.pop(tag, None) is not None:
             self.amqp.basic_reject(tag, requeue)
+            if requeue:
+                self.requeued_at = time.monotonic()
 
     def _cancel_saturated(self, settled: set[int]) -> None:
         for tag in settled if self._owners else ():

@@ -33,7 +33,7 @@ from .background import BATCH
 from .channel import Channel, Handle
 from .consumer_timeout import timed_out_channel
 from .queue_arguments import argument, can_requeue, has_single_consumer, needs_consumer
-from .replaced_consumers import INTERVAL, Consumer, ReplacedConsumers
+from .replaced_consumers import Consumer, ReplacedConsumers
 
 __all__ = ["Consumers"]
 
@@ -119,8 +119,8 @@ class Consumers:
             self.channel.round_trip()  # or an auto-delete queue could be without a consumer
         while self._superseded:
             self._cancel(self._superseded.pop())
-        self._replaced.check()
         self._return_surplus()
+        self._replaced.check()
         if len(self._consumers) < len(self.queues):
             self._touch_paused()
 
@@ -169,7 +169,9 @@ class Consumers:
     def settled(self, fetched: Fetched) -> None:
         """A message no longer counts against its consumer's limit."""
         if fetched.handle.channel is self.channel and fetched.queue in self._consumers:
-            self._consumers[fetched.queue].delivered.discard(fetched.handle.tag)
+            consumer = self._consumers[fetched.queue]
+            consumer.delivered.discard(fetched.handle.tag)
+            consumer.settled_at = time.monotonic()
 
     def takes_more(self, name: str) -> bool:
         """Whether a message that is added to a queue now would be delivered at once."""
@@ -299,4 +301,4 @@ class Consumers:
         """Seconds until `limit` or `fetch` has something to do, at most ``wanted``."""
         if self._arrived:
             return 0.0
-        return min(wanted, INTERVAL) if self._replaced.pending else wanted
+        return self._replaced.longest_wait(wanted)

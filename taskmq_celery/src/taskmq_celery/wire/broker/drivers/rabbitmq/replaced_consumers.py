@@ -7,6 +7,7 @@ limit of one registers such a consumer again, and gives it no room for further m
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 from dataclasses import dataclass, field
@@ -14,11 +15,11 @@ from functools import partial
 
 from .channel import Channel
 
-__all__ = ["INTERVAL", "Consumer", "ReplacedConsumers"]
+__all__ = ["Consumer", "ReplacedConsumers"]
 
 INTERVAL = 0.05
-"""Seconds without a settlement before a consumer is registered again. An acknowledgement that the
-queue has not applied yet would give it room."""
+"""Seconds between two checks of a consumer that settles messages in quick succession. It is not
+registered until it pauses, since each settlement would undo that. Others are registered at once."""
 
 
 @dataclass(eq=False)
@@ -29,30 +30,38 @@ class Consumer:
     tag: str
     delivered: set[int] = field(default_factory=set)
     """The delivery tags of its unsettled messages."""
+    settled_at: float = -math.inf
+    """When one of them was last seen to be settled."""
 
 
 class ReplacedConsumers:
     """``register`` consumes with a consumer's tag if its queue needs that, and says whether so."""
 
     def __init__(self, register: Callable[[Consumer], bool]) -> None:
-        self.pending: dict[Consumer, int] = {}
-        """The cancelled consumers, and how many messages each had at the last check."""
+        self._due_at: dict[Consumer, float] = {}
+        """The cancelled consumers, and when to register each if it settles nothing more."""
         self._register = register
-        self._check_at = 0.0
 
     def add(self, consumer: Consumer) -> None:
-        self.pending[consumer] = 0
+        self._due_at[consumer] = consumer.settled_at + INTERVAL
+
+    def longest_wait(self, wanted: float) -> float:
+        """Seconds until `check` has something to do, at most ``wanted``."""
+        due_at = min(self._due_at.values(), default=math.inf)
+        return max(0.0, min(wanted, due_at - time.monotonic()))
 
     def check(self) -> None:
-        if not self.pending or time.monotonic() < self._check_at:
-            return
-        self._check_at = time.monotonic() + INTERVAL
-        for consumer, before in list(self.pending.items()):
-            channel = consumer.channel
-            held = consumer.delivered = channel.unsettled.keys() & consumer.delivered
-            if held and len(held) != before:
-                self.pending[consumer] = len(held)
+        now = time.monotonic()
+        for consumer in [each for each, due_at in self._due_at.items() if due_at <= now]:
+            channel, is_busy = consumer.channel, False
+            held = channel.unsettled.keys() & consumer.delivered
+            if held != consumer.delivered:
+                is_busy = now - consumer.settled_at < 2 * INTERVAL
+                consumer.delivered, consumer.settled_at = held, now
+            # RabbitMQ 3 applies a requeue out of order. A late one would give the consumer room.
+            if held and (is_busy or now - channel.requeued_at < INTERVAL):
+                self._due_at[consumer] = now + INTERVAL
                 continue
             if held and self._register(consumer):
                 channel.cancel_before_settling(consumer.tag, held, partial(self.add, consumer))
-            del self.pending[consumer]
+            del self._due_at[consumer]
