@@ -53,6 +53,13 @@ def test_a_busy_consumer_is_registered_when_it_pauses(site):
     assert registrations(site, after=1.1 * INTERVAL) == 2
 
 
+def test_deliveries_that_are_on_their_way_get_time_to_arrive(site):
+    site.consumer.received_at = site.now
+    site.replaced.add(site.consumer)
+    assert registrations(site) == 0
+    assert registrations(site, after=1.1 * INTERVAL) == 1
+
+
 def test_a_requeue_gets_time_to_be_applied(site):
     site.channel.requeue(0)
     assert registrations(site) == 0

@@ -272,6 +272,7 @@ class Consumers:
         if info["exchange"] == DELIVERY_EXCHANGE:  # a retry takes the original route
             info["exchange"], info["routing_key"] = original_route(self.app.amqp.queues[queue])
         fetched = consumer.channel.receive(queue, raw)
+        consumer.received_at = time.monotonic()
         is_full = len(self._arrived) >= self._demand.minimum * len(self.queues)
         is_surplus = is_full and self._arrived_bytes >= MAX_BATCH_BYTES
         if is_surplus and can_requeue(self.app.amqp.queues[queue], fetched):

@@ -20,6 +20,8 @@ __all__ = ["Consumer", "ReplacedConsumers"]
 INTERVAL = 0.05
 """Seconds between two checks of a consumer that settles messages in quick succession. It is not
 registered until it pauses, since each settlement would undo that. Others are registered at once."""
+RECEIVING = 0.5
+"""Seconds after a delivery in which more may be on their way. They have to be refused first."""
 
 
 @dataclass(eq=False)
@@ -30,6 +32,7 @@ class Consumer:
     tag: str
     delivered: set[int] = field(default_factory=set)
     """The delivery tags of its unsettled messages."""
+    received_at: float = -math.inf
     settled_at: float = -math.inf
     """When one of them was last seen to be settled."""
 
@@ -43,7 +46,9 @@ class ReplacedConsumers:
         self._register = register
 
     def add(self, consumer: Consumer) -> None:
-        self._due_at[consumer] = consumer.settled_at + INTERVAL
+        now = time.monotonic()
+        is_receiving = now - consumer.received_at < RECEIVING
+        self._due_at[consumer] = (now if is_receiving else consumer.settled_at) + INTERVAL
 
     def longest_wait(self, wanted: float) -> float:
         """Seconds until `check` has something to do, at most ``wanted``."""
