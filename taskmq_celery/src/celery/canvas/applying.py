@@ -39,7 +39,7 @@ def launch(
         result = _publish(canvas, args, kwargs, options, form)
     parent = get_current_worker_task() if add_to_parent and result is not None else None
     if parent is not None:
-        parent.add_trail(first_of(result) if in_messages() else result)
+        parent.add_trail(first_of(result))
     return result
 
 

@@ -6,14 +6,14 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from celery._bridge.app.configured import properly_configured
-from celery._bridge.publishing.delays import HAS_DELAY, available, has_delay
 from celery._bridge.publishing.hooks import publish_hook
 from celery._bridge.publishing.route import AFTER_MESSAGE, AFTER_STEP, Form, Route, in_messages
 from celery._bridge.publishing.stepwise import as_steps, in_steps
 from taskmq_celery.graph.signatures import GROUP
 from taskmq_celery.wire.mode import Wire, wire_of
 
-from .walking import has_chord, is_canvas
+from .allow_list import reason_against_workflow
+from .walking import available, has_chord, is_canvas
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -28,7 +28,7 @@ def route_of_canvas(app: Celery, canvas: Any, options: Mapping[str, Any]) -> Rou
     options = {**canvas["options"], **options}
     with properly_configured():
         wire = wire_of(app)
-    reason = None if in_steps() else _reason_for_messages(wire, canvas, options)
+    reason = None if in_steps() else _reason_for_messages(app, wire, canvas, options)
     if reason and _can_join(app, canvas):
         return Route(Form.MESSAGE, reason)
     if wire.canvases and not in_steps():
@@ -52,7 +52,9 @@ def counts_chords(app: Celery) -> bool:
     )
 
 
-def _reason_for_messages(wire: Wire, canvas: Any, options: Mapping[str, Any]) -> str | None:
+def _reason_for_messages(
+    app: Celery, wire: Wire, canvas: Any, options: Mapping[str, Any]
+) -> str | None:
     if wire.broker == "store":
         return None
     if wire.canvases:
@@ -62,7 +64,9 @@ def _reason_for_messages(wire: Wire, canvas: Any, options: Mapping[str, Any]) ->
     is_group = canvas["task"] == GROUP and not options.get("link")
     if wire.tasks and is_group and all(map(_is_plain, available(canvas.tasks))):
         return "its tasks do not depend on each other"
-    return HAS_DELAY if wire.tasks and has_delay({**canvas, "options": options}) else None
+    if not wire.tasks or app.conf.get("taskmq_stepwise"):
+        return None
+    return reason_against_workflow(app, {**canvas, "options": options})
 
 
 def _can_join(app: Celery, canvas: Any) -> bool:

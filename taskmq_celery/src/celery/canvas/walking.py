@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
+from celery.utils.sequences import is_concrete
+from taskmq_celery.graph.compiler import SLOW
 from taskmq_celery.graph.signatures import (
     CHAIN,
     CHORD,
@@ -15,7 +17,7 @@ from taskmq_celery.graph.signatures import (
     tasks_of,
 )
 
-__all__ = ("all_tasks", "has_chord", "header_of", "is_canvas", "last_tasks")
+__all__ = ("all_tasks", "available", "has_chord", "header_of", "is_canvas", "last_tasks")
 
 
 def is_canvas(signature: Any) -> bool:
@@ -27,6 +29,14 @@ def header_of(chord: Any) -> Iterable[Any]:
     """The members of a chord's header."""
     header = chord["kwargs"].get("header", ())
     return tasks_of(header) if isinstance(header, Mapping) else header
+
+
+def available(members: Any) -> Iterator[Any]:
+    """The members of a group, without waiting for a slow generator to end."""
+    for member in members:
+        yield member
+        if not is_concrete(members) and members.pace > SLOW:
+            return
 
 
 def all_tasks(signature: Any) -> Iterator[Any]:

@@ -10,6 +10,7 @@ from kombu.utils.uuid import uuid
 from celery._bridge.engine import engine_for
 from celery._bridge.publishing.hooks import task_hooks
 from celery._bridge.publishing.route import Form, Route, route_of
+from celery.canvas.allow_list import reason_of_task
 from celery.canvas.route import route_of_canvas
 from taskmq.support.urls import without_passwords
 from taskmq_celery.configuration.checks import PREFORK_ONLY, check_settings, unused_settings
@@ -89,13 +90,19 @@ def _tasks(app: Celery) -> Iterator[Finding]:
 
 def _routes(app: Celery) -> Iterator[Finding]:
     """Run after `_tasks`: importing the tasks installs their hooks."""
-    task = app.signature("a task without hooks")
+    task = app.signature("celery.accumulate")  # has no hooks or options of its own
     yield _route_finding(app, "single tasks", route_of(app, task.task, {}))
     chains = route_of_canvas(app, task | task, {})
-    yield _route_finding(app, "chains, chords and links", chains)
-    if chains.form is Form.JOB and (hooks := task_hooks(app)):
-        stepwise = Route(Form.STEP, next(iter(hooks.values())))
-        yield _route_finding(app, f"canvases with {_summarize_names(list(hooks))}", stepwise)
+    yield _route_finding(app, "chains and chords", chains)
+    if chains.form is not Form.JOB:
+        return
+    form, reasons = Form.STEP, task_hooks(app)
+    if wire_of(app).tasks:
+        form = Form.MESSAGE
+        reasons = {name: why for name in app.tasks if (why := reason_of_task(app, name))}
+    if reasons:
+        route = Route(form, next(iter(reasons.values())))
+        yield _route_finding(app, f"canvases with {_summarize_names(list(reasons))}", route)
 
 
 def _route_finding(app: Celery, subject: str, route: Route) -> Finding:

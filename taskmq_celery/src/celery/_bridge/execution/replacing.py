@@ -13,6 +13,7 @@ from celery._bridge.publishing.job_publishing import graph_of
 from celery._bridge.publishing.stepwise import as_steps, is_step
 from celery.backends.added_parts import AFTER_HEADER, record_added
 from celery.canvas import _chain, _chord, group, maybe_signature
+from celery.canvas.allow_list import reason_against_workflow
 from celery.canvas.message_form import derived_id
 from celery.canvas.walking import last_tasks
 from celery.exceptions import Ignore, ImproperlyConfigured
@@ -99,10 +100,10 @@ def _is_replaced_in_engine(app: Celery, request: Any, sig: Any) -> bool:
     if not is_from_message(request):
         additions = vars(request).get(ADDITIONS)
         return additions is not None and (additions.is_in_workflow or not publish_hook(app, [sig]))
-    if is_step(request) or publish_hook(app, [sig]):
-        return False
     wire = wire_of(app)
-    return wire.broker == "redis" and not (wire.canvases or request.chain or request.chord)
+    if is_step(request) or wire.broker != "redis" or wire.canvases:
+        return False
+    return not (request.chain or request.chord or reason_against_workflow(app, sig))
 
 
 def add_member(task: Any, sig: Any, *, lazy: bool) -> Any:

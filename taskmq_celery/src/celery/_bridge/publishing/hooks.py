@@ -18,7 +18,15 @@ from .patched_producer import is_patched
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ("has_router_function", "has_successor_hook", "is_observed", "publish_hook", "task_hooks")
+__all__ = (
+    "app_hook",
+    "has_router_function",
+    "has_successor_hook",
+    "is_observed",
+    "publish_hook",
+    "task_hook",
+    "task_hooks",
+)
 
 OUR_FILES = routes.__file__.removesuffix("routes.py")
 """The folder of `celery.app`, where the methods that an application may replace are defined."""
@@ -58,9 +66,12 @@ def has_successor_hook(app: Celery, successors: Iterable[Signature]) -> bool:
     """Like `publish_hook`, for the few successors of a running task. Its cost does not grow with
     the number of registered tasks."""
     names = filter(None, _task_names(list(successors)))
-    return bool(app_hook(app)) or any(
-        _override(app._tasks.get(name), name) or _signal_hook(name) for name in names
-    )
+    return bool(app_hook(app)) or any(task_hook(app, name) for name in names)
+
+
+def task_hook(app: Celery, name: str) -> str | None:
+    """Describe a hook that applies to this task in particular."""
+    return _override(app._tasks.get(name), name) or _signal_hook(name)
 
 
 def app_hook(app: Celery) -> str | None:

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from taskmq_celery.configuration.task_options import check_store, has_options
 from taskmq_celery.wire.mode import is_signed, wire_of
 
-from .delays import HAS_DELAY, has_delay
 from .hooks import publish_hook
 from .message_builder import INDEPENDENT
 from .stepwise import in_steps, is_captured
@@ -77,12 +76,10 @@ def _usual_route(app: Celery, name: str, options: Mapping[str, Any]) -> Route:
         return Route(Form.STEP, AFTER_STEP)
     if in_messages():
         return Route(Form.STEP if wire.broker == "store" else Form.MESSAGE, AFTER_MESSAGE)
-    links, chain = options.get("link"), options.get("chain")
-    if links and wire.tasks and has_delay({"task": name, "options": options, "kwargs": {}}):
-        return Route(Form.MESSAGE, HAS_DELAY)
-    has_successors = links or (chain and not wire.tasks)
+    links = options.get("link")
+    if wire.tasks and not (links and app.conf.get("taskmq_stepwise")):
+        return Route(Form.MESSAGE, "Celery workers can run them")
+    has_successors = links or options.get("chain")
     if has_successors and (hook := publish_hook(app, [{"task": name, "options": options}])):
         return Route(Form.STEP, hook)
-    if wire.tasks and (chain or options.get("chord") or not links):
-        return Route(Form.MESSAGE, "Celery workers can run them")
     return Route(Form.JOB, wire.reason)
