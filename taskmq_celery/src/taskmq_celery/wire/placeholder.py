@@ -1,11 +1,11 @@
-"""The entry that stands in one of kombu's Redis lists for a job of the engine's store."""
+"""The entries that stand in kombu's Redis keys for the jobs of the engine's store."""
 
 from __future__ import annotations
 
 import base64
 import json
 
-__all__ = ["PLACEHOLDER", "PLACEHOLDER_TAG"]
+__all__ = ["JOB_PLACEHOLDER", "PLACEHOLDER", "PLACEHOLDER_TAG"]
 
 PLACEHOLDER_TAG = "taskmq-workflow-step"
 PLACEHOLDER_TEXT = "A taskmq workflow step waits. Set TASKMQ_WIRE=celery beside Celery workers."
@@ -23,3 +23,20 @@ PLACEHOLDER = json.dumps(
     }
 )
 """A valid kombu message that is not a task: a Celery worker logs its text and discards it."""
+
+JOB_PLACEHOLDER = json.dumps(
+    {
+        "body": base64.b64encode(json.dumps([[], {}, {"taskmq": "job"}]).encode()).decode(),
+        "content-type": "application/x-taskmq-job",
+        "content-encoding": "utf-8",
+        "headers": {"lang": "py", "task": "?", "id": "?", "root_id": "?", "eta": None},
+        "properties": {
+            "body_encoding": "base64",
+            "delivery_tag": PLACEHOLDER_TAG,
+            "delivery_info": {"exchange": "", "routing_key": PLACEHOLDER_TAG},
+        },
+    },
+    separators=(",", ":"),
+).split('"?"')
+"""The parts of a task message without its arguments. No worker accepts its content type, so a
+Celery worker discards it and does not run the task a second time."""

@@ -25,7 +25,9 @@ LISTS = Lists(
     in_order=True,
     counts_steps=False,
     placeholder="",
+    job_placeholder=[""] * 4,
     placeholder_tag="",
+    unacked=None,
     result_ttl=60,
 )
 

@@ -57,7 +57,7 @@ def _server_findings(channel: Any) -> list[str]:
         policy = channel.client.info("memory").get("maxmemory_policy", "")
         if policy.startswith("allkeys"):
             found.append(f"maxmemory-policy {policy} can evict tasks: set it to noeviction")
-    if unacked := channel.client.hlen(channel.unacked_key):
+    if unacked := channel.client.zcard(channel.unacked_index_key):
         found.append(
             f"Celery workers hold {unacked} unacknowledged messages: stop them with SIGTERM, or "
             f"those run only after visibility_timeout ({channel.visibility_timeout} s)"

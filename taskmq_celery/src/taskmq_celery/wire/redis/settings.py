@@ -17,7 +17,7 @@ from taskmq.transports.redis.options import PORT, SENTINEL_PORT, Options, batch_
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.configuration.engine_config import failure_ttl, result_ttl
 from taskmq_celery.wire.mode import first_url, wire_of
-from taskmq_celery.wire.placeholder import PLACEHOLDER, PLACEHOLDER_TAG
+from taskmq_celery.wire.placeholder import JOB_PLACEHOLDER, PLACEHOLDER, PLACEHOLDER_TAG
 from taskmq_celery.wire.priorities import DEFAULT_STEPS
 
 __all__ = ["connection_options", "layout_of", "list_layout", "options_of", "store_options"]
@@ -43,14 +43,18 @@ def layout_of(conf: Any, options: Mapping[str, Any], *, counts_steps: bool) -> L
         raise ConfigError(
             f"broker_transport_options: priority_steps must ascend, like [0, 3, 6, 9]; got {steps}"
         )
+    prefix = options.get("global_keyprefix") or ""
+    unacked = prefix + options.get("unacked_key", "unacked")
     return Lists(
-        prefix=options.get("global_keyprefix") or "",
+        prefix=prefix,
         steps=steps,
         suffixes=[f"{separator}{step}" if step else "" for step in steps],
         in_order=options.get("queue_order_strategy") in ("priority", "sorted"),
         counts_steps=counts_steps,
         placeholder=PLACEHOLDER,
+        job_placeholder=JOB_PLACEHOLDER,
         placeholder_tag=f'"{PLACEHOLDER_TAG}"',
+        unacked=unacked if options.get("ack_emulation", True) else None,
         result_ttl=result_ttl(conf.result_expires),
     )
 

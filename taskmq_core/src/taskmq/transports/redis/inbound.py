@@ -18,6 +18,7 @@ from taskmq.clock import Clock
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportUnavailable
 from taskmq.model.deliveries import INDEFINITELY
+from taskmq.records import MaintenanceReport
 from taskmq.support.deadlines import anew
 from taskmq.transport import Delivery, Enqueued, Exchange, LeaseStatus, Reservation, Settlement
 
@@ -60,9 +61,14 @@ class Lists(msgspec.Struct, kw_only=True):
     in_order: bool
     """Whether a queue is emptied before the next one; otherwise queues take turns."""
     counts_steps: bool
-    """Whether ready workflow steps push a ``placeholder``, which contains ``placeholder_tag``."""
+    """Whether workflow steps push placeholders, all of which contain ``placeholder_tag``."""
     placeholder: str
+    """The placeholder for work that is not ready."""
+    job_placeholder: Sequence[str]
+    """The four texts around a job's task, id and workflow, in a placeholder that names it."""
     placeholder_tag: str
+    unacked: str | None
+    """The key of the hash that shows the jobs that workers have taken; see lua/unacked.lua."""
     result_ttl: float
 
     def of(self, queue: str) -> dict[int, str]:
@@ -190,6 +196,9 @@ class InboundStore(RedisTransport):
 
     def check(self, deliveries: Sequence[Delivery]) -> list[LeaseStatus]:
         return self._recovery.statuses(deliveries, partial(super().check, deliveries))
+
+    def maintain(self, limit: int = 1000) -> MaintenanceReport:
+        return self._maintain({"limit": limit, "unacked": self.lists.unacked})
 
     def deregister(self, worker_id: str) -> None:
         self._recovery.finish()

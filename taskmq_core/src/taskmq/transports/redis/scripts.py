@@ -20,7 +20,8 @@ from .receipts import RECEIPT_TTL
 __all__ = ["COMMANDS", "Script", "script", "script_with_receipt"]
 
 READING = ("modules", "store")
-INDEXING = (*READING, "jobs", "signals", "gates", "admission", "fair", "indexes", "transitions")
+RECORDS = (*READING, "jobs", "unacked")
+INDEXING = (*RECORDS, "signals", "gates", "admission", "fair", "indexes", "transitions")
 ALL = (*INDEXING, "dependencies", "endings", "grace", "sweep")
 COMMANDS: dict[str, tuple[str, ...]] = {
     "enqueue": (*ALL, "capacity", "unique", "intake", "inbound"),
@@ -49,7 +50,7 @@ COMMANDS: dict[str, tuple[str, ...]] = {
     "find_messages": (*INDEXING, "inbound"),
     "read_messages": (*INDEXING, "inbound"),
     "return_messages": (*ALL, "inbound"),
-    "export_jobs": (*READING, "jobs"),
+    "export_jobs": RECORDS,
     "import_jobs": (*ALL, "inbound"),
     "remove_jobs": (*ALL, "inbound"),
     "extend": INDEXING,
@@ -63,7 +64,7 @@ COMMANDS: dict[str, tuple[str, ...]] = {
     "purge": ALL,
     "replay": ALL,
     "unpark": ALL,
-    "checkpoint": (*READING, "jobs"),
+    "checkpoint": RECORDS,
     "wake": ALL,
     "maintain": (*ALL, "unique", "marker", "failures"),
     "reclaim": ALL,
@@ -190,6 +191,7 @@ def _unique_constants() -> str:
 
 MODULES: dict[str, Callable[[], str] | None] = {
     "jobs": None,
+    "unacked": None,
     "signals": None,
     "gates": None,
     "admission": None,

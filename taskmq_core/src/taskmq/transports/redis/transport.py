@@ -379,7 +379,10 @@ class RedisTransport:
         return documents.wake(self._server, job_id, added, options)
 
     def maintain(self, limit: int = 1000) -> MaintenanceReport:
-        arguments: Arguments = {"now": self._now(), "limit": limit, "memory": WORKER_MEMORY}
+        return self._maintain({"limit": limit})
+
+    def _maintain(self, given: Arguments) -> MaintenanceReport:
+        arguments: Arguments = {"now": self._now(), "memory": WORKER_MEMORY, **given}
         *counts, dropped, abandoned = _decode_report(self._server.run("maintain", arguments))
         for name in abandoned:
             self._finish_batch(name)

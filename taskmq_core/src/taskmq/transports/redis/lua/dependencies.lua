@@ -67,6 +67,7 @@ local function on_dependencies_finished(job, result, ended)
     append(ended, {job})
   else
     job.visible_at = math.max(NOW, job.eta or NOW)
+    if ARGS.lists and Inbound.has_backlog(job) then Transitions.to_end(job) end
     Transitions.move(job, 'dependencies_met')
     if #readied < MOST_READIED then append(readied, job) end
   end

@@ -8,7 +8,7 @@ local function insert(dump, entry)
   local id = job.id
   job.queue, job.seq = entry.queue, Store.call('HINCRBY', 'meta', 'seq', 1)
   job.held, job.gate, job.behind = nil, nil, nil  -- limits are checked again when it is reserved
-  job.rank, job.turn_key, job.turn_length = nil, nil, nil
+  job.rank, job.turn_key, job.turn_length, job.unacked = nil, nil, nil, nil
   dump.values.envelopes = entry.envelope or dump.values.envelopes
   if job.list then Inbound.adopt(job, dump.values.envelopes or '') end
   for hash, value in pairs(dump.values) do Store.write('HSET', hash, id, value) end

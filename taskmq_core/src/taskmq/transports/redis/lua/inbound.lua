@@ -43,8 +43,16 @@ local function key_of_job(job)
   return key_of(job.queue, level)
 end
 
-local function push_placeholder(key)
-  if count('LPUSH', key, lists.placeholder) > 0 then placeholders.add(key, 1) end
+-- A message that names a job, for programs that read the lists. No worker runs it.
+function Inbound.placeholder_of(job)
+  local parts, encode = lists.job_placeholder, cjson.encode
+  return parts[1] .. encode(job.task) .. parts[2] .. encode(job.id) .. parts[3]
+    .. encode(job.workflow or job.id) .. parts[4]
+end
+
+local function push_placeholder(command, job)
+  local key = key_of_job(job)
+  if count(command, key, Inbound.placeholder_of(job)) > 0 then placeholders.add(key, 1) end
 end
 
 -- An entry at the head is one more that the retries behind the list wait for.
@@ -66,12 +74,17 @@ end
 -- placeholder is pushed only if that does not happen, since a push wakes every idle worker.
 function Inbound.add_placeholder(job)
   if not lists.counts_steps then return end
-  local key = key_of_job(job)
-  if ARGS.reservation and not unlisted and count('LLEN', key) == 0 then
+  if ARGS.reservation and not unlisted and count('LLEN', key_of_job(job)) == 0 then
     unlisted = job
   else
-    push_placeholder(key)
+    push_placeholder('LPUSH', job)
   end
+end
+
+-- Whether a step that becomes ready has to wait behind others. Ready jobs are taken in the store's
+-- order, so it moves to the end of that order, as its placeholder goes to the end of the list.
+function Inbound.has_backlog(job)
+  return lists.counts_steps and count('LLEN', key_of_job(job)) > 0
 end
 
 -- Keep a job that has just returned to its queue behind the messages that wait there. A timed one
@@ -131,7 +144,8 @@ function Inbound.adopt(job, envelope)
 end
 
 -- Delete these deliveries' jobs as soon as they succeed. One with steps whose result is ignored
--- stays for a while, so that the sender of a signal learns that it has finished.
+-- stays for a while, so that the sender of a signal learns that it has finished. A message that was
+-- replaced by the job is deleted with it.
 function Inbound.keep_no_record(deliveries)
   local ids = {}
   for index, delivery in ipairs(deliveries) do ids[index] = delivery[1] end
@@ -140,6 +154,10 @@ function Inbound.keep_no_record(deliveries)
     local job = Jobs.get(delivery[1])
     if job and job.token == delivery[2] then
       job.result_ttl = job.documents and delivery[3] and FINISHED_STEPS_TTL or 0
+      local replaced = job.child and Jobs.get(job.child)
+      if replaced and replaced.list and replaced.delegated_to == job.id then
+        replaced.result_ttl = job.result_ttl
+      end
     end
   end
 end
@@ -159,6 +177,6 @@ local function save_lists()
 end
 
 function Inbound.save()
-  if unlisted and Indexes.is_ready(unlisted) then push_placeholder(key_of_job(unlisted)) end
+  if unlisted and Indexes.is_ready(unlisted) then push_placeholder('RPUSH', unlisted) end
   save_lists()
 end

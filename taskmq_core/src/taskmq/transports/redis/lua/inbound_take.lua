@@ -1,6 +1,7 @@
 -- Choose between the messages and the ready jobs of each queue. Continues inbound.lua.
 
--- The state of a queue at one priority level, or nil if it is empty. Removes stale placeholders.
+-- The state of a queue at one priority level, or nil if it is empty. Removes surplus placeholders
+-- that name no job. One that does stays until its turn, like the message of a revoked task.
 local function line_of(queue, level)
   local key, steps, ready = key_of(queue.name, level), lists.steps, 0
   if queue.top then
@@ -22,8 +23,11 @@ local function line_of(queue, level)
   }
 end
 
+local MAX_PLACEHOLDER_BYTES = 2 * #lists.placeholder
+
 local function is_placeholder(message)  -- another consumer may have encoded it again
-  return #message < 2 * #lists.placeholder and string.find(message, lists.placeholder_tag, 1, true)
+  return #message < MAX_PLACEHOLDER_BYTES and string.find(message, lists.placeholder_tag, 1, true)
+    or string.sub(message, 1, #lists.job_placeholder[1]) == lists.job_placeholder[1]
 end
 
 -- Whether the first ready job of a line is a native job that has never been delivered.

@@ -70,6 +70,7 @@ function Jobs.delete(job)
   Store.write('HDEL', 'jobs', id)
   Store.write('HDEL', 'envelopes', id)
   Store.write('ZREM', 'order', id)
+  if job.unacked then Unacked.remove(job) end
   if job.has_result then Store.write('HDEL', 'results', id) end
   if job.has_failure then Store.write('HDEL', 'failures', id) end
   if job.has_history then Store.write('HDEL', 'history', id) end
@@ -92,12 +93,15 @@ function Jobs.free_key(job)
 end
 
 function Jobs.save_all()
+  local is_listed = ARGS.lists and ARGS.lists.unacked
   for id, job in pairs(dirty) do
+    if job.unacked or is_listed and job.token > 0 then Unacked.update(job) end
     job.id = nil
     Store.write('HSET', 'jobs', id, cmsgpack.pack(job))
     job.id = id
   end
   dirty = {}
+  if is_loaded(Unacked) then Unacked.save() end
   for workflow in pairs(shrunk) do
     if Store.call('EXISTS', 'workflow:' .. workflow) == 0 then
       Store.write('HDEL', 'stopped', workflow)

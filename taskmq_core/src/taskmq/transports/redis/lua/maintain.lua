@@ -71,6 +71,7 @@ for _, workflow in ipairs(Store.call('SMEMBERS', 'resuming')) do
   local left = Gates.release_held(Gates.of_workflow(workflow), limit)
   if left == 0 then Store.call('SREM', 'resuming', workflow) end
 end
+if ARGS.unacked then Unacked.remove_stale(ARGS.unacked, limit) end
 if is_loaded(Gates) then Gates.refill() end
 Store.flush_all()
 remove_empty_queues()

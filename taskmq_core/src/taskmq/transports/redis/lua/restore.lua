@@ -16,7 +16,7 @@ local stored = 0
 local function insert(job, id)
   job.id, job.child, job.has_more = id, nil, nil
   job.has_history, job.has_failure, job.lost, job.losses = nil, nil, nil, nil
-  job.rank, job.turn_key, job.turn_length = nil, nil, nil
+  job.rank, job.turn_key, job.turn_length, job.unacked = nil, nil, nil, nil
   job.seq = Store.call('HINCRBY', 'meta', 'seq', 1)
   job.enqueued_at = job.enqueued_at or NOW
   Store.write('HSET', 'meta', 'version', 1)

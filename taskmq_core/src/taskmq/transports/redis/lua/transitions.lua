@@ -41,7 +41,7 @@ function Transitions.hold(job, gate)
   Indexes.add(job)
 end
 
--- Move a running job to the end of the store order. Transitions.move must follow, to reindex it.
+-- Move a running or waiting job to the end of the store order. Transitions.move must follow, to reindex it.
 function Transitions.to_end(job)
   job.seq = Store.call('HINCRBY', 'meta', 'seq', 1)
   Store.write('ZADD', 'order', job.seq, job.id)
