@@ -147,7 +147,7 @@ def reserved(state: Any, safe: bool = False, **_: Any) -> list[dict[str, Any]]:
 
 @inspect_command(alias="dump_schedule")
 def scheduled(state: Any, safe: bool = False, **_: Any) -> list[dict[str, Any]]:
-    """The tasks in this worker's queues whose ETA is in the future."""
+    """This worker's tasks whose ETA is in the future."""
     timed = [(each.eta, each.info(safe=safe)) for each in _in_timer(state.consumer)]
     timed += [(job.eta, _info(state, job, safe)) for job in _inspection(state).scheduled()]
     return [

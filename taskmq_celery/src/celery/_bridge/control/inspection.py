@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from functools import cache
 
-from celery._bridge.engine import translated
-from taskmq import App, JobState
+from celery._bridge.engine import CeleryEngine, translated
+from celery._bridge.steps.suspension import is_broker_message
+from taskmq import JobState
 from taskmq.admin.diagnosis import is_indefinite
 from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError
@@ -17,6 +19,7 @@ from taskmq.worker import Health, Worker
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import delivery_of
 from taskmq_celery.wire.job_pages import pages
+from taskmq_celery.wire.worker_liveness import is_gone
 
 __all__ = ["Active", "Inspection"]
 
@@ -37,7 +40,8 @@ class Active:
 class Inspection:
     """Inspects one running worker. Thread-safe."""
 
-    def __init__(self, engine: App, worker: Worker) -> None:
+    def __init__(self, engine: CeleryEngine, worker: Worker) -> None:
+        self._conf = engine.celery_conf
         self._engine = engine
         self._worker = worker
 
@@ -70,25 +74,43 @@ class Inspection:
         return [job for each in waiting if (job := self._received(each)) is not None]
 
     def scheduled(self) -> list[ReceivedJob]:
-        """The delayed jobs in this worker's queues, among the first `MAX_SCANNED` of each."""
+        """This worker's share of the delayed jobs, among the first `MAX_SCANNED` of each queue."""
+        store = self._engine.transport
         with translated():
-            found = [
-                self._waiting(record)
+            found = self._own_delayed(
+                record
                 for queue in self._worker.queues
-                for record in pages(
-                    self._engine.transport, JobFilter(states=DELAYED, queue=queue), MAX_SCANNED
-                )
-            ]
-        return sorted((job for job in found if job is not None), key=lambda job: job.eta or 0.0)
+                for record in pages(store, JobFilter(states=DELAYED, queue=queue), MAX_SCANNED)
+            )
+        return sorted(found, key=lambda job: job.eta or 0.0)
 
     def scheduled_among(self, ids: Sequence[str]) -> list[ReceivedJob]:
-        """The delayed jobs in this worker's queues that have these ids."""
+        """Those of `scheduled` that have these ids."""
         with translated():
-            records = self._engine.transport.get(ids)
-        own_records = [
-            each for each in records if each is not None and each.queue in self._worker.queues
-        ]
-        return [job for each in own_records if (job := self._waiting(each)) is not None]
+            records = filter(None, self._engine.transport.get(ids))
+            return self._own_delayed(each for each in records if each.queue in self._worker.queues)
+
+    def _own_delayed(self, records: Iterable[JobRecord]) -> list[ReceivedJob]:
+        """Every worker of a queue sees its delayed jobs in the store, and one reports each: the
+        worker that took the job or, if that is gone, the first by name."""
+        name, found = self._worker.name, []
+        peers = cache(self._peers)
+        for record in records:
+            job = self._waiting(record)
+            if job is None:
+                continue
+            is_own = record.worker == name or is_broker_message(self._conf, load(record.envelope))
+            if not is_own and record.worker not in peers(record.queue):
+                is_own = all(name < peer for peer in peers(record.queue))
+            if is_own:
+                found.append(job)
+        return found
+
+    def _peers(self, queue: str) -> set[str]:
+        """The other live workers of a queue."""
+        workers = self._engine.transport.workers()
+        found = {each.id for each in workers if queue in each.queues and not is_gone(each)}
+        return found - {self._worker.name}
 
     @property
     def is_busy(self) -> bool:
