@@ -7,7 +7,8 @@ task, eta, expires) and the ones at their default. A plain call stores three sho
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import base64
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
@@ -18,11 +19,13 @@ import taskmq
 from taskmq import Dependency, TaskContext
 from taskmq.call import Options
 from taskmq.envelope import Envelope, Sealed, embed
+from taskmq.errors import DecodeError
 
-from .codec import codec_name
+from .codec import PREFIX, JsonCodec, KombuCodec, codec_name
 from .wire.priorities import engine_priority
 
 __all__ = [
+    "AWAIT_RESULT_TASK",
     "ERRBACKS_TASK",
     "MEMBER_TASK",
     "REVOKED_HEADER",
@@ -30,11 +33,13 @@ __all__ = [
     "Message",
     "are_listed",
     "call_of",
+    "errbacks_of",
     "job_priority",
     "remaining_countdown",
     "renamed",
     "requeued_envelope",
     "retry_envelope",
+    "serializer_of",
     "stamp_values",
     "stamps_of",
     "task_id_of",
@@ -72,7 +77,7 @@ IN_ENVELOPE = frozenset({"id", "task", "eta", "expires", "argsrepr", "kwargsrepr
 PROPERTIES = "properties"
 """The message properties."""
 ERRBACKS = "taskmq_errbacks"
-"""The ``link_error`` signatures."""
+"""The ``link_error`` signatures: JSON text, or the name of another codec and its base64 text."""
 RELATIVE = "taskmq_relative"
 """The delays that count from the end of the predecessor."""
 RETRIES = "retries"
@@ -101,6 +106,8 @@ NEXT, LINKS = "taskmq_next", "taskmq_links"
 """A native job's successors as signatures: see `celery._bridge.execution.successors`."""
 EDITED = "an edit of request.chain or request.callbacks"
 """``revoked_by`` of the jobs that such an edit has removed."""
+TRANSIENT = "taskmq_transient"
+"""Set if no other job reads this job's record after its success."""
 TYPED = "taskmq_typed"
 """The headers whose types JSON lacks, in kombu's tagged JSON."""
 REVOKED_HEADER = "taskmq_revoked"
@@ -111,6 +118,7 @@ MAILBOX = "celery.mailbox"
 """The document kind of the signals for a task that is not a job yet."""
 ERRBACKS_TASK = "taskmq_celery.errbacks"
 MEMBER_TASK = "taskmq_celery.member"
+AWAIT_RESULT_TASK = "taskmq_celery.await_result"
 SAVED_GROUP = "celery.group"
 """The document kind of a saved ``GroupResult``."""
 TOMBSTONE = "taskmq_celery.revoked"
@@ -139,7 +147,7 @@ INTERNAL_HEADERS = frozenset(
         LISTED,
         REQUEUED,
     }
-    | {PRIORITY, NEXT, LINKS, TYPED}
+    | {PRIORITY, NEXT, LINKS, TRANSIENT, TYPED}
 )
 
 
@@ -153,8 +161,12 @@ class Member(NamedTuple):
 class WorkflowAdditions:
     """The jobs that one run of a task adds to its workflow."""
 
-    def __init__(self, is_in_workflow: bool = False) -> None:
+    def __init__(self, is_in_workflow: bool = False, is_awaited: bool = False) -> None:
         self.is_in_workflow = is_in_workflow
+        self.is_awaited = is_awaited
+        """Whether a job waits for its result that is not among its own successors."""
+        self.may_resume = False
+        """Whether the task has taken a signature that can supply that result later."""
         self.trail: list[Any] = []
         """The results of the tasks that its body has sent, and that its success starts."""
         self.members: list[Member] = []
@@ -206,7 +218,7 @@ class Message:
             **headers,
             "args": list(self.args),
             "kwargs": dict(self.kwargs),
-            "errbacks": loads(dumps(self.errbacks)),
+            "errbacks": self.errbacks,
             "properties": self.properties,
             "delivery_info": {"exchange": "", "routing_key": self.queue},
         }
@@ -285,10 +297,39 @@ def _envelope_headers(message: Message) -> dict[str, Any]:
     if extra:
         headers[PROPERTIES] = extra
     if message.errbacks:
-        headers[ERRBACKS] = dumps(message.errbacks)
+        headers[ERRBACKS] = _errbacks_header(message)
     if are_listed(message.args):
         headers[LISTED] = True
     return headers
+
+
+def _errbacks_header(message: Message) -> str | list[str]:
+    """Their arguments are users' data, so they go through the task's serializer."""
+    if message.serializer == "json" and JsonCodec.is_registered():
+        return str(dumps(message.errbacks))
+    data = KombuCodec(message.serializer, ()).encode(message.errbacks)
+    return [message.serializer, base64.b64encode(data).decode()]
+
+
+def errbacks_of(envelope: Envelope, accept: Iterable[str]) -> list[Any] | None:
+    """The error callbacks of a native job. Raises `taskmq.errors.DecodeError`."""
+    header = envelope.headers.get(ERRBACKS)
+    if not header:
+        return None
+    if isinstance(header, str):
+        return list(loads(header))
+    serializer, text = header
+    try:
+        return list(KombuCodec(serializer, tuple(accept)).decode(base64.b64decode(text)))
+    except Exception as error:  # serializers can raise anything
+        raise DecodeError(f"cannot decode the errbacks of job {envelope.id}: {error}") from error
+
+
+def serializer_of(envelope: Envelope) -> str | None:
+    """The name or content type of the serializer that a task's arguments were sent with."""
+    if BODY in envelope.headers:
+        return str(envelope.headers[BODY][0])
+    return envelope.codec.removeprefix(PREFIX) if envelope.codec.startswith(PREFIX) else None
 
 
 def _is_typed(value: Any) -> bool:

@@ -25,10 +25,11 @@ from celery._bridge.execution.coroutines import Steps, is_async_task, run_steps
 from celery._bridge.steps.suspension import has_steps
 from taskmq import JobState, current_task, errors
 from taskmq.codec import Payload
+from taskmq.envelope import Envelope
 from taskmq.execution.builtin_tasks import BUILTIN_TASKS
 from taskmq.model.deliveries import ReleaseInPlace
 from taskmq.pools.forking import flush_standard_streams
-from taskmq.records import JobRecord, Loss
+from taskmq.records import Failure, JobRecord, Loss
 from taskmq.steps.methods import STEP_TASKS
 from taskmq.support.annotations import signature_of
 from taskmq.transport import Delivery
@@ -36,10 +37,17 @@ from taskmq_celery.codec import JsonCodec, KombuCodec, StoredResult, codec_name
 from taskmq_celery.configuration.checks import check_settings
 from taskmq_celery.configuration.engine_config import native_config
 from taskmq_celery.configuration.task_options import check_store, has_options, policy_options
+from taskmq_celery.encoded_failures import encode_failure, hiding_serializer
 from taskmq_celery.execution.rate_limits import rate_of_task
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.worker_lost import worker_lost_message
-from taskmq_celery.message import ERRBACKS_TASK, MEMBER_TASK, remaining_countdown
+from taskmq_celery.message import (
+    AWAIT_RESULT_TASK,
+    ERRBACKS_TASK,
+    MEMBER_TASK,
+    remaining_countdown,
+    serializer_of,
+)
 from taskmq_celery.wire.mode import BrokerKind, broker_kind, is_redis, is_signed, wire_of
 from taskmq_celery.wire.opening import connection_settings, open_transport
 from taskmq_celery.wire.policy import WorkerPolicy
@@ -205,7 +213,7 @@ def lost_error(detail: object, ctx: taskmq.TaskContext) -> Exception:
     return error
 
 
-OWN_TASKS = BUILTIN_TASKS | {ERRBACKS_TASK, MEMBER_TASK}
+OWN_TASKS = BUILTIN_TASKS | {AWAIT_RESULT_TASK, ERRBACKS_TASK, MEMBER_TASK}
 """Internal tasks that hold canvases together. They send no signals or events."""
 
 
@@ -243,6 +251,20 @@ class MemberJob(taskmq.Task[..., Any]):
         from .execution.run_job import run_member
 
         return run_member(self._celery_app, current_task(), signature, place)
+
+
+class AwaitResultJob(taskmq.Task[..., Any]):
+    """Stands in a chord for a task that was ignored and may be sent again."""
+
+    def __init__(self, app: Celery) -> None:
+        self.name = AWAIT_RESULT_TASK
+        super().__init__()
+        self._celery_app = app
+
+    def run(self, name: str, task_id: str, since: float) -> Any:
+        from .execution.resuming import await_result
+
+        return await_result(self._celery_app, current_task(), name, task_id, since)
 
 
 class NativeSoftTimeLimit(SoftTimeLimitExceeded, errors.SoftTimeLimit):  # type: ignore[misc]
@@ -320,6 +342,13 @@ class CeleryEngine(taskmq.App):
             return None
         return recover_outcome(self._celery_app._tasks[context.task], context, cause, since)
 
+    def failure_of(self, error: BaseException, envelope: Envelope) -> Failure:
+        failure, conf = super().failure_of(error, envelope), self.celery_conf
+        task = self._celery_app._tasks.get(envelope.task)
+        in_use = conf.result_serializer, conf.task_serializer, task and task.serializer
+        serializer = hiding_serializer((*in_use, serializer_of(envelope)))
+        return failure if serializer is None else encode_failure(failure, serializer)
+
     def termination_signal(self, delivery: Delivery) -> int:
         from celery._bridge.control import revocation
 
@@ -358,6 +387,7 @@ class CeleryEngine(taskmq.App):
         self._result_codecs = kombu_codecs(conf, conf.result_accept_content or conf.accept_content)
         self.register(ErrbacksJob(app))
         self.register(MemberJob(app))
+        self.register(AwaitResultJob(app))
         if app.finalized:
             self._register_all()
 

@@ -18,7 +18,12 @@ from celery import states
 from celery._bridge.execution.context import Context
 from celery._bridge.execution.coroutines import current_run, defer_if_on_loop, in_thread
 from celery._bridge.execution.eager import eager_request
-from celery._bridge.execution.retrying import changes_of, raise_from_handled, signature_of
+from celery._bridge.execution.retrying import (
+    changes_of,
+    raise_from_handled,
+    retry_signature,
+    signature_of,
+)
 from celery._state import _task_stack, get_current_app
 from celery.exceptions import Ignore, MaxRetriesExceededError, Retry
 from celery.local import Subscriptable, class_property
@@ -503,8 +508,8 @@ class Task(Subscriptable):
         if not eta and countdown is None:
             countdown = self.default_retry_delay
         retries = request.retries + 1
-        signature = self.signature_from_request(
-            request, args, kwargs, countdown=countdown, eta=eta, retries=retries, **options
+        signature = retry_signature(
+            self, request, args, kwargs, countdown=countdown, eta=eta, retries=retries, **options
         )
         if retry_limit is not None and retries > retry_limit:
             if exc:

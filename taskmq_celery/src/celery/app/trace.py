@@ -559,7 +559,7 @@ class _Tracer:
             return
         is_written = record_success(backend, context, uuid, retval, store=store)
         if slot is not None and is_written:
-            note_written(slot, backend, context)
+            note_written(slot, backend)
         elif slot is not None:
             slot.may_wait = True  # the worker's batch outlasts an outage
             batch_result(slot, backend, context, retval, encoded)

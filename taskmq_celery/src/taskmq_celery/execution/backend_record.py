@@ -11,18 +11,33 @@ from taskmq_celery.codec import JsonCodec
 
 from .result_encoding import IGNORED
 
-__all__ = ["CARRIER", "NO_RECORD", "BackendRecord", "encode_result_meta", "pack", "unpack"]
+__all__ = [
+    "CARRIER",
+    "NO_RECORD",
+    "BackendRecord",
+    "Unrecorded",
+    "encode_result_meta",
+    "pack",
+    "unpack",
+]
 
 CARRIER = "celery-backend-record"
 """The codec name of a result that carries a `BackendRecord`. It never reaches the store."""
-NO_RECORD = Payload(IGNORED.codec, IGNORED.data)
-"""As a job's result, compared by identity: the store is to keep no record of the job."""
+
+
+class Unrecorded(Payload, frozen=True):
+    """As a job's result: the store passes it to the job's dependents and keeps no record."""
+
+
+NO_RECORD = Unrecorded(IGNORED.codec, IGNORED.data)
+"""Compared by identity: there is nothing to pass on."""
 
 
 class BackendRecord(msgspec.Struct, array_like=True, gc=False):
     """A key of a Redis result backend. Without a ``value``, the task's process has written it."""
 
-    is_from_message: bool
+    replaces_job: bool
+    """Whether the job's own record can be deleted once the backend has this one."""
     db: int = 0
     key: bytes = b""
     value: bytes = b""

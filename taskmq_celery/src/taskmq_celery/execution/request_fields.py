@@ -16,7 +16,6 @@ from taskmq_celery.message import (
     CHILDREN,
     CHORD,
     DEFAULTS,
-    ERRBACKS,
     INTERNAL_HEADERS,
     LISTED,
     MESSAGE,
@@ -27,6 +26,7 @@ from taskmq_celery.message import (
     RETRIES,
     TYPED,
     WorkflowAdditions,
+    errbacks_of,
     task_id_of,
 )
 from taskmq_celery.wire.messages import EMBEDDED, decode_body
@@ -59,7 +59,7 @@ def request_dict(conf: Any, envelope: Envelope, delivery: Delivery, worker: str)
     if MESSAGE in envelope.headers:
         request = _message_fields(envelope)
     else:
-        request = _native_fields(envelope, delivery)
+        request = _native_fields(conf, envelope, delivery)
     hard, soft = request["timelimit"] or (None, None)
     requeued = envelope.headers.get(REQUEUED, 0)
     request["delivery_info"]["redelivered"] |= delivery.reclaims > 0 or requeued > 0
@@ -123,14 +123,14 @@ def _message_fields(envelope: Envelope) -> dict[str, Any]:
     }
 
 
-def _native_fields(envelope: Envelope, delivery: Delivery) -> dict[str, Any]:
+def _native_fields(conf: Any, envelope: Envelope, delivery: Delivery) -> dict[str, Any]:
     """Links and the rest of a chain are absent: the job's settlement starts them."""
     stored, task_id, additions = (
         envelope.headers,
         task_id_of(envelope),
-        WorkflowAdditions(bool(envelope.workflow)),
+        WorkflowAdditions(bool(envelope.workflow), envelope.feeds),
     )
-    properties, errbacks = stored.get(PROPERTIES, {}), stored.get(ERRBACKS)
+    properties = stored.get(PROPERTIES, {})
     priority = stored.get(PRIORITY, delivery.priority)
     return {
         **DEFAULTS,
@@ -153,7 +153,7 @@ def _native_fields(envelope: Envelope, delivery: Delivery) -> dict[str, Any]:
             "redelivered": False,
         },
         "callbacks": None,
-        "errbacks": loads(errbacks) if errbacks else None,
+        "errbacks": errbacks_of(envelope, conf.accept_content),
         "chain": None,
         "chord": _reference(*stored[CHORD]) if CHORD in stored else None,
         ADDITIONS: additions,

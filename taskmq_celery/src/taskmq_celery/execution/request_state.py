@@ -49,10 +49,14 @@ RUN_STATE_KEYS = frozenset(
 class ResultSlot:
     """Where the tracer leaves a `backend_record.BackendRecord` for the job's settlement."""
 
-    __slots__ = ("may_wait", "record", "shares_server")
+    __slots__ = ("is_transient", "may_wait", "record", "shares_server")
 
-    def __init__(self, shares_server: Callable[[Mapping[str, Any]], bool], may_wait: bool) -> None:
+    def __init__(
+        self, shares_server: Callable[[Mapping[str, Any]], bool], may_wait: bool, is_transient: bool
+    ) -> None:
         self.shares_server = shares_server
+        self.is_transient = is_transient
+        """Whether nothing needs the job's record after its success, except for its result."""
         self.may_wait = may_wait
         """Whether the result may be written after the tracer has returned."""
         self.record: Any = None

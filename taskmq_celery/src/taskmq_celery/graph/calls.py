@@ -13,7 +13,15 @@ from taskmq.errors import EncodeError
 from taskmq.execution.builtin_tasks import COLLECT
 from taskmq_celery.codec import codec_name
 from taskmq_celery.graph.segments import Segment
-from taskmq_celery.message import CHILDREN, ERRBACKS_TASK, JOIN_MEMBER, JOINS, Message, call_of
+from taskmq_celery.message import (
+    CHILDREN,
+    ERRBACKS_TASK,
+    JOIN_MEMBER,
+    JOINS,
+    TRANSIENT,
+    Message,
+    call_of,
+)
 
 __all__ = ["Node", "TaskLookup", "calls_of", "ttl_of"]
 
@@ -65,13 +73,19 @@ def calls_of(
     else:
         feeding.update(awaited)
         waited.update(awaited)
+    # Later slices depend on earlier jobs, and a countdown starts at its predecessor's end.
+    is_transient = awaited is not None and not any(map(_has_relative_time, nodes))
     calls, encoded = [], _successor_headers(engine, nodes, successors)
     for node in nodes:
         feeds = node.id in feeding
         if node.kind != "task":
-            calls.append(_internal_call(task_named, engine, node, workflow, feeds=feeds))
+            calls.append(
+                _internal_call(task_named, node, workflow, feeds=feeds, is_transient=is_transient)
+            )
             continue
         message = node.message
+        if is_transient:
+            message = message.with_header(TRANSIENT, True)
         if node.id in children:
             message = message.with_header(CHILDREN, children[node.id])
         for header, value in encoded.get(node.id, {}).items():
@@ -89,6 +103,11 @@ def calls_of(
             )
         )
     return calls
+
+
+def _has_relative_time(node: Node) -> bool:
+    times = node.message.eta, node.message.expires
+    return bool(node.after) and any(isinstance(each, (int, float)) for each in times)
 
 
 def _successor_headers(
@@ -109,7 +128,7 @@ def _successor_headers(
 
 
 def _internal_call(
-    task_named: TaskLookup, engine: taskmq.App, node: Node, workflow: str, *, feeds: bool
+    task_named: TaskLookup, node: Node, workflow: str, *, feeds: bool, is_transient: bool
 ) -> taskmq.Call[Any]:
     message = node.message
     options = Options(
@@ -117,10 +136,12 @@ def _internal_call(
         queue=message.queue,
         priority=message.priority,
         codec=codec_name(message.serializer),
-        headers={JOINS: JOIN_MEMBER} if node.kind == "gather" else None,
     )
     if node.kind == "gather":
         job = task_named(COLLECT)
+        options = replace(options, headers={JOINS: JOIN_MEMBER})
+        if is_transient:  # the next jobs get its result as their input
+            options = replace(options, store_result=False, result_ttl=SKIPPED_TTL)
         collects = any(dependency.into is not None for dependency in node.after)
         arguments: tuple[Any, ...] = () if collects else ([],)  # an empty group
         return taskmq.Call(job, arguments, {}, options, node.after, feeds=feeds, workflow=workflow)

@@ -1,11 +1,14 @@
-"""The attributes through which a subclass of `App` or an integration adjusts the pools."""
+"""The attributes through which a subclass of `App` or an integration adjusts how jobs run."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
+from taskmq.envelope import Envelope
 from taskmq.errors import SoftTimeLimit
+from taskmq.model.failures import describe
+from taskmq.records import Failure
 from taskmq.transport import Delivery
 
 if TYPE_CHECKING:
@@ -62,3 +65,7 @@ class PoolSettings:
         """In the worker, after ``cause`` has ended a child's run that began at the epoch time
         ``since``: a value or an exception to settle the job with, or ``None``. For subclasses."""
         return None
+
+    def failure_of(self, error: BaseException, envelope: Envelope) -> Failure:
+        """What the store keeps of an exception that a job has raised. For subclasses."""
+        return describe(error)

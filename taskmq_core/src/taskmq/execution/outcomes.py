@@ -107,7 +107,7 @@ class OutcomeResolver:
             return Defer(delivery, OUTAGE_DELAY)
         except EncodeError as error:  # running again would not help
             call_hook(task, "on_failure", context, error)
-            return DeadLetter(delivery, "unencodable_result", describe(error))
+            return DeadLetter(delivery, "unencodable_result", self._app.failure_of(error, envelope))
         if payload is not None and len(payload.data) > self._max_result_bytes:
             too_large = MessageTooLarge(
                 f"the result of {task.name} is {len(payload.data):,} bytes, over the limit of "
@@ -156,7 +156,7 @@ class OutcomeResolver:
             return self._on_error(error, delivery, envelope, task, context)
         except Exception as problem:  # a malformed signal, or a retry policy that raised
             call_hook(task, "on_failure", context, problem)
-            return DeadLetter(delivery, "error", describe(problem))
+            return DeadLetter(delivery, "error", self._app.failure_of(problem, envelope))
 
     def after_run(self, run: Run, settlement: Settlement, state: JobState | None = None) -> None:
         """Tell the middleware how an attempt ended, then release the frames of its error."""
@@ -190,7 +190,7 @@ class OutcomeResolver:
         reason = text_of(given or "rejected")
         cause = _cause_of(signal)
         call_hook(task, "on_failure", context, cause)
-        return DeadLetter(delivery, reason, describe(cause))
+        return DeadLetter(delivery, reason, self._app.failure_of(cause, envelope))
 
     def _on_retry(
         self,
@@ -209,9 +209,9 @@ class OutcomeResolver:
         cause = _cause_of(signal)
         if delay is None or (envelope.ack == "on_completion" and not signal.unlimited):
             call_hook(task, "on_failure", context, cause)
-            return DeadLetter(delivery, "max_attempts", describe(cause))
+            return DeadLetter(delivery, "max_attempts", self._app.failure_of(cause, envelope))
         call_hook(task, "on_retry", context, signal.error)
-        return RetryLater(delivery, delay, describe(cause), signal.envelope)
+        return RetryLater(delivery, delay, self._app.failure_of(cause, envelope), signal.envelope)
 
     def _on_error(
         self,
@@ -222,7 +222,7 @@ class OutcomeResolver:
         context: TaskContext,
     ) -> Settlement:
         policy = _retry_of(task, envelope)
-        failure = describe(error)
+        failure = self._app.failure_of(error, envelope)
         if isinstance(error, task.policy.throws):
             failure = replace(failure, expected=True)
         delay = policy.delay_after(delivery.attempt, error) if policy else None

@@ -59,11 +59,10 @@ def batch_result(slot: ResultSlot, backend: Any, request: Any, value: Any, encod
 
     ``encoded`` is the value as the engine has encoded it, or ``None``.
     """
-    in_message = is_from_message(request)
     if not slot.may_wait or request.get(PENDING_RETRY) or not _is_shared(slot, backend):
         return False
-    if in_message and (request.chord or request.chain):  # Its successors do not wait for a batch.
-        return False
+    if is_from_message(request) and (request.chord or request.chain):
+        return False  # Its successors do not wait for a batch.
     if request.delivery_info.get("redelivered") is not False:  # It must not overwrite a success.
         return False
     if encoded is not None and len(encoded.data) > MAX_BATCHED_BYTES:
@@ -74,7 +73,7 @@ def batch_result(slot: ResultSlot, backend: Any, request: Any, value: Any, encod
     if len(data) > MAX_BATCHED_BYTES or not isinstance(expires, int):
         return False
     db, key = int(backend.connparams.get("db") or 0), backend.get_key_for_task(request.id)
-    slot.record = BackendRecord(in_message, db, key, data, expires)
+    slot.record = BackendRecord(slot.is_transient, db, key, data, expires)
     return True
 
 
@@ -89,9 +88,9 @@ def _encode_record(backend: Any, request: Any, value: Any, encoded: Any) -> byte
     return record
 
 
-def note_written(slot: ResultSlot, backend: Any, request: Any) -> None:
+def note_written(slot: ResultSlot, backend: Any) -> None:
     """The backend has the result, so the job's own record would be a duplicate."""
-    if is_from_message(request) and _is_shared(slot, backend):
+    if slot.is_transient and backend.written_by_worker:
         slot.record = BackendRecord(True)
 
 

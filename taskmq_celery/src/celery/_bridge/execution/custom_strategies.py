@@ -10,6 +10,7 @@ from celery._bridge.results import custom_states
 from celery.exceptions import Reject
 from taskmq import App
 from taskmq.codec import Payload
+from taskmq.envelope import load
 from taskmq.errors import EncodeError
 from taskmq.model.failures import describe
 from taskmq.transport import Ack, DeadLetter, Nack, Release, Settlement
@@ -100,7 +101,8 @@ class TakenJobs:
         received = job.received
         meta = self._stored_meta(received.id)
         if meta.get("status") == "FAILURE" and isinstance(meta["result"], BaseException):
-            return DeadLetter(received.delivery, "error", describe(meta["result"]))
+            failure = self._engine.failure_of(meta["result"], load(received.delivery.envelope))
+            return DeadLetter(received.delivery, "error", failure)
         payload: Payload | None = None
         if meta.get("status") == "SUCCESS" and received.keeps_result:
             try:

@@ -36,7 +36,6 @@ from taskmq.errors import RejectJob, RetryJob
 from taskmq.execution.outcomes import Killed
 from taskmq.model.failures import type_of
 from taskmq.model.ids import new_id
-from taskmq_celery.codec import codec_name
 from taskmq_celery.execution import backend_record
 from taskmq_celery.execution.request_state import (
     PENDING_RETRY,
@@ -54,6 +53,8 @@ from taskmq_celery.message import (
     retry_envelope,
 )
 from taskmq_celery.wire.mode import wire_of
+
+from .resuming import ignored_ending
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -127,7 +128,9 @@ class TracedRun(msgspec.Struct):
         if outcome.state == "IGNORED":
             graph = getattr(outcome.retval, "graph", None)
             if graph is None:
-                return Replacement((), NO_JOB_ID)
+                return ignored_ending(
+                    ctx, self.task, request["id"], may_resume=additions.may_resume
+                )
             return replacement_by(self.task.app, ctx, graph)
         return outcome.retval
 
@@ -154,7 +157,7 @@ def replacement_by(app: Celery, ctx: TaskContext, graph: Any) -> Replacement:
 def _member_call(ctx: TaskContext, member: Member) -> Call[Any]:
     """One job that stands in for a whole canvas and delegates to it, because the engine treats
     every job that extends another as a member of its group."""
-    options = Options(id=new_id(), queue=ctx.queue, codec=codec_name("json"))
+    options = Options(id=new_id(), queue=ctx.queue, codec=ctx.envelope.codec)
     return Call(
         ctx.app.tasks[MEMBER_TASK],
         (member.signature, member.place.options()),

@@ -37,6 +37,7 @@ from .outcomes import (
     record_success,
     stores_errors,
 )
+from .retrying import retry_signature
 
 __all__ = ["recover_outcome", "retry_lost"]
 
@@ -105,7 +106,7 @@ def retry_lost(task: Any, ctx: TaskContext, lost: Exception) -> object:
             report_lost(task, job, ctx.worker, lost)
             return errors.RejectJob("worker_lost", error=lost)
         delay = task.default_retry_delay
-        again = task.signature_from_request(request, countdown=delay, retries=request.retries + 1)
+        again = retry_signature(task, request, countdown=delay, retries=request.retries + 1)
         again.retry_changes = {}
         retry = Retry(exc=lost, when=delay, sig=again)
         publish_retry(task, request, retry)

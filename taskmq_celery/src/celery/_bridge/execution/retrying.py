@@ -5,12 +5,15 @@ from __future__ import annotations
 import inspect
 import sys
 from collections.abc import Mapping
+from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, NoReturn
+
+from taskmq_celery.execution.request_state import ADDITIONS
 
 if TYPE_CHECKING:
     from celery.canvas import Signature
 
-__all__ = ("changes_of", "raise_from_handled", "signature_of")
+__all__ = ("changes_of", "raise_from_handled", "retry_signature", "signature_of")
 
 X_DEATH_HEADERS = frozenset(
     {
@@ -30,13 +33,31 @@ CHANGEABLE = ("queue", "priority", "headers", "expires", "shadow")
 POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
 
 
+_is_retry: ContextVar[bool] = ContextVar("is_retry", default=False)
+
+
+def retry_signature(task: Any, request: Any, *args: Any, **options: Any) -> Signature:
+    """Call ``signature_from_request`` for a retry, which leaves a native job in its workflow."""
+    token = _is_retry.set(True)
+    try:
+        signature: Signature = task.signature_from_request(request, *args, **options)
+    finally:
+        _is_retry.reset(token)
+    return signature
+
+
 def signature_of(
     task: Any, request: Any, args: Any, kwargs: Any, queue: Any, extra: Mapping[str, Any]
 ) -> Signature:
     """A signature that repeats the run of ``request``. Explicit arguments and the options in
     ``extra`` override the request's."""
+    resuming: dict[str, Any] = {}
+    if ADDITIONS in vars(request) and not _is_retry.get():
+        from .resuming import prepare_to_resume  # loads the engine
+
+        resuming = prepare_to_resume(task.app, request)
     options = {**request.as_execution_options(), **extra}
-    options["ignore_result"] = request.ignore_result
+    options |= {"ignore_result": request.ignore_result, **resuming}
     if options.get("headers"):
         # RabbitMQ would treat the retry as a dead-letter cycle.
         options["headers"] = {

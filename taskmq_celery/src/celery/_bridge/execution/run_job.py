@@ -22,6 +22,7 @@ from taskmq import TaskContext
 from taskmq.call import Replacement
 from taskmq.execution.outcomes import Killed
 from taskmq.states import JobState
+from taskmq_celery.execution.backend_record import BackendRecord
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import request_dict
 from taskmq_celery.execution.request_state import (
@@ -40,7 +41,9 @@ from taskmq_celery.message import (
     BODY,
     LINKS,
     MEMBER_TASK,
+    MESSAGE,
     NEXT,
+    TRANSIENT,
     WorkflowAdditions,
 )
 
@@ -153,9 +156,15 @@ def _result_slot(ctx: TaskContext, *, is_observed: bool) -> ResultSlot | None:
     because a task may rely on its predecessor's stored result."""
     engine: Any = ctx.app
     writer = getattr(engine, "result_writer", None)
-    if writer is None or engine.offload is not None or not ctx.envelope.store_result:
+    headers, stores_result = ctx.envelope.headers, ctx.envelope.store_result
+    if writer is None or engine.offload is not None or not (stores_result or TRANSIENT in headers):
         return None
-    return ResultSlot(writer.shares_server, engine.runs_in_parallel and not is_observed)
+    is_transient = MESSAGE in headers or TRANSIENT in headers
+    may_wait = engine.runs_in_parallel and not is_observed
+    slot = ResultSlot(writer.shares_server, may_wait, is_transient)
+    if not stores_result:
+        slot.record = BackendRecord(replaces_job=True)
+    return slot
 
 
 def _reached_soft_limit(ctx: TaskContext, traced: Any) -> bool:

@@ -21,7 +21,7 @@ from taskmq import JobState, TaskContext
 from taskmq.codec import Payload
 from taskmq.envelope import load
 from taskmq_celery.graph.segments import Segment
-from taskmq_celery.message import EDITED, LINKS, NEXT
+from taskmq_celery.message import EDITED, ID, LINKS, NEXT
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -59,6 +59,12 @@ class Successors:
         """The signatures of the links and of the next step, which need no read from the store."""
         for header in filter(None, map(self._ctx.headers.get, (NEXT, LINKS))):
             yield from self._decoded(Segment(*header))
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether a job outside the chain waits for the chain, or for this job in its place."""
+        chain = self._read("chain")
+        return any(segment.is_awaited for segment in chain) or ID in self._ctx.headers
 
     def may_have_changed(self, request: dict[str, Any]) -> bool:
         """Whether the task has read or set its successors, or an earlier delivery removed some."""

@@ -55,8 +55,10 @@ def publish_job(app: Celery, name: str, args: Any, kwargs: Any, options: dict[st
     """Store a task with its links and chain, or add it to the canvas that is being compiled."""
     links = maybe_list(options.get("link")) or []
     chain = (maybe_list(options.get("chain")) or [])[::-1]
-    collecting = _collecting.get()
-    graph = _new_graph(app, starts=_start_of(app)) if collecting is None else collecting
+    graph = collecting = _collecting.get()
+    if graph is None:
+        taken = free_ids(app, [options["task_id"]] if links or chain else ())
+        graph = _new_graph(app, starts=_start_of(app), taken=taken)
     head = job_message(app, name, args, kwargs, options)
     merged_into: str | None = None
 

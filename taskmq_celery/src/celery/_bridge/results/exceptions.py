@@ -14,12 +14,19 @@ from billiard.exceptions import TimeLimitExceeded
 from kombu.exceptions import EncodeError
 
 from taskmq.records import Failure
+from taskmq_celery.encoded_failures import decode_failure
 
-__all__ = ["class_named", "rebuild_exception"]
+__all__ = ["class_named", "failure_fields", "rebuild_exception"]
+
+
+def failure_fields(conf: Any, failure: Failure) -> dict[str, Any]:
+    """The ``result`` and ``traceback`` of a task with this stored failure."""
+    failure = decode_failure(failure, (*conf.accept_content, *(conf.result_accept_content or ())))
+    return {"result": rebuild_exception(failure), "traceback": failure.traceback}
 
 
 def rebuild_exception(failure: Failure) -> BaseException:
-    """Rebuild the exception of a stored failure.
+    """Rebuild the exception of a failure whose text is not encoded.
 
     If its class is not imported in this process, a new class of the same name is used.
     """

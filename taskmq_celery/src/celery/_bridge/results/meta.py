@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from billiard.exceptions import WorkerLostError
 
 from celery._bridge.engine import CeleryEngine, engine_for, translated
-from celery._bridge.results.exceptions import rebuild_exception
+from celery._bridge.results.exceptions import failure_fields
 from celery.exceptions import ChordError, TaskError, TaskRevokedError
 from taskmq import JobState
 from taskmq.envelope import Envelope, load
@@ -93,7 +93,7 @@ def meta_of(
         )
         return {**found, "status": SUCCESS, "result": stored.value, "children": stored.children}
     if state is JobState.FAILED:
-        return {**found, "status": FAILURE, **_failure(record)}
+        return {**found, "status": FAILURE, **_failure(app, record)}
     if state in (JobState.REVOKED, JobState.EXPIRED):
         return {**found, **_revoked(state)}
     if state is JobState.SKIPPED:
@@ -101,7 +101,7 @@ def meta_of(
     return {**found, **_unfinished(app, record)}
 
 
-def _failure(record: JobRecord) -> dict[str, Any]:
+def _failure(app: Celery, record: JobRecord) -> dict[str, Any]:
     failure = record.failure
     is_described = failure is not None and failure.type.endswith(".WorkerLostError")
     if record.dead_reason == "worker_lost" and not is_described:
@@ -112,7 +112,7 @@ def _failure(record: JobRecord) -> dict[str, Any]:
     if failure is None:
         reason = record.dead_reason or "failed"
         return {"result": TaskError(reason), "traceback": None}
-    return {"result": rebuild_exception(failure), "traceback": failure.traceback}
+    return failure_fields(app.conf, failure)
 
 
 def _revoked(state: JobState) -> dict[str, Any]:
@@ -145,7 +145,7 @@ def _skipped(app: Celery, engine: CeleryEngine, record: JobRecord) -> dict[str, 
     if current is not None and current.revoked_by == EDITED:
         return {"status": PENDING}
     if current is not None and current.state is JobState.FAILED:
-        return {"status": FAILURE, **_failure(current)}
+        return {"status": FAILURE, **_failure(app, current)}
     if current is not None and current.state in (JobState.REVOKED, JobState.EXPIRED):
         return _revoked(current.state)
     return {
@@ -268,11 +268,7 @@ def _unfinished(app: Celery, record: JobRecord) -> dict[str, Any]:
     if failure is not None and failure.type == REJECT_TYPE:
         return {"status": PENDING}
     if failure is not None and (record.state is JobState.RETRYING or record.attempt > 1):
-        return {
-            "status": RETRY,
-            "result": rebuild_exception(failure),
-            "traceback": failure.traceback,
-        }
+        return {"status": RETRY, **failure_fields(app.conf, failure)}
     return {"status": PENDING}
 
 

@@ -18,7 +18,7 @@ from celery._bridge.execution.replacing import with_single_result
 from celery._bridge.native.context import CeleryContext
 from celery._bridge.publishing.job_publishing import graph_of
 from celery._bridge.results import meta
-from celery._bridge.results.exceptions import rebuild_exception
+from celery._bridge.results.exceptions import failure_fields
 from celery._bridge.results.records import records_of
 from celery._state import _task_stack
 from celery.canvas import Signature
@@ -88,7 +88,7 @@ def child_error(app: Celery, child_id: str, loss: Loss) -> BaseException | None:
     if isinstance(current_task(None), CeleryContext):
         return None
     if loss.state == JobState.FAILED:
-        return None if loss.failure is None else rebuild_exception(loss.failure)
+        return None if loss.failure is None else failure_fields(app.conf, loss.failure)["result"]
     if loss.state == JobState.SKIPPED:  # an earlier task of its canvas has the error
         (record,) = records_of(app, [child_id])
         error = meta.meta_of(app, engine_for(app), child_id, record)["result"]

@@ -10,6 +10,7 @@ from kombu.utils.scheduling import cycle_by_name
 from msgspec.structs import replace
 
 from taskmq.admin.steps import was_run_now
+from taskmq.codec import Payload
 from taskmq.envelope import DAY, Envelope, Sealed
 from taskmq.errors import TransportError
 from taskmq.model.deliveries import is_full
@@ -30,8 +31,8 @@ from taskmq.transport import (
 )
 from taskmq.transports.redis.inbound import InboundStore, taken_at, wrapped_message
 from taskmq_celery.celery_app import CeleryApp
-from taskmq_celery.execution.backend_record import NO_RECORD
-from taskmq_celery.message import ID, KEY, MESSAGE, REVOKED_HEADER
+from taskmq_celery.execution.backend_record import NO_RECORD, Unrecorded
+from taskmq_celery.message import ID, KEY, MESSAGE, REVOKED_HEADER, TRANSIENT
 from taskmq_celery.wire.forwarding import ForwardingTransport, with_fields
 from taskmq_celery.wire.messages import MalformedMessage, MessageReader
 
@@ -56,6 +57,7 @@ ENVELOPE_WAIT, ENVELOPE_TIMEOUT = 5.0, 600.0
 
 class _Headers(msgspec.Struct):
     message: msgspec.Raw = msgspec.field(name=MESSAGE, default=msgspec.Raw())
+    is_transient: bool = msgspec.field(name=TRANSIENT, default=False)
 
 
 class _Summary(msgspec.Struct):
@@ -165,7 +167,7 @@ class Intake(ForwardingTransport):
             if _leaves_no_record(settlement):
                 is_ignored = isinstance(settlement, Ack) and settlement.result is None
                 unrecorded.append((settlement.delivery, is_ignored))
-                settlement = Ack(settlement.delivery)
+                settlement = Ack(settlement.delivery, _passed_on(settlement))
             sent.append(settlement)
         budgeted = budgeted_failures(sent, self._app._tasks, self._failure_bytes)
         return self._store.exchange(sent, reservation, unrecorded, budgeted, etas)
@@ -229,13 +231,21 @@ class Intake(ForwardingTransport):
         return self._store.claim(key, envelope.headers.get(ID, envelope.id), BEAT_KEY_TTL)
 
 
+def _passed_on(settlement: Settlement) -> Payload | None:
+    """The result for the dependents of a job that leaves no record."""
+    result = settlement.result if isinstance(settlement, Ack) else None
+    return None if result is None or result is NO_RECORD else Payload(result.codec, result.data)
+
+
 def _leaves_no_record(settlement: Settlement) -> bool:
-    """Whether a message's result is ignored, is in the result backend, or comes from a later
+    """Whether a task's result is ignored, is in the result backend, or comes from a later
     message with the same id."""
-    if isinstance(settlement, Ack) and settlement.result is NO_RECORD:
+    if isinstance(settlement, Ack) and isinstance(settlement.result, Unrecorded):
         return True
     is_continued = isinstance(settlement, Delegate) and not settlement.jobs
     if not is_continued and not (isinstance(settlement, Ack) and settlement.result is None):
         return False
     summary = _summary_of(settlement.delivery.envelope)
+    if summary.headers.is_transient:
+        return not is_continued
     return len(summary.headers.message) > 0 and (is_continued or summary.result_ttl == 0)

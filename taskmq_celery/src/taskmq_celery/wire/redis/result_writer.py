@@ -23,7 +23,13 @@ from taskmq.transports.redis.errors import FAILURES, translate
 from taskmq.transports.redis.inbound import InboundStore
 from taskmq.transports.redis.links import ServerLink
 from taskmq.transports.redis.options import Options
-from taskmq_celery.execution.backend_record import CARRIER, NO_RECORD, BackendRecord, unpack
+from taskmq_celery.execution.backend_record import (
+    CARRIER,
+    NO_RECORD,
+    BackendRecord,
+    Unrecorded,
+    unpack,
+)
 
 __all__ = ["ResultWriter", "recent_successes"]
 
@@ -33,6 +39,8 @@ RECENT_SUCCESSES = 100
 """How many records of succeeded tasks a worker keeps by default, for the dashboard."""
 RECORDS_PER_SECOND = 20.0
 """Above this rate, only a sample of those records is kept."""
+MAX_RECENT_BYTES = 4096
+"""The largest result whose record is kept."""
 FORGET_BATCH = 20
 WRITE_RESULTS = """
 local selected = ARGV[1]
@@ -96,7 +104,7 @@ class ResultWriter:
         is_written = self._write([record for _, record, _ in carried.values() if record.value])
         sent = list(settlements)
         for index, (ack, record, result) in carried.items():
-            is_duplicate = record.is_from_message and (is_written or not record.value)
+            is_duplicate = record.replaces_job and (is_written or not record.value)
             sent[index] = self._settlement(ack, result, is_duplicate=is_duplicate)
         answer = self._jobs.exchange(sent, reservation)
         if self._recent is not None and (old := self._recent.take_surplus()):
@@ -105,9 +113,10 @@ class ResultWriter:
         return answer
 
     def _settlement(self, ack: Ack, result: Payload | None, *, is_duplicate: bool) -> Ack:
-        may_drop = is_duplicate and not ack.spawn
-        if may_drop and self._recent and not self._recent.admit(ack.delivery.job_id):
-            result = NO_RECORD
+        if is_duplicate and not ack.spawn and self._recent:
+            is_small = result is None or len(result.data) <= MAX_RECENT_BYTES
+            if not (is_small and self._recent.admit(ack.delivery.job_id)):
+                result = NO_RECORD if result is None else Unrecorded(result.codec, result.data)
         return Ack(ack.delivery, result, ack.spawn)
 
     def _write(self, records: Sequence[BackendRecord]) -> bool:
