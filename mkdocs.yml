@@ -150,3 +150,4 @@ nav:
       - adr/0037-waiting-tasks-stay-in-their-queue.md
       - adr/0039-a-grace-period-after-an-outage.md
       - adr/0040-outcomes-stand.md
+      - adr/0041-an-allow-list-for-native-workflows.md

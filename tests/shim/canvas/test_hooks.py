@@ -14,6 +14,7 @@ from celery._bridge.engine import engine_for
 from celery._bridge.publishing import hooks
 from celery.exceptions import ChordError, Reject, Retry
 from taskmq import JobState
+from taskmq.records import JobFilter
 from taskmq.worker import Worker
 
 
@@ -143,8 +144,9 @@ def test_doctor_names_the_hook_that_makes_a_canvas_stepwise(app):
 
     with hooked_task(app, "override"):
         _, chains, special = routes()
-        assert "links are native jobs, because" in chains
-        assert "canvases with special are Celery messages in the job store" in special
+        assert "chains and chords are native jobs, because" in chains
+        place = "broker" if app.conf.broker_url.startswith("redis") else "job store"
+        assert f"canvases with special are Celery messages in the {place}" in special
         assert "because special overrides apply_async" in special
         with hooked():
             assert "because before_task_publish has a receiver" in routes()[1]
@@ -154,7 +156,9 @@ def test_a_router_function_is_called_when_the_step_is_published(app):
     app.conf.task_routes = [lambda *_, **__: {"queue": "elsewhere" if app.ran else "celery"}]
     result = (app.step("a") | app.step("b"))()
     assert work(app) == ["a"]
-    assert engine_for(app).transport.get([result.id])[0].queue == "elsewhere"
+    assert [each.id for each in engine_for(app).transport.find(JobFilter(queue="elsewhere"))] == [
+        result.id
+    ]
 
 
 @pytest.mark.parametrize("in_chain", [False, True])

@@ -6,6 +6,7 @@ import threading
 
 import pytest
 from tests import services
+from tests.shim.known_tasks import known
 from tests.shim.redis_wire.conftest import Site
 from tests.waiting import PATIENCE, wait_for
 
@@ -169,8 +170,8 @@ def test_steps_of_a_canvas_have_their_results_in_the_backend(site):
     app = site.app()
     site.tasks("app.task(name='add')(lambda x, y: x + y)\napp.task(name='sum')(lambda xs: sum(xs))")
     site.worker("-c", "2")
-    header = [chain(app.signature("add", (n, 1)), app.signature("add", (1,))) for n in range(3)]
-    assert chord(header, app=app)(app.signature("sum")).get(PATIENCE) == 9
+    header = [chain(known(app, "add", (n, 1)), known(app, "add", (1,))) for n in range(3)]
+    assert chord(header, app=app)(known(app, "sum")).get(PATIENCE) == 9
     assert len(site.redis.keys("celery-task-meta-*")) == 7
 
 

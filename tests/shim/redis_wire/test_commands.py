@@ -6,6 +6,7 @@ import sys
 
 import pytest
 from tests import services
+from tests.shim.known_tasks import known
 
 from taskmq.records import Failure
 from taskmq.transport import RetryLater
@@ -94,7 +95,7 @@ def test_rollback_returns_plain_delayed_and_retrying_jobs(site):
 
 def test_rollback_names_unfinished_workflows_and_leaves_them(site):
     app = site.app()
-    (app.signature("mark", [1]) | app.signature("mark")).delay()
+    (known(app, "mark", [1]) | known(app, "mark")).delay()
     done = site.program.celery("-A", "proj", "rollback")
     assert done.returncode == 1
     assert "2 x mark" in done.stdout

@@ -5,6 +5,7 @@ import pytest
 import redis
 from kombu.exceptions import OperationalError
 from tests import services
+from tests.shim.known_tasks import known
 from tests.waiting import PATIENCE
 
 from celery import chord
@@ -68,7 +69,7 @@ def test_prefixes_separate_messages_and_workflows(site):
     apps = [site.app(broker_transport_options={"global_keyprefix": p}) for p in ("", "a:", "b:")]
     for app in apps[:2]:
         app.send_task("mark", [1])
-        (app.signature("mark", [1]) | app.signature("mark")).delay()
+        (known(app, "mark", [1]) | known(app, "mark")).delay()
     assert [len(site.reserve(app)) for app in reversed(apps)] == [0, 2, 2]
 
 

@@ -6,6 +6,7 @@ import time
 
 import pytest
 from tests import services
+from tests.shim.known_tasks import known
 from tests.waiting import wait_for
 
 from celery import chain, chord
@@ -55,7 +56,7 @@ class Consumer:
         return self.app.send_task("mark", [name], task_id=name, **options)
 
     def step(self, name, **options):
-        return self.app.signature("mark", [name], task_id=name, **options)
+        return known(self.app, "mark", [name], task_id=name, **options)
 
     def take(self, limit=100):
         wanted = Reservation(queues={"celery": 1}, worker=self.name, lease=60, limit=limit)

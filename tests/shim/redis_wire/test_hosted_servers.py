@@ -6,6 +6,7 @@ import pytest
 from tests import services
 from tests.engine.transports.redis.redis_tools import job, open_store, wanted
 from tests.services.redis_like import RedisLike
+from tests.shim.known_tasks import known
 from tests.shim.redis_wire.conftest import Site
 from tests.waiting import PATIENCE
 
@@ -48,11 +49,11 @@ def test_a_celery_program_runs(program, hosted):
     with closing(Site(program, hosted[0])) as site:
         site.tasks(TASKS)
         app = site.app()
-        mark = app.signature("mark")
+        mark = known(app, "mark")
         results = [
             *(app.send_task("mark", [number]) for number in (1, 1)),
             chain(mark.clone([2]), mark.clone()).delay(),
-            chord([mark.clone([1]), mark.clone([2])], app.signature("sum"), app=app).delay(),
+            chord([mark.clone([1]), mark.clone([2])], known(app, "sum"), app=app).delay(),
             app.send_task("second_try"),
         ]
         site.worker("-c", "2")

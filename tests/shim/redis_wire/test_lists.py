@@ -1,6 +1,7 @@
 """kombu's lists as the engine's queues: order, depth, leases and what goes back."""
 
 import pytest
+from tests.shim.known_tasks import known
 from tests.waiting import wait_for
 
 from celery import chord
@@ -21,7 +22,7 @@ def send(app, *task_ids, **options):
 
 
 def step(app, task_id, **options):
-    return app.signature("mark", [task_id], task_id=task_id, **options)
+    return known(app, "mark", [task_id], task_id=task_id, **options)
 
 
 def test_the_fast_path_sends_what_kombu_sends(site):

@@ -6,6 +6,7 @@ import pytest
 import redis
 from kombu import Connection
 from tests import services
+from tests.shim.known_tasks import known
 from tests.waiting import PATIENCE
 
 from celery import chain, chord
@@ -24,7 +25,7 @@ ONE = Payload("kombu-json", b"1")
 
 
 def step(app, name, **options):
-    return app.signature("mark", [name], task_id=name, **options)
+    return known(app, "mark", [name], task_id=name, **options)
 
 
 def migrated(app, source, target, transport_options=None, **options):
@@ -194,8 +195,8 @@ def test_chains_and_links_become_messages_for_a_redis_without_lua(site, start_se
     target = start_service(services.Redis, users=[services.NO_SCRIPTING])
     site.tasks("@app.task(name='append')\ndef append(text, end): return mark(text + end)")
     app = site.app()
-    steps = [app.signature("append", [end]) for end in "bc"]
-    steps[0].link(app.signature("append", ["-link"]))
+    steps = [known(app, "append", [end]) for end in "bc"]
+    steps[0].link(known(app, "append", ["-link"]))
     result = chain(step(app, "a"), *steps).delay()
     site.store(app).settle(
         [Ack(site.reserve(app)[0], Payload(ONE.codec, json.dumps("a").encode()))]

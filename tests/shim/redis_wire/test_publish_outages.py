@@ -8,6 +8,7 @@ import pytest
 from kombu import Exchange, Queue
 from kombu.exceptions import OperationalError
 from tests import services
+from tests.shim.known_tasks import known
 from tests.shim.redis_wire.conftest import Site
 from tests.waiting import PATIENCE, wait_for
 
@@ -24,7 +25,7 @@ AT_ONCE = {"max_retries": 2, "interval_start": 0, "interval_step": 0, "interval_
 
 
 def mark(app, text):
-    return app.signature("mark", [text], immutable=True)
+    return known(app, "mark", [text], immutable=True)
 
 
 CALLS = {

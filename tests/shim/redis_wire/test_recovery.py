@@ -6,6 +6,7 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from tests.shim.known_tasks import known
 from tests.waiting import PATIENCE, wait_for
 
 from celery import chord
@@ -68,7 +69,7 @@ def lose(request, site):
 
 
 def step(app, name):
-    return app.signature("mark", [name], task_id=name)
+    return known(app, "mark", [name], task_id=name)
 
 
 def take(site, app, name):
@@ -282,7 +283,7 @@ def test_a_live_worker_continues_after_a_flush(site):
     """)
     app = site.app()
     site.worker("-c", "2")
-    result = (app.signature("flush") | app.signature("mark")).delay()
+    result = (known(app, "flush") | known(app, "mark")).delay()
     assert site.notes(1) == ["next"]
     assert result.get(PATIENCE) == "next"
 

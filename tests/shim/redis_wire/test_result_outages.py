@@ -6,6 +6,7 @@ from functools import partial
 
 import pytest
 from tests import services
+from tests.shim.known_tasks import known
 from tests.shim.redis_wire.conftest import Site
 from tests.waiting import PATIENCE, wait_for
 
@@ -32,7 +33,7 @@ app.task(name="fail")(lambda: 1 / 0)
 
 
 def task(app, name):
-    return app.signature(name, immutable=True)
+    return known(app, name, immutable=True)
 
 
 CANVASES = {

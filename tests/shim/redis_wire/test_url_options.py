@@ -2,6 +2,7 @@
 
 import pytest
 from tests import services
+from tests.shim.known_tasks import known
 from tests.waiting import PATIENCE
 
 from celery.exceptions import ImproperlyConfigured
@@ -31,7 +32,7 @@ def carries(site, url, **settings):
     app = site.app(broker_url=url, **settings)
     for _ in range(2):
         app.send_task("mark", [1])
-    (app.signature("mark", [1]) | app.signature("mark")).delay()
+    (known(app, "mark", [1]) | known(app, "mark")).delay()
     assert app.control.ping(timeout=0.01) == []
     return sum(each.ready for each in site.store(app).stats(["celery"])) == 3
 

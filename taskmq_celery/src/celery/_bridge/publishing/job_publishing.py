@@ -57,7 +57,7 @@ def publish_job(app: Celery, name: str, args: Any, kwargs: Any, options: dict[st
     chain = (maybe_list(options.get("chain")) or [])[::-1]
     graph = collecting = _collecting.get()
     if graph is None:
-        taken = free_ids(app, [options["task_id"]] if links or chain else ())
+        taken = free_ids(app, [str(options["task_id"])] if links or chain else ())
         graph = _new_graph(app, starts=_start_of(app), taken=taken)
     head = job_message(app, name, args, kwargs, options)
     merged_into: str | None = None
@@ -176,9 +176,10 @@ def _start_of(app: Celery) -> Callable[..., str]:
     def start(graph: Graph, signature: Any, place: Place) -> str:
         """Call the task's own ``apply_async``, and add its message to the graph."""
         task = maybe_signature(dict(signature), app=app)
+        reply_to = task.options.get("reply_to") or app.thread_oid
         token = _collecting.set(graph)
         try:
-            result = task.apply_async(add_to_parent=False, **place.options())
+            result = task.apply_async(add_to_parent=False, reply_to=reply_to, **place.options())
         finally:
             _collecting.reset(token)
         return str(result.id)
@@ -226,7 +227,7 @@ def _successor_message(app: Celery, signature: Any, place: Place) -> Message:
     task = app._tasks.get(signature["task"])
     if task is not None:
         options = {**task._get_exec_options(), **options}
-    options["task_type"] = task
+    options.update(task_type=task, reply_to=options.get("reply_to") or app.thread_oid)
     options.pop("chain", None)
     args = signature["args"]
     if signature.get("immutable"):

@@ -1,0 +1,242 @@
+"""What other programs read in Redis and through ``inspect``: entries, counts and leftovers."""
+
+import json
+from types import SimpleNamespace
+
+import pytest
+import redis
+from kombu.exceptions import ContentDisallowed
+from tests.waiting import PATIENCE, wait_for
+
+from celery import chord, group
+from celery._bridge.engine import engine_for
+from taskmq.model.failures import describe
+from taskmq.records import JobFilter
+from taskmq.transport import Ack, DeadLetter, Defer, Release
+from taskmq.worker import Worker
+
+
+def project(site, **settings):
+    app = site.app(**settings)
+
+    @app.task(name="add", shared=False)
+    def add(x, y=0):
+        return x + y
+
+    @app.task(name="total", shared=False)
+    def total(values):
+        return sum(values)
+
+    @app.task(name="start", shared=False)
+    def start():
+        (add.s(1) | add.s(1) | add.s(1)).delay()
+
+    @app.task(name="become", bind=True, shared=False)
+    def become(self):
+        return self.replace(add.s(1) | add.s(1))
+
+    return SimpleNamespace(app=app, add=add, total=total, start=start, become=become)
+
+
+def work(app):
+    Worker(engine_for(app, pool="solo"), queues=["celery"], name="w1").run_until_idle(PATIENCE)
+
+
+def unacked(site, key="unacked"):
+    entries = map(json.loads, site.redis.hvals(key))
+    return sorted(message["headers"]["id"] for message, _exchange, _queue in entries)
+
+
+def listed(site):
+    return [each["headers"]["id"] for each in site.queued()]
+
+
+# -- the list
+
+
+def test_a_ready_step_shows_its_task_and_id(site):
+    p = project(site)
+    result = chord([p.add.s(1), p.add.s(2)], p.total.s()).delay()
+    assert listed(site) == [each.id for each in result.parent.results]
+    for entry in site.queued():
+        args, kwargs, _ = entry["body"]
+        assert (entry["headers"]["task"], args, kwargs) == ("add", [], {})
+
+
+def test_no_consumer_can_take_a_steps_entry_for_a_task(site):
+    p = project(site)
+    (p.add.s(1) | p.add.s(1)).delay()
+    with p.app.connection_for_read() as connection:
+        message = p.app.amqp.queues["celery"](connection).get(accept=["json", "pickle"])
+        with pytest.raises(ContentDisallowed):
+            message.decode()
+
+
+def test_steps_start_in_the_order_of_their_entries(site):
+    p = project(site)
+    chains = [(p.add.s(n) | p.add.s(1)).delay() for n in range(3)]
+    expected = [each.parent.id for each in chains] + [each.id for each in chains]
+    for position, task_id in enumerate(expected):
+        assert listed(site) == expected[position : position + 3]
+        (delivery,) = site.reserve(p.app, limit=1)
+        assert delivery.job_id == task_id
+        site.store(p.app).settle([Ack(delivery)])
+
+
+def test_a_task_with_a_long_name_leaves_no_malformed_message(site):
+    app = site.app()
+    task = app.task(name="long" * 300, shared=False)(lambda *_: 1)
+    result = (task.s() | task.s()).delay()
+    work(app)
+    assert result.get(timeout=1) == 1
+    assert site.store(app).find(JobFilter(dead=True)) == []
+
+
+def test_the_entry_of_a_revoked_step_is_dropped_at_its_turn(site):
+    p = project(site)
+    revoked, other = ((p.add.s(n) | p.add.s(1)).delay() for n in range(2))
+    site.store(p.app).revoke([revoked.parent.id])
+    work(p.app)
+    assert other.get(timeout=1) == 2
+    assert site.redis.llen("celery") == 0
+
+
+# -- unacked
+
+
+def test_taken_tasks_count_as_unacked_until_they_end(site):
+    p = project(site)
+    delayed, plain, failing = p.add.apply_async([1], countdown=600), p.add.delay(1), p.add.delay(2)
+    step = (p.add.s(1) | p.add.s(1)).delay().parent
+    taken = {each.job_id: each for each in site.reserve(p.app)}
+    assert unacked(site) == sorted([delayed.id, plain.id, failing.id, step.id])
+    assert site.redis.llen("celery") == 0
+    assert not site.redis.exists("unacked_index")  # kombu restores only what is listed there
+
+    store = site.store(p.app)
+    dead = DeadLetter(taken[failing.id], "error", describe(ValueError()))
+    store.settle([Release(taken[plain.id]), dead, Ack(taken[step.id])])
+    assert (unacked(site), site.redis.llen("celery")) == ([delayed.id], 2)
+    store.revoke([delayed.id])
+    assert unacked(site) == []
+
+
+def test_a_task_that_no_worker_can_run_is_not_unacked(site):
+    app = site.app()
+    app.send_task("unknown")
+    (delivery,) = site.reserve(app)
+    site.store(app).settle([Defer(delivery, 60, "unknown_task", 3600)])
+    assert unacked(site) == []
+
+
+@pytest.mark.parametrize(
+    ("options", "key"),
+    [
+        ({"global_keyprefix": "a:", "unacked_key": "held"}, "a:held"),
+        ({"ack_emulation": False}, None),
+    ],
+)
+def test_unacked_follows_the_transport_options(site, options, key):
+    app = site.app(broker_transport_options=options)
+    sent = app.send_task("add")
+    site.reserve(app)
+    assert not site.redis.exists("unacked")
+    assert key is None or unacked(site, key) == [sent.id]
+
+
+def test_maintenance_removes_only_its_own_stale_entries(site):
+    app = site.app()
+    sent = app.send_task("add")
+    site.reserve(app)
+    stale = {f"taskmq:ended-on-an-earlier-release-{n}": "[]" for n in range(2000)}
+    site.redis.hset("unacked", mapping={**stale, "a-celery-workers-tag": "[]"})
+    for _ in range(40):
+        site.store(app).maintain(100)
+    assert set(site.redis.hkeys("unacked")) == {
+        b"a-celery-workers-tag",
+        f"taskmq:{sent.id}".encode(),
+    }
+
+
+def test_tasks_run_although_redis_refuses_unacked(site):
+    p = project(site)
+    site.redis.set("unacked", "a string")
+    result = (p.add.s(1) | p.add.s(1)).delay()
+    work(p.app)
+    site.store(p.app).maintain()
+    assert result.get(timeout=1) == 2
+    with pytest.raises(redis.ResponseError):
+        site.redis.hlen("unacked")
+
+
+# -- what stays
+
+
+@pytest.mark.parametrize("backend", ["redis", "file", "ignored"])
+def test_finished_canvases_leave_no_job(site, tmp_path, backend):
+    settings = {
+        "redis": {},
+        "file": {"result_backend": f"file://{tmp_path}"},
+        "ignored": {"task_ignore_result": True},
+    }
+    p = project(site, taskmq_recent_successes=0, **settings[backend])
+    results = [
+        (p.add.s(1) | p.add.si(5) | p.add.s(1)).delay(),
+        (p.add.s(1) | group(p.add.s(1), p.add.s(3)) | p.total.s()).delay(),
+    ]
+    p.become.delay()
+    work(p.app)
+    site.store(p.app).maintain()
+    assert site.store(p.app).find(JobFilter()) == []
+    assert site.redis.hlen("unacked") == 0
+    if backend != "ignored":
+        assert [each.get(timeout=1) for each in results] == [6, 6]
+
+
+def test_a_large_result_is_not_kept_among_the_recent_successes(site):
+    p = project(site)
+    small, large = p.add.delay("a", "b"), p.add.delay("a" * 10_000, "b")
+    work(p.app)
+    assert [each.id for each in site.store(p.app).find(JobFilter())] == [small.id]
+    assert len(large.get(timeout=1)) == 10_001
+
+
+# -- the result graph
+
+
+def test_a_tasks_child_is_the_first_step_of_its_canvas(site):
+    p = project(site)
+    result = p.start.delay()
+    work(p.app)
+    values = [value for _, value in p.app.AsyncResult(result.id).collect(timeout=1)]
+    assert values == [None, 1, 2, 3]
+
+
+def test_revoking_a_tasks_children_stops_its_canvas(site):
+    p = project(site)
+    p.app.conf.task_routes = {"add": {"queue": "math"}}
+    result = p.start.delay()
+    work(p.app)
+    (child,) = p.app.AsyncResult(result.id).children
+    child.revoke()
+    assert site.reserve(p.app, queues=["math"]) == []
+
+
+# -- inspect
+
+
+def test_each_delayed_task_is_scheduled_on_one_worker(site):
+    first = site.worker("-P", "solo", "-n", "a@here")
+    app = site.app()
+    sent = [app.send_task("mark", ["early"], countdown=600).id for _ in range(3)]
+    wait_for(lambda: site.redis.hlen("unacked") == 3, "the first worker to take its tasks")
+    for name in "bc":
+        site.worker("-P", "solo", "-n", f"{name}@here")
+
+    def scheduled(workers):
+        replies = app.control.inspect(timeout=PATIENCE, limit=workers).scheduled()
+        return {name: sorted(x["request"]["id"] for x in found) for name, found in replies.items()}
+
+    assert scheduled(3) == {"a@here": sorted(sent), "b@here": [], "c@here": []}
+    first.kill()
+    assert scheduled(2) == {"b@here": sorted(sent), "c@here": []}
