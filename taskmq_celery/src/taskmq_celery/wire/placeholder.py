@@ -29,7 +29,7 @@ JOB_PLACEHOLDER = json.dumps(
         "body": base64.b64encode(json.dumps([[], {}, {"taskmq": "job"}]).encode()).decode(),
         "content-type": "application/x-taskmq-job",
         "content-encoding": "utf-8",
-        "headers": {"lang": "py", "task": "?", "id": "?", "root_id": "?", "eta": None},
+        "headers": {"lang": "py", "task": "?", "id": "?", "eta": None},
         "properties": {
             "body_encoding": "base64",
             "delivery_tag": PLACEHOLDER_TAG,

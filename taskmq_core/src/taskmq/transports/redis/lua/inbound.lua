@@ -47,7 +47,6 @@ end
 function Inbound.placeholder_of(job)
   local parts, encode = lists.job_placeholder, cjson.encode
   return parts[1] .. encode(job.task) .. parts[2] .. encode(job.id) .. parts[3]
-    .. encode(job.workflow or job.id) .. parts[4]
 end
 
 local function push_placeholder(command, job)
