@@ -19,7 +19,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help env lock upgrade servers demo demo-web check docs test test-system test-web test-full test-all matrix installs soak compat compat-ci swap swap-ci faults faults-ci inventory differential lint contracts typecheck format coverage bench dist clean
+.PHONY: help env lock upgrade servers demo demo-web check docs test test-system test-web test-windows test-full test-all matrix installs soak compat compat-ci swap swap-ci faults faults-ci inventory differential lint contracts typecheck format coverage bench dist clean
 
 # $(call step,what is done,command,what to say when it fails)
 step = @printf '== %s\n' "$(1)"; $(2) || { echo "make $@: $(3)" >&2; exit 1; }
@@ -79,6 +79,10 @@ test-web: env servers ## the dashboard in Chromium; installs Playwright, and as 
 		|| { apt-get update -qq && apt-get install -y -qq --no-install-recommends chromium; } \
 		|| { echo "make $@: install Chromium, or set CHROMIUM to its path" >&2; exit 1; }
 	@$(BIN)/pytest tests/browser/browser_*.py $(ARGS)
+
+test-windows: env servers ## Windows' Python under Wine; installs it with micromamba, and as root on Debian Wine
+	$(call step,installing Python for Windows,PYTHONPATH=. $(BIN)/python tools/windows_environment.py,the installation failed)
+	@$(BIN)/pytest tests/windows/wine_*.py $(ARGS)
 
 test-all: env servers ## run the tests on every Python from 3.10 to 3.14 found here
 	@$(BIN)/python tools/test_all.py $(ARGS)

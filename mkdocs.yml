@@ -24,6 +24,7 @@ nav:
   - README.md
   - Getting started:
       - install.md
+      - windows.md
       - tutorial/first-steps.md
   - From Celery:
       - celery/getting-started.md

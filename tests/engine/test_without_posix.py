@@ -1,4 +1,4 @@
-"""Producers and the solo and threads pools, with what Windows lacks hidden from them."""
+"""Producers and workers, with what Windows lacks hidden from them."""
 
 import os
 import subprocess
@@ -6,23 +6,8 @@ import sys
 
 import pytest
 from tests.waiting import PATIENCE
+from tests.windows.posix_names import HIDE
 
-HIDE = """
-import os, select, signal, socket, sys
-# These choose by sys.platform, which stays as it is.
-import asyncio, billiard.connection, billiard.pool, psycopg, subprocess, tempfile
-for name in ("fcntl", "grp", "pwd", "resource", "termios"):
-    sys.modules[name] = None
-hidden = {
-    os: "eventfd fchown fork getegid geteuid getgid getloadavg getuid killpg memfd_create "
-        "posix_spawn pread readv register_at_fork sched_getaffinity setsid statvfs writev",
-    select: "epoll poll POLLIN POLLOUT POLLRDHUP",
-    signal: "pthread_sigmask setitimer SIGALRM SIGCHLD SIGHUP SIGIO SIGKILL SIGQUIT SIGUSR1",
-}
-for module, names in hidden.items():
-    for name in names.split():
-        delattr(module, name)
-"""
 NATIVE = """
 from taskmq import App, Config
 app = App(Config(transport=URL, spool="spool.db"))
@@ -46,6 +31,7 @@ def add(x, y):
         ("taskmq", "postgres", "threads"),
         ("celery", "sqlite", "solo"),
         ("celery", "redis", "threads"),
+        ("celery", "redis", "prefork"),
         ("celery", "rabbitmq", "solo"),
     ],
 )

@@ -74,6 +74,7 @@ EX_OK = getattr(os, "EX_OK", 0)
 EX_FAILURE = 1
 EX_UNAVAILABLE = getattr(os, "EX_UNAVAILABLE", 69)
 EX_USAGE = getattr(os, "EX_USAGE", 64)
+EX_CONFIG = getattr(os, "EX_CONFIG", 78)
 EX_CANTCREAT = getattr(os, "EX_CANTCREAT", 73)
 
 SYSTEM = _platform.system()
@@ -112,6 +113,17 @@ def isatty(fh: Any) -> bool | None:
 def _print_error(message: str) -> None:
     stream = sys.__stderr__ or sys.stderr
     stream.write(f"{message}\n")
+
+
+def _probe_process(pid: int) -> None:
+    """Raise ``OSError`` unless ``pid`` is a running process that this user may access."""
+    if sys.platform == "win32":  # there, signal 0 is Ctrl-C
+        from celery.utils.windows_processes import is_running
+
+        if not is_running(pid):
+            raise ProcessLookupError(errno.ESRCH, os.strerror(errno.ESRCH))
+    else:
+        os.kill(pid, 0)
 
 
 class Pidfile:
@@ -176,7 +188,7 @@ class Pidfile:
             self.remove()
             return True
         try:
-            os.kill(pid, 0)
+            _probe_process(pid)
         except OSError as error:
             # EPERM: another user's process has reused the pid.
             if error.errno in (errno.ESRCH, errno.EPERM):

@@ -27,6 +27,7 @@ from .model.ids import timestamp_of
 from .model.progress import Progress
 from .records import JobRecord
 from .states import TERMINAL, JobState
+from .support.bounded_waits import wait_interruptibly
 from .support.to_thread import in_thread, submit_in_thread
 from .support.validation import positive
 
@@ -314,7 +315,8 @@ class _Wait:
                 left = self._time_left()
                 if left is not None and left <= 0:
                     raise timed_out(record, self._timeout)
-                listener.wait(left if self._poll is None else min(self._poll, left or self._poll))
+                seconds = left if self._poll is None else min(self._poll, left or self._poll)
+                wait_interruptibly(listener.wait, seconds)
                 ended: JobRecord | None = getattr(listener, "ended", None)
                 if ended is not None:  # some stores send the record with the wake-up
                     return ended

@@ -72,7 +72,7 @@ GREEN_LEASE = {"lease": 900.0}
 
 def spec_of(app: Celery, skip: Collection[str] = ()) -> str:
     """How a spawned child finds an app; see `taskmq.pools.processes.child_settings.spec_of`."""
-    from taskmq.pools.processes import child_settings  # that package needs Unix
+    from taskmq.pools.processes import child_settings  # slow to import
 
     return child_settings.spec_of(app, skip)
 

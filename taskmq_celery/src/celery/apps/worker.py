@@ -15,6 +15,7 @@ from typing import Any
 from celery import signals
 from celery._bridge.execution.coroutines import is_async_task
 from celery.app import trace
+from celery.concurrency.thread import PreforkSubstitute
 from celery.platforms import (
     EX_FAILURE,
     EX_OK,
@@ -216,6 +217,8 @@ class Worker(WorkController):
         """Log each option or setting that is ignored or works differently here."""
         if self.unpatched_pool:
             logger.warning(NOT_PATCHED, self.unpatched_pool, self.concurrency)
+        if self.pool_cls is PreforkSubstitute:
+            logger.warning(NO_FORK, self.concurrency)
         has_children = self.pool_cls.engine_pool == "processes"
         if self.options.get("autoscale") and not self.autoscale:
             logger.info(
@@ -246,6 +249,10 @@ class Worker(WorkController):
 NOT_PATCHED = (
     "Pool %s: the process is not monkey-patched, so tasks run in %d threads. Install the library "
     "and select the pool with -P on the command line."
+)
+NO_FORK = (
+    "Pool prefork: this system cannot fork, so tasks run in %d threads. For tasks that are "
+    "CPU-bound or not thread-safe, start several workers with -P solo."
 )
 NO_LIMITS = (
     "Pool %s cannot enforce the time limits of these tasks: %s. Use -P prefork or -P gevent."

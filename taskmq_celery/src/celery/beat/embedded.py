@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import multiprocessing
+import os
 from threading import Thread
 from typing import TYPE_CHECKING, Any
 
@@ -18,6 +19,7 @@ START_TIMEOUT = 2.0
 standby that waits for a lock, as RedBeat's does in ``beat_init``."""
 STOP_TIMEOUT = 10.0
 """Seconds to wait for the current tick to end and the schedule to be saved."""
+_CONTEXT = multiprocessing.get_context("fork" if hasattr(os, "fork") else "spawn")
 
 
 class _Threaded(Thread):
@@ -53,7 +55,7 @@ class WorkerBeat(_Threaded):
         self.service.start(embedded_process=True)
 
 
-class _Process(multiprocessing.get_context("fork").Process):  # type: ignore[misc]  # a dynamic base class
+class _Process(_CONTEXT.Process):  # type: ignore[misc, name-defined]  # a dynamic base class
     """Runs beat in a child process."""
 
     def __init__(self, app: Celery, **kwargs: Any) -> None:
@@ -81,10 +83,11 @@ class _Process(multiprocessing.get_context("fork").Process):  # type: ignore[mis
 def EmbeddedService(  # noqa: N802  # Celery's name
     app: Celery, max_interval: float | None = None, **kwargs: Any
 ) -> Any:
-    """Create an unstarted beat that runs in a process, or in a thread with ``thread=True``.
+    """Create an unstarted beat that runs in a process, or in a thread with ``thread=True`` and
+    on Windows.
 
     It has ``start()`` and ``stop()``. In a thread, it checks the schedule at least once a second.
     """
-    if kwargs.pop("thread", False):
+    if kwargs.pop("thread", False) or not hasattr(os, "fork"):
         return _Threaded(app, max_interval=1, **kwargs)
     return _Process(app, max_interval=max_interval, **kwargs)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from kombu.utils.imports import symbol_by_name
 
 from celery import beat, platforms, signals
+from celery._bridge.bounded_waits import wait_interruptibly
 from celery._bridge.control.beat_lease import wants_leader
 from celery._bridge.control.health import Health
 from celery.utils.imports import load_extension_class_names
@@ -114,9 +115,9 @@ class Service:
             interval = self.scheduler.tick()
             self._last_tick = time.monotonic()
             if interval and interval > 0.0:
-                beat.debug("beat: Waking up %s.", humanize_seconds(interval, "in ", " "))
+                beat.debug("beat: Waking up %s.", humanize_seconds(interval, "in "))
                 self._busy_since = None
-                self._is_shutdown.wait(interval)
+                wait_interruptibly(self._is_shutdown.wait, interval)
                 self._busy_since = time.monotonic()
                 if self.scheduler.should_sync():
                     self.scheduler._do_sync()

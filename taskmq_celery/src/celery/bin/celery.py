@@ -48,7 +48,7 @@ from celery.bin.upgrade import upgrade
 from celery.bin.worker import worker
 from celery.exceptions import CeleryCommandException, ImproperlyConfigured
 from celery.loaders import get_loader_cls
-from celery.platforms import EX_CANTCREAT, LockFailed
+from celery.platforms import EX_CANTCREAT, EX_CONFIG, LockFailed
 from celery.utils.imports import import_from_cwd
 
 __all__ = ["celery", "main"]
@@ -89,7 +89,7 @@ class CeleryGroup(DYMGroup):  # type: ignore[misc]  # click-didyoumean carries n
                 f"cannot create the pid file: {error}", EX_CANTCREAT
             ) from None
         except ImproperlyConfigured as error:
-            raise CeleryCommandException(_one_line(error), os.EX_CONFIG) from None
+            raise CeleryCommandException(_one_line(error), EX_CONFIG) from None
         except Exception as error:
             # Imported here, so that `celery --help` does not load the engine.
             from taskmq_celery.configuration.errors import explain

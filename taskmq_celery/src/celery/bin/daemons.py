@@ -26,6 +26,7 @@ __all__ = [
     "apply_identity",
     "daemonize",
     "detach",
+    "require_unix",
     "restart_detached",
     "writable",
 ]
@@ -48,6 +49,14 @@ def apply_extra_settings(app: Celery, ctx: click.Context) -> None:
             ) from None
 
 
+def require_unix(feature: str) -> None:
+    """Refuse a feature of Unix daemons on Windows."""
+    if not hasattr(os, "fork"):
+        raise UsageError(
+            f"{feature} needs Unix. Run the command in the foreground, or as a Windows service."
+        )
+
+
 def apply_identity(options: dict[str, Any]) -> None:
     """Apply the options ``uid``, ``gid`` and ``umask`` to this process."""
     umask = _umask(options)
@@ -55,6 +64,8 @@ def apply_identity(options: dict[str, Any]) -> None:
     if umask is not None and (isinstance(options["umask"], int) or options["umask"][0] == "0"):
         os.umask(umask)
     uid, gid = options.get("uid"), options.get("gid")
+    if uid is not None or gid is not None:
+        require_unix("--uid or --gid")
     try:
         if not _already_runs_as(uid, gid):
             maybe_drop_privileges(uid=uid, gid=gid)
@@ -111,6 +122,7 @@ def restart_detached(
 
 def _prepare_files(options: dict[str, Any], logfile: str | None, pidfile: str | None) -> None:
     """Set the umask and check the files, while the caller can still see the exit code."""
+    require_unix("--detach")
     if (umask := _umask(options)) is not None:
         os.umask(umask)
     if logfile:

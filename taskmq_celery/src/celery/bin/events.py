@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable
+from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -108,6 +109,11 @@ def _run_evdump(app: Celery) -> None:
 def _run_evtop(app: Celery) -> None:
     if not sys.stdout.isatty():
         raise UsageError("the event monitor needs a terminal: use --dump or --camera.")
+    if find_spec("_curses") is None:
+        raise UsageError(
+            "the event monitor needs curses (on Windows: pip install windows-curses). "
+            "--dump and --camera work without it."
+        )
     from celery.events.cursesmon import evtop
 
     evtop(app)

@@ -20,6 +20,7 @@ from click.core import ParameterSource
 from celery import VERSION_BANNER
 from celery.apps.multi import Cluster, MultiParser, NamespacedOptionParser
 from celery.bin.base import CeleryCommand, handle_preload_options
+from celery.bin.daemons import require_unix
 from celery.exceptions import CeleryCommandException
 from celery.platforms import EX_FAILURE, EX_OK, EX_USAGE
 from celery.utils import term
@@ -404,6 +405,8 @@ class _RawArgsCommand(CeleryCommand):
 @handle_preload_options
 def multi(ctx: click.Context, **_: Any) -> None:
     """Start and stop several workers in the background."""
+    if not {"help", "--help"}.issuperset(ctx.args):
+        require_unix("celery multi")
     tool = MultiTool(quiet=ctx.obj.quiet, no_color=ctx.obj.no_color)
     at = ctx.args.index("--") if "--" in ctx.args else len(ctx.args)
     arguments = [*ctx.args[:at], *_global_arguments(ctx), *ctx.args[at:]]

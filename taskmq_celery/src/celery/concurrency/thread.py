@@ -7,9 +7,11 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from functools import cached_property
 from typing import Any
 
+from celery import signals
+
 from .base import BasePool, apply_target
 
-__all__ = ("TaskPool",)
+__all__ = ("PreforkSubstitute", "TaskPool")
 
 
 class ApplyResult:
@@ -64,3 +66,14 @@ class TaskPool(BasePool):
                 apply_target, target, args or (), kwargs, callback, accept_callback
             )
         )
+
+
+class PreforkSubstitute(TaskPool):
+    """Takes the place of the prefork pool on Windows. Applications set up a task's resources in
+    ``worker_process_init``, so the worker's process sends the ``worker_process_*`` signals."""
+
+    own_process = True
+
+    def on_start(self) -> None:
+        _, hostname = self.options.get("initargs") or (None, None)
+        signals.worker_process_init.send(sender=hostname)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import curses
 import textwrap
 import time
 from collections.abc import Callable
@@ -17,6 +16,9 @@ from celery.utils.text import abbr, abbrtask
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
+with suppress(ImportError):  # Python for Windows has no curses
+    import curses
+
 __all__ = ("CursesMonitor", "evtop")
 
 MARGIN, ID_WIDTH, WORKER_WIDTH, TASK_WIDTH = 2, 36, 15, 16
@@ -25,7 +27,9 @@ FIXED_WIDTH = 20
 REFRESH = 0.1
 KEYS = "j/k: select  i: info  r: result  t: traceback  c: revoke  l: rate limit  q: quit"
 DETAILS = {"i": "info", "r": "result", "t": "traceback"}
-MOVES = {"j": 1, "k": -1, chr(curses.KEY_DOWN): 1, chr(curses.KEY_UP): -1}
+ARROW_DOWN, ARROW_UP = chr(0o402), chr(0o403)
+"""The codes of curses' ``KEY_DOWN`` and ``KEY_UP``."""
+MOVES = {"j": 1, "k": -1, ARROW_DOWN: 1, ARROW_UP: -1}
 
 
 class CursesMonitor:

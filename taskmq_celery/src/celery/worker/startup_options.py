@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -10,6 +11,7 @@ from kombu.utils.imports import symbol_by_name
 from celery import concurrency
 from celery._bridge.worker import MOST_HELD, WorkerPlan, lacks_patches
 from celery.concurrency.base import BasePool
+from celery.concurrency.thread import PreforkSubstitute
 from celery.exceptions import ImproperlyConfigured
 from celery.utils.log import mlevel
 from celery.utils.nodenames import node_format, worker_direct
@@ -87,6 +89,8 @@ class StartupOptions:
         self.unpatched_pool = None
         if lacks_patches(self.pool_cls.engine_pool):
             self.unpatched_pool, self.pool_cls = self.pool_cls.name, _pool("threads")
+        if self.pool_cls.engine_pool == "processes" and not hasattr(os, "fork"):
+            self.pool_cls = PreforkSubstitute
         self.interrupts_tasks = self.pool_cls.engine_pool not in ("solo", "threads")
         self.pool_putlocks = bool(either("worker_pool_putlocks", pool_putlocks))
         start_method = _kw.get("pool_start_method")
@@ -102,6 +106,8 @@ class StartupOptions:
         self.autoscaler_cls = either("worker_autoscaler", autoscaler_cls)
         is_resizable = self.interrupts_tasks and self.pool_cls.engine_pool != "asyncio"
         self.autoscale = _kw.get("autoscale") if is_resizable else None
+        if self.pool_cls is PreforkSubstitute and _kw.get("autoscale"):
+            self.concurrency = self.max_concurrency = int(_kw["autoscale"][0])
         if self.autoscale:
             upper, lower = map(int, self.autoscale)
             self.max_concurrency, self.min_concurrency = upper, max(1, lower)

@@ -5,7 +5,6 @@ Codes are those of ``sysexits.h``, which Celery uses too; ``docs/celery/worker.m
 
 from __future__ import annotations
 
-import os
 from typing import NamedTuple
 
 from kombu.exceptions import OperationalError
@@ -22,17 +21,20 @@ from taskmq.errors import (
 
 __all__ = ["Problem", "explain"]
 
+# The `os` module has these only on Unix.
+EX_DATAERR, EX_UNAVAILABLE, EX_IOERR, EX_TEMPFAIL, EX_CONFIG = 65, 69, 74, 75, 78
+
 CODES: tuple[tuple[type[BaseException], int], ...] = (
-    (ConfigError, os.EX_CONFIG),
-    (MessageTooLarge, os.EX_DATAERR),
-    (MessageError, os.EX_DATAERR),
-    (StoreCorrupt, os.EX_DATAERR),
-    (SchemaMismatch, os.EX_DATAERR),
-    (StoreFull, os.EX_IOERR),
-    (QueueFull, os.EX_TEMPFAIL),
-    (TransportUnavailable, os.EX_UNAVAILABLE),
-    (TransportError, os.EX_UNAVAILABLE),
-    (OperationalError, os.EX_UNAVAILABLE),
+    (ConfigError, EX_CONFIG),
+    (MessageTooLarge, EX_DATAERR),
+    (MessageError, EX_DATAERR),
+    (StoreCorrupt, EX_DATAERR),
+    (SchemaMismatch, EX_DATAERR),
+    (StoreFull, EX_IOERR),
+    (QueueFull, EX_TEMPFAIL),
+    (TransportUnavailable, EX_UNAVAILABLE),
+    (TransportError, EX_UNAVAILABLE),
+    (OperationalError, EX_UNAVAILABLE),
     (TaskmqError, 1),
 )
 

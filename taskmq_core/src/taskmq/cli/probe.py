@@ -44,6 +44,8 @@ REQUEST_TIMEOUT = 1.0
 def health(arguments: argparse.Namespace) -> int:
     """Check a worker's liveness or readiness."""
     question = "ready" if arguments.ready else "live"
+    if arguments.socket:
+        _require_unix_sockets("--socket", "--port")
     address = arguments.socket or parse_address("--port", arguments.port)
     try:
         is_healthy, answer = ask(address, question, arguments.timeout)
@@ -53,6 +55,11 @@ def health(arguments: argparse.Namespace) -> int:
         ) from None
     print(f"{'' if is_healthy else 'not '}{question}: {answer.status}")
     return Exit.OK if is_healthy else Exit.FAILED
+
+
+def _require_unix_sockets(flag: str, alternative: str) -> None:
+    if not hasattr(socket, "AF_UNIX"):
+        raise ConfigError(f"{flag} needs Unix sockets, which this system lacks: use {alternative}")
 
 
 def servers_for(
@@ -85,6 +92,7 @@ class HealthServer:
         self._address = address
         self._pid = os.getpid()
         if isinstance(address, Path):
+            _require_unix_sockets("--health-socket", "--health-port")
             _remove_stale_socket(address)
         try:
             self._server = _Server(address, health)

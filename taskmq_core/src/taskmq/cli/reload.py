@@ -29,11 +29,16 @@ ENVIRONMENT_MARKS = ("pyvenv.cfg", "conda-meta")
 
 
 def is_supervised() -> bool:
-    """Whether this process is a supervisor's child. If so, it will stop when that is killed."""
+    """Whether this process is a supervisor's child. If so, it will stop when that is killed.
+
+    Raises `ConfigError` on Windows.
+    """
+    if not hasattr(os, "fork"):  # Windows can only kill a child, along with its running jobs
+        raise ConfigError("--reload needs Unix: remove it, and restart the worker with Ctrl-C")
     if VARIABLE not in os.environ:
         return False
     if sys.platform == "linux":
-        from taskmq.pools.processes.parent_death import die_with_parent  # that package needs Unix
+        from taskmq.pools.processes.parent_death import die_with_parent  # slow to import
 
         die_with_parent(os.getppid(), signal.SIGTERM)
     return True

@@ -204,7 +204,10 @@ class WorkerProcess(WorkerHook):
         with self._exit_lock:
             self._is_done = True
         if self._previous_fd is not None:
-            signal.set_wakeup_fd(self._previous_fd)
+            signal.set_wakeup_fd(-1)
+            # On Windows it was that of the asyncio pool's event loop, which is closed by now.
+            with contextlib.suppress(OSError, ValueError):
+                signal.set_wakeup_fd(self._previous_fd)
         if self._thread.ident is not None:
             self._reader.settimeout(None)
             self._wake_thread(STOP_THREAD)

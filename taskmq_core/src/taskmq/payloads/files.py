@@ -37,10 +37,9 @@ class FilePayloadStore:
             path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
             try:
                 _write(part, data)
-                part.replace(path)
-            except BaseException:
+                _rename(part, path)
+            finally:
                 part.unlink(missing_ok=True)
-                raise
             _sync(path.parent)
         except OSError as error:
             raise _unavailable(self._folder, error) from error
@@ -104,8 +103,18 @@ def _write(path: Path, data: bytes) -> None:
         os.fsync(file.fileno())
 
 
+def _rename(part: Path, path: Path) -> None:
+    try:
+        part.replace(path)
+    except PermissionError:  # Windows cannot replace a file that a reader has open
+        if not path.is_file():  # otherwise it has these bytes: its name contains their digest
+            raise
+
+
 def _sync(folder: Path) -> None:
-    """Sync a directory, which makes a rename in it durable."""
+    """Sync a directory, which makes a rename in it durable. Windows cannot open one."""
+    if os.name == "nt":
+        return
     descriptor = os.open(folder, os.O_RDONLY)
     try:
         os.fsync(descriptor)

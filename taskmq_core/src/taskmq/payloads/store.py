@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator, Sequence
 from typing import Protocol
+from urllib.parse import unquote
 
 from taskmq.errors import ConfigError
 
@@ -50,6 +52,7 @@ def open_payload_store(url: str, plugins: PayloadPlugins | None = None) -> Paylo
             f"{url!r} is not a payload store URL; write e.g. file:///var/lib/payloads"
         )
     if scheme == "file":
-        return FilePayloadStore(path)
+        has_drive = os.name == "nt" and path[0] == "/" and path[2:3] == ":"  # file:///C:/payloads
+        return FilePayloadStore(unquote(path[1:]) if has_drive else path)
     plugged = None if plugins is None else plugins.make_payload_store(scheme, url)
     return FsspecPayloadStore(url) if plugged is None else plugged

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
@@ -79,11 +80,8 @@ def _plugin_pool(kind: str, concurrency: int, setting: Setting) -> Pool:
 
 
 def _process_pool(concurrency: int, setting: Setting) -> Pool:
-    # Imported lazily: it needs Unix-only modules, and other pools need not load it.
-    try:
-        from .processes import ProcessPool
-    except ModuleNotFoundError as error:
-        raise ConfigError(
-            f"pool 'processes' needs Unix: module {error.name} is not available"
-        ) from None
+    if not hasattr(os, "fork"):
+        raise ConfigError("pool 'processes' needs Unix: use --pool threads, and start more workers")
+    from .processes import ProcessPool  # other pools need not load it
+
     return ProcessPool(concurrency, setting)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from taskmq.app import App
 from taskmq.errors import SchemaMismatch, StoreCorrupt, TransportError
 from taskmq.schedule import Schedule
+from taskmq.support.bounded_waits import wait_interruptibly
 from taskmq.transport import Listener
 
 from .leader import RENEW, Leadership
@@ -159,7 +160,7 @@ class Scheduler:
             self._log_failure(error)
             time.sleep(min(seconds, MIN_POLL_GAP))
             return
-        if listener.wait(seconds) and not self._stopping:
+        if wait_interruptibly(listener.wait, seconds) and not self._stopping:
             self._stale = True  # a schedule may have changed
             time.sleep(
                 min(

@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 import logging
+import math
 import os
+import sys
 import threading
 import time
 from collections.abc import Callable
 
-__all__ = ["call_or_abandon", "reap"]
+__all__ = ["call_or_abandon", "reap", "wait_interruptibly"]
 
 logger = logging.getLogger("taskmq.worker")
 
 FIRST_POLL, MAX_POLL = 0.001, 0.02
+CTRL_C_INTERVAL = 0.25
 
 
 def call_or_abandon(call: Callable[[], object], timeout: float, what: str) -> bool:
@@ -39,6 +42,20 @@ def call_or_abandon(call: Callable[[], object], timeout: float, what: str) -> bo
         logger.warning("%s did not finish in %g s; continuing without it", what, timeout)
         return False
     return True
+
+
+def wait_interruptibly(wait: Callable[[float | None], bool], timeout: float | None) -> bool:
+    """Return ``wait(timeout)``, which is false on a timeout, and let Ctrl-C interrupt it.
+
+    On Windows a signal does not end a wait for a lock or a socket, so there it waits in slices.
+    """
+    if sys.platform != "win32" or threading.current_thread() is not threading.main_thread():
+        return wait(timeout)
+    until = time.monotonic() + (math.inf if timeout is None else timeout)
+    while (left := until - time.monotonic()) > CTRL_C_INTERVAL:
+        if wait(CTRL_C_INTERVAL):
+            return True
+    return wait(max(0.0, left))
 
 
 def reap(pid: int, timeout: float) -> int | None:

@@ -109,7 +109,7 @@ class Inbox:
 
     # -- the loop ----------------------------------------------------------------------------
 
-    def wait(self, timeout: float, batch_size: int = 1) -> bool:
+    def wait(self, timeout: float | None, batch_size: int = 1) -> bool:
         """Block until ``batch_size`` outcomes arrive or `wake` is called. False on timeout."""
         # Set the batch size before counting. An outcome that arrives in between may wake the loop
         # needlessly, but an outcome that is not counted here always wakes it.

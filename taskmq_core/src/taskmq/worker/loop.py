@@ -25,6 +25,7 @@ from taskmq.model.progress import prune as prune_progress
 from taskmq.model.workflow_plans import prune as prune_plans
 from taskmq.pools import Pool, RunningJob
 from taskmq.pools.base import AnnouncesShutdown
+from taskmq.support.bounded_waits import wait_interruptibly
 from taskmq.transport import MAX_YIELDS, Defer, Delivery, Exchange, Release
 
 from .fetcher import Fetcher
@@ -457,7 +458,7 @@ class Loop:
         seconds = min(max(0.0, min(until) - self._monotonic()), MAX_WAIT)
         if should_watch:
             self._wakeups.watch()
-        self._inbox.wait(seconds)
+        wait_interruptibly(self._inbox.wait, seconds)
 
     def _has_unsent_work(self) -> bool:
         """Whether the next round has something for the store, which is available."""

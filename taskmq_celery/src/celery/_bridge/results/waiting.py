@@ -12,6 +12,7 @@ from celery._bridge.engine import engine_for, translated
 from celery._bridge.results.meta import FAILURE, PENDING, REVOKED, SUCCESS, meta_of
 from celery._bridge.results.retries import retried
 from taskmq.states import TERMINAL
+from taskmq.support.bounded_waits import wait_interruptibly
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -52,8 +53,9 @@ def wait(
                     if left is not None and left <= 0:
                         return None
                     pause = interval if on_interval else None
-                    listener.wait(
-                        min((each for each in (pause, left) if each is not None), default=None)
+                    wait_interruptibly(
+                        listener.wait,
+                        min((each for each in (pause, left) if each is not None), default=None),
                     )
                     if on_interval is not None:
                         on_interval()
@@ -105,6 +107,8 @@ def wait_many(
             if remaining is not None and remaining <= 0:
                 raise exceptions.TimeoutError("The operation timed out.")
             pause = interval if on_interval else RESULT_POLL_INTERVAL if ignored else None
-            listener.wait(min((e for e in (pause, remaining) if e is not None), default=None))
+            wait_interruptibly(
+                listener.wait, min((e for e in (pause, remaining) if e is not None), default=None)
+            )
     finally:
         listener.close()

@@ -15,13 +15,15 @@ import socket
 import sys
 from collections import deque
 from collections.abc import Sequence
-from fcntl import ioctl
-from termios import FIONREAD
 
 from .child import TOKEN
 from .control import CONTROL, Command
 from .forkserver import Fds
 from .wire import Frames, Hello, Report, Work, decode_reports, encode
+
+with contextlib.suppress(ImportError):  # Windows can import this module, but has no process pool
+    from fcntl import ioctl
+    from termios import FIONREAD
 
 __all__ = ["Channel"]
 

@@ -9,7 +9,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import logging
 import os
 import select
@@ -124,6 +123,8 @@ class Child:
         ignore_terminal_and_terminate()
         signal.signal(signal.SIGTERM, self._on_terminate)
         signal.signal(signal.SIGIO, self._on_control)
+        import fcntl  # Unix only
+
         os.set_blocking(self._control, False)
         fcntl.fcntl(self._control, fcntl.F_SETOWN, os.getpid())
         flags = fcntl.fcntl(self._control, fcntl.F_GETFL)

@@ -50,13 +50,10 @@ ANSWER = struct.Struct("!BIi")  # opcode, number of the child, value (see `Opcod
 DESCRIPTORS = 3
 NO_CHILD = -1
 ENTRY = "taskmq.pools.processes.entry"
-RELAYED_SIGNALS = (
-    signal.SIGHUP,
-    signal.SIGINT,
-    signal.SIGQUIT,
-    signal.SIGTERM,
-    signal.SIGUSR1,
-    signal.SIGUSR2,
+RELAYED_SIGNALS = tuple(
+    number
+    for number in signal.Signals
+    if number.name in {"SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM", "SIGUSR1", "SIGUSR2"}
 )
 """Passed on to the worker (see `signal_relay`), or from the worker to the children."""
 

@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
+import mmap
 import os
-import resource
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
 __all__ = ["SoftLimit", "resident_bytes"]
-
-PAGE = resource.getpagesize()
 
 
 class SoftLimit:
@@ -48,8 +46,10 @@ def resident_bytes() -> int:
     if sys.platform == "linux":
         descriptor = os.open("/proc/self/statm", os.O_RDONLY)
         try:
-            return int(os.read(descriptor, 100).split()[1]) * PAGE
+            return int(os.read(descriptor, 100).split()[1]) * mmap.PAGESIZE
         finally:
             os.close(descriptor)
+    import resource  # Unix only
+
     peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
     return peak if sys.platform == "darwin" else peak * 1024

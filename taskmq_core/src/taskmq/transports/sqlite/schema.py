@@ -91,8 +91,11 @@ def _read_header(path: Path) -> bytes:
     SQLite's locks are per process and file: closing any descriptor drops the locks of every
     connection (https://www.sqlite.org/howtocorrupt.html, 2.2). Another process would then think it
     is the last user and delete the log. So one descriptor per file stays open until the file is
-    deleted.
+    deleted. On Windows, locks belong to a handle, and an open file cannot be deleted.
     """
+    if not hasattr(os, "pread"):
+        with path.open("rb") as file:
+            return file.read(HEADER_BYTES)
     with _inspecting:
         for known, kept in list(_kept_open.items()):
             if os.fstat(kept).st_nlink == 0:
@@ -100,11 +103,8 @@ def _read_header(path: Path) -> bytes:
         found = path.stat()
         key = found.st_dev, found.st_ino
         if key not in _kept_open:
-            _kept_open[key] = os.open(path, os.O_RDONLY | getattr(os, "O_BINARY", 0))
-        if hasattr(os, "pread"):  # a fork shares the file's position
-            return os.pread(_kept_open[key], HEADER_BYTES, 0)
-        os.lseek(_kept_open[key], 0, os.SEEK_SET)
-        return os.read(_kept_open[key], HEADER_BYTES)
+            _kept_open[key] = os.open(path, os.O_RDONLY)
+        return os.pread(_kept_open[key], HEADER_BYTES, 0)  # a fork shares the file's position
 
 
 def _check_access(path: Path) -> None:

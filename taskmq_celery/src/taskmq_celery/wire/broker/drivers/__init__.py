@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from typing import Any
 
 from kombu.utils.imports import symbol_by_name
@@ -14,7 +15,8 @@ DRIVERS = {
     "py-amqp": "rabbitmq:RabbitMQDriver",
     "redis": "redis:RedisDriver",
     "sqs": "sqs:SqsDriver",
-    "filesystem": "filesystem:FilesystemDriver",
+    # Windows cannot rename an open file, which is how the Unix driver claims a message.
+    "filesystem": "deleting:DeletingDriver" if os.name == "nt" else "filesystem:FilesystemDriver",
     "sqlalchemy": "sql:SqlDriver",
     "kombu.transport.azureservicebus": "servicebus:ServiceBusDriver",
     "kombu.transport.confluentkafka": "kafka:KafkaDriver",

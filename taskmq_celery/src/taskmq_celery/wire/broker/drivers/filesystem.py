@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import os
 import shutil
 import time
@@ -20,6 +19,9 @@ from taskmq_celery.wire.messages import BrokerMessage
 
 from .base import REVOKED_QUEUE
 from .claiming import ClaimingDriver
+
+with suppress(ImportError):  # Windows has another driver
+    import fcntl
 
 __all__ = ["FilesystemDriver"]
 
