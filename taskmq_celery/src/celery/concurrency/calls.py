@@ -13,6 +13,7 @@ import pickle
 import signal
 import socket
 import sys
+import threading
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from multiprocessing import util
@@ -49,6 +50,7 @@ class CallProcesses:
         self._threads = ThreadPoolExecutor(limit, thread_name_prefix="calls")
         self._idle: SimpleQueue[Child] = SimpleQueue()
         self._busy: set[int] = set()
+        self._requesting = threading.Lock()
         for stream in (sys.stdout, sys.stderr):
             stream.flush()
         self._pid = os.fork()
@@ -112,8 +114,12 @@ class CallProcesses:
         with contextlib.suppress(Exception):
             return self._idle.get_nowait()
         parent_end, child_end = socket.socketpair()
-        socket.send_fds(self._fork_server, [b"+"], [child_end.fileno()])
-        child_end.close()
+        # On macOS, a socket that is closed while it is in transit can arrive disconnected
+        # (bpo-14669), so wait for the fork server's reply. If it has died, the call finds out.
+        with child_end, self._requesting:
+            socket.send_fds(self._fork_server, [b"+"], [child_end.fileno()])
+            with contextlib.suppress(ConnectionError):
+                self._fork_server.recv(1)
         return Child(Connection(parent_end.detach()))
 
     def terminate_job(self, pid: int, number: int) -> None:
@@ -191,11 +197,16 @@ def _run_fork_server(
     signal.signal(signal.SIGTERM, signal.SIG_IGN)  # it exits with the worker
     os.setpgid(0, 0)
     while True:
-        request, descriptors, *_ = socket.recv_fds(parent, 1, 1)
+        try:
+            request, descriptors, *_ = socket.recv_fds(parent, 1, 1)
+        except ConnectionResetError:  # the worker died before it read a reply
+            request = b""
         _reap()
         if not request:
             _wait_for_children()
             return
+        with contextlib.suppress(ConnectionError):  # the next read ends the loop
+            parent.send(b"+")
         if os.fork() == 0:
             parent.close()
             util._run_after_forkers()  # type: ignore[attr-defined]  # It has no public name.

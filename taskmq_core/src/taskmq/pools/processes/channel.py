@@ -63,7 +63,11 @@ class Channel:
         return Fds(self._child_socket.fileno(), self._tokens, self._child_control)
 
     def close_child_fds(self) -> None:
-        """Close the parent's copies of the child's ends, once the child has them."""
+        """Close the parent's copies of the child's ends, once the fork server has received them.
+
+        On macOS, a socket that is closed while it is in transit can arrive disconnected
+        (bpo-14669).
+        """
         self._child_socket.close()
         os.close(self._child_control)
         self._child_control = -1

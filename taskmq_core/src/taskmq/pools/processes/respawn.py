@@ -103,7 +103,6 @@ class Respawner:
         except ForkServerLost:
             channel.close()
             return False  # the supervisor sees its socket close
-        channel.close_child_fds()
         self._children[child.number] = child
         self._selector.register(channel.socket, selectors.EVENT_READ, child)
         return True

@@ -324,6 +324,7 @@ class Supervisor:
             if isinstance(message, ChildStarted):
                 child = self._children[message.number]
                 child.pid = message.pid
+                child.channel.close_child_fds()
                 if child.number > self._initial_slots:
                     self._start_timeout.watch(child)
             elif isinstance(message, Signalled):
