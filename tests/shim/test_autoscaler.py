@@ -6,8 +6,10 @@ import json
 from types import SimpleNamespace
 from typing import Any
 
+import psutil
 import pytest
 from kombu.exceptions import OperationalError
+from tests.waiting import wait_for
 
 from celery import Celery
 from celery.concurrency.base import BasePool
@@ -123,7 +125,9 @@ def test_a_store_outage_does_not_stop_the_worker(monkeypatch: pytest.MonkeyPatch
         asked.append(1)
         raise OperationalError("gone")
 
-    monkeypatch.setattr(WorkController, "inspection", SimpleNamespace(waiting=away))
+    monkeypatch.setattr(
+        WorkController, "inspection", SimpleNamespace(waiting=away, is_suspended=False)
+    )
     worker._engine = object()  # type: ignore[assignment]  # as if it ran
     scaler = autoscale.Autoscaler(worker.pool, 4, 1)
     scaler.maybe_scale()
@@ -141,7 +145,9 @@ def test_the_store_is_not_queried_for_every_task(monkeypatch: pytest.MonkeyPatch
         asked.append(1)
         return 3
 
-    monkeypatch.setattr(WorkController, "inspection", SimpleNamespace(waiting=waiting))
+    monkeypatch.setattr(
+        WorkController, "inspection", SimpleNamespace(waiting=waiting, is_suspended=False)
+    )
     monkeypatch.setattr("celery.worker.worker.time", SimpleNamespace(monotonic=lambda: now))
     worker._engine = object()  # type: ignore[assignment]  # as if it ran
     scaler = autoscale.Autoscaler(worker.pool, 4, 1)
@@ -202,3 +208,38 @@ def test_the_autoscale_command_changes_the_bounds(pool: Pool, now: Any) -> None:
     assert pool_grow(asked, 2) == {"ok": "pool will grow"}
     assert pool.limit == 5
     assert json.dumps(order(asked))
+
+
+PID = """
+import os
+
+@app.task
+def pid():
+    return os.getpid()
+"""
+ASK_PID = "from proj import pid; print(pid.delay().get(60))"
+
+
+def has_no_children(program: Any) -> bool:
+    asked = "app.control.inspect(limit=1, timeout=30).stats()"
+    (stats,) = program.ask(f"import json, proj; print(json.dumps(proj.{asked}))").values()
+    return (stats["pool"]["processes"], stats["autoscaler"]["current"]) == ([], 0)
+
+
+def test_with_a_minimum_of_zero_every_idle_child_exits(program: Any) -> None:
+    program.add_to_tasks(PID)
+    worker = program.ready_worker("--autoscale=2,0", AUTOSCALE_KEEPALIVE="0.2")
+    wait_for(lambda: has_no_children(program))  # also the one that it started with
+    for _ in range(2):
+        child = program.ask(ASK_PID)
+        wait_for(lambda child=child: not psutil.pid_exists(child))
+    assert has_no_children(program)
+    assert worker.stop() == 0
+    assert "ERROR" not in worker.output
+
+
+def test_the_minimum_can_be_raised_from_zero(program: Any) -> None:
+    program.ready_worker("--autoscale=2,0", AUTOSCALE_KEEPALIVE="0.2")
+    wait_for(lambda: has_no_children(program))
+    assert program.celery("-A", "proj", "control", "autoscale", "2", "1").returncode == 0
+    assert not has_no_children(program)

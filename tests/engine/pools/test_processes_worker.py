@@ -88,6 +88,24 @@ def test_slots_can_be_resized_while_the_worker_runs(app: App) -> None:
     run_with(app, grow)
 
 
+def test_a_suspended_pool_has_no_children_and_loses_no_job(app: App) -> None:
+    def suspend(worker: Worker) -> None:
+        worker.suspend_pool()
+        wait_for(lambda: not worker.children())
+        assert worker.is_pool_suspended
+        for _ in range(20):
+            job = app.tasks["pid"].delay()
+            worker.suspend_pool()  # before, while or after the job is dispatched
+            assert job.get(PATIENCE) != os.getpid()
+
+    run_with(app, suspend)
+
+
+def test_a_pool_of_threads_cannot_be_suspended(app: App) -> None:
+    with pytest.raises(ConfigError, match="no child processes"):
+        run_with(app, Worker.suspend_pool, pool="threads")
+
+
 def test_the_pool_autoscales_with_the_load(app: App) -> None:
     def load(worker: Worker) -> None:
         jobs = app.tasks["meet"].submit_many([(3,)] * 3)

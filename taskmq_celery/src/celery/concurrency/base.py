@@ -140,6 +140,8 @@ class BasePool:
     """Set by the worker: lists the processes that run its tasks."""
     _waiting: Callable[[], int] | None = None
     """Set by the worker: counts the tasks waiting in its queues."""
+    _is_suspended: Callable[[], bool] | None = None
+    """Set by the worker: whether the pool is scaled to zero."""
 
     def __init__(
         self,
@@ -268,7 +270,7 @@ class BasePool:
     @property
     def num_processes(self) -> int | None:
         """How many tasks run at once."""
-        return self.limit
+        return 0 if self._is_suspended is not None and self._is_suspended() else self.limit
 
     def _get_info(self) -> dict[str, Any]:
         return {

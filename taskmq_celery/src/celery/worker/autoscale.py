@@ -68,6 +68,8 @@ class WorkerComponent(bootsteps.StartStopStep):
         """Start the thread. Called after the first children are forked, because forking with other
         threads running is unsafe."""
         self.is_started = True
+        if isinstance(self.obj, Autoscaler) and self.obj.min_concurrency == 0:
+            self.obj._last_scale_up = monotonic()  # the worker has started with one child
         self.obj.start()
 
     def stop(self, parent: Any) -> Any:

@@ -122,6 +122,7 @@ class Pool(bootsteps.StartStopStep):
         )
         w.pool._resize = w.resize
         w.pool._waiting = w.waiting
+        w.pool._is_suspended = w.is_pool_suspended
         w.pool._child_pids = lambda: w.inspection.children() if w.runs else ()
         return w.pool
 

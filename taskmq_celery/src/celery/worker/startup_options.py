@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import threading
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -21,8 +22,9 @@ from .sizing import resolve_concurrency
 
 __all__ = ("StartupOptions",)
 
-FOREVER = 10 * 365 * 86_400.0
-"""Celery's warm shutdown waits for as long as the tasks take."""
+FOREVER = min(10 * 365 * 86_400.0, threading.TIMEOUT_MAX / 2)
+"""Celery's warm shutdown waits for as long as the tasks take. On Windows, a wait for a lock
+cannot exceed 49 days."""
 
 UNLIMITED = 100_000
 """The limit on messages held by custom strategies when prefetch is unlimited."""
@@ -110,8 +112,11 @@ class StartupOptions:
             self.concurrency = self.max_concurrency = int(_kw["autoscale"][0])
         if self.autoscale:
             upper, lower = map(int, self.autoscale)
-            self.max_concurrency, self.min_concurrency = upper, max(1, lower)
-            self.concurrency = self.min_concurrency
+            self.concurrency = max(1, lower)  # the first child shows that the app can start
+            self.max_concurrency = upper
+            self.min_concurrency = (
+                lower if self.pool_cls.engine_pool == "processes" else self.concurrency
+            )
         state_file = either("worker_state_db", statedb, state_db)
         self.state_db = node_format(str(state_file), self.hostname) if state_file else None
         self.time_limit = either("task_time_limit", time_limit, task_time_limit)

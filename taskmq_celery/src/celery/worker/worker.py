@@ -383,10 +383,21 @@ class WorkController(StartupOptions):
 
     def resize(self, slots: int) -> None:
         """Add ``slots`` slots, or remove them if negative. Raises ``ValueError`` with the reason if
-        it cannot."""
-        self.inspection.grow(slots)
-        self.concurrency += slots
-        self.pool.limit = self.concurrency
+        it cannot.
+
+        An autoscaler may remove the last one. Then the child exits, but the engine keeps the slot,
+        so that the next task is received and starts a child.
+        """
+        wanted = (0 if self.is_pool_suspended() else self.concurrency) + slots
+        kept = 1 if wanted == 0 and self.autoscaler else wanted
+        self.inspection.grow(kept - self.concurrency)
+        self.concurrency = self.pool.limit = kept
+        if wanted == 0:
+            self.inspection.suspend()
+
+    def is_pool_suspended(self) -> bool:
+        """Whether the pool was scaled to zero, and has had no task since."""
+        return self.autoscaler is not None and self.runs and self.inspection.is_suspended
 
     def when_ready(self, function: Callable[[], Any]) -> None:
         """Register a function to call just before the worker takes its first job."""

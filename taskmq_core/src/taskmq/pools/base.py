@@ -25,6 +25,7 @@ __all__ = [
     "Pool",
     "RunningJob",
     "Setting",
+    "Suspendable",
     "internal_error_outcome",
     "run_one",
 ]
@@ -156,6 +157,17 @@ class AnnouncesShutdown(Protocol):
 
     def announce_shutdown(self) -> None:
         """Make `taskmq.TaskContext.is_stopping` true for running jobs."""
+
+
+@runtime_checkable
+class Suspendable(Protocol):
+    """A pool that can free the memory of its child processes while it has no jobs."""
+
+    @property
+    def is_suspended(self) -> bool: ...
+
+    def suspend(self) -> None:
+        """End the children after their running jobs. The next job or resize starts new ones."""
 
 
 class InProcess:

@@ -18,6 +18,7 @@ from taskmq.events import WorkerStarted, WorkerStopped
 from taskmq.hooks import WorkerHook
 from taskmq.model.limits import Rate, check_rate, rate_of
 from taskmq.pools import RunningJob
+from taskmq.pools.base import Suspendable
 from taskmq.support.imports import import_optional
 from taskmq.support.validation import limits_in_order
 from taskmq.transport import Delivery, Settlement
@@ -159,6 +160,23 @@ class Worker:
         restart = getattr(self._session and self._session.pool, "restart", None)
         if restart is not None:
             restart()
+
+    def suspend_pool(self) -> None:
+        """End the pool's child processes after their running jobs. The worker keeps its slots, and
+        the next job or resize starts new children. Thread-safe.
+
+        Raises `ConfigError` unless the worker is running with the processes pool.
+        """
+        pool = self._session and self._session.pool
+        if not isinstance(pool, Suspendable):
+            raise ConfigError(f"worker {self.name} has no child processes to end")
+        pool.suspend()
+
+    @property
+    def is_pool_suspended(self) -> bool:
+        """Whether no job has arrived since `suspend_pool`."""
+        pool = self._session and self._session.pool
+        return isinstance(pool, Suspendable) and pool.is_suspended
 
     def _resize(self, by: int) -> int:
         session = self._session

@@ -138,8 +138,21 @@ class Inspection:
         except (ConfigError, RuntimeError) as error:
             raise ValueError(str(error)) from None
 
+    def suspend(self) -> None:
+        """End the child processes until the next task. Raises ``ValueError`` with the reason."""
+        try:
+            self._worker.suspend_pool()
+        except ConfigError as error:
+            raise ValueError(str(error)) from None
+
+    @property
+    def is_suspended(self) -> bool:
+        return self._worker.is_pool_suspended
+
     def children(self) -> tuple[int, ...]:
         """Ids of the processes that its tasks run in."""
+        if self.is_suspended:
+            return self._worker.children()
         return self._worker.children() or (os.getpid(),)
 
     def _waiting(self, record: JobRecord) -> ReceivedJob | None:

@@ -149,6 +149,14 @@ class ProcessPool:
         """Set the number of children. Surplus children exit after their running job."""
         self._started.resize(slots)
 
+    def suspend(self) -> None:
+        """See `taskmq.pools.base.Suspendable`."""
+        self._started.suspend()
+
+    @property
+    def is_suspended(self) -> bool:
+        return self._supervisor is not None and self._supervisor.is_suspended
+
     @property
     def _started(self) -> Supervisor:
         if self._supervisor is None:

@@ -44,6 +44,8 @@ class Respawner:
     ) -> None:
         self.fork_server = fork_server
         self.slots = slots
+        self.is_suspended = False
+        """Whether to run no children until a delivery is pending."""
         self.crash_backoff = RespawnBackoff()
         # Separate, because every job that a healthy child finishes resets the crash backoff.
         self._resource_backoff = RespawnBackoff()
@@ -55,7 +57,9 @@ class Respawner:
 
     def adjust(self) -> None:
         """Start or retire children until there is one for each slot."""
-        missing = self.slots - self.active_count()
+        if self._dispatcher.pending:
+            self.is_suspended = False
+        missing = (0 if self.is_suspended else self.slots) - self.active_count()
         if missing > 0 and time.monotonic() >= self.next_spawn_at():
             for index in self._free_indexes()[:missing]:
                 if not self._spawn(index):

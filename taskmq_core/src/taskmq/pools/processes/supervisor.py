@@ -147,6 +147,10 @@ class Supervisor:
         return self._respawner.slots
 
     @property
+    def is_suspended(self) -> bool:
+        return self._respawner.is_suspended
+
+    @property
     def fork_server_pid(self) -> int:
         """The process id of the fork server."""
         return self._respawner.fork_server.pid
@@ -169,7 +173,7 @@ class Supervisor:
             children = self._dispatcher.dispatch(self.slots)
             # A child that was idle wakes the supervisor when it starts its job.
             must_wake = [not _send(child) or len(child.outstanding) > 1 for child in children]
-        if any(must_wake):
+        if any(must_wake) or self.is_suspended:
             self.wake()
 
     def unstarted(self) -> int:
@@ -189,7 +193,12 @@ class Supervisor:
 
     def resize(self, slots: int) -> None:
         with self.lock:
-            self._respawner.slots = slots
+            self._respawner.slots, self._respawner.is_suspended = slots, False
+        self.wake()
+
+    def suspend(self) -> None:
+        with self.lock:
+            self._respawner.is_suspended = True
         self.wake()
 
     def terminate(self, job_id: str, signum: int) -> None:
