@@ -549,7 +549,10 @@ def _build(app: Celery, before: _Built | None) -> _Built:
     engine = CeleryEngine(app, config, transport, writer)
     opened = engine.transport  # opens the store, while no other thread can
     if in_memory:
+        from .control.memory_queues import show_in_kombu  # it imports this module
+
         _memory_stores[os.getpid(), config.transport] = opened
+        show_in_kombu(app)
     key = os.getpid(), conf.revision, _url_of(conf)
     return _Built(*key, engine, workers, connection, wire.broker, is_provisional)
 
