@@ -82,3 +82,14 @@ def test_a_worker_runs_what_was_counted_or_requeued_but_not_what_was_taken(app, 
     with start_worker(app, perform_ping_check=False):
         assert (requeued.get(PATIENCE), counted.get(PATIENCE)) == (6, 9)
     assert taken.state == "PENDING"
+
+
+def test_memory_carries_celerys_messages_if_they_are_asked_for():
+    with Celery(broker="memory://", backend="cache+memory://", set_as_current=False) as app:
+        app.conf.update(taskmq_wire="celery", task_default_queue="in-messages")
+        (app.signature("first") | app.signature("second")).delay()
+        app.send_task("other")
+        with app.connection_for_read() as connection:
+            message = app.amqp.queues["in-messages"](connection).get(no_ack=True)
+        assert [step["task"] for step in message.payload[2]["chain"]] == ["second"]
+        assert app.control.purge() == 1

@@ -246,6 +246,16 @@ def test_a_custom_task_id_can_be_reused(app: Any, add: Any, work: Any) -> None:
     assert result.get() == 3
 
 
+def test_send_task_takes_the_options_of_a_registered_task(make_app: MakeApp) -> None:
+    app = make_app()
+    app.task(name="report", queue="slow", time_limit=30, expires=60, lazy=False)(lambda: None)
+    sent = envelope(app, app.send_task("report"))
+    assert (sent.queue, sent.hard_timeout) == ("slow", 30)
+    assert sent.expires_at is not None
+    sent = envelope(app, app.send_task("report", queue="fast", time_limit=5))
+    assert (sent.queue, sent.hard_timeout) == ("fast", 5)
+
+
 def test_send_task_ignores_eager_mode(make_app: MakeApp) -> None:
     app = make_app(task_always_eager=True)
     with pytest.warns(AlwaysEagerIgnored):

@@ -84,7 +84,7 @@ def test_messages_left_unacknowledged_by_a_dead_celery_worker_run(site):
         site.redis.zadd("unacked_index", {tag: taken_at})
     site.worker()
     assert site.notes(1) == ["old"]
-    assert site.redis.hkeys("unacked") == [b"recent"]
+    wait_for(lambda: site.redis.hkeys("unacked") == [b"recent"], "the old one is settled")
 
 
 @pytest.mark.parametrize("protocol", [1, 2])

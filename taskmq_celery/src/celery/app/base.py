@@ -70,6 +70,13 @@ REDIS_BACKENDS = (
 
 
 @lru_cache(maxsize=1024)
+def _declared_options(task: Any) -> dict[str, Any]:
+    """The options that a task sets for every call. A registry may also hold classes and mocks."""
+    method = getattr(task, "_get_exec_options", None)
+    found = method() if inspect.ismethod(method) else {}
+    return {name: value for name, value in found.items() if value is not None}
+
+
 def _reports_progress(task: Any) -> bool:
     """Whether a task calls ``update_state``, perhaps before its caller has begun to wait."""
     code = getattr(inspect.unwrap(task.run), "__code__", None) if task is not None else None
@@ -410,11 +417,16 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         **options: Any,
     ) -> AsyncResult:
         """Send a task by name; it need not be registered here. Takes the options of
-        `Task.apply_async`."""
+        `Task.apply_async`. Those of a registered task are their defaults."""
         if task_type is None and self.conf.task_always_eager:
             warnings.warn(
                 AlwaysEagerIgnored("task_always_eager has no effect on send_task"), stacklevel=2
             )
+        if task_type is None and (declared := _declared_options(self._tasks.get(name))):
+            expires = declared.get("expires") if expires is None else expires
+            time_limit = time_limit or declared.get("time_limit")
+            soft_time_limit = soft_time_limit or declared.get("soft_time_limit")
+            options = {**declared, **options}
         options.setdefault("ignore_result", None)  # the worker's task decides
         parent = get_current_worker_task()
         if parent is not None:

@@ -359,6 +359,8 @@ class Chords(Records):
             if options.get(name) is not None and name not in stamps
         }
         routing["queue"] = queue_of(self.app, {**first, "options": options})
+        if "exchange_type" in routing:  # its retries cannot read that from the message
+            kwargs["_chord_unlock_exchange_type"] = routing["exchange_type"]
         kwargs["result"] = [each.as_tuple() for each in header_result]
         if self._registers_open_chords and self.expires:
             open_chords.register(self, header_result)

@@ -38,6 +38,7 @@ class group(Signature):  # noqa: N801  # Celery's name
 
     def __init__(self, *tasks: Any, **options: Any) -> None:
         app = options.pop("app", None)
+        options = {**(options.pop("options", None) or {}), **options}
         given: Any = tasks[0] if len(tasks) == 1 else tasks
         if isinstance(given, group):
             given = given.tasks

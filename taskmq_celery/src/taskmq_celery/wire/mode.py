@@ -154,6 +154,8 @@ def is_plain_broker(conf: Any) -> bool:
 def _kind_of_url(conf: Any) -> BrokerKind:
     url = first_url(conf.broker_write_url)
     scheme = url.partition(":")[0]
+    if scheme == "memory" and wire_choice(conf) == "celery":
+        return "kombu"
     if scheme in STORE_SCHEMES:
         return "store"
     if scheme.startswith(("sqla+sqlite", "sqla+postgresql")) and not find_spec("sqlalchemy"):
