@@ -204,6 +204,9 @@ class Retry(TaskPredicate):
     ``sig`` is the signature that will run, and ``is_eager`` is true under ``apply()``.
     """
 
+    has_sent_event = is_announced = False
+    """Whether the worker has sent ``task-sent`` and ``task-retried`` for this retry."""
+
     def __init__(
         self,
         message: str | None = None,

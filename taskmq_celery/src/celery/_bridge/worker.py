@@ -162,8 +162,8 @@ class WorkerObserver(Protocol):
     def on_soft_timeout(self, job: ReceivedJob, seconds: float) -> None:
         """See `taskmq.hooks.WorkerHook.on_soft_timeout`."""
 
-    def on_child_start(self, index: int) -> None:
-        """In a child process, before its first job."""
+    def on_child_start(self, index: int, send_to_worker: Callable[[bytes], None] | None) -> None:
+        """In a child process, before its first job. Its messages reach `on_child_message`."""
 
     def on_child_stop(self) -> None:
         """In a child process, after its last."""
@@ -325,7 +325,7 @@ class _ChildHook(WorkerHook):
 
     def on_child_start(self, app: App) -> None:
         if app.child_index is not None:
-            self._observer.on_child_start(app.child_index)
+            self._observer.on_child_start(app.child_index, app.send_to_worker)
             app.load()  # tasks that the child has just imported
 
     def on_child_stop(self, app: App) -> None:

@@ -18,6 +18,7 @@ from kombu.connection import Connection
 from kombu.entity import Exchange, Queue
 from kombu.messaging import Consumer, Producer
 
+from celery._bridge.execution.retry_events import has_sent_event
 from celery._bridge.publishing.message_builder import arguments_of
 from celery._bridge.publishing.pooled_producer import PooledProducer
 from celery._bridge.publishing.publish import Sent, publish
@@ -400,7 +401,8 @@ class AMQP:
             "expires": expires,
         }
         body = (args, kwargs, embed)
-        return task_message(headers, properties, body, sent_event if create_sent_event else None)
+        is_wanted = create_sent_event and not has_sent_event(task_id)
+        return task_message(headers, properties, body, sent_event if is_wanted else None)
 
     def as_task_v1(  # Celery's signature
         self,
@@ -459,7 +461,8 @@ class AMQP:
             "expires": body["expires"],
         }
         properties = {"correlation_id": task_id, "reply_to": reply_to or ""}
-        return task_message({}, properties, body, sent_event if create_sent_event else None)
+        is_wanted = create_sent_event and not has_sent_event(task_id)
+        return task_message({}, properties, body, sent_event if is_wanted else None)
 
     def _repr(self, value: Any, max_length: int) -> str:
         return saferepr(value, max_length, self.app.conf.task_repr_maxlevels or sys.maxsize)

@@ -309,12 +309,13 @@ class Task(Subscriptable):
     ) -> None:
         """Send an event about the task that runs: ``self.send_event("task-progress", percent=30)``.
 
-        In a worker, the event is sent in the background and errors are not raised.
+        In a worker, the event is sent in the background, in order with the task's other events.
+        Raises `kombu.exceptions.EncodeError` if ``event_serializer`` cannot encode the fields.
         """
         request = self.request
         eventer = self.app._eventers.get(request.hostname)
-        if eventer is not None:
-            eventer.emit(type_, uuid=request.id, **fields)
+        if eventer is not None and eventer.serves_this_process:
+            eventer.emit(type_, uuid=request.id, **eventer.snapshot(fields))
             return
         policy = self.app.conf.task_publish_retry_policy if retry_policy is None else retry_policy
         with self.app.events.default_dispatcher(hostname=request.hostname) as dispatcher:

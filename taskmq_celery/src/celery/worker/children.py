@@ -82,18 +82,17 @@ class Children:
         os.environ["FORKED_BY_MULTIPROCESSING"] = "1"  # libraries detect a spawned child by it
         return f"{__name__}:load_in_child", pickle.dumps(state)
 
-    def on_child_start(self, index: int) -> None:
+    def on_child_start(self, index: int, send_to_worker: Callable[[bytes], None] | None) -> None:
         worker = self._worker
         prefork.name_process(worker.pool_start_method, index)
         if self.folder is not None and (self.folder / "imports").exists():
             for line in dict.fromkeys((self.folder / "imports").read_text().splitlines()):
                 self._import(*json.loads(line))
-        worker.events.start_child()
+        worker.events.start_child(send_to_worker)
         prefork.process_initializer(worker.app, worker.hostname)
 
     def on_child_stop(self) -> None:
         prefork.end_child(EX_OK)
-        self._worker.events.stop_child()
 
 
 def load_in_child(state: bytes) -> Any:

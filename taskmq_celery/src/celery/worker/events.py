@@ -1,7 +1,7 @@
 """Send a worker's monitoring events, about itself and its tasks.
 
-Task events are sent only with ``-E`` or after the ``enable_events`` command. Each child process
-sends the events of its own tasks over a separate connection.
+Task events are sent only with ``-E`` or after the ``enable_events`` command. A prefork child
+passes its events to the main process, so all events of a worker leave in order through one outbox.
 """
 
 from __future__ import annotations
@@ -9,13 +9,16 @@ from __future__ import annotations
 import contextlib
 import mmap
 import os
+import pickle
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableSet, Sequence
+from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from kombu.messaging import Producer
+from kombu.serialization import dumps, loads
 
 from celery.events import EventDispatcher
 from celery.events.event import Event, group_from
@@ -32,12 +35,16 @@ from .outbox import Outbox, PendingEvent
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ("Groups", "WorkerDispatcher", "WorkerEvents")
+__all__ = ("EVENT", "RESULT_KEY", "Groups", "WorkerDispatcher", "WorkerEvents")
 
 FLUSH_TIMEOUT = 2.0
 """Seconds that an exiting process waits for its last events to be sent."""
 RESULT_WAIT, RESULT_POLL = 0.5, 0.01
 """How long an event waits for its task's result, and the polling interval, in seconds."""
+HANDOVERS = frozenset({"task-sent", "task-retried", "task-rejected"})
+"""Events after which another worker may receive the task. They are sent without waiting."""
+EVENT, RESULT_KEY = "event", "result key"
+"""A child's messages: the arguments of `WorkerDispatcher.emit` and `WorkerDispatcher.hold_for`."""
 
 
 class Groups(MutableSet[str]):
@@ -80,14 +87,11 @@ class Groups(MutableSet[str]):
 
 
 class WorkerDispatcher(EventDispatcher):
-    """Sends events in batches from a background thread, one for each process.
+    """Sends events in batches from a background thread of the worker's main process.
 
     `send` never blocks or raises. Events are buffered during a broker outage; overflow is counted
     and logged.
     """
-
-    unwritten: tuple[Any, bytes, float] | None = None
-    """The backend and key of the latest result whose write was batched, and a deadline."""
 
     def __init__(
         self, app: Celery, hostname: str, groups: Iterable[str], folder: Path | None = None
@@ -102,7 +106,9 @@ class WorkerDispatcher(EventDispatcher):
         self.groups = Groups(groups, folder)
         self._outbox: Outbox | None = None
         self._lock = threading.Lock()
-        self._inherited: list[Any] = []
+        self._send_to_worker: Callable[[bytes], None] | None = None
+        self._unwritten: dict[int, tuple[Any, bytes, float]] = {}
+        """By pid: the backend and key of the latest batched result, and a deadline."""
 
     def enable(self) -> None:
         self.enabled = True
@@ -110,15 +116,14 @@ class WorkerDispatcher(EventDispatcher):
             callback()
 
     def close(self) -> None:
-        """Send the last events of this process."""
+        """Send the last events."""
         if self._outbox is not None and self.pid == os.getpid():
             self._outbox.close(FLUSH_TIMEOUT)
             self._outbox = None
 
-    def after_fork(self) -> None:
-        """Replace the locks, which another thread of the parent may have held during the fork."""
-        self._lock, self.mutex = threading.Lock(), threading.RLock()
-        self.clock.mutex = threading.Lock()
+    def forward_to(self, send_to_worker: Callable[[bytes], None] | None) -> None:
+        """In a prefork child: pass all events to the main process from now on."""
+        self.pid, self._send_to_worker = os.getpid(), send_to_worker
 
     def send(
         self,
@@ -137,20 +142,26 @@ class WorkerDispatcher(EventDispatcher):
     def emit(self, type: str, fields: dict[str, Any]) -> None:
         """Queue an event without checking its group."""
         fields.setdefault("timestamp", time.time())
-        self.outbox.put((type, fields))
+        if self._send_to_worker is None:
+            self.outbox.put((type, fields), is_urgent=type in HANDOVERS)
+        elif self.pid == os.getpid():  # a task's own fork must not write to the child's socket
+            self._send_to_worker(pickle.dumps((EVENT, (type, fields))))
+
+    def hold_for(self, backend: Any, key: bytes, pid: int) -> None:
+        """Hold the next events back until process ``pid``'s result is in the backend."""
+        if self._send_to_worker is None:
+            self._unwritten[pid] = backend, key, time.monotonic() + RESULT_WAIT
+        else:
+            self._send_to_worker(pickle.dumps((RESULT_KEY, (key, pid))))
 
     def flush(self, errors: bool = True, groups: bool = True) -> None:
         """Do nothing: the background thread sends events promptly."""
 
     @property
     def outbox(self) -> Outbox:
-        """This process's event buffer."""
+        """The event buffer. Its thread starts on first use, which is after the fork server."""
         with self._lock:
-            if self._outbox is None or self.pid != os.getpid():
-                # Keep the parent's objects alive: collecting them would close the parent's
-                # connection.
-                self._inherited = [self._outbox, self.connection, self.producer]
-                self.pid, self.producer = os.getpid(), None
+            if self._outbox is None:
                 self._outbox = Outbox(self._send_batch, self._disconnect, name="celery-events")
             return self._outbox
 
@@ -165,11 +176,10 @@ class WorkerDispatcher(EventDispatcher):
         """Wait for batched results: a monitor may read a result as soon as it sees the success
         event.
 
-        A process writes its results in order, so checking the last one is enough.
+        A process's results are written in order, so checking its last one is enough.
         """
-        unwritten = self.unwritten
-        if unwritten is not None:
-            backend, key, until = unwritten
+        for pid in list(self._unwritten):
+            backend, key, until = self._unwritten.pop(pid)
             with contextlib.suppress(Exception):  # The events matter more than their timing.
                 while time.monotonic() < until and not backend.client.exists(key):
                     time.sleep(RESULT_POLL)
@@ -191,12 +201,12 @@ class WorkerDispatcher(EventDispatcher):
             )
             if is_redis(self.app.conf):
                 close_idle_sockets(self.producer.channel, keep_one=True)
-        tasks = [event for event in batch if group_from(event[0]) == "task"]
-        if tasks:
-            self.publish_together(tasks, self.producer)
-        for type, fields in batch:
-            if group_from(type) != "task":
-                self.publish(type, fields, self.producer)
+        for group, events in groupby(batch, lambda event: group_from(event[0])):
+            if group == "task":
+                self.publish_together(events, self.producer)
+            else:
+                for type, fields in events:
+                    self.publish(type, fields, self.producer)
         if is_py_amqp(self.connection):  # or a half-open connection would swallow all events
             round_trip(self.producer.channel)
 
@@ -220,7 +230,7 @@ class WorkerEvents:
     def prepare(self) -> None:
         """Enable events before forking, so that children send them from their first task on."""
         if self.dispatcher is not None:
-            self.dispatcher.enabled = True
+            self.dispatcher.enabled, self.dispatcher.pid = True, os.getpid()
             self._controller.app._eventers[self._controller.hostname] = self
 
     def heart(self, interval: float | None) -> Heart:
@@ -234,15 +244,10 @@ class WorkerEvents:
             self._controller.app._eventers.pop(self._controller.hostname, None)
             self.dispatcher.close()
 
-    def start_child(self) -> None:
+    def start_child(self, send_to_worker: Callable[[bytes], None] | None) -> None:
         """In a child process, before its first task."""
         if self.dispatcher is not None:
-            self.dispatcher.after_fork()
-
-    def stop_child(self) -> None:
-        """In a child process, after its last task."""
-        if self.dispatcher is not None:
-            self.dispatcher.close()
+            self.dispatcher.forward_to(send_to_worker)
 
     # -- tasks -------------------------------------------------------------------------------
 
@@ -252,19 +257,31 @@ class WorkerEvents:
         dispatcher = self.dispatcher
         return dispatcher is not None and dispatcher.groups.has_task and dispatcher.enabled
 
+    @property
+    def serves_this_process(self) -> bool:
+        """False in a process that a task has forked."""
+        return self.dispatcher is not None and self.dispatcher.pid == os.getpid()
+
     def sends_events_for(self, task: Any) -> bool:
         """Whether events are enabled for this task."""
         return self.sends_task_events and bool(getattr(task, "send_events", True))
 
-    def emit(self, type: str, **fields: Any) -> None:
+    def emit(self, type: str, /, **fields: Any) -> None:
         """Queue an event. The caller has checked `sends_events_for`."""
         if self.dispatcher is not None:
             self.dispatcher.emit(type, fields)
 
+    def snapshot(self, fields: dict[str, Any]) -> dict[str, Any]:
+        """Copy a task's own fields through the serializer, so that an error is raised in the task
+        and cannot block the outbox."""
+        content_type, encoding, data = dumps(fields, self._controller.app.conf.event_serializer)
+        copied: dict[str, Any] = loads(data, content_type, encoding, accept=[content_type])
+        return copied
+
     def hold_for(self, backend: Any, key: bytes) -> None:
         """Hold the next events back until the backend has this key."""
         if self.dispatcher is not None:
-            self.dispatcher.unwritten = backend, key, time.monotonic() + RESULT_WAIT
+            self.dispatcher.hold_for(backend, key, os.getpid())
 
     def ended(self, uuid: str, answer: Any, *, acked: bool = False) -> None:
         """Send the event for a finished run, given the tracer's result."""
@@ -276,14 +293,20 @@ class WorkerEvents:
                 done = {"result": answer.retstr, "runtime": answer.runtime}
                 self.emit("task-succeeded", uuid=uuid, **done)
         elif outcome.state == RETRY:
-            event = {"exception": _safe_repr(outcome.retval.exc), "traceback": returned.traceback}
-            self.emit("task-retried", uuid=uuid, **event)
+            self.retried(uuid, outcome.retval, returned.traceback)
         elif outcome.state == FAILURE:
             self.failed(uuid, outcome.retval, returned)
         elif outcome.state == REJECTED:
             self.failed(uuid, outcome.retval, returned)
             if not acked:
                 self.emit("task-rejected", uuid=uuid, requeue=bool(outcome.retval.requeue))
+
+    def retried(self, uuid: str, retry: Any, traceback: str) -> None:
+        """Send ``task-retried``, once for each `Retry`."""
+        if not retry.is_announced:
+            retry.is_announced = True
+            error = _safe_repr(retry.exc)
+            self.emit("task-retried", uuid=uuid, exception=error, traceback=traceback)
 
     def cancelled(self, jobs: Iterable[Any]) -> None:
         """Report the running tasks that a cold shutdown stopped."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from threading import Thread
 from typing import TYPE_CHECKING
 
@@ -51,8 +51,8 @@ class Observer:
         if (task := self._controller.app._tasks.get(job.name)) is not None:
             report_soft_limit(task, job, self._controller.hostname, seconds)
 
-    def on_child_start(self, index: int) -> None:
-        self._controller.children.on_child_start(index)
+    def on_child_start(self, index: int, send_to_worker: Callable[[bytes], None] | None) -> None:
+        self._controller.children.on_child_start(index, send_to_worker)
 
     def on_child_stop(self) -> None:
         self._controller.children.on_child_stop()

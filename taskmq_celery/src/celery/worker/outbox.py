@@ -1,4 +1,4 @@
-"""Buffer a process's events, and send them from a background thread.
+"""Buffer a worker's events, and send them from a background thread.
 
 Callers (tasks, signal handlers and the worker) therefore never block on the broker.
 """
@@ -56,14 +56,16 @@ class Outbox:
         self._queue: queue.SimpleQueue[PendingEvent | None] = queue.SimpleQueue()
         self._repeated: list[RepeatedCall] = []
         self._lost = 0
-        self._closing = threading.Event()
+        self._closing, self._urgent = threading.Event(), threading.Event()
         self._thread = threading.Thread(target=self._run, name=name, daemon=True)
         self._thread.start()
 
-    def put(self, event: PendingEvent) -> None:
-        """Buffer an event without blocking."""
+    def put(self, event: PendingEvent, *, is_urgent: bool = False) -> None:
+        """Buffer an event without blocking. An urgent one ends the wait for a fuller batch."""
         if self._queue.qsize() < MAX_BUFFERED:
             self._queue.put(event)
+            if is_urgent:
+                self._urgent.set()
         else:
             self._lost += 1
 
@@ -83,6 +85,7 @@ class Outbox:
     def close(self, timeout: float) -> None:
         """Send the buffered events and stop, waiting at most ``timeout`` seconds."""
         self._closing.set()
+        self._urgent.set()
         self._wake()
         self._thread.join(timeout)
 
@@ -108,9 +111,11 @@ class Outbox:
             return []
         if first is None:
             return []
-        if self._queue.qsize() < MAX_BATCH_SIZE:
+        if self._queue.qsize() < MAX_BATCH_SIZE and not self._closing.is_set():
             # Waiting on the queue instead would wake this thread for each event.
-            self._closing.wait(min(LINGER, until - time.monotonic()))
+            self._urgent.wait(min(LINGER, until - time.monotonic()))
+        if self._queue.qsize() < MAX_BATCH_SIZE:  # this batch takes all events
+            self._urgent.clear()
         count = min(self._queue.qsize(), MAX_BATCH_SIZE - 1)
         return [first, *filter(None, [self._queue.get() for _ in range(count)])]
 

@@ -24,6 +24,7 @@ from celery._bridge.execution.outcomes import (
 )
 from celery._bridge.results.records import records_of
 from celery.exceptions import (
+    Retry,
     TaskRevokedError,
     Terminated,
     TimeLimitExceeded,
@@ -35,6 +36,7 @@ from celery.platforms import EX_FAILURE
 from celery.utils.shutdown_requests import request_shutdown
 
 from .custom_requests import call_hook, pickleable_info, running_request, take_request
+from .events import EVENT, RESULT_KEY
 from .strategy import revoked_requests
 
 if TYPE_CHECKING:
@@ -66,10 +68,17 @@ def receive_report(app: Celery, job: Any, hostname: str, message: bytes) -> None
     """In the worker: act on a message from the child that runs this job."""
     task = app._tasks[job.name]
     kind, args = pickle.loads(message)  # noqa: S301  # from our own child
-    if kind == LOST:
+    if kind in (EVENT, RESULT_KEY):
+        if (events := app._eventers.get(hostname)) is None:  # the worker has stopped sending
+            return
+        if kind == EVENT:
+            events.dispatcher.emit(*args)
+        else:
+            events.dispatcher.hold_for(task.backend, *args)
+    elif kind == LOST:
         report_lost(task, job, hostname, *args)
     elif kind == ENDED:
-        report_end(task, job, hostname, args)
+        report_end(task, job, hostname, args[0], is_announced=args[1])
     else:
         call_hook(task, job, hostname, kind, *args)
 
@@ -80,13 +89,24 @@ def end_message(traced: Any) -> bytes:
         end = 0, traced.retstr, traced.runtime
     else:
         end = 1, pickleable_info(traced.retval), None
-    return pickle.dumps((ENDED, end))
+    error = traced.info and traced.info.retval
+    is_announced = isinstance(error, Retry) and error.is_announced
+    return pickle.dumps((ENDED, (end, is_announced)))
 
 
-def report_end(task: Any, job: Any, hostname: str, end: tuple[int, Any, float | None]) -> None:
+def report_end(
+    task: Any,
+    job: Any,
+    hostname: str,
+    end: tuple[int, Any, float | None],
+    *,
+    is_announced: bool = False,
+) -> None:
     """Send the event of a run whose outcome is stored already, through ``Request.on_success``."""
     request = _reporting_request(task, job, hostname)
     request._report_to_backend = lambda _: None
+    if is_announced:
+        request.eventer = None
     _guarded(request, lambda: request.on_success(end))
 
 

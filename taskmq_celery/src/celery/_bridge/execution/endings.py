@@ -18,6 +18,7 @@ from __future__ import annotations
 import datetime
 import logging
 from functools import partial
+from traceback import format_exception
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -55,6 +56,7 @@ from taskmq_celery.message import (
 from taskmq_celery.wire.mode import wire_of
 
 from .resuming import ignored_ending
+from .retry_events import announce_retried, send_retry
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -89,8 +91,8 @@ class TracedRun(msgspec.Struct):
         from celery.worker.task_reporting import end_message
 
         try:
-            message = end_message(traced) if self.is_observed else b""
-            send(self.ctx, self.ending(request, traced), message)
+            ending = self.ending(request, traced)
+            send(self.ctx, ending, end_message(traced) if self.is_observed else b"")
         except Exception:
             logger.exception("Cannot report the outcome of task %s before its hooks", self.ctx.id)
 
@@ -188,6 +190,7 @@ def retry_ending(
     if getattr(retry, "next_attempt", None):
         envelope = next_attempt(app, ctx, *retry.next_attempt)
     elif is_message and (getattr(retry.sig, "retry_changes", None) or wire_of(app).canvases):
+        announce_retried(celery_task, ctx.worker, retry, partial(_traceback_text, retry))
         return _publish_retry(ctx, retry)
     else:
         envelope = retry_envelope(ctx, celery_task, retry)
@@ -203,7 +206,7 @@ def retry_ending(
 def _publish_retry(ctx: TaskContext, retry: Any) -> Replacement | errors.ReleaseJob:
     try:
         with as_messages():
-            retry.sig.apply_async()
+            send_retry(retry)
     except EncodeError:
         raise
     except Exception as error:  # each broker's client has errors of its own
@@ -211,6 +214,10 @@ def _publish_retry(ctx: TaskContext, retry: Any) -> Replacement | errors.Release
         return errors.ReleaseJob("its retry was not published", delay=REPUBLISH_DELAY)
     retry.is_published = True
     return _published(retry)
+
+
+def _traceback_text(retry: BaseException) -> str:
+    return "".join(format_exception(retry))
 
 
 def _published(retry: Any) -> Replacement:

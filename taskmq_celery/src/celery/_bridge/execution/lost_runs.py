@@ -118,7 +118,8 @@ def retry_lost(task: Any, ctx: TaskContext, lost: Exception) -> object:
         return None
     if isinstance(ending, errors.ReleaseJob):  # not published
         return None
-    report_end(task, job, ctx.worker, (1, pickleable_info(exception_info(retry)), None))
+    end = 1, pickleable_info(exception_info(retry)), None
+    report_end(task, job, ctx.worker, end, is_announced=retry.is_announced)
     _call_retry_hooks(task, request, retry, einfo)
     return ending
 

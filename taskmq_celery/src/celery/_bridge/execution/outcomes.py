@@ -25,6 +25,7 @@ from taskmq_celery.wire.mode import broker_kind, wire_of
 
 from .context import Context
 from .outages import requeue_on_outage
+from .retry_events import announce_retried, announce_sent, send_retry
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -84,6 +85,7 @@ def stores_errors(task: Any, request: Any, *, eager: bool = False) -> bool:
 def publish_retry(task: Any, request: Any, retry: Any) -> None:
     """If a publish hook applies to the task, publish its retry now, in the task's context. The
     retry of a job with steps is never a new message, which would start without them."""
+    announce_sent(task, request, retry)
     additions = vars(request).get(ADDITIONS)
     if additions is not None and additions.is_in_workflow:
         return
@@ -94,14 +96,16 @@ def publish_retry(task: Any, request: Any, retry: Any) -> None:
         is_hooked or retry.sig.retry_changes or wire_of(app).canvases
     )
     if is_job or (is_message and has_steps(app.conf)):
-        retry.next_attempt = capture_step(request.id, retry.sig.apply_async)
+        retry.next_attempt = capture_step(request.id, partial(send_retry, retry))
         return
     if not is_hooked:
         return
     # Once the message is out, a write of RETRY could replace the next attempt's outcome.
     store = stores_errors(task, request)
-    record_retry(task.backend, request, retry, _traceback_text(retry), store=store)
-    requeue_on_outage(request, retry.sig.apply_async)
+    traceback = _traceback_text(retry)
+    record_retry(task.backend, request, retry, traceback, store=store)
+    announce_retried(task, request.hostname, retry, lambda: traceback)
+    requeue_on_outage(request, partial(send_retry, retry))
     retry.is_published = True
 
 
