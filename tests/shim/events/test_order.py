@@ -26,6 +26,15 @@ def slow_hook(**_):
 def progress(self):
     self.send_event("task-progress", percent=30)
 
+@signals.task_received.connect
+def slow_receiver(request, **_):
+    if request.name == "proj.due_soon":
+        time.sleep(1)  # the task becomes due meanwhile
+
+@app.task
+def due_soon():
+    pass
+
 @app.task
 def fail():
     raise KeyError("why")
@@ -112,6 +121,15 @@ def test_events_of_a_task_arrive_in_order(start, broker, pool, environment):
         clocks = [each["clock"] for each in events if each["type"] != "task-sent"]
         assert clocks == sorted(set(clocks))
         assert state.tasks[task_id].state == ("FAILURE" if "failed" in kinds else "SUCCESS")
+
+
+def test_a_waiting_task_does_not_start_while_it_is_reported_as_received(start):
+    app, heard, _ = start("rabbitmq", "-P", "threads")
+    app.conf.task_send_sent_event = False
+    task_id = app.send_task("proj.due_soon", countdown=0.7).id
+    heard.until("task-succeeded")
+    kinds = [event["type"] for event in heard.events if event.get("uuid") == task_id]
+    assert kinds == ["task-received", "task-started", "task-succeeded"]
 
 
 def test_an_unencodable_event_fails_in_its_task_and_blocks_no_other(start):

@@ -362,10 +362,10 @@ class AMQP:
         if kwargsrepr is None:
             kwargsrepr = self._repr(kwargs, self.kwargsrepr_maxsize)
         _in_range(countdown, "countdown")
-        if countdown is not None or eta is not None or expires is not None:
+        if countdown or eta is not None or expires is not None:
             now = now or self.app.now()
-            eta = _iso(now, self.moment(eta) if countdown is None else countdown)
-            expires = _iso(now, self.moment(expires))
+            eta, expires = _iso(now, countdown or eta), _iso(now, expires)
+        root_id = root_id or task_id
         headers = {
             "lang": "py",
             "task": name,
@@ -377,7 +377,7 @@ class AMQP:
             "group_index": group_index,
             "retries": retries,
             "timelimit": [time_limit, soft_time_limit],
-            "root_id": root_id or task_id,
+            "root_id": root_id,
             "parent_id": parent_id,
             "argsrepr": argsrepr,
             "kwargsrepr": kwargsrepr,
@@ -442,8 +442,8 @@ class AMQP:
             "group": group_id,
             "group_index": group_index,
             "retries": retries,
-            "eta": _iso(now, self.moment(eta) if countdown is None else countdown),
-            "expires": expires if isinstance(expires, str) else _iso(now, self.moment(expires)),
+            "eta": _iso(now, countdown or eta),
+            "expires": _iso(now, expires),
             "utc": True,
             "callbacks": callbacks,
             "errbacks": errbacks,
@@ -536,7 +536,9 @@ AMQP.header_options = frozenset(inspect.signature(AMQP.as_task_v2).parameters)
 
 
 def _iso(now: datetime.datetime, when: Any) -> str | None:
-    """Format a time in ISO 8601. A number is seconds from ``now``."""
+    """Format a time in ISO 8601. A number is seconds from ``now``, and text is kept."""
+    if isinstance(when, str):
+        return when
     if isinstance(when, (int, float)):
         # Add in UTC, so that a daylight-saving change does not shift the result.
         utc = now.astimezone(datetime.timezone.utc) + datetime.timedelta(seconds=when)

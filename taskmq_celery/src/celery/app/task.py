@@ -356,6 +356,8 @@ class Task(Subscriptable):
         Raises ``TypeError`` if the arguments do not match the task, `kombu.exceptions.EncodeError`
         if they cannot be serialized, and `OperationalError` if the broker is unreachable.
         """
+        if self.soft_time_limit and self.time_limit and self.soft_time_limit > self.time_limit:
+            raise ValueError("soft_time_limit must be less than or equal to time_limit")
         if self.typing:
             check = getattr(self, "__header__", None)
             if check is not None:
@@ -375,9 +377,6 @@ class Task(Subscriptable):
             )
             return done
         options = {**self._get_exec_options(), **options}
-        soft, hard = options.get("soft_time_limit"), options.get("time_limit")
-        if soft and hard and soft > hard:
-            raise ValueError("soft_time_limit must be less than or equal to time_limit")
         return app.send_task(
             self.name,
             args,

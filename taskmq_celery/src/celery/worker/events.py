@@ -283,7 +283,7 @@ class WorkerEvents:
         if self.dispatcher is not None:
             self.dispatcher.hold_for(backend, key, os.getpid())
 
-    def ended(self, uuid: str, answer: Any, *, acked: bool = False) -> None:
+    def ended(self, uuid: str, answer: Any, *, acks_late: bool | None) -> None:
         """Send the event for a finished run, given the tracer's result."""
         outcome, returned = answer.info, answer.retval
         if outcome is None:
@@ -298,7 +298,7 @@ class WorkerEvents:
             self.failed(uuid, outcome.retval, returned)
         elif outcome.state == REJECTED:
             self.failed(uuid, outcome.retval, returned)
-            if not acked:
+            if acks_late or (acks_late is None and outcome.retval.requeue):
                 self.emit("task-rejected", uuid=uuid, requeue=bool(outcome.retval.requeue))
 
     def retried(self, uuid: str, retry: Any, traceback: str) -> None:

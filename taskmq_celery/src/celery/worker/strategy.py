@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import logging
+import time
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from math import inf
 from typing import TYPE_CHECKING, Any
 
 from kombu.asynchronous.timer import to_timestamp
@@ -105,21 +107,25 @@ def has_receivers() -> bool:
 
 
 def announce(consumer: Any, jobs: Sequence[Any]) -> None:
-    """Log and signal jobs that have just arrived (each a `celery._bridge.worker.ReceivedJob`)."""
+    """Log and signal jobs that have just arrived (each a `celery._bridge.worker.ReceivedJob`).
+
+    As in Celery, a job that arrives revoked or expired is only logged.
+    """
     events = consumer.controller.events
     for job in jobs:
         task = consumer.app.tasks.get(job.name)
         if task is None:
             _announce_unknown(consumer, job)
             continue
-        if signals.task_received.receivers or consumer.on_task_message:
+        is_dropped = job.id in state.revoked or (job.expires_at or inf) <= time.time()
+        if not is_dropped and (signals.task_received.receivers or consumer.on_task_message):
             request = _request(consumer, job, task)
             if type(request) is not Request:
                 received_requests[job.delivery.job_id] = request
             signals.task_received.send(sender=consumer, request=request)
             for callback in list(consumer.on_task_message):
                 callback(request)
-        if events.sends_events_for(task):
+        if not is_dropped and events.sends_events_for(task):
             events.emit("task-received", **_event_fields(job))
         if logger.isEnabledFor(logging.INFO):
             fields = {"id": job.id, "name": job.name, "eta": job.eta, **_argument_reprs(job)}
@@ -167,7 +173,7 @@ def _argument_reprs(job: Any) -> dict[str, str]:
 
 
 def _event_fields(job: Any) -> dict[str, Any]:
-    return {"uuid": job.id, "name": job.name, **_argument_reprs(job), **job.summary}
+    return {"uuid": job.id, **_argument_reprs(job), **job.summary}
 
 
 def _request(consumer: Any, job: Any, task: Any) -> Any:

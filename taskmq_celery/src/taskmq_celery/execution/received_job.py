@@ -110,7 +110,8 @@ class ReceivedJob:
         else:
             fields = self.request
             retries = fields["retries"]
-        return {**{name: fields.get(name) for name in SUMMARY}, "retries": retries}
+        shown = {"name": fields.get("shadow") or self.name, "retries": retries}
+        return {**{name: fields.get(name) for name in SUMMARY}, **shown}
 
     @property
     def _message_headers(self) -> dict[str, Any]:

@@ -63,8 +63,11 @@ def request_dict(conf: Any, envelope: Envelope, delivery: Delivery, worker: str)
     hard, soft = request["timelimit"] or (None, None)
     requeued = envelope.headers.get(REQUEUED, 0)
     request["delivery_info"]["redelivered"] |= delivery.reclaims > 0 or requeued > 0
+    retries = delivery.attempt - 1 - requeued
+    if retries > 0:  # as if the attempt before had sent this one
+        request["parent_id"] = request["parent_id"] or request["id"]
     request |= {
-        "retries": int(request.get(RETRIES) or 0) + delivery.attempt - 1 - requeued,
+        "retries": int(request.get(RETRIES) or 0) + retries,
         "args": None,
         "kwargs": None,
         "hostname": worker,

@@ -84,7 +84,7 @@ class BrokerMessage(NamedTuple):
 class Body(NamedTuple):
     """A decoded message body."""
 
-    args: list[Any]
+    args: list[Any] | tuple[Any, ...]
     kwargs: dict[str, Any]
     embed: dict[str, Any]
 
@@ -237,7 +237,7 @@ def _body_of(payload: Any) -> Body:
     args, kwargs, embed = args or (), kwargs or {}, embed or {}
     if not isinstance(args, (list, tuple)) or not isinstance(kwargs, Mapping):
         raise MalformedMessage("args must be a list and kwargs a mapping")
-    return Body(list(args), dict(kwargs), {name: embed.get(name) for name in EMBEDDED})
+    return Body(args, dict(kwargs), {name: embed.get(name) for name in EMBEDDED})
 
 
 def _protocol_1_headers(payload: Mapping[str, Any], headers: Mapping[str, Any]) -> dict[str, Any]:

@@ -66,7 +66,8 @@ def send_retry(retry: Any) -> None:
     """Publish the next attempt, without a second ``task-sent``."""
     token = _announced.set(retry.sig.id if retry.has_sent_event else None)
     try:
-        retry.sig.apply_async()
+        # The task may have returned by now, so it is no longer the current parent.
+        retry.sig.apply_async(parent_id=retry.sig.options.get("parent_id") or retry.sig.id)
     finally:
         _announced.reset(token)
 

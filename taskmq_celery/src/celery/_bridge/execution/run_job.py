@@ -81,8 +81,10 @@ def job_steps(
     if call_in_pool is not None and not is_suspendable:
         trace = partial(call_in_pool, trace)
     request = request_dict(celery_task.app.conf, ctx.envelope, ctx.delivery, ctx.worker)
-    if BODY in ctx.envelope.headers:
+    if BODY in ctx.envelope.headers:  # the serializer decides between a list and a tuple
         args, kwargs = request["args"], request["kwargs"]
+    else:
+        args = list(args)
     if NEXT in ctx.envelope.headers or LINKS in ctx.envelope.headers:
         request[SUCCESSORS] = Successors(celery_task.app, ctx)
         del request["chain"], request["callbacks"]  # loaded on first use
@@ -114,9 +116,9 @@ def job_steps(
         eventer.emit("task-started", uuid=request["id"])
     try:
         if is_suspendable:
-            traced = yield from trace.__self__.steps(request["id"], list(args), kwargs, request)
+            traced = yield from trace.__self__.steps(request["id"], args, kwargs, request)
         else:
-            traced = trace(request["id"], list(args), kwargs, request)
+            traced = trace(request["id"], args, kwargs, request)
     except Reject as reject:  # raised by a hook, or by deduplication
         raise rejection(ctx, reject) from reject
     except (Killed, SystemExit) as error:
@@ -136,7 +138,7 @@ def job_steps(
     if sends_events:
         if record is not None and record.value:
             eventer.hold_for(celery_task.backend, record.key)
-        eventer.ended(request["id"], traced, acked=celery_task.acks_late is False)
+        eventer.ended(request["id"], traced, acks_late=celery_task.acks_late)
     if custom_request is not None:
         from celery.worker.custom_requests import report_outcome
 

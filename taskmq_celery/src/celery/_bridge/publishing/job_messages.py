@@ -85,7 +85,7 @@ def job_message(
         queue=queue,
         serializer=routing.get("serializer") or conf.task_serializer,
         priority=engine_priority(app, priority),
-        eta=amqp.moment(fields.get("eta")) if countdown is None else countdown,
+        eta=countdown or amqp.moment(fields.get("eta")),
         expires=amqp.moment(fields.get("expires")),
         store_result=False if _is_ignored(headers["ignore_result"], app._tasks.get(name)) else None,
         errbacks=fields["errbacks"] or [],

@@ -55,8 +55,8 @@ def send_task_message(
         properties = {**properties, **kwargs}
     destination = _resolve_destination(amqp, queue, exchange, routing_key, exchange_type)
     queue, exchange_name, key = destination
-    if declare is None and queue is not None and not isinstance(queue, Broadcast):
-        declare = [queue]
+    if declare is None and not isinstance(queue, Broadcast):
+        declare = [] if queue is None else [queue]
     eta = sent_headers.get("eta")
     if isinstance(eta, str) and exchange_name and detect_quorum_queues(amqp.app, "amqp")[0]:
         exchange_name, key = _delayed(amqp, producer, destination, eta) or (exchange_name, key)
@@ -102,8 +102,8 @@ def send_task_message(
         _send_task_sent_signal(name, sent_headers, body)
     if sent_event:
         dispatcher = event_dispatcher or amqp._event_dispatcher
-        event = {**sent_event, "queue": getattr(queue, "name", queue), "routing_key": key}
-        event["exchange"] = getattr(exchange or getattr(queue, "exchange", None), "name", exchange)
+        event = {**sent_event, "queue": (queue or amqp.default_queue).name, "routing_key": key}
+        event["exchange"] = getattr(exchange_name, "name", exchange_name)
         dispatcher.publish("task-sent", event, producer, retry=retry, retry_policy=policy)
     return published
 

@@ -57,7 +57,7 @@ def _fields(message: Message) -> dict[str, Any]:
     headers = message.headers
     return {
         "uuid": message.id,
-        "root_id": headers.get("root_id"),
+        "root_id": headers.get("root_id") or message.id,
         "parent_id": headers.get("parent_id"),
         "name": message.task,
         "args": headers.get("argsrepr") or saferepr(message.args),

@@ -97,6 +97,7 @@ class QueueConsumer:
         self._queues: Collection[str] | None = None
         self._prefetch = AdaptivePrefetch()
         self._unmet = self._window_at_tick = 0
+        self._is_announcing = False
         self.connected_at = self._tick_at = 0.0
         self.stopped = threading.Event()
         self._thread = threading.Thread(target=self._run, name="taskmq-consumer", daemon=True)
@@ -115,7 +116,7 @@ class QueueConsumer:
                 try:
                     dispatcher.flush(driver)
                     if wanted and dispatcher.jobs.ready:
-                        must_wait = self._awaits_revocations(driver)
+                        must_wait = self._is_announcing or self._awaits_revocations(driver)
                         deliveries = None if must_wait else dispatcher.hand_out(driver, wanted)
                 except Exception as error:
                     self._error = error
@@ -238,9 +239,9 @@ class QueueConsumer:
     def _step(self, driver: Driver) -> bool:
         """One round. Returns whether the worker has something new."""
         queues, now = self.link.queues(), time.monotonic()
+        if is_tick := now >= self._tick_at:
+            self._announce_waiting()
         with self.lock:
-            is_tick = now >= self._tick_at
-            waiting = self.dispatcher.announce_waiting() if is_tick else []
             try:
                 has_work = self._exchange_with_broker(driver, queues, now, is_tick)
             except Exception as error:
@@ -249,9 +250,20 @@ class QueueConsumer:
                     raise
                 self.dispatcher.taken_back(is_affected)
                 self._error, has_work = None, True
-        if waiting:
-            self.link.on_waiting(waiting)
         return has_work
+
+    def _announce_waiting(self) -> None:
+        """Receivers run without the lock, and no job starts meanwhile: a task is reported as
+        received before it is reported as started."""
+        with self.lock:
+            waiting = self.dispatcher.announce_waiting()
+            self._is_announcing = bool(waiting)
+        if waiting:
+            try:
+                self.link.on_waiting(waiting)
+            finally:
+                self._is_announcing = False
+            self._notify()
 
     def _exchange_with_broker(
         self, driver: Driver, queues: Collection[str], now: float, is_tick: bool
