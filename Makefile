@@ -19,7 +19,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help env lock upgrade servers demo demo-web check docs test test-system test-web test-windows test-full test-all matrix installs soak compat compat-ci swap swap-ci faults faults-ci inventory differential lint contracts typecheck format coverage bench dist clean
+.PHONY: help env lock upgrade servers demo demo-web check docs test test-system test-web test-windows test-full test-all matrix installs soak compat compat-ci swap swap-ci faults faults-ci inventory differential differential-outside lint contracts typecheck format coverage bench dist clean
 
 # $(call step,what is done,command,what to say when it fails)
 step = @printf '== %s\n' "$(1)"; $(2) || { echo "make $@: $(3)" >&2; exit 1; }
@@ -121,6 +121,9 @@ inventory: env servers ## the effect of each signal, setting and option, on the 
 
 differential: env servers ## random canvases on the real Celery and on the shim: what differs
 	@$(BIN)/python -m tests.differential --examples 2000 $(ARGS)
+
+differential-outside: env servers ## random programs on both: what brokers, monitors and result readers see
+	@$(BIN)/python -m tests.differential.outside --programs 2000 $(ARGS)
 
 lint: env ## ruff: rules and formatting
 	$(call step,ruff check,$(BIN)/ruff check --quiet .,ruff found problems (make format mends some))

@@ -1,0 +1,125 @@
+"""The intended differences. Each rule names its facts, and the values that it allows."""
+
+import re
+
+RULES = []
+
+
+def known(kinds):
+    """Register a predicate over a `Difference` of these kinds. Its docstring is the reason."""
+
+    def register(applies):
+        RULES.append((re.compile(kinds), applies))
+        return applies
+
+    return register
+
+
+def reason_for(difference):
+    """Why this difference is accepted, or ``None``."""
+    for kinds, applies in RULES:
+        if kinds.fullmatch(difference.kind) and applies(difference):
+            return " ".join(applies.__doc__.split())
+    return None
+
+
+def _steps(difference):
+    return difference.program["steps"] if difference.program else {}
+
+
+def _does(difference, *behaviours):
+    return any(step["does"] in behaviours for step in _steps(difference).values())
+
+
+def _only(difference, allowed):
+    """Whether each value is equal on both sides, or is a pair that ``allowed`` accepts."""
+    theirs, ours = difference.theirs or [], difference.ours or []
+    pairs = zip(theirs, ours, strict=False)
+    return len(theirs) == len(ours) and all(a == b or allowed(a, b) for a, b in pairs)
+
+
+@known(r"request(_type)?\.ignore_result")
+def ignore_result_by_name(difference):
+    """request.ignore_result of a task sent by name is a bool, as in Celery 5.6; 5.7 has None."""
+    return _only(difference, lambda theirs, _: theirs in (None, "NoneType"))
+
+
+@known(r"event\.task-(retried|failed)\.exception")
+def exception_of_an_event(difference):
+    """An event shows the task's exception, where Celery shows the wrapper around it."""
+    return _only(difference, lambda theirs, _: theirs.startswith(("Retry(", "ExceptionWith")))
+
+
+@known(r"event\.task-sent\.hostname")
+def sender_of_a_retry(difference):
+    """The task-sent of a retry has the worker's hostname."""
+    return _only(difference, lambda _, ours: ours == "w@box")
+
+
+@known(r"entry\.property\.expiration")
+def expiry_grace(difference):
+    """RabbitMQ keeps an expired message for another minute, so that it is reported as revoked."""
+    return difference.broker == "rabbitmq" and _only(difference, lambda a, b: b - a == 1e5)
+
+
+@known(r"(entry|record|event\.task-revoked|signal\.task_revoked|unrun_status|result\.graph).*")
+def expired_on_rabbitmq(difference):
+    """A task that has expired in RabbitMQ ends as revoked; with Celery it stays PENDING."""
+    expires = _steps(difference).get("a", {}).get("call", {}).get("expires")
+    return difference.broker == "rabbitmq" and expires == -60
+
+
+@known(r"entry\.property\.priority|request\.delivery_info\.priority")
+def default_priority(difference):
+    """No priority is always sent as 0; Celery omits it for some ways of naming the queue."""
+    values = [*(difference.theirs or []), *(difference.ours or [])]
+    return difference.broker == "rabbitmq" and set(values) <= {None, 0}
+
+
+@known(r"record\.traceback|signal\.task_failure\.traceback|errback\.types")
+def traceback_of_a_rejection(difference):
+    """A rejected task has a traceback of the same types as any other failure."""
+    return _does(difference, "reject")
+
+
+@known(r"record\..*")
+def ignored_rejection(difference):
+    """apply_async(ignore_result=...) also applies to a rejected task."""
+    return _does(difference, "reject") and "ignore_result" in _steps(difference)["a"]["call"]
+
+
+@known(r"request\.delivery_info\.priority")
+def priority_after_a_group(difference):
+    """The step after a group in a chain keeps its priority, which Celery drops."""
+    is_last = difference.program["shape"] == "fan" and difference.step in (
+        "d",
+        "child",
+        "next",
+        "link",
+    )
+    return is_last and _only(difference, lambda theirs, _: theirs in (0, None))
+
+
+@known(r"(request|record|event\.task-\w+)\.(parent_id|root_id)|record\.children")
+def last_part_of_a_header(difference):
+    """A chord's body follows whichever header task ends last, and their order is not fixed."""
+    header = {"chord": "ab", "fan": "bc"}.get(difference.program["shape"])
+    if header is None or difference.theirs is None or difference.ours is None:
+        return False
+    body = "c" if header == "ab" else "d"
+    if difference.kind == "record.children":
+        return difference.step in header and _only(
+            difference,
+            lambda theirs, ours: (
+                {*map(str, theirs or ())} ^ {*map(str, ours or ())} <= _ids(difference, body)
+            ),
+        )
+    parts = _ids(difference, header) | {"given-root"}
+    return difference.step not in header and _only(difference, lambda *pair: set(pair) <= parts)
+
+
+def _ids(difference, steps):
+    """The forms in which the ids of these steps appear in facts."""
+    name = difference.program["name"]
+    given = [f"{name}-id", *(f"{name}-{step}-id" for step in steps)]
+    return {*given, *(f"<{step}>" for step in steps)}

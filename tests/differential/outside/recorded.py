@@ -1,0 +1,34 @@
+"""Celery's facts for a few fixed deployments: a line of JSON for each deployment and broker."""
+
+import json
+import random
+from pathlib import Path
+
+from .cipher import NAME as CIPHER
+from .generating import deployment
+
+FILE = Path(__file__).with_name("recorded.jsonl")
+PROGRAMS = 10
+PLAIN = {"settings": {}, "caller": "tasks", "queues": None, "routes": None, "signals": "worker"}
+ENCRYPTED = {"task_serializer": CIPHER, "result_serializer": CIPHER, "task_compression": "gzip"}
+CHOSEN = [
+    ("redis", PLAIN),
+    ("redis", PLAIN | {"settings": ENCRYPTED, "caller": "names", "routes": "worker"}),
+    ("rabbitmq", PLAIN | {"settings": {"task_send_sent_event": True}, "signals": "publish"}),
+]
+
+
+def runs():
+    """The brokers and deployments to record."""
+    for seed, (broker, fixed) in enumerate(CHOSEN):
+        generated = deployment(random.Random(seed), range(PROGRAMS))
+        yield broker, generated | {"pool": "prefork", "events": True} | fixed
+
+
+def load():
+    """Each broker and deployment, with Celery's facts."""
+    return [json.loads(line) for line in FILE.read_text().splitlines()]
+
+
+def save(recording):
+    FILE.write_text("".join(json.dumps(run, separators=(",", ":")) + "\n" for run in recording))

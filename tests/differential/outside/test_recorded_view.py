@@ -1,0 +1,45 @@
+"""From the outside, the shim looks as the real Celery did in the recorded deployments."""
+
+import base64
+import sys
+
+import pytest
+
+from . import cipher, recorded
+from .comparing import differences
+from .deployment import Side, observe
+from .facts import facts_of
+from .known import reason_for
+
+pytestmark = pytest.mark.system
+
+RECORDING = recorded.load()
+
+
+def unexplained(broker, deployment, theirs, ours):
+    return [
+        (each.program and each.program["name"], each.step, each.kind, each.theirs, each.ours)
+        for each in differences(broker, deployment, theirs, ours)
+        if not reason_for(each)
+    ]
+
+
+@pytest.mark.parametrize("run", RECORDING, ids=lambda run: f"{run[0]}-{run[1]['caller']}")
+def test_the_outside_view_matches_the_celery_recording(run, request):
+    broker, deployment, theirs = run
+    rabbitmq = request.getfixturevalue("rabbitmq_server") if broker == "rabbitmq" else None
+    ours = facts_of(deployment, observe(Side(sys.executable), deployment, rabbitmq))
+    assert unexplained(broker, deployment, theirs, ours) == []
+
+
+def test_no_known_difference_explains_a_task_that_did_not_run():
+    broker, deployment, theirs = RECORDING[0]
+    ours = {**theirs, "p0": {}}
+    kinds = {kind for _, _, kind, _, _ in unexplained(broker, deployment, theirs, ours)}
+    assert {"runs", "entry.queue", "event.task-started", "record.status"} <= kinds
+
+
+@pytest.mark.parametrize("prefix", [b"", b"a", b"ab"])
+def test_text_is_found_in_base64_at_any_alignment(prefix):
+    assert cipher.is_readable("p1-secret-error", base64.b64encode(prefix + b"p1-secret-error!"))
+    assert not cipher.is_readable("p1-secret-error", base64.b64encode(prefix + b"p2-secret-other"))
