@@ -24,7 +24,7 @@ from . import recorded
 from .comparing import differences
 from .deployment import Crashed, Side, observe, observe_once
 from .facts import facts_of
-from .generating import deployments
+from .generating import PLAIN, deployments
 from .known import reason_for
 
 BROKERS = ("redis", "rabbitmq")
@@ -40,6 +40,7 @@ def parse():
     parser.add_argument("--jobs", type=int, default=4, help="deployments that run at once")
     parser.add_argument("--commit", help="run the shim of this commit")
     parser.add_argument("--deployment", action="append", type=json.loads, help="JSON")
+    parser.add_argument("--plain", action="store_true", help="default settings: native workflows")
     parser.add_argument("--record", action="store_true")
     parser.add_argument("--all", type=Path, help="append every difference to this JSON Lines file")
     parser.add_argument("--python", type=Path, help="one that has Celery; else one is made")
@@ -111,6 +112,7 @@ def main():
             return found
 
         chosen = options.deployment or [*deployments(options.seed, options.programs, options.batch)]
+        chosen = [each | PLAIN for each in chosen] if options.plain else chosen
         runs = [(broker, deployment) for deployment in chosen for broker in brokers]
         with ThreadPoolExecutor(options.jobs) as pool:
             found = [each for of_run in pool.map(compare, runs) for each in of_run]

@@ -99,6 +99,10 @@ BEHAVIOURS = ["fail", "retry", "retry_changed", "spawn", "spawn_chain", "replace
 SINGLE_BEHAVIOURS = [*BEHAVIOURS, "ignore", "reject"]
 
 
+PLAIN = {"settings": {}, "caller": "tasks", "queues": None, "routes": None, "signals": "worker"}
+"""A deployment in which ordinary canvases on Redis are native workflows."""
+
+
 def deployments(seed, programs, batch):
     """Deployments with ``programs`` programs in all, and up to ``batch`` in each."""
     for start in range(0, programs, batch):

@@ -90,13 +90,10 @@ def ignored_rejection(difference):
 
 @known(r"request\.delivery_info\.priority")
 def priority_after_a_group(difference):
-    """The step after a group in a chain keeps its priority, which Celery drops."""
-    is_last = difference.program["shape"] == "fan" and difference.step in (
-        "d",
-        "child",
-        "next",
-        "link",
-    )
+    """The step after a group keeps its priority where Celery drops it."""
+    program = difference.program
+    is_dropped = program["shape"] == "fan" or program.get("call") == {"priority": None}
+    is_last = is_dropped and difference.step not in list(program["steps"])[:-1]
     return is_last and _only(difference, lambda theirs, _: theirs in (0, None))
 
 
@@ -116,6 +113,20 @@ def last_part_of_a_header(difference):
         )
     parts = _ids(difference, header) | {"given-root"}
     return difference.step not in header and _only(difference, lambda *pair: set(pair) <= parts)
+
+
+@known(r"entry\.(body|property\..*|header\.(?!(id|task|compression)$).*)")
+def placeholder(difference):
+    """The list entry of a native step has its name and id, but not its message."""
+    return difference.is_native
+
+
+@known(r"(request|request_type|event\.task-received)\.eta")
+def eta_of_a_stored_retry(difference):
+    """A retry that the store keeps shows the ETA of the first attempt."""
+    theirs, ours = difference.theirs or [], difference.ours or []
+    is_retry = difference.broker == "redis" and len(theirs) == len(ours) > 1
+    return is_retry and ours == [theirs[0]] * len(theirs)
 
 
 def _ids(difference, steps):

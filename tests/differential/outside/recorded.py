@@ -5,11 +5,10 @@ import random
 from pathlib import Path
 
 from .cipher import NAME as CIPHER
-from .generating import deployment
+from .generating import PLAIN, deployment
 
 FILE = Path(__file__).with_name("recorded.jsonl")
 PROGRAMS = 10
-PLAIN = {"settings": {}, "caller": "tasks", "queues": None, "routes": None, "signals": "worker"}
 ENCRYPTED = {"task_serializer": CIPHER, "result_serializer": CIPHER, "task_compression": "gzip"}
 CHOSEN = [
     ("redis", PLAIN),

@@ -20,7 +20,7 @@ from celery.exceptions import InvalidTaskError
 from celery.utils.log import get_logger
 from celery.utils.saferepr import saferepr
 from celery.utils.shutdown_requests import shutdown_on_exit
-from celery.utils.time import timezone
+from celery.utils.time import maybe_iso8601, maybe_make_aware, timezone
 from taskmq_celery.execution.request_state import as_given
 from taskmq_celery.message import REVOKED_HEADER
 from taskmq_celery.wire.messages import BrokerMessage
@@ -126,7 +126,7 @@ def announce(consumer: Any, jobs: Sequence[Any]) -> None:
             for callback in list(consumer.on_task_message):
                 callback(request)
         if not is_dropped and events.sends_events_for(task):
-            events.emit("task-received", **_event_fields(job))
+            events.emit("task-received", **_event_fields(job, consumer.app))
         if logger.isEnabledFor(logging.INFO):
             fields = {"id": job.id, "name": job.name, "eta": job.eta, **_argument_reprs(job)}
             logger.info(trace.LOG_RECEIVED, fields, extra={"data": fields})
@@ -172,8 +172,12 @@ def _argument_reprs(job: Any) -> dict[str, str]:
     }
 
 
-def _event_fields(job: Any) -> dict[str, Any]:
-    return {"uuid": job.id, **_argument_reprs(job), **job.summary}
+def _event_fields(job: Any, app: Any) -> dict[str, Any]:
+    fields = {"uuid": job.id, **_argument_reprs(job), **job.summary}
+    for name in ("eta", "expires"):
+        if fields[name]:  # a message's time may lack a zone
+            fields[name] = maybe_make_aware(maybe_iso8601(fields[name]), app.timezone).isoformat()
+    return fields
 
 
 def _request(consumer: Any, job: Any, task: Any) -> Any:
