@@ -140,6 +140,15 @@ def steps_after_a_failure(difference):
     )
 
 
+@known(r"request_type\.args|signal\.\w+\.args")
+def serializer_of_a_stored_retry(difference):
+    """A retry that the store keeps stays in its call's serializer; Celery uses the task's."""
+    call = _steps(difference).get(difference.step, {}).get("call", {})
+    is_chosen = "serializer" in call | difference.program.get("call", {})
+    is_same_at_first = (difference.theirs or [0])[0] == (difference.ours or [1])[0]
+    return difference.broker == "redis" and is_chosen and is_same_at_first
+
+
 def _ids(difference, steps):
     """The forms in which the ids of these steps appear in facts."""
     name = difference.program["name"]

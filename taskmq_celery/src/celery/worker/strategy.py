@@ -175,8 +175,8 @@ def _argument_reprs(job: Any) -> dict[str, str]:
 def _event_fields(job: Any, app: Any) -> dict[str, Any]:
     fields = {"uuid": job.id, **_argument_reprs(job), **job.summary}
     for name in ("eta", "expires"):
-        if fields[name]:  # a message's time may lack a zone
-            fields[name] = maybe_make_aware(maybe_iso8601(fields[name]), app.timezone).isoformat()
+        if when := maybe_iso8601(fields[name]):  # a message's time may lack a zone
+            fields[name] = maybe_make_aware(when, app.timezone).isoformat()
     return fields
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from taskmq.envelope import Envelope
@@ -142,7 +142,7 @@ class ReceivedJob:
         return self.full_request
 
     @property
-    def arguments(self) -> tuple[list[Any], dict[str, Any]]:
+    def arguments(self) -> tuple[Sequence[Any], dict[str, Any]]:
         """The arguments, including its predecessors' results. Raises
         `taskmq.errors.DecodeError`."""
         app, envelope = self._app, self._envelope
