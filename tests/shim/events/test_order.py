@@ -60,6 +60,10 @@ def forking(self):
 """
 BEGIN = ["sent", "received", "started"]
 RETRIED = [*BEGIN, "sent", "retried", "received", "started", "succeeded"]
+RETRIED_BY_A_CHILD = [
+    [*RETRIED[:at], "received", *RETRIED[at:5], *RETRIED[6:]] for at in range(2, 6)
+]
+"""The next attempt may be received before the child's events of the first have arrived."""
 CALLS = [
     ("progress", {}, [*BEGIN, "progress", "succeeded"]),
     ("fail", {}, [*BEGIN, "failed"]),
@@ -117,7 +121,10 @@ def test_events_of_a_task_arrive_in_order(start, broker, pool, environment):
         events = [event for event in heard.events if event.get("uuid") == task_id]
         (first,) = [each for each in events if each["pid"] != worker.process.pid]
         events.remove(first)  # the caller's task-sent has its own connection
-        assert [each["type"].removeprefix("task-") for each in [first, *events]] == kinds
+        found = [each["type"].removeprefix("task-") for each in [first, *events]]
+        # A child that publishes its retry races with the main process, as in Celery.
+        is_racing = kinds is RETRIED and pool == "prefork" and broker != "sqlite"
+        assert found in (RETRIED_BY_A_CHILD if is_racing else [kinds])
         clocks = [each["clock"] for each in events if each["type"] != "task-sent"]
         assert clocks == sorted(set(clocks))
         assert state.tasks[task_id].state == ("FAILURE" if "failed" in kinds else "SUCCESS")
