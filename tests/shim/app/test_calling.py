@@ -157,3 +157,22 @@ def test_argsrepr_and_kwargsrepr_replace_the_displayed_arguments(
     assert behind.parent.get(timeout=1)[0] == "['second']"
     assert behind.get(timeout=1)[0].startswith("(")
     assert not hidden.get(timeout=1)[2]
+
+
+def test_a_call_may_have_a_soft_limit_above_the_hard_limit(app):
+    @app.task(time_limit=3)
+    def task(): ...
+
+    assert task.apply_async(soft_time_limit=5).state == "PENDING"
+
+
+@pytest.mark.parametrize(
+    ("options", "eta"),
+    [
+        ({"countdown": 0}, None),
+        ({"countdown": 0, "eta": "2030-01-01T00:00:00Z"}, "2030-01-01T00:00:00Z"),
+        ({"eta": "2030-01-01T00:00:00"}, "2030-01-01T00:00:00"),
+    ],
+)
+def test_a_message_has_the_eta_that_was_given(app, options, eta):
+    assert app.amqp.as_task_v2("id", "name", **options).headers["eta"] == eta
