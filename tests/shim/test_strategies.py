@@ -270,3 +270,80 @@ def test_protocol_1_messages_are_converted_to_protocol_2() -> None:
     for convert in (strategy.proto1_to_proto2, strategy.hybrid_to_proto2):
         with pytest.raises(InvalidTaskError, match="must be a mapping"):
             convert(message, {"args": (), "kwargs": [1]})
+
+
+CHORD_PART = """
+from types import SimpleNamespace
+
+def finish_part(request):
+    if request.args[0] < 0:
+        app.backend.mark_as_failure(request.id, KeyError("negative"), request=request)
+    else:
+        app.backend.mark_as_done(request.id, request.args[0] * 10, request=request)
+
+class Parts(app.Task):
+    def Strategy(self, task, app, consumer):
+        def handler(message, body, ack, reject, callbacks, **kw):
+            # Like celery-batches' request, this has no canvas except in request_dict.
+            fields = dict(message.headers)
+            request = SimpleNamespace(id=fields["id"], args=message.payload[0], chord=None,
+                                      request_dict=fields)
+            consumer.pool.apply_async(finish_part, (request,), callback=lambda _: message.ack())
+        return handler
+
+@app.task(base=Parts)
+def part(number):
+    raise NotImplementedError
+
+@app.task
+def keep(values):
+    return values
+"""
+
+
+@pytest.mark.parametrize("setup", ["messages", "redis", "store", "store and backend"])
+def test_a_chord_gets_what_a_batch_stores(program, redis_url, setup):
+    if setup != "store":
+        program.environment["CELERY_RESULT_BACKEND"] = redis_url
+    if setup in ("messages", "redis"):
+        program.environment["CELERY_BROKER_URL"] = redis_url
+    if setup == "messages":
+        program.environment["TASKMQ_WIRE"] = "celery"
+    program.add_to_tasks(CHORD_PART)
+    program.ready_worker("-c", "1")
+    values, state = program.ask("""
+        import json; from celery import chord; from proj import add, keep, part
+        good = chord([add.s(1, 2), part.s(1), part.s(2)])(keep.s())
+        bad = chord([part.s(1), part.s(-1)])(keep.s())
+        bad.get(timeout=50, propagate=False)
+        print(json.dumps([good.get(timeout=50), bad.state]))
+    """)
+    assert (values, state) == ([3, 10, 20], "FAILURE")
+
+
+def test_a_part_whose_result_cannot_be_read_runs_again(program, redis_url):
+    program.environment["CELERY_RESULT_BACKEND"] = redis_url
+    program.add_to_tasks(
+        CHORD_PART
+        + """
+import sys
+from celery.backends.redis import RedisBackend
+
+read, outages = RedisBackend.get_task_meta, [OSError("down")] if "worker" in sys.argv else []
+
+def read_after_outage(self, *args, **kwargs):
+    if outages:
+        print("read failed")
+        raise outages.pop()
+    return read(self, *args, **kwargs)
+
+RedisBackend.get_task_meta = read_after_outage
+"""
+    )
+    worker = program.ready_worker("-P", "threads")
+    values = program.ask("""
+        from celery import chord; from proj import keep, part
+        print(chord([part.s(1), part.s(2)])(keep.s()).get(timeout=50))
+    """)
+    assert values == [10, 20]
+    worker.wait_for("read failed")

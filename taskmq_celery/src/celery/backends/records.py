@@ -12,10 +12,12 @@ from billiard.einfo import ExceptionInfo
 from kombu.utils.encoding import ensure_bytes
 
 from celery import states
+from celery._bridge.execution.context import Context
 from celery._state import get_current_task
 from celery.exceptions import BackendGetMetaError, BackendStoreError, TaskRevokedError
 from celery.utils.log import get_logger
 from celery.utils.time import get_exponential_backoff_interval
+from taskmq_celery.execution.request_state import FROM_MESSAGE
 
 from .django_connections import reconnecting
 from .payloads import Payloads
@@ -27,6 +29,16 @@ logger = get_logger("celery.backends.base")
 
 def _is_request_ignore_result(request: Any) -> bool:
     return bool(getattr(request, "ignore_result", False))
+
+
+def _with_canvas(request: Any) -> Any:
+    """The request with its chord, chain and errbacks. The requests that celery-batches passes to a
+    task lack these attributes, and have them only in ``request_dict``."""
+    fields = getattr(request, "request_dict", None)
+    if not isinstance(fields, dict) or hasattr(request, "errbacks"):
+        return request
+    chord = fields.get("chord") if fields.get(FROM_MESSAGE) else None  # or the engine joins it
+    return Context(fields, id=request.id, chord=chord)
 
 
 class Records(Payloads):
@@ -63,6 +75,7 @@ class Records(Payloads):
         """Record that the task returned ``result``."""
         if store_result and not _is_request_ignore_result(request):
             self.store_result(task_id, result, state, request=request)
+        request = _with_canvas(request)
         if request and request.chord:
             self._count_part(request, state, result)
 
@@ -81,6 +94,7 @@ class Records(Payloads):
             self.store_result(task_id, exc, state, traceback=traceback, request=request)
         if not request:
             return
+        request = _with_canvas(request)
         if request.chord:
             self._count_part(request, state, exc)
         if isinstance(request.chain, (list, tuple)):
@@ -100,6 +114,7 @@ class Records(Payloads):
         exc = TaskRevokedError(reason)
         if store_result:
             self.store_result(task_id, exc, state, traceback=None, request=request)
+        request = _with_canvas(request)
         if request and request.chord:
             self._count_part(request, state, exc)
 

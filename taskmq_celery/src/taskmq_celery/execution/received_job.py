@@ -82,6 +82,11 @@ class ReceivedJob:
         return self._envelope.store_result or self._envelope.feeds
 
     @property
+    def feeds(self) -> bool:
+        """Whether its result is passed to another job."""
+        return self._envelope.feeds
+
+    @property
     def codec(self) -> str:
         """The codec of its arguments and its result."""
         return self._envelope.codec

@@ -99,7 +99,10 @@ class TakenJobs:
     def end_of(self, job: TakenJob) -> Settlement:
         """A job succeeds unless the application has stored a failure for it."""
         received = job.received
-        meta = self._stored_meta(received.id)
+        try:
+            meta = self._stored_meta(received)
+        except Exception as error:  # each backend has its own errors
+            return Nack(received.delivery, detail=f"its result cannot be read: {error!r}")
         if meta.get("status") == "FAILURE" and isinstance(meta["result"], BaseException):
             failure = self._engine.failure_of(meta["result"], load(received.delivery.envelope))
             return DeadLetter(received.delivery, "error", failure)
@@ -111,9 +114,10 @@ class TakenJobs:
                 return DeadLetter(received.delivery, "unencodable_result", describe(error))
         return Ack(received.delivery, payload)
 
-    def _stored_meta(self, task_id: str) -> dict[str, Any]:
+    def _stored_meta(self, received: ReceivedJob) -> dict[str, Any]:
         backend = self._celery_app.backend
         if getattr(backend, "written_by_worker", True):
-            return {}  # the application reads and writes that backend
-        stored = custom_states.read(self._celery_app, CUSTOM_STATE_KIND, task_id)
+            # Callers read that backend themselves. Only the next job needs the engine's copy.
+            return dict(backend.get_task_meta(received.id)) if received.feeds else {}
+        stored = custom_states.read(self._celery_app, CUSTOM_STATE_KIND, received.id)
         return {} if stored is None else dict(backend.decode_result(stored))
