@@ -125,3 +125,54 @@ def test_a_task_that_exits_has_failed_and_its_child_ends(program: Any) -> None:
     assert failed.startswith("WorkerLostError('Worker exited prematurely: exitcode 3 Job: ")
     assert before != after
     assert worker.stop() == 0
+
+
+def test_a_child_flushes_agents_and_waits_for_a_sending_thread(program: Any) -> None:
+    program.write("def flush(): raise OSError('no route')", "sentry_sdk.py")
+    program.write(
+        """
+        import threading, types
+        flushed = threading.Event()
+        tracer = types.SimpleNamespace(flush=flushed.set)
+        """,
+        "ddtrace.py",
+    )
+    program.add_to_tasks("""
+        import ddtrace, sentry_sdk, threading
+        from celery.signals import worker_process_init
+        from taskmq.pools.processes import exit_flush
+
+        exit_flush.GRACE_PERIOD = 600  # so that a busy machine cannot use it up
+
+        class Sender(threading.Thread):
+            def run(self):
+                self.joined.wait()
+                print(f"sent after the flush: {ddtrace.flushed.is_set()}", flush=True)
+
+            def join(self, timeout):
+                self.joined.set()
+                super().join(timeout)
+
+        @worker_process_init.connect
+        def start_sender(**_):
+            Sender.joined = threading.Event()
+            Sender(daemon=True).start()
+    """)
+    worker = program.ready_worker("-c", "1", "-E")
+    program.ask("from proj import add; print(add.delay(1, 2).get(timeout=50))")
+    assert worker.stop() == 0
+    assert "could not flush sentry_sdk" in worker.output
+    assert "sent after the flush: True" in worker.output
+
+
+def test_a_thread_that_never_ends_does_not_keep_a_child(program: Any) -> None:
+    program.add_to_tasks("""
+        import threading
+
+        @app.task
+        def leave_thread():
+            threading.Thread(target=threading.Event().wait).start()
+    """)
+    worker = program.ready_worker("-c", "1")
+    program.ask("from proj import leave_thread; leave_thread.delay().get(timeout=50); print(0)")
+    assert worker.stop() == 0

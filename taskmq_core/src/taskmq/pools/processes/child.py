@@ -38,6 +38,7 @@ from taskmq.transport import Delivery
 
 from .child_settings import ChildSettings
 from .control import CONTROL, Command
+from .exit_flush import flush_agents, wait_for_threads
 from .forkserver import Fds, ignore_terminal_and_terminate
 from .limits import SoftLimit, resident_bytes
 from .wire import (
@@ -101,7 +102,9 @@ class Child:
                 self._flush()  # The last job's outcome must not wait for the shutdown.
             lifespans.stop(self._settings.config.shutdown_timeout)
             self._settings.call_hooks("on_child_stop")
-            _flush_sentry()
+            flush_agents()
+            if not self._exit_reason:  # nothing waits to replace this child
+                wait_for_threads()
             self._report(Exiting(self._exit_reason or "retired"))
             self._flush()
             logging.shutdown()
@@ -321,12 +324,3 @@ def _read(sock: socket.socket, size: int) -> bytearray | None:
             return None
         received += count
     return buffer
-
-
-def _flush_sentry() -> None:
-    """Sentry sends its last events from ``atexit``, which a child skips."""
-    if (sentry := sys.modules.get("sentry_sdk")) is not None:
-        try:
-            sentry.flush()
-        except Exception:
-            logger.exception("child %d could not send its Sentry events", os.getpid())
