@@ -243,13 +243,14 @@ class Signals:
         return hasattr(_signal, self._full_name(name))
 
     def signum(self, name: str | int) -> int:
-        """The number of a signal. Raises ``AttributeError`` for an unknown name, and ``TypeError``
-        for one that is not in upper case."""
+        """The ``signal.Signals`` member for a name. Raises ``AttributeError`` for an unknown name,
+        and ``TypeError`` for one that is not in upper case."""
         if isinstance(name, int):
             return name
         if not name.isupper():
             raise TypeError(f"a signal name must be in upper case, such as INT, got {name!r}")
-        return int(getattr(_signal, self._full_name(name)))
+        number: int = getattr(_signal, self._full_name(name))
+        return number
 
     def arm_alarm(self, seconds: float) -> None:
         """Send SIGALRM to this process after ``seconds``."""

@@ -642,6 +642,10 @@ class Task(Subscriptable):
         flags = ["v2 compatible"] if self.__v2_compat__ else None
         return _reprtask(self, REPR_BOUND if self.__bound__ else REPR_UNBOUND, flags)
 
+    def _keeps_state(self) -> bool:
+        """Whether the stored state of the current run must not be replaced by ``STARTED``."""
+        return False
+
     def start_strategy(self, app: Celery, consumer: Any, **kwargs: Any) -> Any:
         """Call ``Strategy``, and return the handler for this task's messages."""
         return instantiate(self.Strategy, self, app, consumer, **kwargs)

@@ -431,7 +431,7 @@ class _Tracer:
                 if signals.task_prerun.receivers:
                     send_prerun(sender=task, **signal_args)
                 self.loader.on_task_init(uuid, task)
-                if task.track_started and self._stores(context) and not self.eager:
+                if task.track_started and self._stores_start(context):
                     fields = {"pid": os.getpid(), "hostname": context.hostname}
                     record(task.backend, "store_result", uuid, fields, STARTED, request=context)
             except (MemoryError, Reject):
@@ -579,6 +579,9 @@ class _Tracer:
         """Clear the body's frames, and return the outcome."""
         traceback_clear(exc)
         return outcome, einfo, None, None
+
+    def _stores_start(self, context: Any) -> bool:
+        return self._stores(context) and not self.eager and not self.task._keeps_state()
 
     def _stores(self, context: Any) -> bool:
         """Whether the result of a run that succeeds is to be stored."""

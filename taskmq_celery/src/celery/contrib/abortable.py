@@ -49,3 +49,10 @@ class AbortableTask(Task):
         task_id = kwargs.get("task_id", self.request.id)
         result = self.AsyncResult(task_id)
         return isinstance(result, AbortableAsyncResult) and result.is_aborted()
+
+    def _keeps_state(self) -> bool:
+        """With ``track_started``, Celery loses an abort that was made while the task waited."""
+        try:
+            return self.is_aborted()
+        except Exception:  # the write of STARTED logs the backend's error
+            return False

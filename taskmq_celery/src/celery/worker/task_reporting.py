@@ -8,6 +8,7 @@ import pickle
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
+from signal import Signals
 from typing import TYPE_CHECKING, Any
 
 from celery import signals, states
@@ -190,6 +191,9 @@ def _announce_revoked(
     task = app._tasks.get(request["task"])
     details = {"terminated": signum is not None, "signum": signum, "expired": expired}
     _send_event(app, hostname, task, "task-revoked", uuid=request["id"], **details)
+    if signum is not None:
+        with suppress(ValueError):  # real-time signals have no name
+            details["signum"] = Signals(signum)  # receivers read its name and value
     signals.task_revoked.send(sender=task, request=Context(request), **details)
 
 

@@ -108,6 +108,8 @@ class TracedRun(msgspec.Struct):
         ctx, additions, outcome = self.ctx, self.additions, traced.info
         if outcome is not None and outcome.state == SUSPENDED:
             return _suspend(self.task.app, ctx, outcome.retval)
+        if unsent := _publish_earlier_retries(ctx, request[PENDING_RETRY]):
+            return unsent
         if outcome is not None and outcome.state == "RETRY":
             return retry_ending(ctx, self.task, outcome.retval)
         if request[PENDING_RETRY]:  # retry(throw=False), or the body caught the exception
@@ -201,6 +203,20 @@ def retry_ending(
         envelope=envelope,
         unlimited=True,
     )
+
+
+def _publish_earlier_retries(ctx: TaskContext, retries: list[Any]) -> errors.ReleaseJob | None:
+    """A run may ask for several retries with ``throw=False``, such as one for each item that
+    failed. The job continues as the last; the others become tasks of their own, unless all of
+    them only repeat this run."""
+    if not any(retry.sig.retry_changes for retry in retries):
+        return None
+    for retry in retries[:-1]:
+        if not getattr(retry, "is_published", False):
+            ending = _publish_retry(ctx, retry)
+            if isinstance(ending, errors.ReleaseJob):
+                return ending
+    return None
 
 
 def _publish_retry(ctx: TaskContext, retry: Any) -> Replacement | errors.ReleaseJob:

@@ -37,12 +37,16 @@ _wait: ContextVar[_Wait | None] = ContextVar("wait", default=None)
 
 @contextmanager
 def waiting(backend: Any, timeout: float | None) -> Iterator[Callable[[], float | None]]:
-    """A wait for results. Yields a function that returns the seconds that are left of it."""
-    deadline = math.inf if timeout is None else time.monotonic() + timeout
+    """A wait for results. Yields a function that returns the seconds that are left of it.
+
+    A timeout that is not a number is left to the backend, because Celery ignores it for a result
+    that has been read already: celery-progress passes a task id.
+    """
+    deadline = time.monotonic() + timeout if isinstance(timeout, (int, float)) else math.inf
     outer = _wait.get()
     token = _wait.set(_Wait(backend, min(deadline, outer.deadline) if outer else deadline))
     try:
-        yield lambda: None if timeout is None else max(0.0, deadline - time.monotonic())
+        yield lambda: None if deadline == math.inf else max(0.0, deadline - time.monotonic())
     finally:
         _wait.reset(token)
 
