@@ -125,6 +125,7 @@ def test_events_of_a_task_arrive_in_order(start, broker, pool, environment):
         # A child that publishes its retry races with the main process, as in Celery.
         is_racing = kinds is RETRIED and pool == "prefork" and broker != "sqlite"
         assert found in (RETRIED_BY_A_CHILD if is_racing else [kinds])
+        assert all(e["hostname"].startswith("gen") for e in events if e["type"] == "task-sent")
         clocks = [each["clock"] for each in events if each["type"] != "task-sent"]
         assert clocks == sorted(set(clocks))
         assert state.tasks[task_id].state == ("FAILURE" if "failed" in kinds else "SUCCESS")

@@ -258,13 +258,8 @@ class EventDispatcher:
         factory: Callable[..., dict[str, Any]] = Event,
         utcoffset: Callable[[], float] = utcoffset,
     ) -> dict[str, Any]:
-        return factory(
-            type,
-            hostname=self.hostname,
-            utcoffset=utcoffset(),
-            pid=self.pid,
-            **{"clock": None if blind else self.clock.forward(), **fields},
-        )
+        defaults = {"hostname": self.hostname, "clock": None if blind else self.clock.forward()}
+        return factory(type, utcoffset=utcoffset(), pid=self.pid, **{**defaults, **fields})
 
     def _publish(
         self,

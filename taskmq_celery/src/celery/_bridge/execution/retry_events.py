@@ -11,6 +11,7 @@ from contextvars import ContextVar
 from datetime import datetime, timedelta
 from typing import Any
 
+from celery.utils.nodenames import anon_nodename
 from celery.utils.saferepr import saferepr
 from celery.utils.time import maybe_make_aware
 
@@ -31,6 +32,7 @@ def announce_sent(task: Any, request: Any, retry: Any) -> None:
     exchange = options.get("exchange") or ""
     events.emit(
         "task-sent",
+        hostname=anon_nodename(),  # as for any publisher; exporters label by it
         uuid=request.id,
         root_id=request.root_id,
         parent_id=options.get("parent_id") or request.id,
