@@ -19,7 +19,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help env lock upgrade servers demo demo-web check docs test test-system test-web test-windows test-full test-all matrix installs soak compat compat-ci swap swap-ci faults faults-ci inventory differential differential-outside lint contracts typecheck format coverage bench dist clean
+.PHONY: help env lock upgrade servers demo demo-web check docs test test-system test-web test-windows test-full test-all matrix installs soak compat compat-ci addons swap swap-ci faults faults-ci inventory differential differential-outside lint contracts typecheck format coverage bench dist clean
 
 # $(call step,what is done,command,what to say when it fails)
 step = @printf '== %s\n' "$(1)"; $(2) || { echo "make $@: $(3)" >&2; exit 1; }
@@ -101,6 +101,9 @@ compat: env servers ## other people's test suites on the shim and on the real Ce
 
 compat-ci: env servers ## the part of them that CI runs, on the shim alone
 	@cd compat-suite && ../$(BIN)/python -m compat ci $(ARGS)
+
+addons: env servers ## 25 add-ons on live workers, compared with what they do on the real Celery
+	@cd compat-suite && ../$(BIN)/python -m compat run addons $(ARGS)
 
 swap: env servers ## replace Celery in running deployments under load, then roll back
 	@PYTHONPATH=compat-suite $(BIN)/python -m swap $(ARGS)

@@ -43,6 +43,7 @@ nav:
       - celery/worker.md
       - celery/probes.md
       - celery/steps.md
+      - celery/add-ons.md
       - compatibility.md
   - Converting a repository:
       - migrate/README.md

@@ -11,7 +11,7 @@ from pathlib import Path
 from rich.console import Console
 from rich.table import Table
 
-from . import baselines, expectations, records, revise, work
+from . import addons, baselines, expectations, records, revise, work
 from .catalog import CELERY, Catalog, Suite, read_catalog
 from .environments import SHIM, SIDES, Environment, ensure, pin
 from .everything import (
@@ -190,6 +190,8 @@ def report(tool: Tool) -> int:
         own = work.last_run(name, pair, tool.environment(CELERY))
         if own is not None:
             baselines.keep(own)
+        if found is not None and name == addons.SUITE:
+            addons.write_addons(found, tool.catalog)
         known = baselines.baseline(name, pair, tool.environment(CELERY))
         if found is not None and known is not None:
             expected = expectations.Expectations(expectations.read(name), pair)

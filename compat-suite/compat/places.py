@@ -21,6 +21,8 @@ RESULTS = SUITES / "results.json"
 HISTORY = SUITES / "history.json"
 PAGE = TOP / "docs" / "compatibility.md"
 HTML = TOP / "compat-suite" / ".cache" / "compatibility.html"
+ADDON_PROGRAMS = SUITES / "live" / "programs" / "addons"
+ADDONS_PAGE = TOP / "docs" / "celery" / "add-ons.md"
 README = TOP / "README.md"
 
 

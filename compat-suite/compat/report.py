@@ -110,13 +110,17 @@ def file_table(record: Record) -> str:
 
 
 def write_readme(records: Sequence[Record]) -> None:
+    replace_marked(README, readme_table(records))
+
+
+def replace_marked(path: Path, content: str) -> None:
     """Replace what stands between the marks. Raises `Problem` where they are missing."""
-    text = README.read_text()
+    text = path.read_text()
     before, begin, rest = text.partition(BEGIN)
     _, end, after = rest.partition(END)
     if not begin or not end:
-        raise Problem(f"README.md has no {BEGIN} and {END}")
-    README.write_text(f"{before}{begin}\n{readme_table(records)}{end}{after}")
+        raise Problem(f"{path.name} has no {BEGIN} and {END}")
+    path.write_text(f"{before}{begin}\n{content}{end}{after}")
 
 
 def readme_table(records: Sequence[Record]) -> str:

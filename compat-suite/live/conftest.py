@@ -14,6 +14,10 @@ import redis
 HERE = Path(__file__).parent
 
 
+def recording_of(program):
+    return program.replace(".", "/") + ".json"
+
+
 @pytest.fixture(scope="session")
 def observe(tmp_path_factory):
     """Run a program's ``main``, which starts its own worker; returns what that returned."""
@@ -36,7 +40,7 @@ def observe(tmp_path_factory):
         text = (folder / "observed.json").read_text()
         assert json.loads(text), "the program observed nothing"
         if target := os.environ.get("LIVE_RECORD"):
-            Path(target, f"{program}.json").write_text(text)
+            Path(target, recording_of(program)).write_text(text)
         return json.loads(text)
 
     return run
@@ -44,4 +48,4 @@ def observe(tmp_path_factory):
 
 @pytest.fixture
 def on_celery():
-    return lambda program: json.loads((HERE / "observed" / f"{program}.json").read_text())
+    return lambda program: json.loads((HERE / "observed" / recording_of(program)).read_text())

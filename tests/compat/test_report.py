@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from compat import baselines, expectations, records, report
+from compat import addons, baselines, expectations, records, report
 from compat.catalog import Catalog, Suite, read_catalog
 from compat.environments import Environment
 from compat.expectations import NOT_YET, PRIVATE_INTERNALS, Expectation, Expectations
@@ -150,3 +150,14 @@ def test_expectations_and_measurements_of_the_repository_agree() -> None:
     for record in read_records():
         assert sum(record.classes.values()) == record.celery - record.shim
         assert set(record.classes) <= set(records.KINDS), record.title
+
+
+def test_the_addons_table_has_each_version_and_outcome() -> None:
+    results = {
+        "test_addons.py::test_addon[celery_once]": Result(PASSED),
+        "test_addons.py::test_addon[flower]": Result(FAILED),
+    }
+    run = Run("addons", "shim", "1.0", "abc", "redis+redis", "2026-12-01T00:00:00", 3.0, results)
+    once, flower = addons.addons_table(run, read_catalog()).splitlines()[2:4]
+    assert re.fullmatch(r"\| celery-once \| [\d.]+ \| A duplicate .* \| same \|", once)
+    assert re.fullmatch(r"\| flower \| [\d.]+ \| The tasks .* \| \*\*differs\*\* \|", flower)

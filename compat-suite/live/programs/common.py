@@ -12,7 +12,7 @@ from celery import chord, group
 
 REDIS = f"redis://127.0.0.1:{os.environ['REDIS_PORT']}/1"
 URLS = {"broker": os.environ["TEST_BROKER"], "backend": REDIS}
-TIMEOUT = 60
+TIMEOUT = 180  # a worker with an agent has taken over a minute to start on an overloaded machine
 
 
 def run(program):
@@ -98,12 +98,17 @@ def canvas_runner(app, body=lambda name: None):
     return run_all
 
 
-def span_paths():
-    """Each span's path from its root, from notes of (id, parent id, name)."""
-    spans = {span: (parent, name) for span, parent, name in notes()}
+def paths_by_id(spans):
+    """Each span's path from its root, from (id, parent id, name)."""
+    known = {span: (parent, name) for span, parent, name in spans}
 
     def path(span):
-        parent, name = spans.get(span, (None, "(unknown)"))
+        parent, name = known.get(span, (None, "(unknown)"))
         return f"{path(parent)} > {name}" if parent else name
 
-    return sorted(map(path, spans))
+    return {span: path(span) for span in known}
+
+
+def span_paths():
+    """The paths of the spans in the notes."""
+    return sorted(paths_by_id(notes()).values())

@@ -1,0 +1,1 @@
+"""One program for each add-on, named after its distribution."""
