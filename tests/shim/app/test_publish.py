@@ -293,7 +293,7 @@ def test_a_call_by_name_uses_the_tasks_ignore_result(make_app: MakeApp, work: An
     signals.before_task_publish.connect(see := lambda headers, **_: told.append(headers))
     sent = [app.send_task("quiet"), app.send_task("quiet", ignore_result=False), quiet.delay()]
     work(app)
-    assert [each["ignore_result"] for each in told] == [None, False, True]
+    assert [each["ignore_result"] for each in told] == [True, False, True]
     assert [seen[one.id] for one in sent] == [True, False, True]
     assert [one.state for one in sent] == ["PENDING", "SUCCESS", "PENDING"]
     signals.before_task_publish.disconnect(see)
