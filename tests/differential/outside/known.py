@@ -165,13 +165,6 @@ def finished_jobs(difference):
     return difference.broker == "redis" and difference.ours[0] < 3 * difference.theirs[0] + 16_384
 
 
-@known(r"request(_type)?\.reply_to")
-def reply_to_of_a_native_step(difference):
-    """OPEN: request.reply_to of a native step is None."""
-    is_native = difference.is_native or _does(difference, "spawn_chain", "replace")
-    return is_native and _only(difference, lambda _, ours: ours in (None, "NoneType"))
-
-
 @known(r"request_type\.chain")
 def end_of_a_chain(difference):
     """OPEN: request.chain of a chain's last step can be None, where Celery has an empty list."""
