@@ -167,6 +167,8 @@ class WorkflowAdditions:
         """Whether a job waits for its result that is not among its own successors."""
         self.may_resume = False
         """Whether the task has taken a signature that can supply that result later."""
+        self.has_left_workflow = False
+        """Whether the task is being replaced by a canvas that travels in messages."""
         self.trail: list[Any] = []
         """The results of the tasks that its body has sent, and that its success starts."""
         self.members: list[Member] = []

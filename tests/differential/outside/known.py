@@ -161,7 +161,7 @@ def _ids(difference, steps):
 
 @known(r"bytes\.after")
 def finished_jobs(difference):
-    """OPEN: Redis keeps records of finished canvas steps, beside dead letters and the history."""
+    """OPEN: Redis keeps dead letters, the history, and each worker's latest 100 successes."""
     return difference.broker == "redis" and difference.ours[0] < 3 * difference.theirs[0] + 16_384
 
 
@@ -172,17 +172,8 @@ def end_of_a_chain(difference):
     return is_last and _only(difference, lambda *pair: pair == ("list", "NoneType"))
 
 
-@known(r"request(_type)?\.group|record\.group_id")
-def group_of_a_chord_body(difference):
-    """OPEN: a chord's body lacks the group id of its header."""
-    is_body = difference.step in {"chord": ("c", "child"), "fan": ("d", "child")}.get(
-        difference.program["shape"], ()
-    )
-    return is_body and {*(difference.ours or [])} <= {None, "NoneType"}
-
-
-@known(r"record\.children|request\.replaced_task_nesting")
+@known(r"request\.replaced_task_nesting")
 def replaced_native_step(difference):
-    """OPEN: a native step that replaces itself is not linked to the step after it."""
+    """OPEN: the steps after a native step that replaces itself do not count the replacement."""
     is_replaced = difference.is_native and _does(difference, "replace")
     return is_replaced and _only(difference, lambda _, ours: not ours)

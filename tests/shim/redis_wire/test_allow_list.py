@@ -40,14 +40,11 @@ def test_ordinary_chains_and_chords_are_native(site):
         worker_send_task_events=True,
     )
     add = tasks_of(app, bind=False, rate_limit="10/s", max_retries=7)
-    frozen = add.s(1) | add.s(2)
-    frozen.freeze()
     for canvas in (
         (add.s(1) | add.si(2).set(queue="other", priority=3)).on_error(add.si(0)),
         chord([add.s(n) for n in range(3)], add.s()),
         chord((add.s(n) for n in range(3)), add.s()),
         add.s(1) | group(add.s(1), add.s(2)) | add.s(),
-        frozen,
     ):
         assert route(canvas).form is Form.JOB
 
@@ -76,6 +73,7 @@ def test_an_unlisted_setting_selects_messages(site, setting):
         {"compression": "gzip"},
         {"countdown": 5},
         {"expires": 5},
+        {"add_to_parent": False},
         {"headers": {"tenant": "a"}},
         {"routing_key": "other"},
         {"serializer": "pickle"},

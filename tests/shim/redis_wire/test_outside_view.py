@@ -101,7 +101,67 @@ def test_the_entry_of_a_revoked_step_is_dropped_at_its_turn(site):
     assert site.redis.llen("celery") == 0
 
 
+def test_steps_follow_a_backlog_that_is_moved_to_another_queue(site):
+    p = project(site)
+    header = [p.add.s(n).set(queue="old") for n in range(3)]
+    results = [chord(header, p.total.s()).delay(), (header[2] | p.add.s(2)).delay()]
+    results.append((p.add.s(1) | p.add.s(4)).delay())
+    while site.redis.rpoplpush("old", "celery"):
+        pass
+    work(p.app)
+    assert [each.get(timeout=1) for each in results] == [3, 4, 5]
+    assert not site.redis.exists("celery", "old", "{taskmq}:placeholders")
+
+
+@pytest.mark.parametrize("how", ["chain", "part", "chain in a header", "added part"])
+def test_a_step_hands_an_unknown_task_over_in_a_message(site, how):
+    p = project(site)
+
+    @p.app.task(name="hand_over", bind=True, shared=False)
+    def hand_over(self):
+        far = p.app.signature("far", [100], queue="other")
+        return self.add_to_chord(far) and 0 if how == "added part" else self.replace(far)
+
+    canvas, expected = {
+        "chain": (hand_over.s() | p.add.s(1).set(queue="celery"), 101),
+        "chain in a header": (chord([p.add.s(2), hand_over.s() | p.add.s(1)], p.total.s()), 103),
+    }.get(how, (chord([p.add.s(2), hand_over.s()], p.total.s()), 102))
+    result = canvas.delay()
+    work(p.app)
+    assert [each["body"][0] for each in site.queued("other")] == [[100]]
+
+    other = site.app()
+    other.task(name="far", shared=False)(lambda value: value)
+    Worker(engine_for(other, pool="solo"), queues=["other"], name="w2").run_until_idle(PATIENCE)
+    wait_for(lambda: work(p.app) or result.ready(), "the canvas")
+    assert result.get(timeout=1) == expected
+
+
+def test_a_later_step_in_a_message_keeps_its_tasks_priority(site):
+    p = project(site, task_compression="gzip")
+    urgent = p.app.task(name="urgent", queue="next", priority=6, shared=False)(lambda value: value)
+    (p.add.s(1) | urgent.s()).delay()
+    work(p.app)
+    assert site.redis.llen("next\x06\x166") == 1
+
+
 # -- unacked
+
+
+def test_the_entry_of_a_delayed_task_has_its_message(site):
+    p = project(site)
+    p.add.apply_async([1, 2], countdown=600)
+    (sent,) = site.redis.lrange("celery", 0, -1)
+    large = p.add.apply_async(["x" * 5000], countdown=600)
+    site.reserve(p.app)
+    entries = {
+        entry[0]["headers"]["id"]: entry for entry in map(json.loads, site.redis.hvals("unacked"))
+    }
+    placeholder, *route = entries.pop(large.id)
+    assert list(entries.values()) == [[json.loads(sent), *route]]
+    assert route == ["", "celery"]
+    assert placeholder["properties"]["delivery_info"]["routing_key"] == "celery"
+    assert len(json.dumps(placeholder)) < 1000
 
 
 def test_taken_tasks_count_as_unacked_until_they_end(site):
@@ -119,6 +179,17 @@ def test_taken_tasks_count_as_unacked_until_they_end(site):
     assert (unacked(site), site.redis.llen("celery")) == ([delayed.id], 2)
     store.revoke([delayed.id])
     assert unacked(site) == []
+
+
+def test_a_step_that_outlives_the_last_worker_counts_only_in_the_list(site):
+    p = project(site)
+    (p.add.s(1) | p.add.s(1)).delay()
+    store = site.store(p.app)
+    store.listen(["celery"]).close()
+    store.settle([Defer(site.reserve(p.app)[0], 600)])
+    assert (site.redis.llen("celery"), site.redis.hlen("unacked")) == (0, 1)
+    store.deregister("w")
+    assert (site.redis.llen("celery"), site.redis.hlen("unacked")) == (1, 0)
 
 
 def test_a_task_that_no_worker_can_run_is_not_unacked(site):
@@ -210,6 +281,22 @@ def test_a_tasks_child_is_the_first_step_of_its_canvas(site):
     work(p.app)
     values = [value for _, value in p.app.AsyncResult(result.id).collect(timeout=1)]
     assert values == [None, 1, 2, 3]
+
+
+def test_children_lead_through_a_step_that_was_replaced(site):
+    p = project(site)
+    last = (p.become.s() | p.add.s(10)).delay()
+    work(p.app)
+    assert [each.id for each in p.app.AsyncResult(last.parent.id).children] == [last.id]
+
+
+@pytest.mark.parametrize("settings", [{}, {"taskmq_wire": "celery"}], ids=["native", "messages"])
+def test_a_chords_body_has_the_group_id_of_its_header(site, settings):
+    p = project(site, **settings)
+    body = p.app.task(name="body", bind=True, shared=False)(lambda self, _: self.request.group)
+    result = chord([p.add.s(1), p.add.s(2)])(body.s())
+    work(p.app)
+    assert result.get(timeout=1) == result.parent.id
 
 
 def test_revoking_a_tasks_children_stops_its_canvas(site):

@@ -25,8 +25,8 @@ if TYPE_CHECKING:
 __all__ = ("reason_against_workflow", "reason_of_task")
 
 OPTIONS = frozenset(
-    {"task_id", "root_id", "parent_id", "group_id", "group_index", "chord", "reply_to"}
-    | {"link", "link_error", "replaced_task_nesting", "add_to_parent", "app"}
+    {"task_id", "root_id", "group_id", "group_index", "chord", "reply_to"}
+    | {"link", "link_error", "replaced_task_nesting", "app"}
     | {"queue", "priority", "serializer", "ignore_result", "time_limit", "soft_time_limit"}
     | {"retry", "retry_policy"}
 )

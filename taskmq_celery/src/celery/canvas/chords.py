@@ -226,6 +226,8 @@ class _chord(Signature):  # noqa: N801  # Celery's name
         if self.body is None:
             return header
         self.body = maybe_signature(self.body, app=self._app)
+        if self._is_lazy and self.body.subtask_type is None:  # it is being applied
+            group_id = group_id or header.id  # a body finds its header's results by request.group
         result = self.body.freeze(
             self["options"].get("task_id") or _id,
             group_id,

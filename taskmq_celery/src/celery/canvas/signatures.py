@@ -172,14 +172,14 @@ class Signature(dict[str, Any]):
 
     def apply(self, args: Any = None, kwargs: Any = None, **options: Any) -> Any:
         """Run the task eagerly, and return an `EagerResult`."""
-        args, kwargs, options = self._merge(args, kwargs, options)
+        args, kwargs, options = self._merge(args, kwargs, _without_none(options))
         return self.type.apply(args, kwargs, **options)
 
     def apply_async(
         self, args: Any = None, kwargs: Any = None, route_name: str | None = None, **options: Any
     ) -> Any:
         """Send the task to a worker; see `Task.apply_async`."""
-        args, kwargs, options = self._merge(args, kwargs, options)
+        args, kwargs, options = self._merge(args, kwargs, _without_none(options))
         if route_name is not None:
             options = {**options, "route_name": route_name}
         return self._apply_async(args, kwargs, **options)
@@ -458,3 +458,8 @@ def task_name_from(task: Any) -> str:
 
 for _part in (Signature, signature, maybe_signature):
     _part.__module__ = "celery.canvas"  # the public module, which pickles record
+
+
+def _without_none(options: Mapping[str, Any]) -> dict[str, Any]:
+    """An option that a call gives as ``None`` leaves the task's own value in force."""
+    return {name: value for name, value in options.items() if value is not None}

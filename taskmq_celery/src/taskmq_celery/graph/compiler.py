@@ -124,6 +124,11 @@ class Graph:
             self._follow(list(chain), source, NO_PLACE, NOTHING_INHERITED, owner=message.id)
         return message
 
+    def inherit_children(self, children: Sequence[Any]) -> None:
+        """Make the graph's last task list the successors of the task that the graph replaces."""
+        if isinstance(self.end, TaskOutput) and children:
+            self._children[self.end.job] += children
+
     def _link(self, job: str, links: list[Signature]) -> None:
         first = len(self.nodes)
         for link in links:

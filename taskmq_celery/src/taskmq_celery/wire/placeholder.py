@@ -33,7 +33,7 @@ JOB_PLACEHOLDER = json.dumps(
         "properties": {
             "body_encoding": "base64",
             "delivery_tag": PLACEHOLDER_TAG,
-            "delivery_info": {"exchange": "", "routing_key": PLACEHOLDER_TAG},
+            "delivery_info": {"exchange": "", "routing_key": "?"},
         },
     },
     separators=(",", ":"),

@@ -10,6 +10,7 @@ from kombu.utils.json import dumps, loads
 
 from celery._bridge.publishing.hooks import publish_hook
 from celery._bridge.publishing.job_publishing import graph_of
+from celery._bridge.publishing.route import as_messages
 from celery._bridge.publishing.stepwise import as_steps, is_step
 from celery.backends.added_parts import AFTER_HEADER, record_added
 from celery.canvas import _chain, _chord, group, maybe_signature
@@ -17,13 +18,16 @@ from celery.canvas.allow_list import reason_against_workflow
 from celery.canvas.message_form import derived_id
 from celery.canvas.walking import last_tasks
 from celery.exceptions import Ignore, ImproperlyConfigured
-from taskmq_celery.execution.request_state import ADDITIONS
+from taskmq import current_task
+from taskmq_celery.execution.request_state import ADDITIONS, FOLLOWS
 from taskmq_celery.graph import Place
 from taskmq_celery.message import Member
 from taskmq_celery.wire.mode import wire_of
 
 from .callbacks import take_over_successors
+from .outages import requeue_on_outage
 from .outcomes import continue_canvas, is_from_message
+from .resuming import prepare_to_resume, waiter_for
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -57,6 +61,10 @@ def replacement(task: Any, sig: Any) -> Any:
     if _is_empty_chain(sig):
         raise ImproperlyConfigured("Cannot replace with an empty chain")
     sig = with_single_result(app, sig)
+    leaves_workflow = _needs_messages(app, request, sig)
+    if leaves_workflow:
+        prepare_to_resume(app, request)
+        vars(request)[ADDITIONS].has_left_workflow = True
     take_over_successors(app, request)
     for callback in maybe_list(request.callbacks) or ():
         sig.link(callback)
@@ -69,7 +77,9 @@ def replacement(task: Any, sig: Any) -> Any:
         root_id=request.root_id,
         replaced_task_nesting=nesting,
     )
-    if request.chord is not None:
+    if leaves_workflow:
+        _store_result_of(sig)
+    elif request.chord is not None:
         sig.set(chord=request.chord)
     sig.freeze(request.id)
     if request.reply_to:
@@ -89,11 +99,33 @@ def start_replacement(task: Any, sig: Any) -> Any:
     request = task.request
     if request.is_eager:
         return sig.apply().get()
+    additions = vars(request).get(ADDITIONS)
+    if additions is not None and additions.has_left_workflow:
+        with as_messages():
+            requeue_on_outage(request, sig.delay)
+        raise Ignore("Replaced by new task")
     if not _is_replaced_in_engine(task.app, request, sig):
         with as_steps(ADDITIONS in vars(request)):
             continue_canvas(request, sig.delay)
         raise Ignore("Replaced by new task")
-    raise Replaced(graph_of(task.app, sig, place=_place(request), taken=frozenset({request.id})))
+    graph = graph_of(task.app, sig, place=_place(request), taken=frozenset({request.id}))
+    graph.inherit_children(vars(request).get(FOLLOWS) or ())
+    raise Replaced(graph)
+
+
+def _needs_messages(app: Celery, request: Any, sig: Any) -> bool:
+    """Whether a step of a native workflow on Redis starts a canvas that may not join it."""
+    additions = vars(request).get(ADDITIONS)
+    if additions is None or not additions.is_in_workflow or not app.backend.written_by_worker:
+        return False
+    may_be_messages = wire_of(app).tasks and not app.conf.get("taskmq_stepwise")
+    return bool(may_be_messages and reason_against_workflow(app, sig))
+
+
+def _store_result_of(sig: Any) -> None:
+    """A job may have to read the canvas's result from the backend."""
+    for last in last_tasks(sig):
+        last["options"]["ignore_result"] = False
 
 
 def _is_replaced_in_engine(app: Celery, request: Any, sig: Any) -> bool:
@@ -126,8 +158,17 @@ def add_member(task: Any, sig: Any, *, lazy: bool) -> Any:
     place = _place(request)
 
     def join(args: Any = (), kwargs: Any = None, **options: Any) -> Any:
-        given = sig.clone(args, kwargs, **options)
-        additions.add(Member(dumps(with_single_result(app, given)), place))
+        given = with_single_result(app, sig.clone(args, kwargs, **options))
+        if additions.is_over or not _needs_messages(app, request, given):
+            additions.add(Member(dumps(given), place))
+            return result
+        last = next(last_tasks(given))
+        for options_of in (given["options"], last["options"]):
+            options_of.pop("chord", None)
+        _store_result_of(given)
+        with as_messages():
+            sent = requeue_on_outage(request, given.delay)
+        additions.calls.append(waiter_for(current_task(), last["task"], sent.id))
         return result
 
     if not lazy:

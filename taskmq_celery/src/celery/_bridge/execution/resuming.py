@@ -2,7 +2,8 @@
 
 The signature takes the task's links and the rest of its chain with it, as in Celery. A chord cannot
 leave the store. So if one waits for the task, a job takes the task's place and polls the result
-backend until the task that was sent again has a result.
+backend until the task that was sent again has a result. The same job waits for a replacement, or an
+added part, that has to travel in messages.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from .callbacks import take_over_successors
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ("await_result", "ignored_ending", "prepare_to_resume")
+__all__ = ("await_result", "ignored_ending", "prepare_to_resume", "waiter_for")
 
 logger = logging.getLogger("celery.worker.request")
 
@@ -58,13 +59,17 @@ def ignored_ending(ctx: TaskContext, task: Any, task_id: str, *, may_resume: boo
     if may_resume and not task.backend.written_by_worker:
         logger.error(NO_BACKEND, task.name, task_id)
     elif may_resume:
-        job_id, envelope = new_id(), ctx.envelope
-        options = Options(id=job_id, queue=ctx.queue, codec=envelope.codec, store_result=False)
-        arguments = task.name, task_id, ctx.clock.now()
-        waiter = ctx.app.tasks[AWAIT_RESULT_TASK]
-        call = Call(waiter, arguments, with_=options, workflow=envelope.workflow, feeds=True)
-        return Replacement((call,), job_id)
+        waiter = waiter_for(ctx, task.name, task_id)
+        return Replacement((waiter,), str(waiter.with_.id))
     return Replacement((), NO_JOB_ID)
+
+
+def waiter_for(ctx: TaskContext, name: str, task_id: str) -> Call[Any]:
+    """A job of the running job's workflow that ends with the result of a task in a message."""
+    envelope, task = ctx.envelope, ctx.app.tasks[AWAIT_RESULT_TASK]
+    options = Options(id=new_id(), queue=ctx.queue, codec=envelope.codec, store_result=False)
+    arguments = name, task_id, ctx.clock.now()
+    return Call(task, arguments, with_=options, workflow=envelope.workflow, feeds=True)
 
 
 def await_result(app: Celery, ctx: TaskContext, name: str, task_id: str, since: float) -> Any:

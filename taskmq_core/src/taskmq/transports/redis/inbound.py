@@ -65,7 +65,7 @@ class Lists(msgspec.Struct, kw_only=True):
     placeholder: str
     """The placeholder for work that is not ready."""
     job_placeholder: Sequence[str]
-    """The three texts around a job's task and id, in a placeholder that names it."""
+    """The four texts around a job's task, id and queue, in a placeholder that names it."""
     placeholder_tag: str
     unacked: str | None
     """The key of the hash that shows the jobs that workers have taken; see lua/unacked.lua."""

@@ -29,6 +29,10 @@ local function examine(job)
     return
   end
   if job.visible_at < ARGS.horizon then priorities[#priorities + 1] = job.priority end
+  if job.unacked and not next(ARGS.live_workers) then  -- a placeholder counts it from now on
+    Unacked.remove(job)
+    Jobs.save(job)
+  end
   -- A copy would lack the job's steps.
   if is_orphan and job.token > 0 and not job.documents then uncopied[#uncopied + 1] = job.id end
 end
@@ -47,6 +51,6 @@ if #uncopied > 0 then
   Store.send('SADD', 'uncopied:' .. ARGS.queue, uncopied)
   Store.call('EXPIRE', 'uncopied:' .. ARGS.queue, UNCOPIED_TTL)
   Signals.changed(ARGS.queue)
-  commit()
 end
+commit()
 return {cursor, is_done and 1 or 0, found, priorities}

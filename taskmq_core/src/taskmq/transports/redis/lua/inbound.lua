@@ -47,6 +47,7 @@ end
 function Inbound.placeholder_of(job)
   local parts, encode = lists.job_placeholder, cjson.encode
   return parts[1] .. encode(job.task) .. parts[2] .. encode(job.id) .. parts[3]
+    .. encode(job.queue) .. parts[4]
 end
 
 local function push_placeholder(command, job)

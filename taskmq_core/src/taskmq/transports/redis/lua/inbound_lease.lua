@@ -43,6 +43,7 @@ local function lease(item, seq, index, wanted)
     enqueued_at = NOW, visible_at = NOW, started_at = NOW, lease_until = NOW + wanted.lease,
   })
   Indexes.add(job, true)
+  if lists.unacked then Unacked.messages[job] = item.message end
   Store.write('ZADD', 'order', seq, job.id)
   local envelope = HEAD .. cjson.encode(job.id) .. ',"task":' .. cjson.encode(job.task)
     .. ',"queue":' .. cjson.encode(job.queue)

@@ -2,12 +2,14 @@
 -- the length of the lists. It is only a view: the store never reads a job from it, and a server
 -- may refuse every write to it.
 --
--- A job has an entry from its first delivery until it ends, and its record has the hash's key in
--- "unacked". So a script without ARGS.lists removes the entry too.
+-- A job has an entry from its delivery until it ends or its queue's last worker stops. Its record
+-- has the hash's key in "unacked", so a script without ARGS.lists removes the entry too.
 
 local FIELD = 'taskmq:'
 local MAX_VALUES = 3000  -- per command
 local FOREVER = 10 * 365 * 86400  -- a longer delay is a wait for a signal or for children
+local MAX_MESSAGE_BYTES = 4096  -- a larger message is not stored twice, and gets a placeholder
+Unacked.messages = {}  -- by job: the message that this call has taken from a list
 local removed, added = {}, {}  -- arguments of HDEL and HSET, by key
 
 local function append(commands, key, first, second)
@@ -36,10 +38,11 @@ end
 function Unacked.update(job)
   if job.unacked then
     if not is_pending(job) then Unacked.remove(job) end
-  elseif (job.list or job.workflow) and is_pending(job) then
+  elseif (job.list or job.workflow) and job.state == 'RUNNING' then
     job.unacked = ARGS.lists.unacked
-    local entry = '[' .. Inbound.placeholder_of(job) .. ',"",' .. cjson.encode(job.queue) .. ']'
-    append(added, job.unacked, FIELD .. job.id, entry)
+    local message = job.task ~= '' and Unacked.messages[job]  -- without a task, it may not be JSON
+    if not message or #message > MAX_MESSAGE_BYTES then message = Inbound.placeholder_of(job) end
+    append(added, job.unacked, FIELD .. job.id, '[' .. message .. ',"",' .. cjson.encode(job.queue) .. ']')
   end
 end
 
