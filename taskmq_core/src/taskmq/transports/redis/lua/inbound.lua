@@ -23,6 +23,7 @@ local message_is_next = Store.counters('alternation')  -- by list: 1 or 0
 local released, bytes = 0, 0
 local returned = {}
 local unlisted
+local has_had_its_turn  -- a step whose placeholder this call has just taken
 Inbound.returned_ids = {}  -- the jobs that this call has turned back into messages
 
 local function key_of(queue, level)
@@ -73,7 +74,7 @@ end
 -- If the list is empty, the same exchange usually reserves the first step that becomes ready. Its
 -- placeholder is pushed only if that does not happen, since a push wakes every idle worker.
 function Inbound.add_placeholder(job)
-  if not lists.counts_steps then return end
+  if not lists.counts_steps or job == has_had_its_turn then return end
   if ARGS.reservation and not unlisted and count('LLEN', key_of_job(job)) == 0 then
     unlisted = job
   else

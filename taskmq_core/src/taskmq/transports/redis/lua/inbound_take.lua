@@ -24,7 +24,6 @@ local function line_of(queue, level)
 end
 
 local MAX_PLACEHOLDER_BYTES = 2 * #lists.placeholder
-local has_moved_steps = false
 
 local function is_placeholder(message)  -- another consumer may have encoded it again
   return #message < MAX_PLACEHOLDER_BYTES and string.find(message, lists.placeholder_tag, 1, true)
@@ -53,11 +52,11 @@ local function is_turn_of_list(line)
 end
 
 -- Move the step that a placeholder names to this line's queue, if somebody has moved the placeholder
--- here from another list. The step gets a new placeholder. Returns whether it has moved.
+-- here from another list. Returns whether it has moved.
 local function follow_placeholder(line, message)
   local id = string.match(message, '"id": ?"([^"\\]+)"')
   local job = id and Jobs.get(id)
-  if not job or job.queue == line.queue.name or job.token > 0 or not Indexes.is_queued(job) then return end
+  if not job or job.queue == line.queue.name or job.token > 0 or not Indexes.is_ready(job) then return end
   local source = key_of_job(job)
   if placeholders.get(source) > 0 then placeholders.add(source, -1) end
   Indexes.remove(job)
@@ -65,13 +64,13 @@ local function follow_placeholder(line, message)
   if job.turn_length then Fair.clear_turn(job) end
   job.queue, job.gate = line.queue.name, nil
   Jobs.save(job)
+  has_had_its_turn = job
   Indexes.add(job)
-  has_moved_steps = true
+  line.ready = line.ready + 1
   return true
 end
 
--- Pop the next message of a line, or add its next ready job to the quota. False if it is empty, or
--- has gained a step that the next exchange will count.
+-- Pop the next message of a line, or add its next ready job to the quota. False if it is empty.
 local function take_one(line, popped)
   release_retries(line)
   while line.size > 0 and is_turn_of_list(line) do
@@ -83,7 +82,7 @@ local function take_one(line, popped)
       bytes = bytes + #message
       return true
     end
-    if message and follow_placeholder(line, message) then return false end
+    if message and follow_placeholder(line, message) then break end
     local is_for_a_step = placeholders.get(line.key) > 0
     if is_for_a_step then placeholders.add(line.key, -1) end
     if is_for_a_step and line.ready > 0 then break end
@@ -115,7 +114,7 @@ end
 
 -- Whether `Inbound.take` has stopped before the reservation was filled, although more may wait.
 function Inbound.is_unfinished(wanted)
-  return has_moved_steps or released >= MAX_RELEASED or bytes >= wanted.max_bytes
+  return released >= MAX_RELEASED or bytes >= wanted.max_bytes
 end
 
 -- Lease messages, and narrow the reservation to the ready jobs whose turn has come.
