@@ -139,7 +139,7 @@ def test_a_template_follows_changes_to_its_inputs(
 
 
 def test_a_call_by_name_uses_a_template_too(program: Any) -> None:
-    called, named = program.tasks[TASK].delay(1), program.send_task(TASK, (1,))
+    called, named = program.tasks[TASK].delay(1), program.send_task("elsewhere", (1,))
     assert "ignore_result" not in stored(program, called).headers
     assert stored(program, named).headers["ignore_result"] is None  # the worker decides
 

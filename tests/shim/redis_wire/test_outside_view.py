@@ -264,6 +264,19 @@ def test_finished_canvases_leave_no_job(site, tmp_path, backend):
         assert [each.get(timeout=1) for each in results] == [6, 6]
 
 
+@pytest.mark.parametrize("ignored", [False, True])
+def test_a_step_without_a_result_still_adds_its_part(site, ignored):
+    p = project(site, taskmq_recent_successes=0)
+
+    @p.app.task(name="grow", bind=True, shared=False, ignore_result=ignored)
+    def grow(self):
+        self.add_to_chord(p.add.s(5))
+
+    result = chord([p.add.s(1), grow.s()])(p.add.s([]))
+    work(p.app)
+    assert result.get(timeout=1) == [1, None, 5]
+
+
 def test_a_large_result_is_not_kept_among_the_recent_successes(site):
     p = project(site)
     small, large = p.add.delay("a", "b"), p.add.delay("a" * 10_000, "b")

@@ -74,8 +74,9 @@ def waiter_for(ctx: TaskContext, name: str, task_id: str) -> Call[Any]:
 
 def await_result(app: Celery, ctx: TaskContext, name: str, task_id: str, since: float) -> Any:
     """End as the task with this id has ended, or poll again later."""
-    waited = ctx.clock.now() - since
-    later = ReleaseJob("no result yet", delay=min(max(MIN_INTERVAL, waited / 10), MAX_INTERVAL))
+    waited, expires = ctx.clock.now() - since, result_ttl(app.conf.result_expires)
+    interval = min(max(MIN_INTERVAL, waited / 10), MAX_INTERVAL, expires / 4)
+    later = ReleaseJob("no result yet", delay=interval)
     try:
         meta = app._tasks.get(name, app).backend.get_task_meta(task_id, cache=False)
     except Exception as error:  # each backend has its own errors
@@ -85,6 +86,6 @@ def await_result(app: Celery, ctx: TaskContext, name: str, task_id: str, since: 
         return ResultEncoder(ctx, ignored=False).encode(meta["result"], [])
     if meta["status"] in states.PROPAGATE_STATES:
         raise meta["result"]
-    if waited < result_ttl(app.conf.result_expires) + EXTRA_WAIT:
+    if waited < expires + EXTRA_WAIT:
         raise later
     return Replacement((), NO_JOB_ID)

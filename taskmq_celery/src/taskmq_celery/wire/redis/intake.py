@@ -240,6 +240,8 @@ def _passed_on(settlement: Settlement) -> Payload | None:
 def _leaves_no_record(settlement: Settlement) -> bool:
     """Whether a task's result is ignored, is in the result backend, or comes from a later
     message with the same id."""
+    if isinstance(settlement, Ack) and settlement.spawn:  # the jobs that it adds must be stored
+        return False
     if isinstance(settlement, Ack) and isinstance(settlement.result, Unrecorded):
         return True
     is_continued = isinstance(settlement, Delegate) and not settlement.jobs
