@@ -10,7 +10,9 @@ from celery import Celery, chord, group
 from celery._bridge.engine import engine_for
 from celery._bridge.execution import resuming
 from celery.exceptions import ChordError, Ignore
+from taskmq.records import JobFilter
 from taskmq.worker import Worker
+from taskmq_celery.wire.job_pages import UNFINISHED
 
 
 @pytest.fixture(autouse=True)
@@ -107,7 +109,7 @@ def test_a_resumed_part_that_fails_fails_its_chord(t, webhook, until):
 def test_a_chord_stops_waiting_for_a_part_that_is_never_sent(app, t, webhook, until, monkeypatch):
     monkeypatch.setattr(resuming, "EXTRA_WAIT", -1e9)
     result = chord([t.add.s(1, 0), webhook.ask.s(2)], t.total.s()).delay()
-    until(lambda: engine_for(app).transport.get([result.id])[0].state == "SKIPPED")
+    until(lambda: not engine_for(app).transport.find(JobFilter(states=UNFINISHED)))
     assert result.state == "PENDING"
 
 

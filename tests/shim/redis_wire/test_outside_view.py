@@ -10,6 +10,7 @@ from tests.waiting import PATIENCE, wait_for
 
 from celery import chord, group
 from celery._bridge.engine import engine_for
+from celery.exceptions import Ignore
 from taskmq.model.failures import describe
 from taskmq.records import JobFilter
 from taskmq.transport import Ack, DeadLetter, Defer, Release
@@ -275,6 +276,31 @@ def test_a_step_without_a_result_still_adds_its_part(site, ignored):
     result = chord([p.add.s(1), grow.s()])(p.add.s([]))
     work(p.app)
     assert result.get(timeout=1) == [1, None, 5]
+
+
+def test_an_ignored_step_leaves_no_later_steps(site):
+    p = project(site)
+
+    @p.app.task(name="stop", shared=False)
+    def stop():
+        raise Ignore
+
+    result = (stop.s() | p.add.s("large") | p.add.s("larger")).delay()
+    work(p.app)
+    site.store(p.app).maintain()
+    assert site.store(p.app).find(JobFilter()) == []
+    assert result.state == "PENDING"
+
+
+def test_the_steps_after_a_failure_count_towards_the_budget_of_dead_letters(site):
+    p = project(site, taskmq_dead_letter_bytes="200K")
+    results = [(p.add.s(1, "a") | p.add.s(1) | p.add.s("x" * 30_000)).delay() for _ in range(10)]
+    work(p.app)
+    assert {each.state for each in results} == {"FAILURE"}
+    kept = site.store(p.app).find(JobFilter(dead=True))
+    assert 0 < len(kept) < 4
+    soon = int(site.redis.time()[0]) + 60
+    assert site.redis.zcount("{taskmq}:finished", soon, "+inf") == 2 * len(kept)
 
 
 def test_a_large_result_is_not_kept_among_the_recent_successes(site):

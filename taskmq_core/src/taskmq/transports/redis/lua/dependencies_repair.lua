@@ -25,6 +25,25 @@ function Dependencies.restore(job)
   end
 end
 
+-- The direct and indirect dependents that were skipped because of a job, up to about SLICE, and
+-- whether those are all its dependents.
+function Dependencies.skipped_after(job)
+  local found, seen, is_complete, position = {job}, {}, true, 1
+  while found[position] and #found <= SLICE do
+    for _, dependent in ipairs(dependents(found[position], SLICE)) do
+      if dependent.state ~= 'SKIPPED' then
+        is_complete = false
+      elseif not seen[dependent] then
+        seen[dependent] = true
+        append(found, dependent)
+      end
+    end
+    position = position + 1
+  end
+  table.remove(found, 1)
+  return found, is_complete
+end
+
 -- Whether a job's edges record that this dependency has ended.
 function Dependencies.has_ended(job, dependency)
   local value = edge(job, dependency)

@@ -108,6 +108,15 @@ function Endings.discard(job)
   Signals.ended(job.id)
 end
 
+-- Let maintenance delete finished jobs after this many more seconds, at the latest.
+function Endings.shorten_retention(jobs, seconds)
+  for _, job in ipairs(jobs) do
+    job.result_ttl = math.min(job.result_ttl, NOW - job.finished_at + seconds)
+    Store.write('ZADD', 'finished', job.finished_at + job.result_ttl, job.id)
+    Jobs.save(job)
+  end
+end
+
 -- Mark a job as succeeded, store its result, and delete the data it no longer needs.
 function Endings.store_success(job, event, result)
   Transitions.move(job, event)

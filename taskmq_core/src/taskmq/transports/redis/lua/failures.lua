@@ -1,8 +1,10 @@
 -- Limit the total size of dead letters whose task raised an exception.
 --
 -- "failure_log" lists them, oldest first, with their sizes; "failure_bytes" in "meta" is the sum.
+-- A size includes the skipped steps that a replay would run.
 
 local RECORD_BYTES = 1000  -- the record, the history and the entries in indexes
+local REPORTING_TIME = 10  -- seconds in which a worker reads skipped steps to report them
 local MAX_DELETED = 100  -- for one new failure
 
 -- Whether a job is still dead-lettered from its failure at "failed_at".
@@ -22,9 +24,19 @@ local function pop()
   return Failures.is_kept(job, failed_at) and job, math.max(left, 0)
 end
 
+local function skipped_after(job)
+  return job.child and Dependencies.skipped_after(job) or {}
+end
+
 -- Count a new failure, and delete the oldest ones while the total exceeds the budget.
 function Failures.count(job, budget)
   local size = RECORD_BYTES + Store.call('HSTRLEN', 'envelopes', job.id) + Store.call('HSTRLEN', 'failures', job.id)
+  for _, step in ipairs(skipped_after(job)) do
+    -- A chord's body counts only for the part that failed first.
+    if step.finished_at == NOW and step.lost == 1 then
+      size = size + RECORD_BYTES + Store.call('HSTRLEN', 'envelopes', step.id)
+    end
+  end
   local total = Store.call('HINCRBY', 'meta', 'failure_bytes', size)
   local entries = Store.call('RPUSH', 'failure_log', cmsgpack.pack({job.id, NOW, size}))
   for _ = 1, math.min(entries - 1, MAX_DELETED) do
@@ -33,6 +45,7 @@ function Failures.count(job, budget)
     oldest, total = pop()
     if oldest then
       Store.write('ZREM', 'failure_ends', oldest.id)
+      Endings.shorten_retention(skipped_after(oldest), REPORTING_TIME)
       Endings.discard(oldest)
     end
   end

@@ -39,6 +39,12 @@ function APPLY.delegate(job, settlement)
   else
     store(settlement)
     Dependencies.delegate(job, settlement[4])
+    -- An ignored Celery task: nothing can replay the steps after it, and they have no result.
+    if ARGS.lists and job.state == 'SKIPPED' and job.child and #(settlement[5] or {}) == 0 then
+      local skipped, is_complete = Dependencies.skipped_after(job)
+      table.insert(skipped, job)
+      if is_complete then Endings.shorten_retention(skipped, 0) end
+    end
   end
 end
 
