@@ -138,6 +138,34 @@ def test_a_step_hands_an_unknown_task_over_in_a_message(site, how):
     assert result.get(timeout=1) == expected
 
 
+def test_a_chain_hands_an_unknown_task_over_without_a_result_backend(site):
+    p = project(site, result_backend=None)
+
+    @p.app.task(name="hand_over", bind=True, shared=False)
+    def hand_over(self):
+        return self.replace(p.app.signature("far", [100], queue="other"))
+
+    (hand_over.s() | p.add.s(1)).delay()
+    work(p.app)
+    (message,) = site.queued("other")
+    args, _, embedded = message["body"]
+    assert (args, [step["task"] for step in embedded["chain"]]) == ([100], ["add"])
+
+
+def test_a_delayed_part_of_a_chord_can_add_further_parts(site):
+    p = project(site)
+
+    @p.app.task(name="crawl", bind=True, shared=False)
+    def crawl(self, pages):
+        if pages > 1:
+            self.add_to_chord(crawl.s(pages - 1).set(countdown=0.01))
+        return pages
+
+    result = chord([crawl.s(3), p.add.s(10)])(p.total.s())
+    wait_for(lambda: work(p.app) or result.ready(), "the chord")
+    assert result.get(timeout=1) == 16
+
+
 def test_a_later_step_in_a_message_keeps_its_tasks_priority(site):
     p = project(site, task_compression="gzip")
     urgent = p.app.task(name="urgent", queue="next", priority=6, shared=False)(lambda value: value)

@@ -16,7 +16,8 @@ from celery.backends.added_parts import AFTER_HEADER, record_added
 from celery.canvas import _chain, _chord, group, maybe_signature
 from celery.canvas.allow_list import reason_against_workflow
 from celery.canvas.message_form import derived_id
-from celery.canvas.walking import last_tasks
+from celery.canvas.route import counts_chords
+from celery.canvas.walking import all_tasks, has_chord, last_tasks
 from celery.exceptions import Ignore, ImproperlyConfigured
 from taskmq import current_task
 from taskmq_celery.execution.request_state import ADDITIONS, FOLLOWS
@@ -27,7 +28,7 @@ from taskmq_celery.wire.mode import wire_of
 from .callbacks import take_over_successors
 from .outages import requeue_on_outage
 from .outcomes import continue_canvas, is_from_message
-from .resuming import prepare_to_resume, waiter_for
+from .resuming import is_awaited, prepare_to_resume, waiter_for
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -77,7 +78,7 @@ def replacement(task: Any, sig: Any) -> Any:
         root_id=request.root_id,
         replaced_task_nesting=nesting,
     )
-    if leaves_workflow:
+    if leaves_workflow and vars(request)[ADDITIONS].may_resume:
         _store_result_of(sig)
     elif request.chord is not None:
         sig.set(chord=request.chord)
@@ -114,16 +115,23 @@ def start_replacement(task: Any, sig: Any) -> Any:
 
 
 def _needs_messages(app: Celery, request: Any, sig: Any) -> bool:
-    """Whether a step of a native workflow on Redis starts a canvas that may not join it."""
+    """Whether a step of a native workflow on Redis starts a canvas that may not join it.
+
+    A chord can wait for messages only by polling. So it keeps every task that it can run itself.
+    """
     additions = vars(request).get(ADDITIONS)
-    if additions is None or not additions.is_in_workflow or not app.backend.written_by_worker:
+    if additions is None or not additions.is_in_workflow:
         return False
-    may_be_messages = wire_of(app).tasks and not app.conf.get("taskmq_stepwise")
-    return bool(may_be_messages and reason_against_workflow(app, sig))
+    if not wire_of(app).tasks or app.conf.get("taskmq_stepwise"):
+        return False
+    if is_awaited(request):
+        is_foreign = any(each["task"] not in app._tasks for each in all_tasks(sig))
+        return is_foreign and bool(app.backend.written_by_worker)
+    return bool(reason_against_workflow(app, sig)) and (counts_chords(app) or not has_chord(sig))
 
 
 def _store_result_of(sig: Any) -> None:
-    """A job may have to read the canvas's result from the backend."""
+    """A job has to read the canvas's result from the backend."""
     for last in last_tasks(sig):
         last["options"]["ignore_result"] = False
 

@@ -3,7 +3,7 @@
 The signature takes the task's links and the rest of its chain with it, as in Celery. A chord cannot
 leave the store. So if one waits for the task, a job takes the task's place and polls the result
 backend until the task that was sent again has a result. The same job waits for a replacement, or an
-added part, that has to travel in messages.
+added part, whose task only other workers know.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from .callbacks import take_over_successors
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ("await_result", "ignored_ending", "prepare_to_resume", "waiter_for")
+__all__ = ("await_result", "ignored_ending", "is_awaited", "prepare_to_resume", "waiter_for")
 
 logger = logging.getLogger("celery.worker.request")
 
@@ -41,16 +41,21 @@ NO_BACKEND = (
 )
 
 
+def is_awaited(request: Any) -> bool:
+    """Whether a job other than its own successors waits for a step of a native workflow."""
+    fields = vars(request)
+    source = fields.get(SUCCESSORS) or fields[ADDITIONS]
+    return request.chord is not None or bool(source.is_awaited)
+
+
 def prepare_to_resume(app: Celery, request: Any) -> dict[str, Any]:
     """Move a native job's successors into its request. Returns further options for its
     signature."""
-    additions, successors = vars(request).get(ADDITIONS), vars(request).get(SUCCESSORS)
+    additions = vars(request).get(ADDITIONS)
     if additions is None or not additions.is_in_workflow or additions.is_over:
         return {}
-    if successors is not None:
-        additions.is_awaited = successors.is_awaited
-        take_over_successors(app, request, has_hooks=True)
-    additions.may_resume = additions.is_awaited or request.chord is not None
+    additions.may_resume = additions.is_awaited = is_awaited(request)
+    take_over_successors(app, request, has_hooks=True)
     return {"chord": None, "ignore_result": False} if additions.may_resume else {}
 
 
