@@ -177,3 +177,10 @@ def replaced_native_step(difference):
     """OPEN: the steps after a native step that replaces itself do not count the replacement."""
     is_replaced = difference.is_native and _does(difference, "replace")
     return is_replaced and _only(difference, lambda _, ours: not ours)
+
+
+@known(r"request(_type)?\.group|record\.group_id")
+def group_of_a_chord_in_a_chain(difference):
+    """OPEN: the body of a chord inside a chain lacks the group id of its header."""
+    is_body = difference.program["shape"] == "fan" and difference.step in ("d", "child")
+    return is_body and {*(difference.ours or [])} <= {None, "NoneType"}
