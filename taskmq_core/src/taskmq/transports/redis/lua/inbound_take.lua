@@ -54,6 +54,8 @@ end
 -- Move the step that a placeholder names to this line's queue, if somebody has moved the placeholder
 -- here from another list. Returns whether it has moved.
 local function follow_placeholder(line, message)
+  line.own_route = line.own_route or '"routing_key":' .. cjson.encode(line.queue.name)
+  if string.find(message, line.own_route, 1, true) then return end
   local id = string.match(message, '"id": ?"([^"\\]+)"')
   local job = id and Jobs.get(id)
   if not job or job.queue == line.queue.name or job.token > 0 or not Indexes.is_ready(job) then return end
