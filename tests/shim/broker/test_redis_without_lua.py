@@ -10,6 +10,7 @@ import pytest
 import redis
 from kombu.exceptions import OperationalError
 from tests import services
+from tests.shim.known_tasks import known
 from tests.waiting import wait_for
 
 from celery import Celery, chord, group
@@ -154,11 +155,11 @@ def test_modes_share_a_server(redis_url, deploy):
     site = deploy(f"{redis_url}?lua=off")
     site.configure(f"result_backend={site.url!r}")
     with client(redis_url, result_backend=redis_url) as app:
-        stored = (app.signature("note", ("stored",)) | app.signature("note")).delay()
+        stored = (known(app, "note", ("stored",)) | known(app, "note")).delay()
         worker = site.worker("-P", "threads")
         assert "were stored with Lua" in worker.output
         with client(redis_url, result_backend=redis_url) as later:
-            sent = (later.signature("note", ("sent",)) | later.signature("note")).delay()
+            sent = (known(later, "note", ("sent",)) | known(later, "note")).delay()
             assert sent.get(timeout=60) == "sent"
         site.send("block", "held")
         site.notes(3)
