@@ -69,7 +69,6 @@ REDIS_BACKENDS = (
 )
 
 
-@lru_cache(maxsize=1024)
 def _declared_options(task: Any) -> dict[str, Any]:
     """The options that a task sets for every call. A registry may also hold classes and mocks."""
     method = getattr(task, "_get_exec_options", None)
@@ -77,6 +76,7 @@ def _declared_options(task: Any) -> dict[str, Any]:
     return {name: value for name, value in found.items() if value is not None}
 
 
+@lru_cache(maxsize=1024)
 def _reports_progress(task: Any) -> bool:
     """Whether a task calls ``update_state``, perhaps before its caller has begun to wait."""
     code = getattr(inspect.unwrap(task.run), "__code__", None) if task is not None else None

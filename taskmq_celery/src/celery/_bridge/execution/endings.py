@@ -108,7 +108,8 @@ class TracedRun(msgspec.Struct):
         ctx, additions, outcome = self.ctx, self.additions, traced.info
         if outcome is not None and outcome.state == SUSPENDED:
             return _suspend(self.task.app, ctx, outcome.retval)
-        if unsent := _publish_earlier_retries(ctx, request[PENDING_RETRY]):
+        retries = request[PENDING_RETRY]
+        if len(retries) > 1 and (unsent := _publish_earlier_retries(ctx, retries)):
             return unsent
         if outcome is not None and outcome.state == "RETRY":
             return retry_ending(ctx, self.task, outcome.retval)

@@ -167,7 +167,11 @@ class Intake(ForwardingTransport):
             if _leaves_no_record(settlement):
                 is_ignored = isinstance(settlement, Ack) and settlement.result is None
                 unrecorded.append((settlement.delivery, is_ignored))
-                settlement = Ack(settlement.delivery, _passed_on(settlement))
+                result = settlement.result if isinstance(settlement, Ack) else None
+                if result is None or result is NO_RECORD:
+                    settlement = Ack(settlement.delivery)
+                else:  # its dependents need the result
+                    settlement = Ack(settlement.delivery, Payload(result.codec, result.data))
             sent.append(settlement)
         budgeted = budgeted_failures(sent, self._app._tasks, self._failure_bytes)
         return self._store.exchange(sent, reservation, unrecorded, budgeted, etas)
@@ -229,12 +233,6 @@ class Intake(ForwardingTransport):
     def _claim_beat_run(self, key: str, envelope: Envelope) -> bool:
         """Two beats may send the same run of an entry: only the first task id gets to run."""
         return self._store.claim(key, envelope.headers.get(ID, envelope.id), BEAT_KEY_TTL)
-
-
-def _passed_on(settlement: Settlement) -> Payload | None:
-    """The result for the dependents of a job that leaves no record."""
-    result = settlement.result if isinstance(settlement, Ack) else None
-    return None if result is None or result is NO_RECORD else Payload(result.codec, result.data)
 
 
 def _leaves_no_record(settlement: Settlement) -> bool:

@@ -30,6 +30,7 @@ from taskmq_celery.execution.backend_record import (
     Unrecorded,
     unpack,
 )
+from taskmq_celery.message import TRANSIENT
 
 __all__ = ["ResultWriter", "recent_successes"]
 
@@ -42,6 +43,7 @@ RECORDS_PER_SECOND = 20.0
 MAX_RECENT_BYTES = 4096
 """The largest result whose record is kept."""
 FORGET_BATCH = 20
+TRANSIENT_HEADER = TRANSIENT.encode()
 WRITE_RESULTS = """
 local selected = ARGV[1]
 for index, key in ipairs(KEYS) do
@@ -116,7 +118,10 @@ class ResultWriter:
         if is_duplicate and not ack.spawn and self._recent:
             is_small = result is None or len(result.data) <= MAX_RECENT_BYTES
             if not (is_small and self._recent.admit(ack.delivery.job_id)):
-                result = NO_RECORD if result is None else Unrecorded(result.codec, result.data)
+                if result is not None and TRANSIENT_HEADER in ack.delivery.envelope:
+                    result = Unrecorded(result.codec, result.data)
+                else:  # a message, whose job has no dependents
+                    result = NO_RECORD
         return Ack(ack.delivery, result, ack.spawn)
 
     def _write(self, records: Sequence[BackendRecord]) -> bool:
