@@ -3,7 +3,8 @@
 HIDE = """
 import fnmatch, functools, multiprocessing.context, os, select, signal, socket, sys, time
 # These choose by sys.platform, which stays as it is.
-import asyncio, billiard.connection, billiard.pool, psycopg, subprocess, tempfile
+import asyncio, billiard.connection, billiard.pool, psycopg, selectors, subprocess, tempfile
+selectors.DefaultSelector = selectors.SelectSelector  # it was chosen while epoll was visible
 for name in "_curses curses fcntl grp pty pwd readline resource syslog termios tty".split():
     sys.modules[name] = None
 socket.socketpair = functools.partial(socket.socketpair, socket.AF_UNIX)  # Windows uses TCP
