@@ -108,7 +108,8 @@ def test_worker_describes_itself(site, command, is_right):
 @shows("command:stats")
 def test_stats_count_tasks_and_name_the_processes(site):
     child = site.client("pid.delay().get(60)")
-    stats = wait_for(lambda: (reply := ask(site, "stats"))["total"].get("pid") and reply)
+    stats = ask(site, "stats")
+    assert stats["total"]["pid"] >= 1
     assert (stats["pid"], stats["pool"]["processes"]) == (site.main.pid, [child])
 
 

@@ -85,6 +85,10 @@ class WorkerHook:
         """The worker was asked to stop. It stops reserving, and waits up to ``shutdown_timeout``
         for running and taken jobs."""
 
+    def on_job_start(self, task: str) -> None:
+        """A job of this task has started. Called in the job's thread or, if it runs in a child, in
+        the thread that reads the children's reports. It must not block or call the worker."""
+
     def on_outcomes(self, worker: Worker, outcomes: Sequence[Outcome]) -> None:
         """The pool has finished these deliveries. Each outcome has a ``settlement``, which is not
         stored yet, and a ``runtime`` in seconds, which is 0 if the task did not run."""

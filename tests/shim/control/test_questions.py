@@ -98,7 +98,7 @@ def test_stats_describe_the_worker(app: Any, ask: Any) -> None:
     assert stats["prefetch_count"] == 256
     before = stats["total"].get("add", 0)
     assert app.tasks["add"].delay(1, 2).get(timeout=PATIENCE) == 3
-    wait_for(lambda: ask.stats()["total"].get("add") == before + 1)
+    assert ask.stats()["total"]["add"] == before + 1
     assert "software -> celery:" in ask.report()["ok"]
 
 

@@ -15,13 +15,13 @@ from celery._bridge.execution.custom_strategies import TakenJob, TakenJobs
 from celery._bridge.execution.dropped_tasks import report_dropped, report_skipped
 from celery.utils.serialization import strtobool
 from taskmq import App, Config, Rate
-from taskmq.envelope import limits_of, load
+from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError, TransportError
 from taskmq.hooks import MOST_HELD
 from taskmq.pools.green import LIBRARIES, is_patched
 from taskmq.records import Dropped
 from taskmq.support.environment import variable_value
-from taskmq.transport import Ack, DeadLetter, Delegate, Delivery, Nack, RetryLater, Settlement
+from taskmq.transport import Ack, DeadLetter, Delivery, Nack, Settlement
 from taskmq.worker import Worker, WorkerHook, WorkerReport
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.message import REVOKED_HEADER, limits
@@ -48,9 +48,6 @@ __all__ = [
 ]
 
 logger = logging.getLogger("celery.worker")
-
-STARTED_SETTLEMENTS = (Ack, DeadLetter, Delegate, Nack, RetryLater)
-"""The settlements of jobs that were started."""
 
 POOLS = {
     "solo": "solo",
@@ -147,8 +144,11 @@ class WorkerObserver(Protocol):
         """The worker takes no more jobs. Gets the number that the application still holds; see
         `EngineWorker.give_back`."""
 
-    def on_ended(self, names: Sequence[str], succeeded: Sequence[str]) -> None:
-        """Runs have been settled. Gets their task names, and the ids of those that succeeded."""
+    def on_job_start(self, task: str) -> None:
+        """See `taskmq.hooks.WorkerHook.on_job_start`."""
+
+    def on_succeeded(self, task_ids: Sequence[str]) -> None:
+        """The store has accepted the success of these jobs."""
 
     def on_stopped(self) -> None:
         """No job is running any more."""
@@ -392,16 +392,16 @@ class _Hook(_ChildHook):
     def on_leaving(self, worker: Worker) -> None:
         self._observer.on_leaving(len(self._taken))
 
+    def on_job_start(self, task: str) -> None:
+        if task not in OWN_TASKS:
+            self._observer.on_job_start(task)
+
     def on_settled(self, worker: Worker, settlements: Sequence[Settlement]) -> None:
         self._announcements.forget(settlements)
-        ran = [item for item in settlements if isinstance(item, STARTED_SETTLEMENTS)]
-        names = [
-            name for item in ran if (name := limits_of(item.delivery.envelope)[0]) not in OWN_TASKS
-        ]
-        self._observer.on_ended(
-            names, [item.delivery.job_id for item in settlements if type(item) is Ack]
+        self._observer.on_succeeded(
+            [item.delivery.job_id for item in settlements if type(item) is Ack]
         )
-        failed = [item.delivery for item in ran if type(item) in (DeadLetter, Nack)]
+        failed = [item.delivery for item in settlements if type(item) in (DeadLetter, Nack)]
         if steps := [item.job_id for item in failed if b'"workflow"' in item.envelope]:
             report_skipped(self._celery_app, steps)
 

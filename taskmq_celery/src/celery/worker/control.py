@@ -222,7 +222,10 @@ class _EmptyInspection:
 
 def _inspection(state: Any) -> Any:
     controller = state.consumer.controller
-    return controller.inspection if getattr(controller, "runs", False) else _EmptyInspection()
+    if not getattr(controller, "runs", False):
+        return _EmptyInspection()
+    controller.inspection.sync()
+    return controller.inspection
 
 
 def _info(state: Any, job: Any, safe: bool | None = False) -> dict[str, Any]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from threading import Thread
+from threading import Lock, Thread
 from typing import TYPE_CHECKING
 
 from celery import signals
@@ -26,6 +26,7 @@ class Observer:
 
     def __init__(self, controller: WorkController) -> None:
         self._controller = controller
+        self._counting = Lock()
 
     def on_ready(self) -> None:
         with shutdown_on_exit():
@@ -86,10 +87,13 @@ class Observer:
         if taken:
             Thread(target=self._controller.end_strategies, name="strategies", daemon=True).start()
 
-    def on_ended(self, names: Sequence[str], succeeded: Sequence[str]) -> None:
-        state.total_count.update(names)
-        state.all_total_count[0] += len(names)
-        for each in succeeded:
+    def on_job_start(self, task: str) -> None:
+        with self._counting:
+            state.total_count[task] += 1
+            state.all_total_count[0] += 1
+
+    def on_succeeded(self, task_ids: Sequence[str]) -> None:
+        for each in task_ids:
             state.successful_requests.add(each)
 
     @property

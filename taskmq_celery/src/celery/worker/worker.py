@@ -5,7 +5,6 @@ from __future__ import annotations
 import datetime
 import os
 import time
-from collections import Counter
 from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar
@@ -506,19 +505,19 @@ class WorkController(StartupOptions):
         up = datetime.datetime.now(datetime.timezone.utc) - self.startup_time
         return {
             "pid": os.getpid(),
-            "total": self.state.total_count,
+            "total": self.state.total_count.copy(),  # the pool's threads go on counting
             "uptime": round(up.total_seconds()),
         }
 
     def stats(self) -> dict[str, Any]:
         """`info`, plus the steps' statistics and the resource usage."""
         consumer = self.consumer
-        running = Counter(each.job.name for each in self.inspection.active())
+        if self.runs:
+            self.inspection.sync()
         return {
             **self.info(),
             **self.blueprint.info(self),
             **({} if consumer is None else consumer.blueprint.info(consumer)),
-            "total": self.state.total_count + running,
             "clock": str(self.app.clock.value),
             "rusage": self.rusage(),
         }

@@ -143,6 +143,8 @@ class Executor:
         self.running: dict[str, TaskContext] = {}
         self.is_stopping: Callable[[], bool] = bool
         """Tells tasks whether the worker is shutting down. The worker replaces it."""
+        self.on_start: Callable[[str], None] | None = None
+        """Called with the task's name when an attempt begins."""
         self._app = app
         self._worker = worker
         self._extend = extend
@@ -418,6 +420,8 @@ class Executor:
         if self._emitter.active:
             self._emit(JobStarted, delivery, envelope, attempt=delivery.attempt)
         self.running[delivery.job_id] = context
+        if self.on_start is not None:
+            self.on_start(envelope.task)
         return context
 
     async def run_async(self, attempt: Attempt, interrupter: Interrupter) -> Outcome:

@@ -23,6 +23,7 @@ __all__ = [
     "Execute",
     "InProcess",
     "Pool",
+    "ReportsLater",
     "RunningJob",
     "Setting",
     "Suspendable",
@@ -55,6 +56,8 @@ class Setting:
     """Whether the worker has been asked to stop. Thread-safe."""
     keep_log: Callable[[Delivery, LogLine], None] | None = None
     """Takes the lines that jobs log in child processes, if logs are kept."""
+    on_job_start: Callable[[str], None] | None = None
+    """Takes the task's name when a job starts in a child process."""
 
 
 class RunningJob(Protocol):
@@ -168,6 +171,14 @@ class Suspendable(Protocol):
 
     def suspend(self) -> None:
         """End the children after their running jobs. The next job or resize starts new ones."""
+
+
+@runtime_checkable
+class ReportsLater(Protocol):
+    """A pool that learns of a job's start and end from another process."""
+
+    def sync(self) -> None:
+        """Wait until the starts and ends that were reported so far are recorded."""
 
 
 class InProcess:

@@ -18,7 +18,7 @@ from taskmq.events import WorkerStarted, WorkerStopped
 from taskmq.hooks import WorkerHook
 from taskmq.model.limits import Rate, check_rate, rate_of
 from taskmq.pools import RunningJob
-from taskmq.pools.base import Suspendable
+from taskmq.pools.base import ReportsLater, Suspendable
 from taskmq.support.imports import import_optional
 from taskmq.support.validation import limits_in_order
 from taskmq.transport import Delivery, Settlement
@@ -274,6 +274,13 @@ class Worker:
         session = self._session
         return [] if session is None else session.running()
 
+    def sync_pool(self) -> None:
+        """Bring `running` and `WorkerHook.on_job_start` up to date with the pool's children. They
+        can otherwise lag behind by a thread switch. Thread-safe, but not in a signal handler."""
+        pool = self._session and self._session.pool
+        if isinstance(pool, ReportsLater):
+            pool.sync()
+
     def processed(self) -> int:
         """The number of jobs run in the current or last run, with any outcome. Thread-safe."""
         session = self._session
@@ -327,6 +334,7 @@ class Worker:
             queues=self.queues,
             inbox=self._inbox,
             on_deliveries=self._refused_by_hooks if self._is_overridden("on_deliveries") else None,
+            on_job_start=self._start_listener(),
             on_settled=self._listener("on_settled"),
             on_dropped=self._listener("on_dropped"),
             on_leaving=self._on_leaving if self._is_overridden("on_leaving") else None,
@@ -404,6 +412,20 @@ class Worker:
             self._call_hooks(name, batch)
 
         return call_hooks if self._is_overridden(name) else None
+
+    def _start_listener(self) -> Callable[[str], None] | None:
+        """Like `_listener`, but it runs for every job, so the hooks are looked up only once."""
+        default = WorkerHook.on_job_start
+        hooks = [hook for hook in self._hooks() if type(hook).on_job_start is not default]
+
+        def call_hooks(task: str) -> None:
+            for hook in hooks:
+                try:
+                    hook.on_job_start(task)
+                except Exception:
+                    logger.exception("on_job_start of the worker hook failed")
+
+        return call_hooks if hooks else None
 
     def _is_overridden(self, name: str) -> bool:
         default = getattr(WorkerHook, name)

@@ -90,6 +90,7 @@ class Session:
         queues: Sequence[str],
         inbox: Inbox,
         on_deliveries: Callable[[Sequence[Delivery]], Collection[Delivery]] | None,
+        on_job_start: Callable[[str], None] | None = None,
         on_settled: Callable[[Sequence[Settlement]], None] | None = None,
         on_dropped: Callable[[Sequence[Dropped]], None] | None = None,
         on_leaving: Callable[[], None] | None = None,
@@ -111,9 +112,12 @@ class Session:
             executor = BatchExecutor
         self._executor = executor(app, worker=name, extend=self._extend, dedup=self._dedup)
         self._executor.is_stopping = lambda: inbox.stop
+        self._executor.on_start = on_job_start
         self._logs = _job_logs_of(app, config, self._executor)
         keep_log = None if self._logs is None else self._logs[1].add
-        setting = Setting(app, config, name, hooks, self._executor, lambda: inbox.stop, keep_log)
+        setting = Setting(
+            app, config, name, hooks, self._executor, lambda: inbox.stop, keep_log, on_job_start
+        )
         slots = config.concurrency if config.autoscale is None else config.autoscale[0]
         self.pool = pools(config.pool, slots, setting)
         if config.autoscale is not None and not _controls_slots(self.pool):

@@ -49,6 +49,10 @@ class Inspection:
         """See `taskmq.worker.Worker.health`."""
         return self._worker.health(stuck_after)
 
+    def sync(self) -> None:
+        """See `taskmq.worker.Worker.sync_pool`."""
+        self._worker.sync_pool()
+
     def active(self) -> list[Active]:
         """The running jobs, oldest first."""
         running = sorted(self._worker.running(), key=lambda each: each.started_at)

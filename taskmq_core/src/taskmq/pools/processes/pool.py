@@ -4,9 +4,14 @@ from __future__ import annotations
 
 import logging
 import signal
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TYPE_CHECKING
 
+from taskmq.envelope import load
+from taskmq.errors import MessageError
 from taskmq.execution.batches import executor_class
+from taskmq.model.deliveries import BatchDelivery
 from taskmq.pools.base import Done, Execute, Setting
 from taskmq.transport import Delivery
 
@@ -16,11 +21,15 @@ from .forkserver_client import ForkServerClient, choose_method
 from .hook_thread import HookThread
 from .supervisor import Supervisor
 
+if TYPE_CHECKING:
+    from taskmq.app import App
+
 __all__ = ["ProcessPool"]
 
 logger = logging.getLogger("taskmq.pools")
 
 START_TIMEOUT = 120.0
+SYNC_TIMEOUT = 5.0
 KILL_TIMEOUT = 5.0
 """Seconds to wait for killed processes to exit; they need milliseconds."""
 
@@ -79,6 +88,7 @@ class ProcessPool:
             emit=app.emitter.emit,
             save_progress=app.save_progress,
             keep_log=setting.keep_log,
+            on_start=setting.on_job_start and partial(_announce_start, app, setting.on_job_start),
             overlap=app.overlaps_children,
             hard_limit_grace=app.hard_limit_grace,
             start_timeout=app.child_start_timeout,
@@ -149,6 +159,11 @@ class ProcessPool:
         """Set the number of children. Surplus children exit after their running job."""
         self._started.resize(slots)
 
+    def sync(self) -> None:
+        """See `taskmq.pools.base.ReportsLater`."""
+        if self._supervisor is not None:
+            self._supervisor.sync(SYNC_TIMEOUT)
+
     def suspend(self) -> None:
         """See `taskmq.pools.base.Suspendable`."""
         self._started.suspend()
@@ -162,3 +177,15 @@ class ProcessPool:
         if self._supervisor is None:
             raise RuntimeError("the pool is not prepared")
         return self._supervisor
+
+
+def _announce_start(app: App, on_job_start: Callable[[str], None], delivery: Delivery) -> None:
+    """A child reports a start before it finds that the job is malformed, unknown or expired."""
+    for job in delivery.jobs if type(delivery) is BatchDelivery else (delivery,):
+        try:
+            envelope = load(job.envelope)
+        except MessageError:
+            continue
+        is_expired = envelope.expires_at is not None and envelope.expires_at <= app.clock.now()
+        if not is_expired and app.tasks.find(envelope.task) is not None:
+            on_job_start(envelope.task)

@@ -57,6 +57,7 @@ class ReplyReader:
         clock: Clock,
         save_progress: Callable[[Report], None],
         keep_log: Callable[[Delivery, LogLine], None] | None,
+        on_start: Callable[[Delivery], None] | None,
         wake: Callable[[], None],
     ) -> None:
         self.outcomes: list[Outcome] = []
@@ -72,6 +73,7 @@ class ReplyReader:
         self._clock = clock
         self._save_progress = save_progress
         self._keep_log = keep_log
+        self._on_start = on_start
         self._wake = wake
 
     def read(self, child: ChildState) -> None:
@@ -85,6 +87,8 @@ class ReplyReader:
         for report in reports:
             if isinstance(report, Started):
                 child.current, child.job_started_at = report.seq, report.at
+                if self._on_start is not None:
+                    self._on_start(child.outstanding[report.seq])
             elif isinstance(report, Ended):
                 delivery = child.take(report.seq)
                 child.current = 0

@@ -15,6 +15,7 @@ import signal
 import socket
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Sequence
 
 from taskmq.clock import Clock
@@ -68,6 +69,7 @@ class Supervisor:
         emit: Callable[..., None],
         save_progress: Callable[[Report], None],
         keep_log: Callable[[Delivery, LogLine], None] | None,
+        on_start: Callable[[Delivery], None] | None,
         new_fork_server: Callable[[], ForkServerClient],
         overlap: bool,
         hard_limit_grace: float,
@@ -91,6 +93,7 @@ class Supervisor:
         self._stopping = False
         self._aborted: list[Delivery] = []
         self._kept_at_abort: list[Outcome] = []
+        self._syncs: deque[threading.Event] = deque()
         self._done: Done
         self._selector = selectors.DefaultSelector()
         self._dispatcher = Dispatcher(self._children, max_jobs)
@@ -115,6 +118,7 @@ class Supervisor:
             clock=clock,
             save_progress=save_progress,
             keep_log=keep_log,
+            on_start=on_start,
             wake=self.wake,
         )
         # Not a pipe: a closed socket raises an error, but a closed descriptor may be reused.
@@ -163,6 +167,13 @@ class Supervisor:
         """Wake the supervisor thread."""
         with contextlib.suppress(OSError):  # a wake-up is already pending, or the socket is closed
             self._wakeup_writer.send(b".")
+
+    def sync(self, timeout: float) -> None:
+        """Wait until the reports that the children have sent so far are read."""
+        if self._thread.is_alive():
+            self._syncs.append(is_read := threading.Event())
+            self.wake()
+            is_read.wait(timeout)
 
     def submit(self, deliveries: Sequence[Delivery]) -> None:
         """Send deliveries to the children from the caller's thread, which saves a thread switch."""
@@ -260,7 +271,8 @@ class Supervisor:
 
     def _round(self) -> float:
         """Handle what has happened; return the seconds for which reports may accumulate."""
-        ready = self._selector.select(self._timeout())
+        syncs = len(self._syncs)  # a later one needs another look at the sockets
+        ready = self._selector.select(0.0 if syncs else self._timeout())
         with self.lock:
             for key, mask in ready:
                 if key.fileobj is self._wakeup_reader:
@@ -288,6 +300,8 @@ class Supervisor:
                 self._dispatcher.rebalance(self.slots)
             self._flush()
             pause = self._dispatcher.read_delay()
+        for _ in range(syncs):
+            self._syncs.popleft().set()
         self._publish()
         return pause
 
