@@ -28,6 +28,7 @@ __all__ = [
     "AWAIT_RESULT_TASK",
     "ERRBACKS_TASK",
     "MEMBER_TASK",
+    "REPORT_TASK",
     "REVOKED_HEADER",
     "SAVED_GROUP",
     "Message",
@@ -119,6 +120,7 @@ MAILBOX = "celery.mailbox"
 ERRBACKS_TASK = "taskmq_celery.errbacks"
 MEMBER_TASK = "taskmq_celery.member"
 AWAIT_RESULT_TASK = "taskmq_celery.await_result"
+REPORT_TASK = "celery.report_to_workflow"
 SAVED_GROUP = "celery.group"
 """The document kind of a saved ``GroupResult``."""
 TOMBSTONE = "taskmq_celery.revoked"
@@ -161,7 +163,14 @@ class Member(NamedTuple):
 class WorkflowAdditions:
     """The jobs that one run of a task adds to its workflow."""
 
-    def __init__(self, is_in_workflow: bool = False, is_awaited: bool = False) -> None:
+    def __init__(
+        self,
+        is_in_workflow: bool = False,
+        is_awaited: bool = False,
+        origin: tuple[str, str, str] = ("", "", ""),
+    ) -> None:
+        self.origin = origin
+        """The id, queue and codec of the running job."""
         self.is_in_workflow = is_in_workflow
         self.is_awaited = is_awaited
         """Whether a job waits for its result that is not among its own successors."""

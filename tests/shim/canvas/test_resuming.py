@@ -4,11 +4,13 @@ import json
 from types import SimpleNamespace
 
 import pytest
+from kombu.exceptions import OperationalError
 from tests.waiting import PATIENCE, wait_for
 
 from celery import Celery, chord, group
 from celery._bridge.engine import engine_for
 from celery._bridge.execution import resuming
+from celery._bridge.results import custom_states
 from celery.exceptions import ChordError, Ignore
 from taskmq.records import JobFilter
 from taskmq.worker import Worker
@@ -42,8 +44,8 @@ def webhook(app):
             saved.append(json.dumps(self.signature_from_request()))
         raise Ignore
 
-    def reply(answer):
-        app.signature(json.loads(saved.pop())).delay(answer=answer)
+    def reply(answer, **options):
+        app.signature(json.loads(saved.pop())).apply_async(kwargs={"answer": answer}, **options)
 
     return SimpleNamespace(ask=ask, reply=reply, saved=saved)
 
@@ -61,6 +63,15 @@ def until(app):
         wait_for(has_happened, "the canvas")
 
     return run
+
+
+def is_drained(app):
+    return not engine_for(app).transport.find(JobFilter(states=UNFINISHED))
+
+
+def reports(app):
+    documents = engine_for(app).transport.documents(custom_states.CANVAS)
+    return [each.name for each in documents if each.name.endswith("/report")]
 
 
 SHAPES = {
@@ -106,11 +117,12 @@ def test_a_resumed_part_that_fails_fails_its_chord(t, webhook, until):
     assert "not a number" in str(result.result)
 
 
-def test_a_chord_stops_waiting_for_a_part_that_is_never_sent(app, t, webhook, until, monkeypatch):
-    monkeypatch.setattr(resuming, "EXTRA_WAIT", -1e9)
+def test_a_chord_stops_waiting_for_a_part_that_is_never_sent(app, t, webhook, until, caplog):
+    app.conf.result_chord_expires = 0.01
     result = chord([t.add.s(1, 0), webhook.ask.s(2)], t.total.s()).delay()
-    until(lambda: not engine_for(app).transport.find(JobFilter(states=UNFINISHED)))
+    until(lambda: is_drained(app))
     assert result.state == "PENDING"
+    assert "its chord will not run" in caplog.text
 
 
 def test_a_chord_outlasts_a_failing_backend(app, t, webhook, until, monkeypatch, caplog):
@@ -124,8 +136,70 @@ def test_a_chord_outlasts_a_failing_backend(app, t, webhook, until, monkeypatch,
     assert result.get(timeout=1) == 13
 
 
-def test_a_chord_that_cannot_resume_says_what_to_do(app, t, webhook, until, caplog):
-    app.conf.result_backend = "rpc://"
-    chord([t.add.s(1, 0), webhook.ask.s(2)], t.total.s()).delay()
+@pytest.mark.parametrize("backend", ["rpc://", None])
+@pytest.mark.parametrize("shape", ["part", "chain in a header"])
+def test_a_chord_resumes_without_a_backend_that_workers_read(
+    app, t, webhook, until, shape, backend
+):
+    app.conf.result_backend = backend
+    build, expected = SHAPES[shape]
+    build(t, webhook.ask.s()).delay()
     until(lambda: webhook.saved)
-    assert "Set taskmq_stepwise=True" in caplog.text
+    webhook.reply(10)
+    until(lambda: ("total", (1, expected - 1)) in t.ran and is_drained(app))
+    assert reports(app) == []
+
+
+@pytest.mark.parametrize("options", [{"ignore_result": True}, {"task_id": "another"}], ids=str)
+def test_a_chord_needs_no_stored_result_of_a_resumed_part(app, t, webhook, until, options):
+    result = chord([t.add.s(1, 0), webhook.ask.s(2)], t.total.s()).delay()
+    until(lambda: webhook.saved)
+    webhook.reply(10, **options)
+    until(result.ready)
+    assert result.get(timeout=1) == 13
+
+
+def test_a_resumed_part_fails_its_chord_without_a_stored_error(t, webhook, until):
+    result = chord([t.add.s(1, 0), webhook.ask.s(2)], t.total.s()).delay()
+    until(lambda: webhook.saved)
+    webhook.reply("not a number", ignore_result=True)
+    until(result.ready)
+    assert "its error is not stored" in str(result.result)
+
+
+def test_the_backend_decides_if_no_report_is_sent(app, t, webhook, until):
+    for end, expected in [("mark_as_done", "SUCCESS"), ("mark_as_revoked", "FAILURE")]:
+        result = chord([t.add.s(1, 0), webhook.ask.s(2)], t.total.s()).delay()
+        until(lambda: webhook.saved)
+        getattr(app.backend, end)(json.loads(webhook.saved.pop())["options"]["task_id"], 5)
+        until(result.ready)
+        assert result.state == expected
+
+
+def test_a_report_that_comes_after_its_chord_is_not_kept(app, t, webhook, until):
+    result = chord([t.add.s(1, 0), webhook.ask.s(2)], t.total.s()).delay()
+    until(lambda: webhook.saved)
+    webhook.saved.append(webhook.saved[0])
+    for answer in (10, 20):
+        webhook.reply(answer)
+        until(lambda: result.ready() and is_drained(app))
+    assert [each for each in t.ran if each[0] == "total"] == [("total", (1, 12))]
+    assert reports(app) == []
+
+
+@pytest.mark.parametrize("operation", ["write", "read", "delete"])
+def test_a_report_outlasts_a_store_outage(app, t, webhook, until, monkeypatch, operation):
+    app.conf.result_backend, errors = "rpc://", [OperationalError("the store is down")]
+    original = getattr(custom_states, operation)
+
+    def fail_once(app, kind, name, *rest):
+        if errors and name.endswith("/report"):
+            raise errors.pop()
+        return original(app, kind, name, *rest)
+
+    monkeypatch.setattr(custom_states, operation, fail_once)
+    result = chord([t.add.s(1, 0), webhook.ask.s(2)], t.total.s()).delay()
+    until(lambda: webhook.saved)
+    webhook.reply(10)
+    until(result.ready)
+    assert (result.get(timeout=1), errors, reports(app)) == (13, [], [])

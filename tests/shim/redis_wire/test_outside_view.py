@@ -114,9 +114,12 @@ def test_steps_follow_a_backlog_that_is_moved_to_another_queue(site):
     assert not site.redis.exists("celery", "old", "{taskmq}:placeholders")
 
 
+@pytest.mark.parametrize("backend", ["kept", "forgotten", "none"])
 @pytest.mark.parametrize("how", ["chain", "part", "chain in a header", "added part"])
-def test_a_step_hands_an_unknown_task_over_in_a_message(site, how):
-    p = project(site)
+def test_a_step_hands_an_unknown_task_over_in_a_message(site, how, backend):
+    settings = {"result_backend": None} if backend == "none" else {}
+    p, ends = project(site, **settings), []
+    end = p.app.task(name="end", shared=False)(lambda value: ends.append(value))
 
     @p.app.task(name="hand_over", bind=True, shared=False)
     def hand_over(self):
@@ -127,15 +130,17 @@ def test_a_step_hands_an_unknown_task_over_in_a_message(site, how):
         "chain": (hand_over.s() | p.add.s(1).set(queue="celery"), 101),
         "chain in a header": (chord([p.add.s(2), hand_over.s() | p.add.s(1)], p.total.s()), 103),
     }.get(how, (chord([p.add.s(2), hand_over.s()], p.total.s()), 102))
-    result = canvas.delay()
+    (canvas | end.s()).delay()
     work(p.app)
-    assert [each["body"][0] for each in site.queued("other")] == [[100]]
+    (message,) = site.queued("other")
+    assert message["body"][0] == [100]
 
-    other = site.app()
+    other = site.app(**settings)
     other.task(name="far", shared=False)(lambda value: value)
     Worker(engine_for(other, pool="solo"), queues=["other"], name="w2").run_until_idle(PATIENCE)
-    wait_for(lambda: work(p.app) or result.ready(), "the canvas")
-    assert result.get(timeout=1) == expected
+    if backend == "forgotten":
+        other.AsyncResult(message["headers"]["id"]).forget()
+    assert wait_for(lambda: work(p.app) or ends, "the canvas") == [expected]
 
 
 def test_a_chain_hands_an_unknown_task_over_without_a_result_backend(site):

@@ -254,17 +254,17 @@ class MemberJob(taskmq.Task[..., Any]):
 
 
 class AwaitResultJob(taskmq.Task[..., Any]):
-    """Stands in a chord for a task that was ignored and may be sent again."""
+    """Stands in a chord for a task that has left its workflow."""
 
     def __init__(self, app: Celery) -> None:
         self.name = AWAIT_RESULT_TASK
         super().__init__()
         self._celery_app = app
 
-    def run(self, name: str, task_id: str, since: float) -> Any:
+    def run(self, name: str, task_id: str, since: float, *reported: Any) -> Any:
         from .execution.resuming import await_result
 
-        return await_result(self._celery_app, current_task(), name, task_id, since)
+        return await_result(self._celery_app, current_task(), name, task_id, since, *reported)
 
 
 class NativeSoftTimeLimit(SoftTimeLimitExceeded, errors.SoftTimeLimit):  # type: ignore[misc]

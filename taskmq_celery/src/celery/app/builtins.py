@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from celery._bridge.execution.coroutines import run_coroutine
 from celery._state import connect_on_app_finalize
+from taskmq_celery.message import REPORT_TASK
 
 if TYPE_CHECKING:
     from .base import Celery
@@ -51,6 +52,21 @@ def add_unlock_chord_task(app: Celery) -> Any:
         unlock(self, group_id, callback, *args, **kwargs)
 
     return unlock_chord
+
+
+@connect_on_app_finalize
+def add_report_task(app: Celery) -> Any:
+    """Tells a native workflow that a task which has left it has ended."""
+
+    @app.task(name=REPORT_TASK, bind=True, ignore_result=True, shared=False, lazy=False)  # type: ignore[untyped-decorator]
+    def report_to_workflow(
+        self: Any, value: Any, *, has_succeeded: bool, of: str, jobs: list[str], codec: str
+    ) -> None:
+        from celery._bridge.execution.resuming import Report, report
+
+        report(self, Report(has_succeeded, value), of, jobs, codec)
+
+    return report_to_workflow
 
 
 @connect_on_app_finalize

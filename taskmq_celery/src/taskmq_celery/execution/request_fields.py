@@ -131,7 +131,11 @@ def _native_fields(conf: Any, envelope: Envelope, delivery: Delivery) -> dict[st
     stored, task_id, additions = (
         envelope.headers,
         task_id_of(envelope),
-        WorkflowAdditions(bool(envelope.workflow), envelope.feeds),
+        WorkflowAdditions(
+            bool(envelope.workflow),
+            envelope.feeds,
+            (delivery.job_id, delivery.queue, envelope.codec),
+        ),
     )
     properties = stored.get(PROPERTIES, {})
     priority = stored.get(PRIORITY, delivery.priority)

@@ -20,6 +20,7 @@ from celery.canvas.route import counts_chords
 from celery.canvas.walking import all_tasks, has_chord, last_tasks
 from celery.exceptions import Ignore, ImproperlyConfigured
 from taskmq import current_task
+from taskmq.model.ids import new_id
 from taskmq_celery.execution.request_state import ADDITIONS, FOLLOWS
 from taskmq_celery.graph import Place
 from taskmq_celery.message import Member
@@ -28,7 +29,7 @@ from taskmq_celery.wire.mode import wire_of
 from .callbacks import take_over_successors
 from .outages import requeue_on_outage
 from .outcomes import continue_canvas, is_from_message
-from .resuming import is_awaited, prepare_to_resume, waiter_for
+from .resuming import is_awaited, link_reports, prepare_to_resume, waiter_for
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -63,8 +64,8 @@ def replacement(task: Any, sig: Any) -> Any:
         raise ImproperlyConfigured("Cannot replace with an empty chain")
     sig = with_single_result(app, sig)
     leaves_workflow = _needs_messages(app, request, sig)
+    needs_waiter = leaves_workflow and prepare_to_resume(app, request)
     if leaves_workflow:
-        prepare_to_resume(app, request)
         vars(request)[ADDITIONS].has_left_workflow = True
     take_over_successors(app, request)
     for callback in maybe_list(request.callbacks) or ():
@@ -78,8 +79,9 @@ def replacement(task: Any, sig: Any) -> Any:
         root_id=request.root_id,
         replaced_task_nesting=nesting,
     )
-    if leaves_workflow and vars(request)[ADDITIONS].may_resume:
+    if needs_waiter:
         _store_result_of(sig)
+        link_reports(app, request, sig, request.id)
     elif request.chord is not None:
         sig.set(chord=request.chord)
     sig.freeze(request.id)
@@ -124,14 +126,15 @@ def _needs_messages(app: Celery, request: Any, sig: Any) -> bool:
         return False
     if not wire_of(app).tasks or app.conf.get("taskmq_stepwise"):
         return False
+    if has_chord(sig) and not counts_chords(app):
+        return False
     if is_awaited(request):
-        is_foreign = any(each["task"] not in app._tasks for each in all_tasks(sig))
-        return is_foreign and bool(app.backend.written_by_worker)
-    return bool(reason_against_workflow(app, sig)) and (counts_chords(app) or not has_chord(sig))
+        return any(each["task"] not in app._tasks for each in all_tasks(sig))
+    return bool(reason_against_workflow(app, sig))
 
 
 def _store_result_of(sig: Any) -> None:
-    """A job has to read the canvas's result from the backend."""
+    """A waiter reads a revocation or an error from the result backend."""
     for last in last_tasks(sig):
         last["options"]["ignore_result"] = False
 
@@ -173,10 +176,12 @@ def add_member(task: Any, sig: Any, *, lazy: bool) -> Any:
         last = next(last_tasks(given))
         for options_of in (given["options"], last["options"]):
             options_of.pop("chord", None)
+        ctx, task_id, waiter = current_task(), given.freeze().id, new_id()
         _store_result_of(given)
-        with as_messages():
-            sent = requeue_on_outage(request, given.delay)
-        additions.calls.append(waiter_for(current_task(), last["task"], sent.id))
+        link_reports(app, request, given, task_id, waiter)
+        requeue_on_outage(request, given.delay)
+        arguments = last["task"], task_id, ctx.clock.now()
+        additions.calls.append(waiter_for(ctx, *arguments, job_id=waiter))
         return result
 
     if not lazy:
