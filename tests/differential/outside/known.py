@@ -165,13 +165,6 @@ def finished_jobs(difference):
     return difference.broker == "redis" and difference.ours[0] < 3 * difference.theirs[0] + 16_384
 
 
-@known(r"request_type\.chain")
-def end_of_a_chain(difference):
-    """OPEN: request.chain of a chain's last step can be None, where Celery has an empty list."""
-    is_last = difference.step in ([*_steps(difference)][-1], "next", "child")
-    return is_last and _only(difference, lambda *pair: pair == ("list", "NoneType"))
-
-
 @known(r"request\.replaced_task_nesting")
 def replaced_native_step(difference):
     """OPEN: the steps after a native step that replaces itself do not count the replacement."""
@@ -179,8 +172,8 @@ def replaced_native_step(difference):
     return is_replaced and _only(difference, lambda _, ours: not ours)
 
 
-@known(r"request(_type)?\.group|record\.group_id")
-def group_of_a_chord_in_a_chain(difference):
-    """OPEN: the body of a chord inside a chain lacks the group id of its header."""
-    is_body = difference.program["shape"] == "fan" and difference.step in ("d", "child")
-    return is_body and {*(difference.ours or [])} <= {None, "NoneType"}
+@known(r"request_type\.(callbacks|chain)")
+def successors_of_a_replacement(difference):
+    """OPEN: the successors of a replaced native step run, but its replacement does not see them."""
+    is_replacement = difference.is_native and difference.step == "child"
+    return is_replacement and _does(difference, "replace") and difference.ours == ["NoneType"]

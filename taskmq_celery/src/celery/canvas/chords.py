@@ -222,6 +222,8 @@ class _chord(Signature):  # noqa: N801  # Celery's name
             self.tasks = group(self.tasks, app=self._app)
         if self._is_lazy:
             self.tasks._freeze_lazily()
+            if self.body is not None:
+                root_id = root_id or self.body["options"].get("root_id")
         header = self.tasks.freeze(root_id=root_id, parent_id=parent_id)
         if self.body is None:
             return header

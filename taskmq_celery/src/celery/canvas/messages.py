@@ -12,7 +12,7 @@ from taskmq_celery.graph.signatures import CHAIN, CHORD, GROUP, listed, tasks_of
 from .message_form import Step, as_one_step, message_steps
 from .route import counts_chords
 from .signatures import signature
-from .walking import header_of, last_tasks
+from .walking import header_of, is_canvas, last_tasks
 
 __all__ = ("publish_messages",)
 
@@ -30,6 +30,10 @@ def publish_messages(
     options = {k: v for k, v in options.items() if k not in ("add_to_parent", "app")}
     local = {name: options.pop(name) for name in LOCAL_OPTIONS if name in options}
     steps = message_steps(app, canvas, args, kwargs, options)
+    if options.get("chain") == [] and len(steps) == 1 and steps[0]["task"] == CHORD:
+        body = steps[0]["kwargs"]["body"]
+        if not is_canvas(body):  # it ends a chain, so its request.chain is an empty list
+            body["options"].setdefault("chain", [])
     if getattr(app.backend, "replies_by_message", False):
         # A first task that ignores its result would not declare the reply queue.
         with app.producer_or_acquire(local.get("producer")) as producer:

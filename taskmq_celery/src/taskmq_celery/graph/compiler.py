@@ -272,6 +272,7 @@ class Graph:
         """Add steps that run one after the other."""
         end: Output | None = None
         first_output: Output | None = None
+        is_continued = owner is not None
         for number, step in enumerate(steps, 1):
             last = number == len(steps)
             given = replace(
@@ -296,6 +297,10 @@ class Graph:
                     first_output = found
         if isinstance(first_output, TaskOutput) and isinstance(end, TaskOutput):
             self._retarget_errbacks(end.job, first_output.job)
+        if isinstance(end, TaskOutput) and (is_continued or len(steps) > 1):
+            # Its request.chain is an empty list, not None.
+            is_awaited = place.chord is not None or self.is_awaited
+            self._successors[end.job].setdefault(NEXT, Segment([], [], None, is_awaited))
         return end
 
     def _retarget_errbacks(self, end: str, body: str) -> None:
@@ -314,7 +319,7 @@ class Graph:
         place: Place,
         inherited: Inherited,
         adopt: bool,
-    ) -> Output:
+    ) -> GroupOutput:
         for_each, inherited = inherited.for_each, inherited.within(signature)
         links, inherited = inherited.links, replace(inherited, links=())
         group = signature["options"].get("task_id") or uuid()
@@ -385,6 +390,8 @@ class Graph:
                 follows_group=first or source.follows_group,
                 feeds_group=source.feeds_group,
             )
+        if place.group_id is None and body["task"] not in (CHAIN, GROUP, CHORD):
+            place = replace(place, group_id=end.group)  # it finds its header by request.group
         found = self.grow(body, header_source, place, body_inherited)
         if isinstance(found, GroupOutput) and not found.ends:
             found = found._replace(awaited_instead=leaves(end))

@@ -52,8 +52,9 @@ class Successors:
 
     def load(self, field: str) -> list[Any] | None:
         """A fresh copy of the signatures. In a chain the next step comes last, as in Celery."""
-        found = [each for segment in self._read(field) for each in self._decoded(segment)]
-        return (found[::-1] if field == "chain" else found) or None
+        segments = self._read(field)
+        found = [each for segment in segments for each in self._decoded(segment)]
+        return (found[::-1] if field == "chain" else found) if segments else None
 
     def upcoming(self) -> Iterator[Any]:
         """The signatures of the links and of the next step, which need no read from the store."""
@@ -77,7 +78,7 @@ class Successors:
         """
         if not (field in request or has_hooks or field in self._detached):
             return None
-        stored, segments = self.load(field), self._read(field)
+        stored, segments = self.load(field) or None, self._read(field)
         wanted = request.get(field, stored) or None
         is_awaited = any(segment.is_awaited for segment in segments)
         is_same = self._encoded(wanted) == self._encoded(stored) or wanted == stored
@@ -85,7 +86,7 @@ class Successors:
             return None
         if is_awaited and wanted:
             raise ValueError(JOINED_CHAIN)
-        if segments:
+        if stored:
             self._remove(field, forget=not is_awaited)
         return wanted
 
