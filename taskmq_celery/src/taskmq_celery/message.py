@@ -167,10 +167,10 @@ class WorkflowAdditions:
         self,
         is_in_workflow: bool = False,
         is_awaited: bool = False,
-        origin: tuple[str, str, str] = ("", "", ""),
+        origin: tuple[str, float, str, str] = ("", 0.0, "", ""),
     ) -> None:
         self.origin = origin
-        """The id, queue and codec of the running job."""
+        """The id, enqueue time, queue and codec of the running job."""
         self.is_in_workflow = is_in_workflow
         self.is_awaited = is_awaited
         """Whether a job waits for its result that is not among its own successors."""

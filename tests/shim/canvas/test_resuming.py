@@ -4,14 +4,14 @@ import json
 from types import SimpleNamespace
 
 import pytest
-from kombu.exceptions import OperationalError
 from tests.waiting import PATIENCE, wait_for
 
 from celery import Celery, chord, group
 from celery._bridge.engine import engine_for
 from celery._bridge.execution import resuming
-from celery._bridge.results import custom_states
 from celery.exceptions import ChordError, Ignore
+from taskmq.errors import TransportUnavailable
+from taskmq.model import step_records
 from taskmq.records import JobFilter
 from taskmq.worker import Worker
 from taskmq_celery.wire.job_pages import UNFINISHED
@@ -67,11 +67,6 @@ def until(app):
 
 def is_drained(app):
     return not engine_for(app).transport.find(JobFilter(states=UNFINISHED))
-
-
-def reports(app):
-    documents = engine_for(app).transport.documents(custom_states.CANVAS)
-    return [each.name for each in documents if each.name.endswith("/report")]
 
 
 SHAPES = {
@@ -147,7 +142,6 @@ def test_a_chord_resumes_without_a_backend_that_workers_read(
     until(lambda: webhook.saved)
     webhook.reply(10)
     until(lambda: ("total", (1, expected - 1)) in t.ran and is_drained(app))
-    assert reports(app) == []
 
 
 @pytest.mark.parametrize("options", [{"ignore_result": True}, {"task_id": "another"}], ids=str)
@@ -176,7 +170,7 @@ def test_the_backend_decides_if_no_report_is_sent(app, t, webhook, until):
         assert result.state == expected
 
 
-def test_a_report_that_comes_after_its_chord_is_not_kept(app, t, webhook, until):
+def test_a_report_that_comes_after_its_chord_is_dropped(app, t, webhook, until):
     result = chord([t.add.s(1, 0), webhook.ask.s(2)], t.total.s()).delay()
     until(lambda: webhook.saved)
     webhook.saved.append(webhook.saved[0])
@@ -184,22 +178,61 @@ def test_a_report_that_comes_after_its_chord_is_not_kept(app, t, webhook, until)
         webhook.reply(answer)
         until(lambda: result.ready() and is_drained(app))
     assert [each for each in t.ran if each[0] == "total"] == [("total", (1, 12))]
-    assert reports(app) == []
 
 
-@pytest.mark.parametrize("operation", ["write", "read", "delete"])
-def test_a_report_outlasts_a_store_outage(app, t, webhook, until, monkeypatch, operation):
-    app.conf.result_backend, errors = "rpc://", [OperationalError("the store is down")]
-    original = getattr(custom_states, operation)
+@pytest.mark.parametrize("step", ["report", "waiter"])
+def test_a_report_outlasts_a_store_outage(app, t, webhook, until, monkeypatch, step):
+    app.conf.result_backend, errors = "rpc://", [TransportUnavailable("the store is down")]
+    module, name = (resuming, "checkpoints_of") if step == "report" else (step_records, "read")
+    original = getattr(module, name)
 
-    def fail_once(app, kind, name, *rest):
-        if errors and name.endswith("/report"):
+    def fail_once(*arguments):
+        if errors:
             raise errors.pop()
-        return original(app, kind, name, *rest)
+        return original(*arguments)
 
-    monkeypatch.setattr(custom_states, operation, fail_once)
+    result = chord([t.add.s(1, 0), webhook.ask.s(2)], t.total.s()).delay()
+    until(lambda: webhook.saved)
+    monkeypatch.setattr(module, name, fail_once)
+    webhook.reply(10)
+    until(result.ready)
+    assert (result.get(timeout=1), errors) == (13, [])
+
+
+def test_a_report_that_comes_before_its_waiter_is_sent_again(app, t, until):
+    app.conf.result_backend = "rpc://"
+
+    @app.task(name="hasty", bind=True)
+    def hasty(self, is_resumed=False):
+        if is_resumed:
+            return 5
+        self.signature_from_request().delay(is_resumed=True)
+        other = Worker(engine_for(app, pool="solo"), queues=["celery"], name="w2@box")
+        assert other.run_until_idle(PATIENCE).succeeded
+        raise Ignore
+
+    result = chord([hasty.s()], t.total.s()).delay()
+    until(result.ready)
+    assert result.get(timeout=1) == 5
+
+
+def test_a_report_ends_the_wait_at_once(t, webhook, until, monkeypatch):
+    monkeypatch.setattr(resuming, "MIN_INTERVAL", 10 * PATIENCE)
+    monkeypatch.setattr(resuming, "MAX_INTERVAL", 10 * PATIENCE)
     result = chord([t.add.s(1, 0), webhook.ask.s(2)], t.total.s()).delay()
     until(lambda: webhook.saved)
     webhook.reply(10)
     until(result.ready)
-    assert (result.get(timeout=1), errors, reports(app)) == (13, [], [])
+    assert result.get(timeout=1) == 13
+
+
+def test_a_frozen_chord_waits_again_when_it_is_applied_again(app, t, webhook, until):
+    app.conf.result_backend = "rpc://"
+    canvas = chord([t.add.s(1, 0), webhook.ask.s(2)], t.total.s())
+    canvas.freeze()
+    for answer in (10, 20):
+        canvas.delay()
+        until(lambda: webhook.saved)
+        webhook.reply(answer)
+        until(lambda: is_drained(app))
+        assert t.ran[-1] == ("total", (1, 2 + answer))

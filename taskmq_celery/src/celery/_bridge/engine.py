@@ -261,10 +261,10 @@ class AwaitResultJob(taskmq.Task[..., Any]):
         super().__init__()
         self._celery_app = app
 
-    def run(self, name: str, task_id: str, since: float, *reported: Any) -> Any:
+    def run(self, name: str, task_id: str, since: float) -> Any:
         from .execution.resuming import await_result
 
-        return await_result(self._celery_app, current_task(), name, task_id, since, *reported)
+        return await_result(self._celery_app, current_task(), name, task_id, since)
 
 
 class NativeSoftTimeLimit(SoftTimeLimitExceeded, errors.SoftTimeLimit):  # type: ignore[misc]

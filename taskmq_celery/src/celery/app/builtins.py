@@ -58,13 +58,13 @@ def add_unlock_chord_task(app: Celery) -> Any:
 def add_report_task(app: Celery) -> Any:
     """Tells a native workflow that a task which has left it has ended."""
 
-    @app.task(name=REPORT_TASK, bind=True, ignore_result=True, shared=False, lazy=False)  # type: ignore[untyped-decorator]
-    def report_to_workflow(
-        self: Any, value: Any, *, has_succeeded: bool, of: str, jobs: list[str], codec: str
-    ) -> None:
-        from celery._bridge.execution.resuming import Report, report
+    @app.task(
+        name=REPORT_TASK, bind=True, ignore_result=True, max_retries=None, shared=False, lazy=False
+    )  # type: ignore[untyped-decorator]
+    def report_to_workflow(self: Any, value: Any, **target: str) -> None:
+        from celery._bridge.execution.resuming import report
 
-        report(self, Report(has_succeeded, value), of, jobs, codec)
+        report(self, value, **target)
 
     return report_to_workflow
 

@@ -20,7 +20,6 @@ from celery.canvas.route import counts_chords
 from celery.canvas.walking import all_tasks, has_chord, last_tasks
 from celery.exceptions import Ignore, ImproperlyConfigured
 from taskmq import current_task
-from taskmq.model.ids import new_id
 from taskmq_celery.execution.request_state import ADDITIONS, FOLLOWS
 from taskmq_celery.graph import Place
 from taskmq_celery.message import Member
@@ -119,7 +118,7 @@ def start_replacement(task: Any, sig: Any) -> Any:
 def _needs_messages(app: Celery, request: Any, sig: Any) -> bool:
     """Whether a step of a native workflow on Redis starts a canvas that may not join it.
 
-    A chord can wait for messages only by polling. So it keeps every task that it can run itself.
+    A chord needs a waiter for a message. So it keeps every task that it can run itself.
     """
     additions = vars(request).get(ADDITIONS)
     if additions is None or not additions.is_in_workflow:
@@ -176,12 +175,11 @@ def add_member(task: Any, sig: Any, *, lazy: bool) -> Any:
         last = next(last_tasks(given))
         for options_of in (given["options"], last["options"]):
             options_of.pop("chord", None)
-        ctx, task_id, waiter = current_task(), given.freeze().id, new_id()
+        task_id = given.freeze().id
         _store_result_of(given)
-        link_reports(app, request, given, task_id, waiter)
+        link_reports(app, request, given, task_id)
         requeue_on_outage(request, given.delay)
-        arguments = last["task"], task_id, ctx.clock.now()
-        additions.calls.append(waiter_for(ctx, *arguments, job_id=waiter))
+        additions.calls.append(waiter_for(current_task(), last["task"], task_id))
         return result
 
     if not lazy:

@@ -3,7 +3,7 @@
 A task leaves when it saves its signature and raises ``Ignore``, or when a replacement or an added
 part is a task that only other workers know. It takes its links and the rest of its chain with it,
 as in Celery. A chord cannot leave the store. So if one waits for the task, a waiter job takes the
-task's place, and the message gets a link and an error callback that report its end to the store.
+task's place, and the message gets a link and an error callback that signal its end to the waiter.
 Any Celery worker sends those, whatever becomes of the task's result.
 
 The waiter also reads the result backend, because a revoked task calls neither.
@@ -12,23 +12,20 @@ The waiter also reads the result backend, because a revoked task calls neither.
 from __future__ import annotations
 
 import logging
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
-import msgspec
-from kombu.exceptions import OperationalError
 from kombu.utils.functional import maybe_list
 
 from celery import states
 from celery._bridge.engine import engine_for, translated
-from celery._bridge.results import custom_states
-from celery._bridge.results.custom_states import CANVAS
+from celery.canvas.message_form import derived_id
 from celery.exceptions import ChordError
 from taskmq import TaskContext
 from taskmq.call import Call, Options, Replacement
-from taskmq.codec import Payload
-from taskmq.errors import ReleaseJob
-from taskmq.model.ids import new_id
+from taskmq.errors import ReleaseJob, TransportError
+from taskmq.model import step_records
 from taskmq.states import TERMINAL
+from taskmq.transport import checkpoints_of
 from taskmq_celery.codec import PREFIX
 from taskmq_celery.configuration.engine_config import result_ttl
 from taskmq_celery.execution.request_state import ADDITIONS, SUCCESSORS
@@ -56,13 +53,8 @@ logger = logging.getLogger("celery.worker.request")
 
 MIN_INTERVAL, MAX_INTERVAL = 1.0, 30.0
 """Seconds between polls. In between, the interval is a tenth of the time waited so far."""
-
-
-class Report(NamedTuple):
-    """How a task has ended. ``value`` is its result, or else the id of the task that failed."""
-
-    has_succeeded: bool
-    value: Any
+REPORT = step_records.SIGNAL + "report"
+"""The waiter's document for the report. Only the first is kept."""
 
 
 # -- the task that leaves ------------------------------------------------------------------------
@@ -96,100 +88,93 @@ def resuming_options(app: Celery, request: Any, options: dict[str, Any]) -> dict
     }
 
 
-def link_reports(app: Celery, request: Any, sig: Any, task_id: str, *waiters: str) -> None:
-    """Make a canvas report its end as that of ``task_id``. ``waiters`` are the jobs that wait for
-    it apart from the running one."""
-    on_success, on_error = _reports(app, request, task_id, *waiters)
+def link_reports(app: Celery, request: Any, sig: Any, task_id: str) -> None:
+    """Make a canvas report its end to the waiter of ``task_id``."""
+    on_success, on_error = _reports(app, request, task_id)
     sig.link(on_success)
     sig.link_error(on_error)
 
 
-def _reports(app: Celery, request: Any, task_id: str, *waiters: str) -> list[Any]:
-    job_id, queue, codec = vars(request)[ADDITIONS].origin
+def _reports(app: Celery, request: Any, task_id: str) -> list[Any]:
+    job_id, enqueued_at, queue, codec = vars(request)[ADDITIONS].origin
     options = {"queue": queue, "ignore_result": True}
     if codec.startswith(PREFIX):  # not so in a workflow of the native API
         options["serializer"] = codec.removeprefix(PREFIX)
-    known = {"of": task_id, "jobs": [job_id, *waiters], "codec": codec}
+    target = {"waiter": _waiter_id(job_id, enqueued_at, task_id), "origin": job_id, "codec": codec}
     return [
-        app.signature(REPORT_TASK, kwargs={**known, "has_succeeded": each}, options=dict(options))
-        for each in (True, False)
+        app.signature(REPORT_TASK, kwargs={"state": state, **target}, options=dict(options))
+        for state in (states.SUCCESS, states.FAILURE)
     ]
+
+
+def _waiter_id(job_id: str, enqueued_at: float, task_id: str) -> str:
+    """The same for each delivery of a job, but new when a frozen canvas is applied again."""
+    return derived_id(job_id, enqueued_at, task_id, "waiter")
 
 
 def ignored_ending(ctx: TaskContext, task: Any, task_id: str, *, may_resume: bool) -> Replacement:
     """The ending of a job that raised ``Ignore``."""
     if not may_resume:
         return Replacement((), NO_JOB_ID)
-    return _replacement_by(waiter_for(ctx, task.name, task_id, ctx.clock.now()))
+    waiter = waiter_for(ctx, task.name, task_id)
+    return Replacement((waiter,), str(waiter.with_.id))
+
+
+def waiter_for(ctx: TaskContext, name: str, task_id: str) -> Call[Any]:
+    """A job of the running job's workflow that ends with the result of a task in a message."""
+    envelope, task = ctx.envelope, ctx.app.tasks[AWAIT_RESULT_TASK]
+    waiter = _waiter_id(ctx.id, envelope.enqueued_at, task_id)
+    options = Options(id=waiter, queue=ctx.queue, codec=envelope.codec, store_result=False)
+    arguments = name, task_id, ctx.clock.now()
+    return Call(task, arguments, with_=options, workflow=envelope.workflow, feeds=True)
 
 
 # -- the report ----------------------------------------------------------------------------------
 
 
-def report(task: Any, outcome: Report, task_id: str, jobs: list[str], codec: str) -> None:
-    """Store the end of a task, unless all the jobs that could wait for it have finished."""
-    app, engine = task.app, engine_for(task.app)
+def report(task: Any, value: Any, *, state: str, waiter: str, origin: str, codec: str) -> None:
+    """Signal a waiter. ``value`` is a result, or the id of the task that has failed.
 
-    def store() -> None:
+    The waiter is stored when the job ``origin`` ends its run, so a report can be early. It is
+    dropped if neither job is unfinished.
+    """
+    engine = engine_for(task.app)
+
+    def is_early() -> bool:
         with translated():
-            found = engine.transport.get(jobs)
-            payload = engine.codecs.encode(list(outcome), codec)
-        if any(job is not None and job.state not in TERMINAL for job in found):
-            data = msgspec.msgpack.encode(payload)
-            custom_states.write(app, CANVAS, _document(task_id), data)
+            store, payload = engine.transport, engine.codecs.encode(value, codec)
+            signal = step_records.encode(step_records.SentSignal(state, 0, payload))
+            (job,) = store.get([origin])
+            is_stored = checkpoints_of(store).wake(waiter, {REPORT: signal}, any_delay=True)
+        return not is_stored and job is not None and job.state not in TERMINAL
 
-    requeue_on_outage(task.request, store)
-
-
-def _document(task_id: str) -> str:
-    return f"{task_id}/report"
+    if requeue_on_outage(task.request, is_early):
+        raise task.retry(countdown=min(MIN_INTERVAL * (task.request.retries + 1), MAX_INTERVAL))
 
 
 # -- the waiter ----------------------------------------------------------------------------------
 
 
-def waiter_for(ctx: TaskContext, *arguments: Any, job_id: str | None = None) -> Call[Any]:
-    """A job of the running job's workflow that calls `await_result` with these arguments."""
-    envelope, task = ctx.envelope, ctx.app.tasks[AWAIT_RESULT_TASK]
-    job_id = job_id or new_id()
-    options = Options(id=job_id, queue=ctx.queue, codec=envelope.codec, store_result=False)
-    return Call(task, arguments, with_=options, workflow=envelope.workflow, feeds=True)
-
-
-def _replacement_by(waiter: Call[Any]) -> Replacement:
-    return Replacement((waiter,), str(waiter.with_.id))
-
-
-def await_result(
-    app: Celery, ctx: TaskContext, name: str, task_id: str, since: float, *reported: Any
-) -> Any:
-    """End as the task with this id has ended, or poll again later.
-
-    A report becomes the arguments of a second waiter, so that no crash can lose it once its
-    document is deleted.
-    """
+def await_result(app: Celery, ctx: TaskContext, name: str, task_id: str, since: float) -> Any:
+    """End as the task with this id has ended, or poll again later."""
     waited, backend = ctx.clock.now() - since, app._tasks.get(name, app).backend
     expires = result_ttl(app.conf.result_expires)
     interval = min(max(MIN_INTERVAL, waited / 10), MAX_INTERVAL, expires / 4)
-    later = ReleaseJob("no result yet", delay=interval)
+    later, encoder = ReleaseJob("no result yet", delay=interval), ResultEncoder(ctx, ignored=False)
     try:
-        if reported:
-            custom_states.delete(app, CANVAS, _document(task_id))
-        elif isinstance(data := custom_states.read(app, CANVAS, _document(task_id)), bytes):
-            found = ctx.app.codecs.decode(msgspec.msgpack.decode(data, type=Payload))
-            return _replacement_by(waiter_for(ctx, name, task_id, since, *found))
-    except OperationalError as error:
+        signal = step_records.read(ctx.app.transport, ctx.id).signals.get(REPORT)
+    except TransportError as error:
         raise later from error
-    outcome = Report(*reported) if reported else None
-    if outcome is not None and outcome.has_succeeded:
-        return ResultEncoder(ctx, ignored=False).encode(outcome.value, [])
+    value = None if signal is None or signal.value is None else ctx.app.codecs.decode(signal.value)
+    if signal is not None and signal.name == states.SUCCESS:
+        return encoder.encode(value, [])
     meta = _stored(backend, task_id)
     if meta.get("status") in states.PROPAGATE_STATES:
         raise meta["result"]
-    if outcome is not None:
-        raise ChordError(f"Task {outcome.value} has failed, and its error is not stored")
+    if signal is not None:
+        raise ChordError(f"Task {value} has failed, and its error is not stored")
     if meta.get("status") == states.SUCCESS:
-        return ResultEncoder(ctx, ignored=False).encode(meta["result"], [])
+        return encoder.encode(meta["result"], [])
     if not backend.chord_expires or waited < backend.chord_expires:
         raise later
     logger.warning("Task %s[%s] has not ended in time; its chord will not run", name, task_id)
