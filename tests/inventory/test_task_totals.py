@@ -1,6 +1,7 @@
-"""``stats()["total"]`` counts each run once, from the moment at which it starts."""
+"""A worker's totals count each run once, from its start, and it remembers each success."""
 
 import pytest
+from tests.waiting import wait_for
 
 CODE = """
     def total():
@@ -10,6 +11,18 @@ CODE = """
     def counted():
         from celery.worker import state
         return [state.total_count["counted"], state.all_total_count[0]]
+
+    @app.task(name="overtaken", bind=True)
+    def overtaken(self):
+        if not self.request.retries:
+            self.signature_from_request(retries=1).apply_async()
+            wait_at("gate")
+            raise exceptions.Ignore
+
+    @app.task(name="has_succeeded")
+    def has_succeeded(task_id):
+        from celery.worker import state
+        return task_id in state.successful_requests
 """
 ROUNDS = 30
 
@@ -36,3 +49,10 @@ def test_tasks_that_never_start_are_not_counted(deploy, pool):
     site.client("app.send_task('unknown'); echo.apply_async(expires=-60); block.delay(); None")
     site.notes("gate", 1)
     assert site.client("total()") == {"block": 1}
+
+
+def test_a_success_is_remembered_while_an_earlier_run_of_its_task_goes_on(deploy):
+    site = deploy(CODE)
+    site.worker("-P", "threads", "-c", "2")
+    site.client("overtaken.apply_async(task_id='one').get(60)")
+    wait_for(lambda: site.client("has_succeeded.delay('one').get(60)"))

@@ -24,6 +24,7 @@ from taskmq.support.environment import variable_value
 from taskmq.transport import Ack, DeadLetter, Delivery, Nack, Settlement
 from taskmq.worker import Worker, WorkerHook, WorkerReport
 from taskmq_celery.execution.received_job import ReceivedJob
+from taskmq_celery.execution.task_ids import task_id_in
 from taskmq_celery.message import REVOKED_HEADER, limits
 from taskmq_celery.wire.mode import is_redis
 from taskmq_celery.wire.policy import at_most_once_tasks
@@ -148,7 +149,7 @@ class WorkerObserver(Protocol):
         """See `taskmq.hooks.WorkerHook.on_job_start`."""
 
     def on_succeeded(self, task_ids: Sequence[str]) -> None:
-        """The store has accepted the success of these jobs."""
+        """The store has accepted the success of these tasks."""
 
     def on_stopped(self) -> None:
         """No job is running any more."""
@@ -399,7 +400,7 @@ class _Hook(_ChildHook):
     def on_settled(self, worker: Worker, settlements: Sequence[Settlement]) -> None:
         self._announcements.forget(settlements)
         self._observer.on_succeeded(
-            [item.delivery.job_id for item in settlements if type(item) is Ack]
+            [task_id_in(item.delivery) for item in settlements if type(item) is Ack]
         )
         failed = [item.delivery for item in settlements if type(item) in (DeadLetter, Nack)]
         if steps := [item.job_id for item in failed if b'"workflow"' in item.envelope]:
