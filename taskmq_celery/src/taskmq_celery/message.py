@@ -239,6 +239,7 @@ def call_of(
     task: taskmq.Task[..., Any],
     message: Message,
     *,
+    internal_headers: Mapping[str, Any] | None = None,
     after: tuple[Dependency, ...] = (),
     feeds: bool = False,
     workflow: str | None = None,
@@ -247,6 +248,7 @@ def call_of(
     """The engine call for a message. ``after`` lists its dependencies, ``feeds`` is true if other
     jobs need its result, and ``result_ttl`` overrides how many seconds a success is kept."""
     headers = _envelope_headers(message)
+    headers.update(internal_headers or ())
     eta, expires = message.eta, message.expires
     if after:
         # Celery sends the message when its predecessor finishes, so delays count from then.

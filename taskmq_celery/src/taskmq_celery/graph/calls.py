@@ -83,17 +83,16 @@ def calls_of(
                 _internal_call(task_named, node, workflow, feeds=feeds, is_transient=is_transient)
             )
             continue
-        message = node.message
+        message, headers = node.message, encoded.get(node.id, {})
         if is_transient:
-            message = message.with_header(TRANSIENT, True)
+            headers[TRANSIENT] = True
         if node.id in children:
-            message = message.with_header(CHILDREN, children[node.id])
-        for header, value in encoded.get(node.id, {}).items():
-            message = message.with_header(header, value)
+            headers[CHILDREN] = children[node.id]
         calls.append(
             call_of(
                 task_named(message.task),
                 message,
+                internal_headers=headers,
                 after=node.after,
                 feeds=feeds,
                 workflow=workflow,

@@ -117,10 +117,11 @@ function Endings.shorten_retention(jobs, seconds)
   end
 end
 
--- Mark a job as succeeded, store its result, and delete the data it no longer needs.
+-- Mark a job as succeeded, store its result, and delete the data it no longer needs. Without a
+-- result TTL, the caller must remove the job.
 function Endings.store_success(job, event, result)
   Transitions.move(job, event)
-  if result and not job.drops_result then
+  if result and not job.drops_result and job.result_ttl > 0 then
     Store.write('HSET', 'results', job.id, result)
     job.has_result = true
   end

@@ -120,7 +120,8 @@ function Indexes.add(job, is_quiet)
     Store.write('ZADD', 'forsaken', job.parked_at + (job.park_ttl or 0), id)
   end
   if TERMINAL[state] then
-    if state ~= 'FAILED' then
+    local is_deleted_now = state == 'SUCCEEDED' and job.result_ttl <= 0
+    if state ~= 'FAILED' and not is_deleted_now then
       Store.write('ZADD', 'finished', job.finished_at + job.result_ttl, id)
     end
     Signals.ended(id)

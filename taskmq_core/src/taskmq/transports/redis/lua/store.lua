@@ -63,9 +63,9 @@ end
 
 -- HMGET of many fields.
 function Store.fields(key, names)
-  if pending[key] then flush(key) end
   local count = #names
   if count == 0 then return {} end
+  if pending[key] then flush(key) end
   if count <= MAX_VALUES then return call('HMGET', PREFIX .. key, unpack(names)) end
   local values = {}
   for start = 1, count, MAX_VALUES do
