@@ -24,6 +24,18 @@ CODE = """
         from celery.worker import state
         return task_id in state.successful_requests
 """
+HEARTBEATS = """
+    def listen():
+        import threading
+
+        def on_heartbeat(event):
+            if event["active"]:
+                note("busy", event["processed"])
+
+        handlers = {"worker-heartbeat": on_heartbeat}
+        receiver = app.events.Receiver(app.connection(), handlers=handlers)
+        threading.Thread(target=receiver.capture, daemon=True).start()
+"""
 ROUNDS = 30
 
 
@@ -56,3 +68,10 @@ def test_a_success_is_remembered_while_an_earlier_run_of_its_task_goes_on(deploy
     site.worker("-P", "threads", "-c", "2")
     site.client("overtaken.apply_async(task_id='one').get(60)")
     wait_for(lambda: site.client("has_succeeded.delay('one').get(60)"))
+
+
+def test_a_heartbeat_counts_the_running_task(deploy):
+    site = deploy(CODE + HEARTBEATS)
+    site.worker("--heartbeat-interval", "1")
+    site.client("listen(); block.delay(); None")
+    assert site.notes("busy", 1)[0] == 1

@@ -31,6 +31,7 @@ from taskmq_celery.wire.mode import is_redis
 
 from .heartbeat import Heart
 from .outbox import Outbox, PendingEvent
+from .state import all_total_count
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -328,8 +329,7 @@ class _WorkerHeart(Heart):
         self._controller = controller
 
     def counts(self) -> tuple[int, int]:
-        load: tuple[int, int] = self._controller.inspection.load()
-        return load
+        return len(self._controller.inspection.running_ids()), all_total_count[0]
 
 
 def _safe_repr(exception: Any) -> str:

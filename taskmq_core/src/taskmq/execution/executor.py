@@ -419,9 +419,9 @@ class Executor:
         )
         if self._emitter.active:
             self._emit(JobStarted, delivery, envelope, attempt=delivery.attempt)
-        self.running[delivery.job_id] = context
         if self.on_start is not None:
             self.on_start(envelope.task)
+        self.running[delivery.job_id] = context
         return context
 
     async def run_async(self, attempt: Attempt, interrupter: Interrupter) -> Outcome:

@@ -121,10 +121,6 @@ class Inspection:
         """Whether it holds any job."""
         return bool(self._worker.in_flight())
 
-    def load(self) -> tuple[int, int]:
-        """The number of running tasks, and the total since the worker started."""
-        return len(self._worker.running()), self._worker.processed()
-
     def waiting(self) -> int:
         """How many jobs need a slot: those that it holds, and the ready ones of its queues."""
         with translated():
