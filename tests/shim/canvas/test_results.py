@@ -47,7 +47,7 @@ def test_tasks_know_their_root_parent_group_and_index(t: Any, value: Value) -> N
     assert second.parent.get() == [root, None, None, None]
     assert second.get() == [root, root, None, None]
     assert header.get() == [[root, second.id, header.id, place] for place in range(3)]
-    assert body[0] == root
+    assert (body[0], body[2], last[2]) == (root, header.id, None)
     assert body[1] in {each.id for each in header}
     assert last[:2] == [root, result.parent.id]
 

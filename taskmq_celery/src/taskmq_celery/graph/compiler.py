@@ -198,6 +198,9 @@ class Graph:
         self, signature: Signature, source: Source, place: Place, adopt: bool
     ) -> Output:
         awaited = self._awaited(source.end)
+        if place.group_id is None and isinstance(source.end, GroupOutput):
+            # A chord's body finds its header by request.group.
+            place = replace(place, group_id=source.end.group or None)
         message = self._build(signature, self._with_parent(source.end, place))
         if source.is_ordering_only or signature.get("immutable"):
             after = tuple(Dependency(job) for job in awaited)
@@ -319,7 +322,7 @@ class Graph:
         place: Place,
         inherited: Inherited,
         adopt: bool,
-    ) -> GroupOutput:
+    ) -> Output:
         for_each, inherited = inherited.for_each, inherited.within(signature)
         links, inherited = inherited.links, replace(inherited, links=())
         group = signature["options"].get("task_id") or uuid()
@@ -390,8 +393,6 @@ class Graph:
                 follows_group=first or source.follows_group,
                 feeds_group=source.feeds_group,
             )
-        if place.group_id is None and body["task"] not in (CHAIN, GROUP, CHORD):
-            place = replace(place, group_id=end.group)  # it finds its header by request.group
         found = self.grow(body, header_source, place, body_inherited)
         if isinstance(found, GroupOutput) and not found.ends:
             found = found._replace(awaited_instead=leaves(end))
