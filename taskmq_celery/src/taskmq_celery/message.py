@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 import msgspec
@@ -193,8 +193,7 @@ class WorkflowAdditions:
         self.members.append(member)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Message:
+class Message(msgspec.Struct, frozen=True, kw_only=True):
     """One task message. ``eta`` and ``expires`` are seconds from now or aware datetimes."""
 
     task: str
@@ -209,7 +208,7 @@ class Message:
     eta: Any = None
     expires: Any = None
     store_result: bool | None = None
-    errbacks: list[Any] = field(default_factory=list)
+    errbacks: list[Any] = []
     may_merge: bool = False
     """Whether the task's unique key applies: nothing else refers to this message's id."""
 
@@ -220,7 +219,7 @@ class Message:
 
     def with_header(self, name: str, value: Any) -> Message:
         """A copy with one more header, which the publisher's signals do not see."""
-        return replace(self, headers={**self.headers, name: value})
+        return msgspec.structs.replace(self, headers={**self.headers, name: value})
 
     def as_request(self) -> dict[str, Any]:
         """The request that error callbacks get if the task never runs."""
@@ -476,4 +475,4 @@ def renamed(call: taskmq.Call[Any], job_id: str) -> taskmq.Call[Any]:
 
 def with_id(message: Message, job_id: str) -> Message:
     """Copy a message under a new job id. The task id is kept in a header."""
-    return replace(message, id=job_id, headers={**message.headers, ID: message.id})
+    return msgspec.structs.replace(message, id=job_id, headers={**message.headers, ID: message.id})

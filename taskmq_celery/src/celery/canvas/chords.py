@@ -181,12 +181,10 @@ class _chord(Signature):  # noqa: N801  # Celery's name
         are for ``celery.chord_unlock``."""
         if countdown is not None:
             options["countdown"] = countdown
-        new_chord = _chord(
-            header, body, args=self["args"], kwargs=self["kwargs"]["kwargs"], app=app
-        )
+        new_chord = _chord((), body, args=self["args"], kwargs=self["kwargs"]["kwargs"], app=app)
         new_chord["immutable"] = self["immutable"]
         new_chord["options"].update(interval=interval, max_retries=max_retries)
-        new_chord.tasks = header
+        new_chord.tasks = header  # not copied here: `launch` does that
         return with_header_as_parent(
             launch(new_chord, partial_args, kwargs, {**options, "task_id": task_id})
         )
