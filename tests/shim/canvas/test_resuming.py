@@ -153,6 +153,16 @@ def test_a_chord_needs_no_stored_result_of_a_resumed_part(app, t, webhook, until
     assert result.get(timeout=1) == 13
 
 
+@pytest.mark.parametrize(("answer", "state"), [(10, "SUCCESS"), ("not a number", "FAILURE")])
+def test_the_senders_links_do_not_replace_the_report(app, t, webhook, until, answer, state):
+    app.conf.result_backend = "rpc://"
+    result = chord([t.add.s(1, 0), webhook.ask.s(2)], t.total.s()).delay()
+    until(lambda: webhook.saved)
+    webhook.reply(answer, link=t.note.si("SUCCESS"), link_error=[t.note.si("FAILURE")])
+    until(lambda: result.ready() and ("note", state) in t.ran)
+    assert result.state == state
+
+
 def test_a_resumed_part_fails_its_chord_without_a_stored_error(t, webhook, until):
     result = chord([t.add.s(1, 0), webhook.ask.s(2)], t.total.s()).delay()
     until(lambda: webhook.saved)

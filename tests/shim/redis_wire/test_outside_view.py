@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 import redis
+from kombu import Queue
 from kombu.exceptions import ContentDisallowed
 from tests.waiting import PATIENCE, wait_for
 
@@ -141,6 +142,27 @@ def test_a_step_hands_an_unknown_task_over_in_a_message(site, how, backend):
     if backend == "forgotten":
         other.AsyncResult(message["headers"]["id"]).forget()
     assert wait_for(lambda: work(p.app) or ends, "the canvas") == [expected]
+
+
+@pytest.mark.parametrize("has_next_step", [False, True])
+def test_another_service_needs_only_the_queue_of_the_task_after_its_own(site, has_next_step):
+    p = project(site, task_ignore_result=True)
+
+    @p.app.task(name="hand_over", bind=True, shared=False)
+    def hand_over(self):
+        return self.replace(p.app.signature("far", [100], queue="other"))
+
+    part, body = hand_over.s(), p.total.s().set(queue="celery" if has_next_step else "after")
+    chord([part | p.add.s(1).set(queue="after") if has_next_step else part], body).delay()
+    work(p.app)
+    queues = [Queue(name, routing_key=name) for name in ("other", "after")]
+    other = site.app(
+        task_queues=queues, task_default_queue="other", task_create_missing_queues=False
+    )
+    other.task(name="far", shared=False)(lambda value: value)
+    Worker(engine_for(other, pool="solo"), queues=["other"], name="w2").run_until_idle(PATIENCE)
+    (report,) = site.queued("after")
+    assert (report["body"][0], report["body"][1]["state"]) == ([100], "SUCCESS")
 
 
 def test_a_chain_hands_an_unknown_task_over_without_a_result_backend(site):

@@ -13,6 +13,8 @@ from kombu.utils.uuid import uuid
 from celery._bridge.execution.coroutines import in_thread
 from celery._state import current_app
 from taskmq_celery.graph import ids_of
+from taskmq_celery.graph.signatures import listed
+from taskmq_celery.message import REPORT_TASK
 
 from .stamping import merged_stamps
 
@@ -204,6 +206,8 @@ class Signature(dict[str, Any]):
         if options:
             given = {k: v for k, v in options.items() if k not in IMMUTABLE_OPTIONS or k not in own}
             own = {**own, **{k: v for k, v in given.items() if v is not None or k not in own}}
+            if "link" in given or "link_error" in given:
+                _keep_reports(self["options"], own)
         if self["immutable"] and not force:
             return self["args"], self["kwargs"], own
         merged = (*(args or ()), *self["args"]) if args else self["args"]
@@ -458,6 +462,19 @@ def task_name_from(task: Any) -> str:
 
 for _part in (Signature, signature, maybe_signature):
     _part.__module__ = "celery.canvas"  # the public module, which pickles record
+
+
+def _keep_reports(stored: Mapping[str, Any], merged: dict[str, Any]) -> None:
+    """A call's links replace the stored ones, except those that a native chord waits for."""
+    for name in ("link", "link_error"):
+        links = listed(merged.get(name))
+        reports = [each for each in listed(stored.get(name)) if _is_report(each)]
+        if reports and not any(map(_is_report, links)):
+            merged[name] = [*links, *reports]
+
+
+def _is_report(link: object) -> bool:
+    return isinstance(link, Mapping) and link.get("task") == REPORT_TASK
 
 
 def _without_none(options: Mapping[str, Any]) -> dict[str, Any]:

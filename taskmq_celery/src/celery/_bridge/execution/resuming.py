@@ -28,7 +28,7 @@ from taskmq.states import TERMINAL
 from taskmq.transport import checkpoints_of
 from taskmq_celery.codec import PREFIX
 from taskmq_celery.configuration.engine_config import result_ttl
-from taskmq_celery.execution.request_state import ADDITIONS, SUCCESSORS
+from taskmq_celery.execution.request_state import ADDITIONS, FOLLOWS, SUCCESSORS
 from taskmq_celery.execution.result_encoding import ResultEncoder
 from taskmq_celery.message import AWAIT_RESULT_TASK, NO_JOB_ID, REPORT_TASK
 
@@ -97,7 +97,7 @@ def link_reports(app: Celery, request: Any, sig: Any, task_id: str) -> None:
 
 def _reports(app: Celery, request: Any, task_id: str) -> list[Any]:
     job_id, enqueued_at, queue, codec = vars(request)[ADDITIONS].origin
-    options = {"queue": queue, "ignore_result": True}
+    options = {"queue": _queue_of_successor(app, request) or queue, "ignore_result": True}
     if codec.startswith(PREFIX):  # not so in a workflow of the native API
         options["serializer"] = codec.removeprefix(PREFIX)
     target = {"waiter": _waiter_id(job_id, enqueued_at, task_id), "origin": job_id, "codec": codec}
@@ -105,6 +105,19 @@ def _reports(app: Celery, request: Any, task_id: str) -> list[Any]:
         app.signature(REPORT_TASK, kwargs={"state": state, **target}, options=dict(options))
         for state in (states.SUCCESS, states.FAILURE)
     ]
+
+
+def _queue_of_successor(app: Celery, request: Any) -> str | None:
+    """A queue that the task's worker would publish to in Celery. It may refuse any other."""
+    ids = [result[0][0] for result in vars(request).get(FOLLOWS) or ()]
+    if request.chord and (body := request.chord["options"].get("task_id")):
+        ids.append(body)
+
+    def read() -> str | None:
+        with translated():
+            return next((job.queue for job in engine_for(app).transport.get(ids) if job), None)
+
+    return requeue_on_outage(request, read) if ids else None
 
 
 def _waiter_id(job_id: str, enqueued_at: float, task_id: str) -> str:
