@@ -1,6 +1,7 @@
 """A worker's totals count each run once, from its start, and it remembers each success."""
 
 import pytest
+from tests.inventory.monitor import Monitor
 from tests.waiting import wait_for
 
 CODE = """
@@ -23,18 +24,6 @@ CODE = """
     def has_succeeded(task_id):
         from celery.worker import state
         return task_id in state.successful_requests
-"""
-HEARTBEATS = """
-    def listen():
-        import threading
-
-        def on_heartbeat(event):
-            if event["active"]:
-                note("busy", event["processed"])
-
-        handlers = {"worker-heartbeat": on_heartbeat}
-        receiver = app.events.Receiver(app.connection(), handlers=handlers)
-        threading.Thread(target=receiver.capture, daemon=True).start()
 """
 ROUNDS = 30
 
@@ -71,7 +60,8 @@ def test_a_success_is_remembered_while_an_earlier_run_of_its_task_goes_on(deploy
 
 
 def test_a_heartbeat_counts_the_running_task(deploy):
-    site = deploy(CODE + HEARTBEATS)
+    site = deploy(CODE)
+    monitor = Monitor(site)
     site.worker("--heartbeat-interval", "1")
-    site.client("listen(); block.delay(); None")
-    assert site.notes("busy", 1)[0] == 1
+    site.client("block.delay().id")
+    assert monitor.wait_for("worker-heartbeat", active=1)["processed"] == 1
