@@ -63,7 +63,7 @@ def expiry_grace(difference):
 
 
 @known(
-    r"(entry|record|event\.task-revoked|signal\.task_revoked|unrun_status|result\.graph|event\.task-sent\.root_id).*"
+    r"(entry|record|event\.task-revoked|signal\.task_revoked|unrun_status|result\.graph|event\.task-sent\.(root_id|uuid)).*"
 )
 def expired_on_rabbitmq(difference):
     """A task that has expired in RabbitMQ ends as revoked; with Celery it stays PENDING."""
@@ -149,6 +149,20 @@ def serializer_of_a_stored_retry(difference):
     return difference.broker == "redis" and is_chosen and is_same_at_first
 
 
+@known(r"request\.reply_to")
+def reply_to_of_a_replacement(difference):
+    """A replacement replies to the task's caller, where Celery's replies to the worker."""
+    return _does(difference, "replace") and difference.ours == ["given-reply"]
+
+
+@known(r"entry\.(queue|property\.priority)|request\.delivery_info\.priority")
+def priority_of_none_in_a_chain(difference):
+    """priority=None on a chain's first task means task_default_priority; Celery then has none."""
+    call = _steps(difference).get(difference.step, {}).get("call", {})
+    has_default = "task_default_priority" in difference.deployment["settings"]
+    return has_default and difference.step == "a" and call.get("priority", 0) is None
+
+
 def _ids(difference, steps):
     """The forms in which the ids of these steps appear in facts."""
     name = difference.program["name"]
@@ -163,6 +177,12 @@ def _ids(difference, steps):
 def finished_jobs(difference):
     """OPEN: Redis keeps dead letters, the history, and each worker's latest 100 successes."""
     return difference.broker == "redis" and difference.ours[0] < 3 * difference.theirs[0] + 16_384
+
+
+@known(r"bytes\.before")
+def waiting_workflows(difference):
+    """OPEN: native workflows that wait for a worker take up to a third more space."""
+    return difference.broker == "redis" and difference.ours[0] < 1.4 * difference.theirs[0]
 
 
 @known(r"request\.replaced_task_nesting")
