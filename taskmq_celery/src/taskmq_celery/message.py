@@ -167,15 +167,15 @@ class WorkflowAdditions:
         self,
         is_in_workflow: bool = False,
         is_awaited: bool = False,
-        origin: tuple[str, float, str, str] = ("", 0.0, "", ""),
+        origin: tuple[str, float, str] = ("", 0.0, ""),
     ) -> None:
         self.origin = origin
-        """The id, enqueue time, queue and codec of the running job."""
+        """The id, enqueue time and codec of the running job."""
         self.is_in_workflow = is_in_workflow
         self.is_awaited = is_awaited
         """Whether a job waits for its result that is not among its own successors."""
-        self.may_resume = False
-        """Whether the task has taken a signature that can supply that result later."""
+        self.waiter_queue: str | None = None
+        """Set once the task has taken a signature that can supply that result later."""
         self.has_left_workflow = False
         """Whether the task is being replaced by a canvas that travels in messages."""
         self.trail: list[Any] = []

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 import pytest
 from tests.waiting import PATIENCE, wait_for
 
-from celery import Celery, chord, group
+from celery import Celery, Task, chord, group
 from celery._bridge.engine import engine_for
 from celery._bridge.execution import resuming
 from celery.exceptions import ChordError, Ignore
@@ -246,3 +246,12 @@ def test_a_frozen_chord_waits_again_when_it_is_applied_again(app, t, webhook, un
         webhook.reply(answer)
         until(lambda: is_drained(app))
         assert t.ran[-1] == ("total", (1, 2 + answer))
+
+
+def test_a_report_does_not_use_the_apps_base_class(url):
+    class Strict(Task):
+        def __call__(self, *args, tenant, **kwargs):
+            return super().__call__(*args, **kwargs)
+
+    with Celery("proj", broker=url, task_cls=Strict, set_as_current=False) as app:
+        assert not isinstance(app.tasks["celery.report_to_workflow"], Strict)

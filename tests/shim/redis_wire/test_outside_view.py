@@ -12,10 +12,12 @@ from tests.waiting import PATIENCE, wait_for
 from celery import chord, group
 from celery._bridge.engine import engine_for
 from celery.exceptions import Ignore
+from taskmq import JobState
 from taskmq.model.failures import describe
 from taskmq.records import JobFilter
 from taskmq.transport import Ack, DeadLetter, Defer, Release
 from taskmq.worker import Worker
+from taskmq_celery.message import AWAIT_RESULT_TASK
 
 
 def project(site, **settings):
@@ -146,14 +148,14 @@ def test_a_step_hands_an_unknown_task_over_in_a_message(site, how, backend):
 
 @pytest.mark.parametrize("has_next_step", [False, True])
 def test_another_service_needs_only_the_queue_of_the_task_after_its_own(site, has_next_step):
-    p = project(site, task_ignore_result=True)
+    p = project(site)
 
     @p.app.task(name="hand_over", bind=True, shared=False)
     def hand_over(self):
         return self.replace(p.app.signature("far", [100], queue="other"))
 
     part, body = hand_over.s(), p.total.s().set(queue="celery" if has_next_step else "after")
-    chord([part | p.add.s(1).set(queue="after") if has_next_step else part], body).delay()
+    result = chord([part | p.add.s(1).set(queue="after") if has_next_step else part], body).delay()
     work(p.app)
     queues = [Queue(name, routing_key=name) for name in ("other", "after")]
     other = site.app(
@@ -161,8 +163,32 @@ def test_another_service_needs_only_the_queue_of_the_task_after_its_own(site, ha
     )
     other.task(name="far", shared=False)(lambda value: value)
     Worker(engine_for(other, pool="solo"), queues=["other"], name="w2").run_until_idle(PATIENCE)
-    (report,) = site.queued("after")
-    assert (report["body"][0], report["body"][1]["state"]) == ([100], "SUCCESS")
+    for queue in ["after", "celery"] if has_next_step else ["after"]:
+        Worker(engine_for(p.app, pool="solo"), queues=[queue], name="w3").run_until_idle(PATIENCE)
+    assert result.get(timeout=1) == 100 + has_next_step
+
+
+def test_a_purge_and_inspect_pass_over_a_chords_waiter(site):
+    site.tasks("""
+        @app.task(name="hand_over", bind=True)
+        def hand_over(self):
+            return self.replace(app.signature("far", queue="other"))
+    """)
+    site.worker()
+    p = project(site)
+    hand_over = p.app.task(name="hand_over", shared=False)(lambda: None)
+    mark = p.app.task(name="mark", shared=False)(lambda text: None)
+    result = chord([hand_over.s()], mark.s()).delay()
+    waiters = JobFilter(task=AWAIT_RESULT_TASK, states=(JobState.QUEUED,))
+    wait_for(
+        lambda: any(job.visible_at > job.enqueued_at + 1 for job in site.store(p.app).find(waiters))
+    )
+    assert [*p.app.control.inspect(limit=1, timeout=PATIENCE).scheduled().values()] == [[]]
+    assert p.app.control.purge() == 0
+    other = site.app()
+    other.task(name="far", shared=False)(lambda: 100)
+    Worker(engine_for(other, pool="solo"), queues=["other"], name="w2").run_until_idle(PATIENCE)
+    assert result.get(timeout=PATIENCE) == [100]
 
 
 def test_a_chain_hands_an_unknown_task_over_without_a_result_backend(site):

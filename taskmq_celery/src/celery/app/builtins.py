@@ -56,10 +56,18 @@ def add_unlock_chord_task(app: Celery) -> Any:
 
 @connect_on_app_finalize
 def add_report_task(app: Celery) -> Any:
-    """Tells a native workflow that a task which has left it has ended."""
+    """Tells a native workflow that a task which has left it has ended. It does not use the
+    app's base class, which may expect arguments or headers."""
+    from .task import Task
 
     @app.task(
-        name=REPORT_TASK, bind=True, ignore_result=True, max_retries=None, shared=False, lazy=False
+        name=REPORT_TASK,
+        base=Task,
+        bind=True,
+        ignore_result=True,
+        max_retries=None,
+        shared=False,
+        lazy=False,
     )  # type: ignore[untyped-decorator]
     def report_to_workflow(self: Any, value: Any, **target: str) -> None:
         from celery._bridge.execution.resuming import report

@@ -134,7 +134,7 @@ def _native_fields(conf: Any, envelope: Envelope, delivery: Delivery) -> dict[st
         WorkflowAdditions(
             bool(envelope.workflow),
             envelope.feeds,
-            (delivery.job_id, envelope.enqueued_at, delivery.queue, envelope.codec),
+            (delivery.job_id, envelope.enqueued_at, envelope.codec),
         ),
     )
     properties = stored.get(PROPERTIES, {})

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import cache
 
-from celery._bridge.engine import CeleryEngine, translated
+from celery._bridge.engine import OWN_TASKS, CeleryEngine, translated
 from celery._bridge.steps.suspension import is_broker_message
 from taskmq import JobState
 from taskmq.admin.diagnosis import is_indefinite
@@ -167,6 +167,8 @@ class Inspection:
         try:
             envelope = load(delivery.envelope)
         except MessageError:  # the executor dead-letters it
+            return None
+        if envelope.task in OWN_TASKS:
             return None
         if envelope.eta is not None and envelope.eta > self._engine.clock.now():
             eta = envelope.eta  # the store's due time can be a round trip later

@@ -133,9 +133,7 @@ class TracedRun(msgspec.Struct):
         if outcome.state == "IGNORED":
             graph = getattr(outcome.retval, "graph", None)
             if graph is None:
-                return ignored_ending(
-                    ctx, self.task, request["id"], may_resume=additions.may_resume
-                )
+                return ignored_ending(ctx, self.task, request["id"], additions.waiter_queue)
             return replacement_by(self.task.app, ctx, graph)
         return outcome.retval
 

@@ -28,7 +28,7 @@ from taskmq_celery.wire.mode import wire_of
 from .callbacks import take_over_successors
 from .outages import requeue_on_outage
 from .outcomes import continue_canvas, is_from_message
-from .resuming import is_awaited, link_reports, prepare_to_resume, waiter_for
+from .resuming import is_awaited, link_reports, prepare_to_resume, waiter_for, waiter_queue
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -63,7 +63,7 @@ def replacement(task: Any, sig: Any) -> Any:
         raise ImproperlyConfigured("Cannot replace with an empty chain")
     sig = with_single_result(app, sig)
     leaves_workflow = _needs_messages(app, request, sig)
-    needs_waiter = leaves_workflow and prepare_to_resume(app, request)
+    queue = prepare_to_resume(app, request) if leaves_workflow else None
     if leaves_workflow:
         vars(request)[ADDITIONS].has_left_workflow = True
     take_over_successors(app, request)
@@ -78,9 +78,9 @@ def replacement(task: Any, sig: Any) -> Any:
         root_id=request.root_id,
         replaced_task_nesting=nesting,
     )
-    if needs_waiter:
+    if queue is not None:
         _store_result_of(sig)
-        link_reports(app, request, sig, request.id)
+        link_reports(app, request, sig, request.id, queue)
     elif request.chord is not None:
         sig.set(chord=request.chord)
     sig.freeze(request.id)
@@ -175,11 +175,11 @@ def add_member(task: Any, sig: Any, *, lazy: bool) -> Any:
         last = next(last_tasks(given))
         for options_of in (given["options"], last["options"]):
             options_of.pop("chord", None)
-        task_id = given.freeze().id
+        task_id, queue = given.freeze().id, waiter_queue(app, request)
         _store_result_of(given)
-        link_reports(app, request, given, task_id)
+        link_reports(app, request, given, task_id, queue)
         requeue_on_outage(request, given.delay)
-        additions.calls.append(waiter_for(current_task(), last["task"], task_id))
+        additions.calls.append(waiter_for(current_task(), last["task"], task_id, queue))
         return result
 
     if not lazy:

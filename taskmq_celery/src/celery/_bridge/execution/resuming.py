@@ -47,12 +47,13 @@ __all__ = (
     "report",
     "resuming_options",
     "waiter_for",
+    "waiter_queue",
 )
 
 logger = logging.getLogger("celery.worker.request")
 
-MIN_INTERVAL, MAX_INTERVAL = 1.0, 30.0
-"""Seconds between polls. In between, the interval is a tenth of the time waited so far."""
+MIN_INTERVAL, MAX_INTERVAL = 10.0, 300.0
+"""Bounds in seconds of the pause between reads of the backend: a tenth of the time waited."""
 REPORT = step_records.SIGNAL + "report"
 """The waiter's document for the report. Only the first is kept."""
 
@@ -67,19 +68,37 @@ def is_awaited(request: Any) -> bool:
     return request.chord is not None or bool(source.is_awaited)
 
 
-def prepare_to_resume(app: Celery, request: Any) -> bool:
-    """Move a native job's successors into its request. Returns whether it needs a waiter."""
+def prepare_to_resume(app: Celery, request: Any) -> str | None:
+    """Move a native job's successors into its request. Returns its waiter's queue, if it needs a
+    waiter."""
     additions = vars(request).get(ADDITIONS)
     if additions is None or not additions.is_in_workflow or additions.is_over:
-        return False
-    additions.may_resume = additions.is_awaited = is_awaited(request)
+        return None
+    additions.is_awaited = is_awaited(request)
+    queue = additions.waiter_queue = waiter_queue(app, request) if additions.is_awaited else None
     take_over_successors(app, request, has_hooks=True)
-    return bool(additions.may_resume)
+    return queue
 
 
-def resuming_options(app: Celery, request: Any, options: dict[str, Any]) -> dict[str, Any]:
+def waiter_queue(app: Celery, request: Any) -> str:
+    """The queue of the task after the running one. In Celery, that is the only queue which the
+    task's worker has to know, and the only one that needs a worker."""
+    ids = [result[0][0] for result in vars(request).get(FOLLOWS) or ()]
+    if request.chord and (body := request.chord["options"].get("task_id")):
+        ids.append(body)
+    ids.append(vars(request)[ADDITIONS].origin[0])  # a body that is a group has no job of its own
+
+    def read() -> str:
+        with translated():
+            queues = [job.queue for job in engine_for(app).transport.get(ids) if job]
+        return queues[0] if queues else app.conf.task_default_queue
+
+    return requeue_on_outage(request, read)
+
+
+def resuming_options(app: Celery, request: Any, options: Any, queue: str) -> dict[str, Any]:
     """The options to change in a signature that repeats an awaited task."""
-    on_success, on_error = _reports(app, request, request.id)
+    on_success, on_error = _reports(app, request, request.id, queue)
     return {
         "chord": None,
         "ignore_result": False,
@@ -88,16 +107,16 @@ def resuming_options(app: Celery, request: Any, options: dict[str, Any]) -> dict
     }
 
 
-def link_reports(app: Celery, request: Any, sig: Any, task_id: str) -> None:
+def link_reports(app: Celery, request: Any, sig: Any, task_id: str, queue: str) -> None:
     """Make a canvas report its end to the waiter of ``task_id``."""
-    on_success, on_error = _reports(app, request, task_id)
+    on_success, on_error = _reports(app, request, task_id, queue)
     sig.link(on_success)
     sig.link_error(on_error)
 
 
-def _reports(app: Celery, request: Any, task_id: str) -> list[Any]:
-    job_id, enqueued_at, queue, codec = vars(request)[ADDITIONS].origin
-    options = {"queue": _queue_of_successor(app, request) or queue, "ignore_result": True}
+def _reports(app: Celery, request: Any, task_id: str, queue: str) -> list[Any]:
+    job_id, enqueued_at, codec = vars(request)[ADDITIONS].origin
+    options = {"queue": queue, "ignore_result": True}
     if codec.startswith(PREFIX):  # not so in a workflow of the native API
         options["serializer"] = codec.removeprefix(PREFIX)
     target = {"waiter": _waiter_id(job_id, enqueued_at, task_id), "origin": job_id, "codec": codec}
@@ -107,37 +126,24 @@ def _reports(app: Celery, request: Any, task_id: str) -> list[Any]:
     ]
 
 
-def _queue_of_successor(app: Celery, request: Any) -> str | None:
-    """A queue that the task's worker would publish to in Celery. It may refuse any other."""
-    ids = [result[0][0] for result in vars(request).get(FOLLOWS) or ()]
-    if request.chord and (body := request.chord["options"].get("task_id")):
-        ids.append(body)
-
-    def read() -> str | None:
-        with translated():
-            return next((job.queue for job in engine_for(app).transport.get(ids) if job), None)
-
-    return requeue_on_outage(request, read) if ids else None
-
-
 def _waiter_id(job_id: str, enqueued_at: float, task_id: str) -> str:
     """The same for each delivery of a job, but new when a frozen canvas is applied again."""
     return derived_id(job_id, enqueued_at, task_id, "waiter")
 
 
-def ignored_ending(ctx: TaskContext, task: Any, task_id: str, *, may_resume: bool) -> Replacement:
-    """The ending of a job that raised ``Ignore``."""
-    if not may_resume:
+def ignored_ending(ctx: TaskContext, task: Any, task_id: str, queue: str | None) -> Replacement:
+    """The ending of a job that raised ``Ignore``. ``queue`` is its waiter's, if it has one."""
+    if queue is None:
         return Replacement((), NO_JOB_ID)
-    waiter = waiter_for(ctx, task.name, task_id)
+    waiter = waiter_for(ctx, task.name, task_id, queue)
     return Replacement((waiter,), str(waiter.with_.id))
 
 
-def waiter_for(ctx: TaskContext, name: str, task_id: str) -> Call[Any]:
+def waiter_for(ctx: TaskContext, name: str, task_id: str, queue: str) -> Call[Any]:
     """A job of the running job's workflow that ends with the result of a task in a message."""
     envelope, task = ctx.envelope, ctx.app.tasks[AWAIT_RESULT_TASK]
     waiter = _waiter_id(ctx.id, envelope.enqueued_at, task_id)
-    options = Options(id=waiter, queue=ctx.queue, codec=envelope.codec, store_result=False)
+    options = Options(id=waiter, queue=queue, codec=envelope.codec, store_result=False)
     arguments = name, task_id, ctx.clock.now()
     return Call(task, arguments, with_=options, workflow=envelope.workflow, feeds=True)
 
@@ -162,7 +168,7 @@ def report(task: Any, value: Any, *, state: str, waiter: str, origin: str, codec
         return not is_stored and job is not None and job.state not in TERMINAL
 
     if requeue_on_outage(task.request, is_early):
-        raise task.retry(countdown=min(MIN_INTERVAL * (task.request.retries + 1), MAX_INTERVAL))
+        raise task.retry(countdown=min(task.request.retries + 1, MAX_INTERVAL))
 
 
 # -- the waiter ----------------------------------------------------------------------------------

@@ -51,14 +51,14 @@ def signature_of(
 ) -> Signature:
     """A signature that repeats the run of ``request``. Explicit arguments and the options in
     ``extra`` override the request's."""
-    is_awaited = False
+    waiter_queue = None
     if ADDITIONS in vars(request) and not _is_retry.get():
         from .resuming import prepare_to_resume, resuming_options  # loads the engine
 
-        is_awaited = prepare_to_resume(task.app, request)
+        waiter_queue = prepare_to_resume(task.app, request)
     options = {**request.as_execution_options(), **extra, "ignore_result": request.ignore_result}
-    if is_awaited:
-        options |= resuming_options(task.app, request, options)
+    if waiter_queue is not None:
+        options |= resuming_options(task.app, request, options, waiter_queue)
     if options.get("headers"):
         # RabbitMQ would treat the retry as a dead-letter cycle.
         options["headers"] = {

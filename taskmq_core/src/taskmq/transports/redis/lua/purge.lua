@@ -3,8 +3,8 @@
 -- to examine. Dependents of the deleted jobs may have joined the queue since.
 --
 -- With ARGS.keeps_scheduled, a message that was delayed for its ETA or a retry stays, even if it is
--- due, and so does any retry that is not. ARGS.kept of them are at the start of each set, from the
--- calls before.
+-- due, and so does any retry or deferred workflow step that is not. ARGS.kept of them are at the
+-- start of each set, from the calls before.
 
 local LANES = {'ready:', 'delayed:', 'held:'}
 local queue, limit = ARGS.queue, ARGS.limit
@@ -12,7 +12,8 @@ local before, taken, kept, jobs = 0, 0, {0, 0, 0}, {}
 
 local function is_scheduled(job)
   local has_steps = job.documents
-  return not has_steps and (job.due_at or job.attempt > 1 and job.visible_at > NOW)
+  local was_taken = job.attempt > 1 or job.workflow and job.token > 0
+  return not has_steps and (job.due_at or was_taken and job.visible_at > NOW)
 end
 
 for index, lane in ipairs(LANES) do
