@@ -242,3 +242,16 @@ def test_links_that_are_called_once_never_get_a_result(t: Any, value: Value, cho
     assert value(canvas.apply_async(link=link)) == [2, 2]
     assert sorted(each for each in t.ran if each[0] == "note") == [("note", 1), ("note", 2)]
     assert (("same", [1, 2]) in t.ran) == chords
+
+
+@pytest.mark.parametrize("is_in_header", [False, True])
+def test_the_last_step_has_an_empty_chain_and_can_extend_it(app, t, value, is_in_header):
+    @app.task(name="last", bind=True)
+    def last(self, number):
+        left = len(self.request.chain)
+        self.request.chain.append(t.note.s())
+        return number + left
+
+    steps = t.add.s(1, 1) | last.s()
+    assert value((chord([steps], t.total.s()) if is_in_header else steps).delay()) == 2
+    assert ("note", 2) in t.ran

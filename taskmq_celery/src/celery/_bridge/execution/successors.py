@@ -84,7 +84,7 @@ class Successors:
         is_same = self._encoded(wanted) == self._encoded(stored) or wanted == stored
         if is_same and field not in self._detached and (is_awaited or not has_hooks):
             return None
-        if is_awaited and wanted:
+        if is_awaited and wanted and stored:
             raise ValueError(JOINED_CHAIN)
         if stored:
             self._remove(field, forget=not is_awaited)
