@@ -28,7 +28,6 @@ __all__ = [
     "AWAIT_RESULT_TASK",
     "ERRBACKS_TASK",
     "MEMBER_TASK",
-    "REPORT_TASK",
     "REVOKED_HEADER",
     "SAVED_GROUP",
     "Message",
@@ -120,7 +119,6 @@ MAILBOX = "celery.mailbox"
 ERRBACKS_TASK = "taskmq_celery.errbacks"
 MEMBER_TASK = "taskmq_celery.member"
 AWAIT_RESULT_TASK = "taskmq_celery.await_result"
-REPORT_TASK = "celery.report_to_workflow"
 SAVED_GROUP = "celery.group"
 """The document kind of a saved ``GroupResult``."""
 TOMBSTONE = "taskmq_celery.revoked"

@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING, Any
 
 from celery._bridge.execution.coroutines import run_coroutine
 from celery._state import connect_on_app_finalize
-from taskmq_celery.message import REPORT_TASK
 
 if TYPE_CHECKING:
     from .base import Celery
@@ -61,7 +60,7 @@ def add_report_task(app: Celery) -> Any:
     from .task import Task
 
     @app.task(
-        name=REPORT_TASK,
+        name="celery.report_to_workflow",
         base=Task,
         bind=True,
         ignore_result=True,

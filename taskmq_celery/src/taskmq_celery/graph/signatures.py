@@ -12,6 +12,7 @@ __all__ = [
     "GROUP",
     "NOTHING_INHERITED",
     "NO_PLACE",
+    "REPORT_TASK",
     "Inherited",
     "Place",
     "Signature",
@@ -32,6 +33,8 @@ Signature = Any
 """A dict with the keys task, args, kwargs, options, immutable."""
 
 CHAIN, GROUP, CHORD = "celery.chain", "celery.group", "celery.chord"
+REPORT_TASK = "celery.report_to_workflow"
+"""The link by which a task in a message reports its end to a native workflow."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -30,7 +30,8 @@ from taskmq_celery.codec import PREFIX
 from taskmq_celery.configuration.engine_config import result_ttl
 from taskmq_celery.execution.request_state import ADDITIONS, FOLLOWS, SUCCESSORS
 from taskmq_celery.execution.result_encoding import ResultEncoder
-from taskmq_celery.message import AWAIT_RESULT_TASK, NO_JOB_ID, REPORT_TASK
+from taskmq_celery.graph.signatures import REPORT_TASK
+from taskmq_celery.message import AWAIT_RESULT_TASK, NO_JOB_ID
 
 from .callbacks import take_over_successors
 from .outages import requeue_on_outage
