@@ -6,7 +6,8 @@ import kombu
 import pytest
 from tests.waiting import PATIENCE
 
-from celery import Celery, chord, group
+from celery import Celery, chord, current_app, group
+from celery._bridge.engine import engine_for
 from celery.contrib.testing.worker import start_worker
 
 pytestmark = pytest.mark.unit
@@ -93,3 +94,11 @@ def test_memory_carries_celerys_messages_if_they_are_asked_for():
             message = app.amqp.queues["in-messages"](connection).get(no_ack=True)
         assert [step["task"] for step in message.payload[2]["chain"]] == ["second"]
         assert app.control.purge() == 1
+
+
+def test_an_engine_that_was_opened_through_current_app_stays_with_its_app():
+    with Celery("first", broker="memory://") as first:
+        engine_for(current_app)
+        first.send_task("add", queue="proxied")
+        with Celery("second", broker="memory://elsewhere"), first.connection() as connection:
+            assert connection.default_channel.queue_declare("proxied").message_count == 1

@@ -23,6 +23,7 @@ from kombu.serialization import registry
 import taskmq
 from celery._bridge.execution.coroutines import Steps, is_async_task, run_steps
 from celery._bridge.steps.suspension import has_steps
+from celery.local import Proxy
 from taskmq import JobState, current_task, errors
 from taskmq.codec import Payload
 from taskmq.envelope import Envelope
@@ -526,6 +527,8 @@ store lives as long as an app uses it."""
 
 
 def _build(app: Celery, before: _Built | None) -> _Built:
+    if isinstance(app, Proxy):  # current_app may stand for another app later
+        app = app._get_current_object()
     conf = app.conf
     conf.load()  # may change the revision
     check_settings(conf)
