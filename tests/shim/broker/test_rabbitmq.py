@@ -218,6 +218,18 @@ def test_waiting_tasks_are_reported_as_received_once(rabbit):
     assert worker.output.count(f"{behind}] received") == 1
 
 
+def test_a_refused_link_does_not_repeat_an_accepted_one(rabbit):
+    limit = "{'x-max-length': 1, 'x-overflow': 'reject-publish'}"
+    full = f"Queue('full', routing_key='full', queue_arguments={limit})"
+    rabbit.configure(f"task_queues=[Queue('celery'), Queue('free', routing_key='free'), {full}]")
+    rabbit.send("note", "takes the place", queue="full")
+    worker = rabbit.worker("-Q", "celery")
+    links = [rabbit.app.signature("note", queue=queue) for queue in ("free", "full")]
+    task_id = rabbit.send("note", "first", link=links)
+    worker.wait_for(rf"{task_id}\] raised")
+    assert rabbit.depth("free") == 1
+
+
 @pytest.mark.parametrize("gets_room", [True, False])
 def test_a_refused_successor_is_retried_briefly(rabbit, gets_room):
     limit = "{'x-max-length': 1, 'x-overflow': 'reject-publish'}"

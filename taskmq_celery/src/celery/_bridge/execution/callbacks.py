@@ -95,9 +95,11 @@ def _send_successors(app: Celery, request: Any, retval: Any, task_id: str) -> No
 
 
 def _send(app: Celery, request: Any, signature: Any, argument: Any, **options: Any) -> Any:
-    is_single = type(signature) is canvas.Signature
-    if is_single and is_from_message(request) and not signature.options.get("task_id"):
-        signature.set(task_id=uuid())  # every attempt must publish the same task
+    if is_from_message(request):  # every attempt must publish the same tasks
+        if isinstance(signature, canvas.Signature) and is_canvas(signature):
+            signature.freeze()
+        elif type(signature) is canvas.Signature and not signature.options.get("task_id"):
+            signature.set(task_id=uuid())
     publish = partial(app.amqp._retry_publish, signature.apply_async, (argument,), **options)
     return continue_canvas(request, publish)
 
