@@ -223,9 +223,10 @@ def test_a_lost_task_is_delivered_again_if_neither_backend_nor_retry_works(deplo
     broken = """
 @signals.worker_ready.connect
 def break_the_main_process(**_):
-    type(app.backend).get_task_meta = crash.signature_from_request = lambda *_, **__: 1 / 0
+    type(app.backend)._get_task_meta_for = crash.signature_from_request = lambda *_, **__: 1 / 0
+    type(app.backend).exception_safe_to_retry = lambda *_: True
 """
-    site = deploy(code=RETRIED + broken)
+    site = deploy(code=RETRIED + broken + "app.conf.result_backend_always_retry = True")
     worker = site.worker()
     assert site.client("crash.delay('os._exit(1)').get(60)") == 1
     assert site.notes("crash") == [0, 0]

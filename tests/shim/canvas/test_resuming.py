@@ -124,7 +124,7 @@ def test_a_chord_outlasts_a_failing_backend(app, t, webhook, until, monkeypatch,
     result = chord([t.add.s(1, 0), webhook.ask.s(2)], t.total.s()).delay()
     until(lambda: webhook.saved)
     with monkeypatch.context() as patch:
-        patch.setattr(type(app.backend), "get_task_meta", lambda *_, **__: 1 / 0)
+        patch.setattr(type(app.backend), "_get_task_meta_for", lambda *_, **__: 1 / 0)
         until(lambda: "Cannot read the result" in caplog.text)
     webhook.reply(10)
     until(result.ready)

@@ -269,6 +269,10 @@ class Records(Payloads):
 
     # -- reading -----------------------------------------------------------------------------
 
+    def _read_once(self, task_id: str) -> dict[str, Any]:
+        """A task's record, without ``result_backend_always_retry``, which may never give up."""
+        return dict(reconnecting(lambda: self._get_task_meta_for(task_id)))
+
     def get_task_meta(self, task_id: str, cache: bool = True) -> dict[str, Any]:
         """The record of a task: status, result, traceback and so on.
 

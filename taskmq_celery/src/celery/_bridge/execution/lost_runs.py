@@ -72,7 +72,7 @@ def _stored_success(task: Any, ctx: TaskContext, started_at: float) -> object:
     # The parts that a run has added to a native chord are lost with its process.
     if is_result_ignored(task, request) or (request.chord and not is_from_message(request)):
         return None
-    meta = call_bounded(partial(backend.get_task_meta, request.id, cache=False))
+    meta = call_bounded(partial(backend._read_once, request.id))
     if meta["status"] != states.SUCCESS or not _is_since(meta.get("date_done"), started_at):
         return None
     value, children = meta["result"], meta.get("children")

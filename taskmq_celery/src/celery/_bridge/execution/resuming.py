@@ -206,7 +206,7 @@ def _stored(backend: Any, task_id: str) -> dict[str, Any]:
     if not backend.written_by_worker:
         return {}
     try:
-        return dict(backend.get_task_meta(task_id, cache=False))
+        return dict(backend._read_once(task_id))
     except Exception as error:  # each backend has its own errors
         logger.warning("Cannot read the result of task %s: %r", task_id, error)
         return {}
