@@ -22,7 +22,7 @@ from .environments import SHIM, Environment, contents, ensure, ensure_overlay
 from .fetch import copy_checkout, sdist, unpack
 from .places import RUNS, SUITES, TOP
 from .problems import Problem
-from .results import HUNG, Result, Run, read_json, write_json, write_junit
+from .results import ERROR, FAILED, HUNG, Result, Run, read_json, write_json, write_junit
 from .runner import Collected, Journal, Plan, Runner, suspects
 from .screen import Screen
 from .servers import Servers, split_pair, variables_for
@@ -278,7 +278,9 @@ def limits(request: Request, baseline: Run | None) -> Callable[[str], float]:
             return most
         # One that hung had patience enough then.
         patience = 1.0 if known[test].outcome == HUNG else PATIENCE
-        return min(most, max(least, patience * known[test].seconds))
+        # One that failed early there may get much further here, and its kill disturbs later tests.
+        floor = least * (3 if known[test].outcome in (FAILED, ERROR) else 1)
+        return min(most, max(floor, patience * known[test].seconds))
 
     return limit
 
