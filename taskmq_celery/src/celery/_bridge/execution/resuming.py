@@ -84,10 +84,12 @@ def prepare_to_resume(app: Celery, request: Any) -> str | None:
 def waiter_queue(app: Celery, request: Any) -> str:
     """The queue of the task after the running one. In Celery, that is the only queue which the
     task's worker has to know, and the only one that needs a worker."""
-    ids = [result[0][0] for result in vars(request).get(FOLLOWS) or ()]
-    if request.chord and (body := request.chord["options"].get("task_id")):
-        ids.append(body)
-    ids.append(vars(request)[ADDITIONS].origin[0])  # a body that is a group has no job of its own
+    if request.chord:
+        following = request.chord["options"].get("task_id")
+    else:  # its links come before the next step
+        following = next((each[0][0] for each in reversed(vars(request).get(FOLLOWS) or ())), None)
+    # A group has no job of its own; the running job's queue stands in for it.
+    ids = list(filter(None, (following, vars(request)[ADDITIONS].origin[0])))
 
     def read() -> str:
         with translated():
