@@ -100,7 +100,8 @@ def test_a_worker_sends_online_heartbeat_and_offline_events(
     for event in heard.events:
         assert event.keys() == OF_ALL - {"uuid"} | OF_A_WORKER
         assert (event["hostname"], event["freq"], event["pid"]) == (NAME, 0.01, os.getpid())
-    assert heard.events[-1]["processed"] == 1
+    # The count is the process's, as in Celery, so it includes the workers of earlier tests.
+    assert heard.events[-1]["processed"] == heard.events[0]["processed"] + 1
     assert len(sent) >= len(kinds)
 
 

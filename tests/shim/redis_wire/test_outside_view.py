@@ -155,7 +155,7 @@ def test_another_service_needs_only_the_queue_of_the_task_after_its_own(site, ha
         return self.replace(p.app.signature("far", [100], queue="other"))
 
     part, body = hand_over.s(), p.total.s().set(queue="celery" if has_next_step else "after")
-    part.link(p.add.s().set(queue="other"))
+    part.link(p.add.s(0).set(queue="other"))
     result = chord([part | p.add.s(1).set(queue="after") if has_next_step else part], body).delay()
     work(p.app)
     queues = [Queue(name, routing_key=name) for name in ("other", "after")]
