@@ -15,6 +15,7 @@ from taskmq_celery.wire.broker.drivers.base import NotPermitted
 from taskmq_celery.wire.broker.drivers.rabbitmq.admin import AdminConnection
 from taskmq_celery.wire.broker.drivers.rabbitmq.start_log import BUDGET
 from taskmq_celery.wire.broker.fetched import json_message
+from taskmq_celery.wire.broker.prefetch import MAX_AHEAD_BYTES
 from taskmq_celery.wire.broker.revocations import MAX_SPARE_ENTRIES
 
 QUORUM = "task_default_queue_type='quorum'"
@@ -158,7 +159,8 @@ def test_large_messages_after_small_ones_stay_in_the_broker(rabbit):
     wait_for(lambda: rabbit.depth() == 1540)
     rabbit.worker()
     rabbit.notes(1501)
-    wait_for(lambda: rabbit.depth() >= 37)
+    held = 1 + MAX_AHEAD_BYTES // 2_000_000  # the running task, and those that may wait behind it
+    wait_for(lambda: rabbit.depth() >= 40 - held)
     rabbit.unblock()
     assert rabbit.notes(1580).count("large") == 40
 
