@@ -228,6 +228,12 @@ def _inspection(state: Any) -> Any:
     return controller.inspection
 
 
+def _held_jobs(state: Any) -> list[Any]:
+    """The worker's reserved and running jobs."""
+    inspection = _inspection(state)
+    return [*inspection.reserved(), *(each.job for each in inspection.active())]
+
+
 def _info(state: Any, job: Any, safe: bool | None = False) -> dict[str, Any]:
     return _request(state, job).info(safe=bool(safe))  # type: ignore[no-any-return]  # a custom request class
 
@@ -375,7 +381,7 @@ def _is_directed(state: Any) -> bool:
 
 def _belongs_to_worker(state: Any) -> Callable[[Any], bool]:
     """A predicate for the jobs that this worker holds or lists as scheduled."""
-    held = [*_inspection(state).reserved(), *(each.job for each in _inspection(state).active())]
+    held = _held_jobs(state)
     job_ids, now = {job.delivery.job_id for job in held}, time.time()
     return lambda record: record.id in job_ids or record.visible_at > now
 
@@ -385,7 +391,7 @@ def _job_ids(state: Any, task_ids: set[Any]) -> set[str]:
     controller = getattr(getattr(state, "consumer", None), "controller", None)
     if getattr(controller, "runs", False) is not True:
         return set()
-    held = [*_inspection(state).reserved(), *(each.job for each in _inspection(state).active())]
+    held = _held_jobs(state)
     return {job.delivery.job_id for job in held if job.id in task_ids}
 
 

@@ -145,11 +145,14 @@ class Graph:
         if owner is not None:
             known = self._successors[owner].get(NEXT, Segment([], []))
             jobs = [*known.jobs, *(node.id for node in self.nodes[first:])]
-            is_awaited = place.chord is not None or self.is_awaited
             self._successors[owner][NEXT] = Segment(
-                [*known.signatures, step], jobs, last, is_awaited
+                [*known.signatures, step], jobs, last, self._is_awaited_at(place)
             )
         return last or owner
+
+    def _is_awaited_at(self, place: Place) -> bool:
+        """Whether a job outside a chain in this position waits for it."""
+        return place.chord is not None or self.is_awaited
 
     def grow(
         self,
@@ -302,8 +305,8 @@ class Graph:
             self._retarget_errbacks(end.job, first_output.job)
         if isinstance(end, TaskOutput) and (is_continued or len(steps) > 1):
             # Its request.chain is an empty list, not None.
-            is_awaited = place.chord is not None or self.is_awaited
-            self._successors[end.job].setdefault(NEXT, Segment([], [], None, is_awaited))
+            empty = Segment([], [], None, self._is_awaited_at(place))
+            self._successors[end.job].setdefault(NEXT, empty)
         return end
 
     def _retarget_errbacks(self, end: str, body: str) -> None:

@@ -125,7 +125,7 @@ def _needs_messages(app: Celery, request: Any, sig: Any) -> bool:
         return False
     if not wire_of(app).tasks or app.conf.get("taskmq_stepwise"):
         return False
-    if has_chord(sig) and not counts_chords(app):
+    if not counts_chords(app) and has_chord(sig):
         return False
     if is_awaited(request):
         return any(each["task"] not in app._tasks for each in all_tasks(sig))

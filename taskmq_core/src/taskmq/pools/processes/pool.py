@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from taskmq.envelope import load
 from taskmq.errors import MessageError
 from taskmq.execution.batches import executor_class
-from taskmq.model.deliveries import BatchDelivery
+from taskmq.model.deliveries import jobs_of
 from taskmq.pools.base import Done, Execute, Setting
 from taskmq.transport import Delivery
 
@@ -181,7 +181,7 @@ class ProcessPool:
 
 def _announce_start(app: App, on_job_start: Callable[[str], None], delivery: Delivery) -> None:
     """A child reports a start before it finds that the job is malformed, unknown or expired."""
-    for job in delivery.jobs if type(delivery) is BatchDelivery else (delivery,):
+    for job in jobs_of([delivery]):
         try:
             envelope = load(job.envelope)
         except MessageError:

@@ -13,7 +13,7 @@ from taskmq.errors import ConfigError
 from taskmq.events import Event
 from taskmq.execution.batches import BatchOutcome
 from taskmq.execution.executor import Outcome
-from taskmq.model.deliveries import BatchDelivery
+from taskmq.model.deliveries import BatchDelivery, jobs_of
 from taskmq.model.job_logs import LogLine
 from taskmq.model.progress import Report
 from taskmq.transport import Ack, Delivery, Release
@@ -151,8 +151,7 @@ class ReplyReader:
 
     def _record_start(self, child: ChildState, delivery: Delivery) -> None:
         started_at = self._clock.now() - (time.monotonic() - child.job_started_at)
-        jobs = delivery.jobs if type(delivery) is BatchDelivery else (delivery,)
-        for index, each in enumerate(jobs):
+        for index, each in enumerate(jobs_of([delivery])):
             # No reference back to the job: a cycle would keep its arguments until a collection.
             on_cancel = partial(self._cancel, child, child.current, index)
             job = self._running[each.job_id] = RemoteJob(each, started_at, on_cancel, child.pid)
