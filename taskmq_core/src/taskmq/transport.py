@@ -182,6 +182,7 @@ __all__ = [
     "TransactionalDocuments",
     "TransactionalProducer",
     "Transport",
+    "WorkerQueues",
     "WorkerRegistry",
     "WorkflowControl",
     "checkpoints_of",
@@ -233,6 +234,17 @@ class Capabilities(msgspec.Struct, frozen=True, kw_only=True):
     transactional: bool = False
     """Stores jobs within a transaction of the caller's (`TransactionalProducer`)."""
     limitations: tuple[str, ...] = ()
+
+
+class WorkerQueues(tuple[str, ...]):
+    """The queues of a worker, as an argument of `Reserver.listen`.
+
+    The worker waits only while it has room for a job, and reserves after each signal. So the store
+    may signal just one of the workers that wait for the same queues, and may give only that one an
+    `Exchange.next_due_at`.
+    """
+
+    __slots__ = ()
 
 
 class Listener(Protocol):

@@ -207,8 +207,10 @@ class StreamTransport(ForwardingTransport):
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
     ) -> Listener:
         readers = self._readers_of(queues)
-        listener = self.inner.listen(queues, jobs, kinds)
-        return StreamListener(listener, readers) if readers else listener
+        if not readers:
+            return self.inner.listen(queues, jobs, kinds)
+        # Not as `WorkerQueues`: the store does not see when entries fill this worker.
+        return StreamListener(self.inner.listen(tuple(queues), jobs, kinds), readers)
 
     # -- leases and workers ------------------------------------------------------------------
 

@@ -39,7 +39,8 @@ class LocalWorkers:
 
     ``on_reclaim`` is called after jobs are reclaimed. ``on_dropped`` receives the jobs that
     ended because they were reclaimed too often. ``gate`` spares an idle worker the reads of the
-    registry: a new worker matters only once it has taken a job, whose arrival wakes this one too.
+    registry: a new worker matters only once it has taken a job, and the store signals either the
+    job or the new worker to this one.
     """
 
     def __init__(

@@ -484,6 +484,7 @@ class Loop:
         """Stop reserving, and release all unstarted deliveries."""
         if self._shutdown_deadline is None and self._on_leaving:
             self._on_leaving()
+        self._wakeups.interrupt()
         self._stopped_at = min(self._stopped_at, self._monotonic())
         within, self._inbox.stop_within = self._inbox.stop_within, None
         if self._shutdown_deadline is None or within is not None:

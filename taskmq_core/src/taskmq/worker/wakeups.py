@@ -7,7 +7,7 @@ import queue
 import threading
 from collections.abc import Callable, Sequence
 
-from taskmq.transport import Listener, Reserver
+from taskmq.transport import Listener, Reserver, WorkerQueues
 
 from .backoff import Backoff
 
@@ -49,13 +49,18 @@ class WakeupWatcher:
 
     def start(self) -> None:
         """Raises `TransportError`."""
-        self._listener = self._transport.listen(self._queues)
+        self._listener = self._transport.listen(WorkerQueues(self._queues))
         self._thread.start()
 
     def consume(self, queues: Sequence[str]) -> None:
         """Replace the queues to listen to. Thread-safe."""
         with self._listener_lock:
             self._queues = queues
+        self.interrupt()
+
+    def interrupt(self) -> None:
+        """End the current wait, so that the store signals another worker instead. Thread-safe."""
+        with self._listener_lock:
             if self._listener is not None:
                 self._listener.wake()
 
@@ -112,7 +117,7 @@ class WakeupWatcher:
     def _replace_listener(self) -> None:
         queues = self._queues
         try:
-            listener = self._transport.listen(queues)
+            listener = self._transport.listen(WorkerQueues(queues))
         except Exception as error:  # the loop's next poll reports the error, then this is retried
             logger.debug("cannot listen to other queues yet: %s", error)
             self._stop.wait(self._backoff.next())

@@ -6,11 +6,15 @@ from collections.abc import Callable, Sequence
 from dataclasses import replace
 from typing import Any
 
+from taskmq.transports.redis.errors import FAILURES
 from taskmq.transports.redis.inbound import Lists
 from taskmq.transports.redis.list_watcher import ListWatcher
 from taskmq.transports.redis.options import Options
 from taskmq.transports.redis.server import Server
+from taskmq.transports.redis.watch_lock import StoreKeys
 from taskmq_celery.wire.polling import check_interval, polling_interval
+
+from .pipelines import Pipelines
 
 __all__ = ["Arrivals"]
 
@@ -36,6 +40,7 @@ class Arrivals:
         server = Server(replace(options, alternates=()))
         watch = lists.watch(server, queues, check_interval(conf), polling_interval(conf))
         self._watcher = ListWatcher(server, watch)
+        self._watcher.join_group(StoreKeys.of(server, queues, uses_lua=False))
 
     @property
     def native_signals(self) -> int | None:
@@ -49,9 +54,17 @@ class Arrivals:
         self._is_due = False
         return True
 
-    def expect(self, *, more: bool) -> None:
-        """Record whether the last read has left messages in the lists."""
-        if more:
+    def hand_over(self, redis: Pipelines) -> None:
+        """Let another idle worker listen, after this one has taken a message."""
+        try:
+            redis.send(self._watcher.lock.release())
+        except FAILURES:  # the lock expires
+            redis.close()
+
+    def expect(self, *, more: bool, is_full: bool) -> None:
+        """Record whether the last read has left messages in the lists, and whether it has filled
+        the worker, which then must not listen for others."""
+        if more or (is_full and self._watcher.lock.is_in_use):
             self._is_due = True
         elif not self._is_waiting:
             self._is_waiting = True

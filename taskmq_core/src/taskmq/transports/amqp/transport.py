@@ -139,7 +139,8 @@ class AmqpTransport(ForwardingTransport):
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
     ) -> Listener:
         """Wakes on a message for one of the queues, and on the state store's notifications."""
-        inner = self.state.listen(queues, jobs, kinds)
+        # Not as `WorkerQueues`: the broker chooses the worker, so none listens for the others.
+        inner = self.state.listen(tuple(queues), jobs, kinds)
         if not queues:
             return inner
         listener = AmqpListener(inner, queues, self._left)

@@ -24,12 +24,13 @@ from taskmq.transport import Delivery, Enqueued, Exchange, LeaseStatus, Reservat
 
 from .enqueue import enqueue
 from .exchange import Answer
-from .list_watcher import ListWatcher, Watch
+from .list_watcher import ListWatcher
 from .options import Options
 from .recovery import PAGE_TIMEOUT, Recovery
 from .requeue import Rewrite, Slice, ensure_placeholders, return_messages
 from .server import Server
 from .slices import apply_slices
+from .subscription import Watch
 from .transport import RedisTransport
 from .wire import Arguments, encode, raw_bytes
 
@@ -148,8 +149,14 @@ class InboundStore(RedisTransport):
             arguments["budgeted"] = {name: data is None or raw_bytes(data) for name, data in kept}
         recovery = self._recovery
         arguments["feeding"] = recovery.feeding(settlements) or None
+        watcher = self._watchers.of(reservation)
+        lock = arguments["watch_lock"] = None if watcher is None else watcher.lock.script_argument()
         answer, parts = self._exchange_restoring(arguments)
         exchange = self._exchange_of(answer, parts)
+        if watcher is not None and reservation is not None:
+            exchange = self._watchers.record(
+                watcher, reservation, exchange, lock_was_sent=bool(lock)
+            )
         recovery.record(arguments["marker"]["next"], settlements, reservation, exchange, answer)
         if answer.raised:  # or the worker would let later deliveries start before these
             deliveries = [
@@ -236,7 +243,7 @@ class InboundStore(RedisTransport):
     ) -> ListWatcher:
         """Like ``listen(queues)``, and also wakes for messages in the lists of these queues."""
         watch = self.lists.watch(self._server, queues, check_interval, poll_interval)
-        return ListWatcher(self._server, watch, lambda: self.listen(queues))
+        return self._watch(queues, watch)
 
     def claim(self, key: str, owner: str, ttl: float) -> bool:
         """Whether ``owner`` is the first to claim a key, which then expires after ``ttl``."""

@@ -1,9 +1,9 @@
-"""Wake a worker when a message is pushed to one of its inbound lists, without popping it.
+"""Wake a worker for its queues: the store's channels, and any inbound lists.
 
-A blocking pop would hold the message in this process alone. Instead, one RESP3 connection reads
-the lists with ``CLIENT TRACKING`` on, and the server reports the next change. The same connection
-carries the store's wake-ups. Without tracking, a blocking move of the first list onto itself waits
-for that list, and the others are polled.
+A blocking pop would hold a message in this process alone. Instead, one RESP3 connection reads the
+lists with ``CLIENT TRACKING`` on, and the server reports the next change. The same connection
+carries the store's wake-ups, and lets idle workers take turns at listening (watch_lock.py). Without
+it, a blocking move of the first list onto itself waits for that list, and the others are polled.
 """
 
 from __future__ import annotations
@@ -11,41 +11,32 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
 
 from redis.connection import AbstractConnection
 from redis.exceptions import ResponseError
 
+from taskmq.errors import StoreFull, TransportUnavailable
+from taskmq.support.deadlines import within
 from taskmq.transport import Listener
 from taskmq.transports._tokens import TokenListener
 
 from .connections import SUPPORTS_RESP3
 from .errors import FAILURES
 from .server import Server
+from .subscription import DRAIN_INTERVAL, Subscription, Watch
+from .watch_lock import StoreKeys, WatchLock
 
-__all__ = ["ListWatcher", "Watch"]
+__all__ = ["ListWatcher"]
 
 logger = logging.getLogger("taskmq.redis")
 
 RECONNECT_DELAY = 0.5
-DRAIN_INTERVAL = 0.5
-"""Seconds between socket reads while no thread waits, and between checks for close."""
+RELEASE_TIMEOUT = 1.0
 FAST_POLL, SLOW_POLL = 0.05, 2.0
 """Default seconds between two polls without tracking: with several lists in use, and with one."""
-
-
-class Watch(NamedTuple):
-    """What a `ListWatcher` watches, and how often it may ask the server."""
-
-    keys: Sequence[str]
-    """The lists. The first is the one that most messages go to."""
-    channels: Sequence[str]
-    check_interval: float
-    """Seconds of silence after which the lists are read again. That detects a dead connection."""
-    poll_interval: float | None = None
-    """Seconds between two polls without tracking; ``None`` for the defaults."""
-    has_several_queues: bool = False
 
 
 class _Signal(TokenListener):
@@ -73,6 +64,10 @@ class ListWatcher:
         """Called when the connection fails, and after each failed attempt to replace it."""
         self.on_close: list[Callable[[], None]] = []
         self._server, self._watch = server, watch
+        self.lock = WatchLock(server, [*watch.keys, *watch.channels], watch.poll_interval)
+        self.store_keys: StoreKeys | None = None
+        self.is_closed = False
+        self._disarmed_at: float | None = time.monotonic()  # None while a thread waits
         self._armed, self._closed = threading.Event(), threading.Event()
         self._polls_fast = watch.has_several_queues
         self.is_tracked = SUPPORTS_RESP3
@@ -83,46 +78,92 @@ class ListWatcher:
         try:
             self._listener: Listener = _Signal() if self.is_tracked else listen()
         except BaseException:
-            connection.disconnect()
+            if connection is not None:
+                connection.disconnect()
             raise
-        self.clear, self.wake = self._listener.clear, self._listener.wake
-        self._thread = threading.Thread(
-            target=self._run, args=(connection,), name="taskmq-lists", daemon=True
-        )
-        self._thread.start()
+        self.clear = self._listener.clear
+        if connection is not None:
+            threading.Thread(
+                target=self._run, args=(connection,), name="taskmq-lists", daemon=True
+            ).start()
 
     def wait(self, timeout: float | None) -> bool:
-        self._armed.set()
+        self._arm()
         return self._listener.wait(timeout)
 
     def call_back(self, on_change: Callable[[], None]) -> bool:
-        self._armed.set()
+        self._arm()
         return self._listener.call_back(on_change)
 
+    def wake(self) -> None:
+        if self._disarmed_at is None:
+            self._disarmed_at = time.monotonic()
+        self._listener.wake()
+
     def close(self) -> None:
+        commands = self.lock.release()
+        self.is_closed = True
         self._closed.set()
         self._armed.set()
         self._listener.close()
         for callback in self.on_close:
             callback()
+        if commands:  # the process may exit before the thread has noticed
+            with suppress(*FAILURES), within(RELEASE_TIMEOUT):
+                connection = self._server.subscriber(3)
+                try:
+                    for command in commands:
+                        _ask(connection, *command)
+                finally:
+                    connection.disconnect()
 
-    def _signal(self) -> None:
-        self._armed.clear()
+    def join_group(self, keys: StoreKeys) -> None:
+        """From now on, take turns at listening with the workers that have the same queues.
+
+        The caller must be able to take any job of these queues whenever it waits, and must release
+        `lock` when it takes one.
+        """
+        self.store_keys = keys
+        self._armed.set()
+
+    # -- subscription.Waiter -----------------------------------------------------------------
+
+    def wait_until_armed(self, seconds: float) -> bool:
+        if self._disarmed_at is not None:
+            self._armed.wait(seconds)
+            self._armed.clear()
+        return self._disarmed_at is None
+
+    def busy_seconds(self) -> float:
+        since = self._disarmed_at
+        return 0.0 if since is None else time.monotonic() - since
+
+    def wake_for_store(self) -> None:
+        self.signals += 1
         self.wake()
 
-    def _connect_first(self) -> AbstractConnection:
-        try:
-            return self._connect()
-        except ResponseError as error:
-            logger.info("no CLIENT TRACKING (%s): polling the lists", error)
-            self.is_tracked = False
-            return self._connect()
+    # -- the connection ----------------------------------------------------------------------
+
+    def _arm(self) -> None:
+        self._disarmed_at = None
+        self._armed.set()
+
+    def _connect_first(self) -> AbstractConnection | None:
+        """``None`` if there are no lists and RESP3 is unavailable."""
+        if self.is_tracked:
+            try:
+                return self._connect()
+            except ResponseError as error:
+                logger.info("no RESP3 or CLIENT TRACKING (%s): every job wakes this worker", error)
+                self.is_tracked = False
+        return self._connect() if self._watch.keys else None
 
     def _connect(self) -> AbstractConnection:
         connection = self._server.subscriber(3 if self.is_tracked else 2)
         try:
             if self.is_tracked:
-                _ask(connection, "CLIENT", "TRACKING", "ON")
+                if self._watch.keys:
+                    _ask(connection, "CLIENT", "TRACKING", "ON")
                 _ask(connection, "PING")  # fails while the server is loading its data
                 self._subscribe(connection)
         except BaseException:
@@ -137,66 +178,51 @@ class ListWatcher:
             connection.read_response(push_request=True)
 
     def _run(self, connection: AbstractConnection | None) -> None:
-        while not self._closed.is_set():
+        was_refused = False
+        while not self.is_closed:
             try:
                 if connection is None:
                     connection = self._connect()
-                    self._report_reconnect()
-                (self._track if self.is_tracked else self._poll)(connection)
+                    if self.on_reconnect is not None and not was_refused:
+                        self.on_reconnect()
+                    self.wake_for_store()
+                if self.is_tracked:
+                    Subscription(self._server, connection, self._watch, self).run()
+                else:
+                    self._poll(connection)
             except FAILURES as error:  # the worker's own calls report an outage
-                logger.debug("cannot watch the lists of %s: %s", self._server.where, error)
+                logger.debug("cannot watch the queues of %s: %s", self._server.where, error)
+                was_refused = False
                 if connection is not None:
                     connection.disconnect()
+                    was_refused = self._leave_group(error)
                 connection = None
-                if self.on_failure is not None and not self._closed.is_set():
+                if self.on_failure is not None and not (was_refused or self._closed.is_set()):
                     self.on_failure(error)
-                self._signal()  # a server that refuses only this connection is polled this way
+                self.wake()  # a server that refuses only this connection is polled this way
                 self._closed.wait(RECONNECT_DELAY)
         if connection is not None:
             connection.disconnect()
 
-    def _report_reconnect(self) -> None:
-        self.signals += 1
-        if self.on_reconnect is not None:
-            self.on_reconnect()
-        self._signal()
-
-    def _track(self, connection: AbstractConnection) -> None:
-        """The server reports one change for each read, so the lists are read again after it."""
-        read_at, read_lists = 0.0, connection.pack_command("EXISTS", *self._watch.keys)
-        reply_by: float | None = None
-        while not self._closed.is_set():
-            is_armed = self._armed.wait(DRAIN_INTERVAL)
-            now = time.monotonic()
-            if is_armed and reply_by is None and now >= read_at:
-                connection.send_packed_command(read_lists)
-                read_at, reply_by = now + self._watch.check_interval, now + self._server.timeout
-            # A change before this wait is the worker's own pop, or is found by the next read.
-            has_reply = connection.can_read(timeout=0)
-            is_waiting = is_armed and not has_reply
-            if is_waiting:
-                has_reply = connection.can_read(timeout=DRAIN_INTERVAL)
-                if not has_reply and reply_by is not None and time.monotonic() > reply_by:
-                    raise TimeoutError("the server stopped responding")
-            while has_reply:
-                reply = connection.read_response(push_request=True)
-                if isinstance(reply, int):
-                    reply_by = None
-                    if reply:
-                        self._signal()
-                elif reply is None or reply[0] == b"invalidate":  # redis-py 5.1+ gives None
-                    read_at = 0.0
-                    if is_waiting:
-                        self._signal()
-                elif reply[0] == b"message" and reply[2] != self._server.sender().encode():
-                    self.signals += 1
-                    self._signal()
-                has_reply = connection.can_read(timeout=0)
+    def _leave_group(self, error: Exception) -> bool:
+        """Listen without the lock after an error. Returns whether the server refused a command,
+        as opposed to an outage."""
+        failure = self._server.translated(error)
+        is_refusal = isinstance(error, ResponseError) and not isinstance(
+            failure, TransportUnavailable
+        )
+        is_lasting = is_refusal and not isinstance(failure, StoreFull)
+        if is_lasting:
+            logger.info("cannot use the watch lock (%s): every job wakes this worker", error)
+        self.lock.suspend(forever=is_lasting)
+        return is_refusal
 
     def _poll(self, connection: AbstractConnection) -> None:
         first, *others = self._watch.keys
         can_block = True
-        while self._armed.wait() and not self._closed.is_set():
+        while not self.is_closed:
+            if not self.wait_until_armed(DRAIN_INTERVAL):
+                continue
             is_fast = self._polls_fast or not can_block
             seconds = self._watch.poll_interval or (FAST_POLL if is_fast else SLOW_POLL)
             began = time.monotonic()
@@ -212,7 +238,7 @@ class ListWatcher:
                 found = bool(_ask(connection, "EXISTS", *self._watch.keys))
                 self._closed.wait(0 if found else seconds)
             if found:
-                self._signal()
+                self.wake()
                 # The list of a paused queue stays full.
                 self._closed.wait(began + FAST_POLL - time.monotonic())
 
@@ -221,7 +247,7 @@ class ListWatcher:
         connection.send_command("BLMOVE", key, key, "RIGHT", "RIGHT", seconds)
         reply_by = time.monotonic() + seconds + self._server.timeout
         while not connection.can_read(timeout=DRAIN_INTERVAL):
-            if self._closed.is_set():
+            if self.is_closed:
                 return True
             if time.monotonic() > reply_by:
                 raise TimeoutError("the server stopped responding")

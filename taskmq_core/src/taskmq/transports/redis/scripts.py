@@ -31,6 +31,7 @@ COMMANDS: dict[str, tuple[str, ...]] = {
     "apply_slice": (*ALL, "unique", "intake", "inbound"),
     "exchange": (
         "plain_records",
+        "watch_lock",
         "exchange_one",
         *ALL,
         "capacity",

@@ -38,6 +38,7 @@ from taskmq.transport import (
     Reservation,
     Settled,
     Settlement,
+    WorkerQueues,
 )
 
 from . import documents, query
@@ -50,11 +51,14 @@ from .exchange import (
     reservation_of,
     settlement_of,
 )
+from .list_watcher import ListWatcher
 from .listener import Hub
 from .options import Options, parse
 from .server import Server
 from .slices import apply_slices
+from .subscription import Watch
 from .wire import Arguments, encode, encode_record, replacement_of, run_of
+from .worker_watchers import WorkerWatchers
 
 if TYPE_CHECKING:
     from taskmq.model.scans import JobScan, ScanPage
@@ -82,6 +86,9 @@ SETTLED = (Settled.DONE, Settled.REPEATED, Settled.LEASE_LOST)
 PURGED_AT_ONCE = 2000
 """How many jobs of a purge one script deletes."""
 RESUMED_AT_ONCE = 2000
+CHECK_INTERVAL = 4.5
+"""Seconds between two tests of an idle worker's connection for wake-ups. With the default
+``timeout``, a dead one is replaced within ten seconds."""
 
 _decode_answer = msgspec.msgpack.Decoder(Answer).decode
 _decode_report = msgspec.msgpack.Decoder(
@@ -127,6 +134,7 @@ class RedisTransport:
         self._server = Server(options)
         self._failure_ttl = options.failure_ttl
         self._hub = Hub(self._server)
+        self._watchers = WorkerWatchers(self._server)
         self._last_request: tuple[Reservation | None, str, bytes] = (None, "", b"")
         """The last reservation without settlements, its sender, and its encoded form."""
 
@@ -161,10 +169,19 @@ class RedisTransport:
     ) -> Exchange:
         if not settlements and reservation is None:
             return Exchange()
-        arguments = self._encoded(settlements, reservation)
+        watcher = self._watchers.of(reservation)
+        lock = None if watcher is None else watcher.lock.script_argument()
+        if lock is None:
+            arguments = self._encoded(settlements, reservation)
+        else:
+            arguments = encode({**self._arguments(settlements, reservation), "watch_lock": lock})
         if may_use_fast_path(settlements, reservation):
-            return self._exchanged(*self._server.send("exchange", arguments, FAST_PATH))
-        return self._exchanged(*self._server.send("exchange", arguments))
+            exchange = self._exchanged(*self._server.send("exchange", arguments, FAST_PATH))
+        else:
+            exchange = self._exchanged(*self._server.send("exchange", arguments))
+        if watcher is None or reservation is None:
+            return exchange
+        return self._watchers.record(watcher, reservation, exchange, lock_was_sent=bool(lock))
 
     def _exchanged(self, data: bytes, *parts: Any) -> Exchange:
         return self._exchange_of(self._answer_of(data), parts)
@@ -238,7 +255,17 @@ class RedisTransport:
     ) -> Listener:
         names = [f"queue:{name}" for name in queues] + [f"job:{name}" for name in jobs]
         names += [f"kind:{name}" for name in kinds]
-        return self._hub.listen(map(self._server.name, names))
+        channels = [self._server.name(name) for name in names]
+        is_worker = isinstance(queues, WorkerQueues) and len(names) == len(queues) > 0
+        if not is_worker or self._options.protocol == 2:
+            return self._hub.listen(channels)
+        return self._watch(queues, Watch((), channels, CHECK_INTERVAL))
+
+    def _watch(self, queues: Sequence[str], watch: Watch) -> ListWatcher:
+        watcher = ListWatcher(self._server, watch, lambda: self._hub.listen(watch.channels))
+        if isinstance(queues, WorkerQueues) and self._clock is None:
+            self._watchers.add(queues, watcher)
+        return watcher
 
     # -- jobs --------------------------------------------------------------------------------
 
@@ -453,8 +480,18 @@ class DualModeTransport(RedisTransport):
     def paused_workflows(self) -> list[PausedWorkflow]:
         return super().paused_workflows() if self.lua_enabled else []
 
+    def exchange(
+        self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
+    ) -> Exchange:
+        if self._server.lua_enabled:
+            return super().exchange(settlements, reservation)
+        exchange = self._without_scripts.exchange(settlements, reservation)
+        watcher = self._watchers.of(reservation)
+        if watcher is None or reservation is None:
+            return exchange
+        return self._watchers.record(watcher, reservation, exchange, lock_was_sent=False)
+
     enqueue = _in_selected_mode("enqueue")
-    exchange = _in_selected_mode("exchange")
     extend = _in_selected_mode("extend")
     check = _in_selected_mode("check")
     get = _in_selected_mode("get")

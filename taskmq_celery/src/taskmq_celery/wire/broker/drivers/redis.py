@@ -145,7 +145,9 @@ class RedisDriver(ClaimingDriver):
         self._sizes.record([(slot.source, len(payload)) for slot, payload in claimed], lengths)
         self._has_backlog = left > 0
         if self._arrivals is not None:
-            self._arrivals.expect(more=self._has_backlog)
+            if claimed:
+                self._arrivals.hand_over(self._redis)
+            self._arrivals.expect(more=self._has_backlog, is_full=len(claimed) >= limit)
         found = [self.decode(sources[slot.source][1], payload, slot) for slot, payload in claimed]
         return self._without_placeholders(found)
 

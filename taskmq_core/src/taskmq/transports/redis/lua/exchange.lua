@@ -117,4 +117,5 @@ end
 if marker and #answer.deliveries > 0 then Marker.record_deliveries(answer.deliveries) end
 if marker and (ARGS.settlements or #answer.deliveries > 0 or marker.unanswered) then Marker.write() end
 commit()
+if ARGS.watch_lock and #answer.deliveries > 0 then release_watch_lock(ARGS.watch_lock) end
 return {cmsgpack.pack(answer), envelopes, inputs}

@@ -1,0 +1,234 @@
+"""The RESP3 connection of a `ListWatcher`: pushed messages, list tracking and the watch lock."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable, Sequence
+from typing import Any, NamedTuple, Protocol
+
+from redis.connection import AbstractConnection
+
+from .server import Server
+from .watch_lock import LOCK_TTL, RENEW_INTERVAL, Command, StoreKeys, WatchLock
+
+__all__ = ["DRAIN_INTERVAL", "Subscription", "Waiter", "Watch"]
+
+DRAIN_INTERVAL = 0.5
+"""Seconds between socket reads while no thread waits, and between checks for close."""
+BUSY_CHECK = 0.01
+"""The same for a worker in a group that is still subscribed."""
+MAX_BUSY = 0.1
+"""Seconds for which a worker that does not wait may keep the lock."""
+
+
+class Watch(NamedTuple):
+    """What a `ListWatcher` watches, and how often it may ask the server."""
+
+    keys: Sequence[str]
+    """The lists, if any. The first is the one that most messages go to."""
+    channels: Sequence[str]
+    check_interval: float
+    """Seconds of silence after which the lists are read again. That detects a dead connection."""
+    poll_interval: float | None = None
+    """Seconds between two polls without tracking; ``None`` for the defaults."""
+    has_several_queues: bool = False
+
+
+class Waiter(Protocol):
+    """The worker's side of a `Subscription`."""
+
+    lock: WatchLock
+    store_keys: StoreKeys | None
+    """Set once the worker may join its group."""
+    is_closed: bool
+
+    def wait_until_armed(self, seconds: float) -> bool:
+        """Whether the worker waits for a signal, or starts to within this time."""
+
+    def busy_seconds(self) -> float:
+        """How long the worker has not been waiting."""
+
+    def wake(self) -> None: ...
+
+    def wake_for_store(self) -> None:
+        """Like `wake`, when the store may have changed."""
+
+
+class _ClosedError(Exception):
+    """The watcher was closed while a reply was outstanding."""
+
+
+class Subscription:
+    """Serves a connection that is subscribed to the channels of ``watch``, until it fails."""
+
+    def __init__(
+        self, server: Server, connection: AbstractConnection, watch: Watch, waiter: Waiter
+    ) -> None:
+        self._server, self._connection, self._watch = server, connection, watch
+        self._waiter, self._lock = waiter, waiter.lock
+        self._is_subscribed = True
+        self._has_stood_by = False  # if so, it may have missed jobs and deadlines
+        self._read_at = 0.0
+        self._due_at = math.inf  # the next deadline that was found when this worker took over
+        self._has_new_member = False
+
+    def run(self) -> None:
+        """Returns when the watcher is closed. Raises what the driver raises."""
+        try:
+            while not self._waiter.is_closed:
+                self._step()
+            self._release()
+        except _ClosedError:
+            pass
+
+    def _step(self) -> None:
+        lock = self._lock
+        may_have_to_leave = lock.is_in_use and self._is_subscribed
+        is_armed = self._waiter.wait_until_armed(
+            BUSY_CHECK if may_have_to_leave else DRAIN_INTERVAL
+        )
+        self._drain(is_waiting=False)
+        self._update_group()
+        if lock.is_held and (not lock.is_in_use or self._waiter.busy_seconds() > MAX_BUSY):
+            self._release()
+        elif lock.is_held and lock.age >= RENEW_INTERVAL:
+            self._renew()
+        elif lock.is_on_standby and is_armed:
+            self._stand_by()
+        elif lock.is_on_standby:
+            self._send(self._unsubscribe())
+        elif self._has_stood_by or not self._is_subscribed:
+            self._take_over()
+        elif is_armed:
+            self._listen()
+
+    # -- the group ---------------------------------------------------------------------------
+
+    def _update_group(self) -> None:
+        lock = self._lock
+        if self._waiter.store_keys is not None and lock.may_join:
+            self._ask_and_count(lock.join())
+        elif self._has_new_member:
+            self._has_new_member = False
+            self._ask_and_count([])
+
+    def _stand_by(self) -> None:
+        lock, seconds = self._lock, self._lock.block_seconds()
+        replies = self._ask_and_count([*self._unsubscribe(), *lock.acquire(seconds)], seconds)
+        lock.record_attempt(is_held=b"OK" in replies)
+        if self._waiter.busy_seconds():  # it has filled up or is stopping since it blocked
+            self._release()
+
+    def _take_over(self) -> None:
+        """Subscribe, and look for what has arrived since the previous watcher's last exchange."""
+        keys = self._waiter.store_keys or StoreKeys((), ())
+        self._is_subscribed, self._has_stood_by = True, False
+        self._read_at = time.monotonic() + self._watch.check_interval
+        commands: list[Command] = [("SUBSCRIBE", *self._watch.channels)]
+        commands += [("ZRANGE", key, "0", "0", "WITHSCORES") for key in keys.deadlines]
+        commands.append(("EXISTS", *self._watch.keys, *keys.ready))
+        *heads, found = self._ask(commands, _is_number)
+        self._due_at = min((float(head[0][1]) for head in heads if head), default=math.inf)
+        if found:
+            self._waiter.wake_for_store()
+
+    def _renew(self) -> None:
+        lock = self._lock
+        has_expired = lock.age >= LOCK_TTL  # this process was frozen: it may be another's by now
+        lock.record_renewal(is_held=not has_expired and self._ask_and_count(lock.renew())[0] == 1)
+
+    def _release(self) -> None:
+        commands = self._lock.release()
+        if commands:
+            self._ask_and_count(commands)
+
+    def _ask_and_count(self, commands: Sequence[Command], seconds: float = 0.0) -> list[Any]:
+        """Like `_ask`. A count of the group marks the last reply, and updates the group's size."""
+        lock, channel = self._lock, self._lock.channel.encode()
+        *replies, (_, size) = self._ask(
+            [*commands, ("PUBSUB", "NUMSUB", lock.channel)],
+            lambda reply: isinstance(reply, list) and reply[:1] == [channel],
+            seconds,
+        )
+        self._has_stood_by = self._has_stood_by or lock.is_on_standby
+        lock.size = max(1, size)
+        return replies
+
+    def _unsubscribe(self) -> list[Command]:
+        was_subscribed, self._is_subscribed = self._is_subscribed, False
+        return [("UNSUBSCRIBE", *self._watch.channels)] if was_subscribed else []
+
+    # -- listening ---------------------------------------------------------------------------
+
+    def _listen(self) -> None:
+        """The server reports one change for each read, so the lists are read again after it."""
+        if time.monotonic() >= self._read_at:
+            self._read_at = time.monotonic() + self._watch.check_interval
+            if not self._watch.keys:
+                self._ask([("PING",)], lambda reply: reply == b"PONG")
+            elif self._ask([("EXISTS", *self._watch.keys)], _is_number)[-1]:
+                self._waiter.wake()
+            return
+        seconds = min(DRAIN_INTERVAL, self._due_at - time.time())
+        if seconds <= 0:
+            self._due_at = math.inf
+            self._waiter.wake_for_store()
+        elif self._connection.can_read(timeout=seconds):
+            self._drain(is_waiting=True)
+
+    def _drain(self, *, is_waiting: bool) -> None:
+        """A list that changed before the wait did so by the worker's own pop, or the next read
+        finds the change."""
+        while self._connection.can_read(timeout=0):
+            self._read(is_waiting=is_waiting)
+
+    def _read(self, *, is_waiting: bool) -> Any:
+        """Return the next reply, or handle a pushed message and return ``None``."""
+        reply = self._connection.read_response(push_request=True)
+        kind = reply[0] if isinstance(reply, list) and reply else None
+        if reply is None or kind == b"invalidate":  # redis-py 5.1+ gives None, as for a nil reply
+            self._read_at = 0.0
+            if is_waiting:
+                self._waiter.wake()
+        elif kind == b"message":
+            self._handle_message(reply[1].decode(), reply[2].decode(errors="replace"))
+        elif kind not in (b"subscribe", b"unsubscribe"):
+            return reply
+        return None
+
+    def _handle_message(self, channel: str, sender: str) -> None:
+        if channel != self._lock.channel:
+            if sender != self._server.sender() and not self._lock.is_on_standby:
+                self._waiter.wake_for_store()
+        elif sender != self._lock.owner:
+            self._has_new_member = True
+            if sender:  # a new worker: an idle one reads the registry only after a signal
+                self._waiter.wake()
+
+    # -- commands ----------------------------------------------------------------------------
+
+    def _send(self, commands: Sequence[Command]) -> None:
+        if commands:
+            self._connection.send_packed_command(self._connection.pack_commands(commands))
+
+    def _ask(
+        self, commands: Sequence[Command], is_last: Callable[[Any], bool], seconds: float = 0.0
+    ) -> list[Any]:
+        """Send commands that block for up to ``seconds``; return the replies that are not nil."""
+        self._send(commands)
+        reply_by = time.monotonic() + seconds + self._server.timeout
+        replies: list[Any] = []
+        while not (replies and is_last(replies[-1])):
+            if self._connection.can_read(timeout=DRAIN_INTERVAL):
+                reply = self._read(is_waiting=False)
+                replies += [] if reply is None else [reply]
+            elif self._waiter.is_closed:
+                raise _ClosedError
+            elif time.monotonic() > reply_by:
+                raise TimeoutError("the server stopped responding")
+        return replies
+
+
+def _is_number(reply: Any) -> bool:
+    return isinstance(reply, int)
