@@ -10,6 +10,7 @@ python -m tests.bench --from runs.json --plot bench.png  draw what was measured 
 python -m tests.bench memory --help                     whether a worker's memory stays flat
 python -m tests.bench scaling --help                    what grows with depth, queues, workers, ...
 python -m tests.bench saturation --help                 server CPU per job, by workers and store
+python -m tests.bench fleet --help                      a job's cost in a mostly idle fleet
 python -m tests.bench.workflows --help                  what a node costs beside a plain job
 
 Every run is a process of its own on an empty store, and its workers are processes too. Contestants
@@ -30,7 +31,7 @@ from dataclasses import asdict
 from importlib.util import find_spec
 from pathlib import Path
 
-from . import memory, saturation, scaling, targets
+from . import fleet, memory, saturation, scaling, targets
 from .environments import ENTRANTS, OURS, PEERS
 from .everyday import rounds as everyday
 from .report import markdown, number, plot, rows_of
@@ -39,6 +40,7 @@ from .stores import STORES
 
 OTHERS = {
     "everyday": everyday.main,
+    "fleet": fleet.main,
     "memory": memory.main,
     "saturation": saturation.main,
     "scaling": scaling.main,

@@ -48,6 +48,12 @@ def running_seconds(pid: int) -> float:
     return nanoseconds / 1e9
 
 
+def server_seconds(pid: int) -> float:
+    """`running_seconds`, and those of the process's children that have ended."""
+    fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return running_seconds(pid) + sum(map(int, fields[13:15])) / TICKS
+
+
 def resident_bytes(pid: int) -> int:
     """Of a process and all its descendants. Pages that they share count for each of them."""
     pages = 0

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.bench import fleet
 from tests.bench.memory import judge
 from tests.bench.report import markdown, rows_of
 from tests.bench.rounds import JOBS, Cell, Run, takes_part
@@ -169,3 +170,9 @@ def test_a_leak_is_told_from_noise(leak: int, flat: bool) -> None:
     assert verdict.flat is flat
     assert verdict.jobs == 20_000
     assert verdict.bytes_a_job == pytest.approx(leak, abs=60)
+
+
+def test_a_fleet_is_measured() -> None:
+    row = dict(zip(fleet.HEADER, fleet.measure("redis", 3, 0.25, 0.05), strict=True))
+    assert row["jobs"] == "3"
+    assert float(row["connections per worker"]) >= 2

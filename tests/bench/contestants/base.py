@@ -43,10 +43,14 @@ class Order:
     """How long idle workers are watched."""
     probe: tuple[str, ...] = ()
     """A command that prints how many commands the store has been sent."""
+    job_seconds: float = 0.0
+    """How long a job sleeps."""
 
     @property
     def job(self) -> Callable[[int], int | None]:
         """What `Contestant.submit` has run."""
+        if self.job_seconds:
+            return mark_and_sleep
         return mark_and_return if self.workload == "drain_results" else mark
 
     @classmethod
@@ -71,6 +75,12 @@ def mark_and_return(number: int) -> int:
     """The job where results are stored."""
     mark(number)
     return number
+
+
+def mark_and_sleep(number: int) -> None:
+    """The job of a fleet, which occupies its slot."""
+    mark(number)
+    time.sleep(Order.current().job_seconds)
 
 
 def echo(number: int) -> int:
@@ -157,6 +167,11 @@ class Contestant:
 
     def commands(self) -> list[list[str]]:
         """What starts the workers."""
+        raise NotImplementedError
+
+    @staticmethod
+    def serve(number: int) -> None:
+        """Run one worker of a fleet in this process."""
         raise NotImplementedError
 
     def python(self, *arguments: str) -> list[str]:

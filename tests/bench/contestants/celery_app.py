@@ -56,6 +56,12 @@ class Queue(Contestant):
         result: int = graph.apply_async().get(timeout=TIMEOUT)
         return result
 
+    @staticmethod
+    def serve(number: int) -> None:
+        """Gossip and heartbeats are off: their cost grows with the square of the fleet."""
+        options = "--without-gossip --without-mingle --without-heartbeat"
+        app.worker_main(f"-q worker -l ERROR -P solo -n w{number}@bench {options}".split())
+
     def commands(self) -> list[list[str]]:
         pool = POOLS.get(self.order.pool, self.order.pool)
         command = self.python("-m", "celery", "-A", __name__, "worker", "-l", "WARNING", "-P", pool)

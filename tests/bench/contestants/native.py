@@ -78,6 +78,10 @@ class Queue(Contestant):
         result: int = flow.submit().get(TIMEOUT)
         return result
 
+    @staticmethod
+    def serve(number: int) -> None:
+        Worker(app, name=f"w{number}").run()
+
     def commands(self) -> list[list[str]]:
         order = self.order
         command = self.python("-m", "taskmq", "worker", "-A", f"{__name__}:app")

@@ -16,12 +16,15 @@ BATCH, BULK = 100, 1000
 
 
 async def serve() -> None:
-    connection = await asyncpg.connect(Order.current().url)
+    order = Order.current()
+    connection = await asyncpg.connect(order.url)
     queue = PgQueuer(AsyncpgDriver(connection))
     asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, queue.shutdown.set)
 
     async def run(job: Any) -> None:
         mark(int(job.payload))
+        if order.job_seconds:
+            await asyncio.sleep(order.job_seconds)
 
     queue.entrypoint("mark")(run)
     await queue.run(batch_size=BATCH)
@@ -46,6 +49,10 @@ class Queue(Contestant):
             batch = [str(number).encode() for number in numbers[start : start + BULK]]
             names, priorities = ["mark"] * len(batch), [0] * len(batch)
             self.loop.run_until_complete(self.queries.enqueue(names, batch, priorities))
+
+    @staticmethod
+    def serve(number: int) -> None:
+        asyncio.run(serve())
 
     def commands(self) -> list[list[str]]:
         return [self.python("-m", __name__, "serve")] * self.order.processes

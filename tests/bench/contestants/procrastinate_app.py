@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import procrastinate  # type: ignore[import-not-found]  # in an environment of its own
 
 from .base import Contestant, Order, mark
 
 BULK = 1000
 
-app = procrastinate.App(connector=procrastinate.PsycopgConnector(conninfo=Order.current().url))
+order = Order.current()
+app = procrastinate.App(connector=procrastinate.PsycopgConnector(conninfo=order.url))
 
 
 @app.task(name="mark", queue="bench")  # type: ignore[untyped-decorator]  # without types here
 async def mark_one(number: int) -> None:
     mark(number)
+    if order.job_seconds:
+        await asyncio.sleep(order.job_seconds)
 
 
 class Queue(Contestant):
@@ -31,6 +36,10 @@ class Queue(Contestant):
         for start in range(0, len(numbers), BULK):
             batch = numbers[start : start + BULK]
             mark_one.batch_defer(*[{"number": number} for number in batch])
+
+    @staticmethod
+    def serve(number: int) -> None:
+        app.run_worker(concurrency=order.concurrency)
 
     def commands(self) -> list[list[str]]:
         app, size = f"{__name__}.app", str(self.order.concurrency)
