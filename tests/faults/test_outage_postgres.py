@@ -21,7 +21,7 @@ Measured = Callable[..., None]
 EVERYBODY = "pid <> pg_backend_pid() AND backend_type = 'client backend'"
 LISTENERS = (
     "pid <> pg_backend_pid()"
-    " AND (query LIKE '%pg_advisory_lock_shared%' OR query LIKE '%listening connection%')"
+    " AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND objid::int < 0)"
 )
 END = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE"
 COUNT = "SELECT count(*) FROM pg_stat_activity WHERE"

@@ -23,7 +23,7 @@ from typing import Any
 import msgspec
 
 from taskmq.errors import ConfigError
-from taskmq.pools.forking import HEALTH_THREAD
+from taskmq.support.thread_names import HEALTH_THREAD
 from taskmq.support.validation import parse_address
 from taskmq.worker import Health
 

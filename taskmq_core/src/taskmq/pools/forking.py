@@ -16,14 +16,11 @@ from typing import Any
 from taskmq.context import active_context
 
 __all__ = [
-    "HEALTH_THREAD",
     "flush_standard_streams",
     "reset_signals_in_forks",
     "run_after_fork_hooks",
 ]
 
-HEALTH_THREAD = "taskmq-health"
-"""The name of the threads that answer probes. They hold no lock that a fork needs."""
 SIGNAL_NAMES = ("SIGHUP", "SIGINT", "SIGIO", "SIGQUIT", "SIGTERM")
 
 

@@ -19,8 +19,10 @@ __all__ = [
     "DELAYED",
     "FINISHED",
     "HELD",
+    "MAX_STANDBY_QUEUES",
     "READY",
     "RUNNING",
+    "SLICE",
     "WAITING",
     "substitute",
 ]
@@ -28,6 +30,11 @@ __all__ = [
 HELD, WAITING, DEAD, READY, DELAYED, RUNNING, FINISHED = range(-1, 6)
 """The values of ``jobs.phase``, which selects a job's partial indexes. On PostgreSQL, a succeeded
 job without limits or a fair turn keeps the phase `RUNNING`, so that an ack updates no index."""
+
+SLICE = 2000
+"""The jobs that a bulk operation on PostgreSQL handles in one transaction."""
+MAX_STANDBY_QUEUES = 16
+"""A PostgreSQL worker with more queues is woken by every job."""
 
 CONSTANTS = {
     # jobs.phase
@@ -61,11 +68,28 @@ CONSTANTS = {
     "SCHEMA_LOCK": 3,
     "DOCUMENT_LISTENERS_LOCK": 4,
     "DOCUMENT_WRITERS_LOCK": 5,
+    "NOTIFIER_LOCK": 6,  # held by one of the callers' transactions that will notify workers
+    "FIRST_SILENT_LOCK": 32,
+    "FIRST_OUTBOX_LOCK": 1024,
+    # PostgreSQL: rows of general tables
+    "DEFERRED_KIND": "taskmq:deferred",
+    "GATE_FLOOR_PREFIX": "taskmq:floor:",
+    # PostgreSQL: waits for locks
+    "NO_WAIT": "1ms",  # the shortest `lock_timeout`
+    "BRIEF_WAIT": "20ms",
+    "LOCKED_JOB_PAUSE": 0.1,  # seconds until a worker looks at a locked job again
     # Sizes on PostgreSQL
     "DELIVERY_BITS": 20,  # the low bits of a token, which count deliveries; the others are `seq`
     "MAX_BATCH_BYTES": MAX_BATCH_BYTES,
     "MAX_HELD": 5000,  # jobs that one exchange may hold at gates
     "MAX_NOTIFY_BYTES": 7900,  # the server's limit is 8000
+    "SLICE": SLICE,
+    "SLOW_SCAN": 5000,  # dead index entries that a look-up of a queue may step over
+    "SLOW_GATE_SCAN": 100,  # the same for a gate, of which each job needs several
+    "STANDBY_SLOTS": 8,  # at most 15
+    "SILENT_LOCKS": 32,  # a power of two
+    "MAX_STANDBY_QUEUES": MAX_STANDBY_QUEUES,
+    "TURN_LENGTH": 1 << 20,  # of weight 1, as `_fair.UNIT`
 }
 PLACEHOLDER = re.compile(r"\{([A-Z][A-Z_]+)\}")
 

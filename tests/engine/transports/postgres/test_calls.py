@@ -193,12 +193,12 @@ def test_workers_claim_concurrently_without_waiting(
         assert [held.job_id for held in got] == ids[2:]
 
 
-def test_an_unresponsive_server_times_out(postgres_url: str) -> None:
-    store = from_url(f"{postgres_url}?timeout=0.5", clock=SystemClock())
+def test_a_locked_table_times_out(postgres_url: str) -> None:
+    store = from_url(f"{postgres_url}?timeout=2", clock=SystemClock())
     store.database.prepare()
     with psycopg.connect(postgres_url) as other:
         other.execute("LOCK TABLE taskmq.jobs")
-        with pytest.raises(TransportUnavailable, match="cannot be reached"):
+        with pytest.raises(TransportUnavailable, match="for a lock on one of the store's tables"):
             store.enqueue([job()])
     assert len(store.enqueue([job()])) == 1
     store.close()
@@ -234,6 +234,13 @@ def test_more_threads_than_connections_wait_for_each_other(postgres_url: str) ->
     assert store.stats(["q"])[0].ready == 80
     assert len(store.database.pids) <= 2
     store.close()
+
+
+def test_a_key_recognizes_a_repeat_of_its_own_job_after_that_was_deleted(store):
+    sealed = job(key="k", result_ttl=0.0)
+    store.enqueue([sealed])
+    store.settle([Ack(each) for each in store.reserve(wanted())])
+    assert [each.created for each in store.enqueue([sealed])] == [False]
 
 
 def test_a_job_that_is_stored_within_a_transaction_meets_its_limit(

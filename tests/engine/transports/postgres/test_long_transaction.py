@@ -9,6 +9,7 @@ import pytest
 
 from taskmq.envelope import Envelope, seal
 from taskmq.model.ids import new_id
+from taskmq.model.limits import Fair, Limit
 from taskmq.records import Failure
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, DeadLetter, Release, Reservation
@@ -114,3 +115,51 @@ def test_a_locked_urgent_job_does_not_block_lower_priorities(store, running, pos
         other.execute("SELECT 1 FROM taskmq.jobs WHERE id = %s FOR UPDATE", (urgent,))
         assert ids_of(store.reserve(wanted(5))) == normal
     assert ids_of(store.reserve(wanted(5))) == [urgent]
+
+
+@pytest.mark.parametrize(
+    "fields",
+    [{"limits": (Limit("concurrency", "k", 100),)}, {"fair": Fair("a")}],
+    ids=["limit", "fair"],
+)
+def test_limits_and_fair_keys_do_not_scan_dead_rows(store, postgres_url, clock, fields):
+    submit(store, DEAD_ROWS + 600, **fields)
+    call = store.database.call
+    held = store.reserve(wanted(100))
+
+    def run(count, limit):
+        nonlocal held
+        for _ in range(count):
+            held = store.exchange([Ack(each) for each in held], wanted(limit)).deliveries
+            assert len(held) == limit
+            clock.advance(limit // 100)  # floors move once a second
+
+    with psycopg.connect(postgres_url) as other:
+        other.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+        other.execute("SELECT 1")
+        run(DEAD_ROWS // 100, 100)
+        clock.advance(2)
+        run(3, 1)  # the full scans
+        call("BEGIN")
+        ((before,),) = call(ROWS_READ)
+        run(3, 1)
+        ((after,),) = call(ROWS_READ)
+        call("COMMIT")
+    assert 0 < after - before < DEAD_ROWS / 2
+
+
+def test_a_limit_counts_a_job_that_starts_below_the_floor_of_its_gate(store, postgres_url, clock):
+    limits = (Limit("concurrency", "k", 1),)
+    (late,) = submit(store, 1, limits=limits, eta=clock.now() + 5)
+    submit(store, 150, limits=limits)
+    with psycopg.connect(postgres_url) as other:
+        other.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ")
+        other.execute("SELECT 1")
+        for _ in range(140):
+            store.settle([Ack(each) for each in store.reserve(wanted(1))])
+        assert store.database.call("SELECT taskmq.gate_floor('concurrency:k')")[0][0] > 1
+        clock.advance(5)
+        (held,) = store.reserve(wanted(5))
+        assert held.job_id == late
+        assert store.reserve(wanted(5)) == []
+        assert len(store.exchange([Ack(held)], wanted(5)).deliveries) == 1

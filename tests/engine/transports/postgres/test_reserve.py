@@ -14,14 +14,11 @@ from taskmq.clock import SystemClock
 from taskmq.envelope import Envelope, Sealed, seal
 from taskmq.model.ids import new_id
 from taskmq.model.limits import Limit
+from taskmq.testing import FakeClock
 from taskmq.transport import Reservation
 from taskmq.transports.postgres import PostgresTransport, from_url
 
 WANTED = Reservation(queues={"q": 1}, worker="w", lease=60.0, limit=10)
-SPECIAL_FROM_THE_SECOND_LOOK_ON = """
-CREATE SEQUENCE public.looks;
-CREATE OR REPLACE VIEW taskmq.special AS SELECT 1 AS found WHERE nextval('public.looks') > 1
-"""
 HOLD_ALONE = "SELECT pg_advisory_xact_lock(hashtext('taskmq'), 0)"
 WAITS = """
 SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND NOT granted
@@ -40,31 +37,19 @@ def store(postgres_url: str) -> Iterator[PostgresTransport]:
         yield store
 
 
-def test_a_locked_job_is_skipped_and_not_reported_as_due(
-    store: PostgresTransport, postgres_url: str
-) -> None:
-    store.enqueue([job()])
-    with psycopg.connect(postgres_url) as other:
-        other.execute("SELECT 1 FROM taskmq.jobs FOR UPDATE")
-        answer = store.exchange((), WANTED)
-        assert (answer.deliveries, answer.next_due_at) == ([], None)
-    assert len(store.reserve(WANTED)) == 1
-
-
-def test_a_job_seen_after_the_lock_was_taken_is_due_at_once(
-    store: PostgresTransport, postgres_url: str
-) -> None:
-    sealed = job()
-    store.enqueue([sealed])
-    with psycopg.connect(postgres_url, autocommit=True) as other:
-        other.execute(SPECIAL_FROM_THE_SECOND_LOOK_ON)
-        before = SystemClock().now()
-        answer = store.exchange((), WANTED)
-        assert answer.deliveries == []
-        assert answer.next_due_at is not None
-        assert before - 1 < answer.next_due_at <= SystemClock().now() + 1
-    (held,) = store.reserve(WANTED)
-    assert held.job_id == sealed.envelope.id
+@pytest.mark.parametrize("queues", [{"q": 1}, {"q": 1, "other": 1}])
+def test_a_locked_job_is_skipped_and_looked_at_again_after_a_pause(postgres_url, queues):
+    """A rollback sends no notification."""
+    clock = FakeClock()
+    wanted = Reservation(queues=queues, worker="w", lease=60.0, limit=10)
+    with closing(from_url(postgres_url, clock=clock)) as store:
+        store.enqueue([job()])
+        with psycopg.connect(postgres_url) as other:
+            other.execute("SELECT 1 FROM taskmq.jobs FOR UPDATE")
+            answer = store.exchange((), wanted)
+            assert answer.deliveries == []
+            assert answer.next_due_at == pytest.approx(clock.now() + 0.1, abs=1e-3)
+        assert len(store.reserve(wanted)) == 1
 
 
 def test_reserve_waits_for_the_exclusive_lock_and_then_keeps_limits(

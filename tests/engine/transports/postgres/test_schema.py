@@ -47,6 +47,21 @@ def test_concurrent_schema_creation_succeeds(postgres_url: str) -> None:
     assert errors == []
 
 
+def test_the_schema_can_be_created_and_migrated_under_a_publication(postgres_url: str) -> None:
+    execute(postgres_url, "CREATE PUBLICATION everything FOR ALL TABLES")
+    first_call(postgres_url)
+    execute(postgres_url, "UPDATE taskmq.meta SET version = 1")
+    execute(postgres_url, "ALTER TABLE taskmq.meta REPLICA IDENTITY DEFAULT")  # as released
+    assert main(["migrate-schema", "--transport", postgres_url]) == 0
+    with psycopg.connect(postgres_url) as connection:
+        without_identity = connection.execute(
+            "SELECT relname FROM pg_class WHERE relnamespace = 'taskmq'::regnamespace"
+            " AND relkind = 'r' AND relreplident = 'd'"
+            " AND oid NOT IN (SELECT indrelid FROM pg_index WHERE indisprimary)"
+        )
+        assert without_identity.fetchall() == []
+
+
 def test_schemas_are_isolated(postgres_url: str) -> None:
     one = from_url(f"{postgres_url}?schema=one", clock=SystemClock())
     two = from_url(f"{postgres_url}?schema=two", clock=SystemClock())
@@ -78,7 +93,7 @@ def test_migrate_schema_does_nothing_for_other_stores(capsys: pytest.CaptureFixt
 
 def test_the_version_rises_when_the_functions_change() -> None:
     """If this fails, raise `VERSION` and add a line. Never change a line that is on main."""
-    digests = {2: "ba0fbb18b71f444e"}
+    digests = {2: "ba0fbb18b71f444e", 3: "a543b1b69fbed447"}
     scripts = "".join(map(read_script, [*MIGRATIONS.values(), *FUNCTION_FILES]))
     statements = re.sub(r"(?m)^--.*\n", "", scripts)
     assert max(digests) == VERSION

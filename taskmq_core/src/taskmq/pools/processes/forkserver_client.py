@@ -16,8 +16,9 @@ from typing import Literal
 from msgspec.structs import replace
 
 from taskmq.errors import ConfigError
-from taskmq.pools.forking import HEALTH_THREAD, flush_standard_streams
+from taskmq.pools.forking import flush_standard_streams
 from taskmq.support.bounded_waits import reap
+from taskmq.support.thread_names import FORK_SAFE_THREADS
 
 from .child_settings import ChildSettings, hello_for
 from .forks import forking
@@ -65,7 +66,7 @@ def choose_method(wanted: Method | None) -> Method:
     allocator or a connection) stay locked in it forever.
     """
     others = [thread.name for thread in threading.enumerate() if thread is not _this_thread()]
-    others = [name for name in others if name != HEALTH_THREAD]
+    others = [name for name in others if name not in FORK_SAFE_THREADS]
     if wanted == "fork" and others:
         logger.warning(
             "start_method='fork' while other threads run (%s): locks that they hold now stay "

@@ -2,7 +2,8 @@
 
 Everything that happens to jobs is a function in the database (``sql/functions``): one call is one
 round trip and one transaction, whatever the batch's size. Read ``sql/0001_tables.sql``, then those,
-then `transport`; `database` has the connections, `listener` the wake-ups.
+then `transport`; `pool` has the connections, `listener` the wake-ups, and ``locks.sql`` the locking
+rules.
 ``docs/reference/postgres.md`` says what users need to know.
 """
 

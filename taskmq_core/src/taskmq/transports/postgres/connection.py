@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import select
 import time
 from collections.abc import Mapping, Sequence
@@ -36,6 +37,13 @@ class Connection(psycopg.Connection[tuple[Any, ...]]):
     """The timeout of each operation, in seconds. The connection is unusable after a timeout."""
     needs_begin = False
     """Whether each statement needs a transaction around it, to choose the isolation level."""
+    pid = 0
+    """The process id that the server reported at login."""
+    is_crowded = False
+    """Whether the server had few connections left when this one was opened."""
+    used_at = 0.0
+    closes_at = math.inf
+    """When the pool last got it back, and when it closes it at the latest (monotonic)."""
 
     def run(self, statement: str, values: Values, timeout: float) -> Rows:
         """Execute a statement and return its rows, if any. Raises ``psycopg.Error``."""
@@ -91,4 +99,5 @@ def connect(options: Options) -> Connection:
         prepare_threshold=None if options.pooler else PREPARE_THRESHOLD,
     )
     connection.call_timeout = options.timeout
+    connection.pid = connection.info.backend_pid
     return connection

@@ -1,33 +1,33 @@
-"""A connection pool for one database. Connections open on demand and are closed when broken.
+"""Run statements on one database, with its schema checked and conflicts retried.
 
 A call is one statement in autocommit mode: one round trip, one transaction. Behind a pooler, no
-state is left in a session. A pool with background threads would hide connection errors and keep
-callers waiting; see ADR 6.
+state is left in a session.
 """
 
 from __future__ import annotations
 
 import contextlib
 import logging
-import queue
 import random
 import threading
 import time
 import weakref
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
 from typing import Literal, TypeVar
 
 import psycopg
 from psycopg.pq import TransactionStatus
 
-from taskmq.errors import SchemaMismatch, TransportUnavailable
-from taskmq.support.deadlines import left
+from taskmq.errors import SchemaMismatch, TransportError, TransportUnavailable
+from taskmq.support.deadlines import anew, left
 
 from . import fork, schema
 from .connection import Connection, Rows, Values, connect
 from .errors import NEEDS_EXCLUSIVE_LOCK, breaks_connection, is_conflict, translate
+from .lock_waits import LOCK_NOT_AVAILABLE, OLDEST_TRANSACTION, describe_holder, waited_for
 from .options import Options
+from .pool import Pool
 
 __all__ = ["Database", "Rows"]
 
@@ -49,11 +49,23 @@ SELECT version, EXISTS (
 ) FROM taskmq.meta
 """
 """Of the releases with schema version 1, only the one with both features calls ``store_batch``."""
+IS_CROWDED = """
+SELECT count(*) > 0.75 * current_setting('max_connections')::int
+    OR count(*) FILTER (WHERE usename = session_user) > 0.75 * (
+        SELECT nullif(rolconnlimit, -1) FROM pg_roles WHERE rolname = session_user)
+    OR count(*) FILTER (WHERE datname = current_database()) > 0.75 * (
+        SELECT nullif(datconnlimit, -1) FROM pg_database WHERE datname = current_database())
+FROM pg_stat_activity WHERE datname IS NOT NULL
+"""
+"""Whether three quarters of the connections of the server, the user or the database are in use."""
+LOCK_TIMEOUT_SHARE = 0.8
+"""The share of ``timeout`` after which the server gives up on a lock, and says which one."""
+LONGEST_LOCK_PAUSE = 0.25
+SECONDS_TO_DIAGNOSE = 0.5
 ATTEMPTS = 8
 """Attempts for a transaction that fails with a conflict."""
 PAUSE = 0.005
 IN_TRANSACTION = (TransactionStatus.INTRANS, TransactionStatus.INERROR)
-SECONDS_TO_CANCEL = 1.0
 CREATE_SCHEMA_TIMEOUT = 60.0
 """The timeout for creating a missing schema, regardless of the caller's deadline."""
 
@@ -67,7 +79,8 @@ def _configure_session(connection: Connection, options: Options) -> None:
     if not options.pooler:
         connection.execute(
             "SET default_transaction_isolation = 'read committed';"
-            " SET enable_seqscan = off; SET jit = off"
+            " SET enable_seqscan = off; SET jit = off;"
+            f" SET lock_timeout = {round(1000 * LOCK_TIMEOUT_SHARE * options.timeout)}"
         )
         return
     # Behind a pooler a setting would stay in a session that others get.
@@ -86,23 +99,21 @@ class Database:
         """The database's name and its server's start time, once `caller` has read them."""
         self.checked_callers: weakref.WeakSet[object] = weakref.WeakSet()
         """Callers' connections that are known to lead to this database."""
-        self._closed = False
         self._version = 0
         self._named: dict[str, str] = {}
         self._begin()
         fork.watch(self)
 
     def _begin(self) -> None:
-        self._idle: list[Connection] = []
-        self._finalizer = weakref.finalize(self, _close_all, self._idle)
-        # One permit per connection. A semaphore would cost ten Python calls.
-        self._free: queue.SimpleQueue[None] = queue.SimpleQueue()
-        for _ in range(self.options.connections):
-            self._free.put(None)
+        self.pool = Pool(self.options)
+        self._finalizer = weakref.finalize(self, self.pool.close)
         self._checking = threading.Lock()
         self._checked = False
-        self.pids: set[int] = set()
+
+    @property
+    def pids(self) -> Collection[int]:
         """The backend process ids of our sessions."""
+        return self.pool.pids.keys()
 
     def named(self, statement: str) -> str:
         """Rewrite a statement from the schema ``taskmq`` to the configured one."""
@@ -110,39 +121,74 @@ class Database:
             self._named[statement] = schema.for_schema(statement, self.options.schema)
         return self._named[statement]
 
-    def call(self, query: str, values: Values = (), *, call_timeout: float | None = None) -> Rows:
-        """Run one statement and return its rows. Transaction conflicts are retried.
+    def call(
+        self, query: str, values: Values = (), *, call_timeout: float | None = None, keys: str = ""
+    ) -> Rows:
+        """Run one statement and return its rows. Transaction conflicts are retried. So are lock
+        timeouts, without a connection meanwhile, until the call's time is up.
 
         Raises a `taskmq.errors.TransportError`. Then nothing has changed, unless the connection was
-        lost, which leaves the outcome unknown.
+        lost, which leaves the outcome unknown. ``keys`` names the call's keys in a lock timeout.
         """
         statement = self.named(query)
         timeout = self.options.timeout if call_timeout is None else call_timeout
-        for attempt in range(1, ATTEMPTS + 1):
+        began = attempt_began = time.monotonic()
+        attempt = 0
+        while True:
+            attempt += 1
             try:
                 return self._with_connection(_execute, statement, values, timeout)
             except psycopg.Error as error:
-                if not is_conflict(error) or attempt == ATTEMPTS:
+                pause = random.random() * PAUSE * attempt
+                if error.sqlstate == LOCK_NOT_AVAILABLE:
+                    pause = min(PAUSE * 2 ** min(attempt, 10), LONGEST_LOCK_PAUSE)
+                    now = time.monotonic()
+                    if pause + 1.5 * (now - attempt_began) >= left(began + timeout - now):
+                        raise self._lock_timeout(error, now - began, keys) from error
+                elif not is_conflict(error) or attempt >= ATTEMPTS:
                     raise translate(error, self.options) from error
-            time.sleep(random.random() * PAUSE * attempt)
-        raise AssertionError("unreachable")
+            time.sleep(pause)
+            attempt_began = time.monotonic()
+
+    def _lock_timeout(self, error: psycopg.Error, waited: float, keys: str) -> TransportError:
+        holder = ""
+        with contextlib.suppress(psycopg.Error, TransportError), anew(SECONDS_TO_DIAGNOSE):
+            statement = self.named(OLDEST_TRANSACTION)
+            holder = describe_holder(
+                self._with_connection(_execute, statement, (), SECONDS_TO_DIAGNOSE)
+            )
+        return TransportUnavailable(
+            f"{self.options.where}: waited {waited:.1f} s for {waited_for(error, keys)}, which "
+            f"another transaction holds; nothing was changed{holder}"
+        )
 
     def call_with_lock(
-        self, query: str, values: Callable[[bool], Sequence[object]], **how: float
+        self,
+        query: str,
+        values: Callable[[bool], Sequence[object]],
+        *,
+        call_timeout: float | None = None,
+        keys: str = "",
     ) -> Rows:
         """Call a function under the shared lock, and again under the exclusive lock if it asks.
 
         ``values(exclusive)`` returns the parameters.
         """
         try:
-            return self.call(query, values(False), **how)
+            return self.call(query, values(False), call_timeout=call_timeout, keys=keys)
         except TransportUnavailable:
             raise
         except Exception as error:
             cause = error.__cause__
             if isinstance(cause, psycopg.Error) and cause.sqlstate == NEEDS_EXCLUSIVE_LOCK:
-                return self.call(query, values(True), **how)
+                return self.call(query, values(True), call_timeout=call_timeout, keys=keys)
             raise
+
+    def has_current_functions(self) -> bool:
+        """Whether the schema had the functions of version 3 when it was checked."""
+        if not self._checked:
+            self.prepare()
+        return self._version >= 3
 
     def prepare(self) -> None:
         """Check or create the schema. Raises a `taskmq.errors.TransportError`."""
@@ -171,59 +217,45 @@ class Database:
 
     def close(self) -> None:
         """Close the connections. Closing twice is allowed."""
-        self._closed = True
         self._finalizer()
 
     def _with_connection(self, work: Callable[..., R], *values: object) -> R:
-        free = self._free
+        pool = self.pool
+        connection = pool.take(self._open)
         try:
-            free.get(timeout=left(self.options.timeout))
-        except queue.Empty:
-            raise TransportUnavailable(
-                f"{self.options.where}: all {self.options.connections} connections were in use for "
-                f"{self.options.timeout:g} s; allow more with ?connections="
-            ) from None
-        try:
-            connection = self._take()
-            try:
-                self.round_trips += 1
-                result = work(connection, *values)
-            except BaseException as error:
-                if breaks_connection(error):
-                    self._discard(connection)
-                    if isinstance(error, psycopg.OperationalError):
-                        self._discard_idle()  # they may be half-open too: each would cost a timeout
-                else:
-                    self._give_back(connection)
-                raise
-            self._give_back(connection)
-            return result
-        finally:
-            free.put(None)
+            self.round_trips += 1
+            result = work(connection, *values)
+        except BaseException as error:
+            if breaks_connection(error):
+                pool.discard(connection)
+                if isinstance(error, psycopg.OperationalError):
+                    pool.discard_idle()  # they may be half-open too: each would cost a timeout
+            else:
+                pool.give_back(connection)
+            raise
+        pool.give_back(connection)
+        return result
 
-    def _take(self) -> Connection:
-        if self._closed:
-            raise TransportUnavailable(f"this transport on {self.options.where} is closed")
-        while self._idle:
-            try:
-                connection = self._idle.pop()
-            except IndexError:  # another thread has the last one
-                break
-            if not connection.has_input():
-                return connection
-            self._discard(connection)
+    def _open(self) -> Connection:
         connection = connect(self.options)
         try:
-            self.detect_pooler(connection)
-            _configure_session(connection, self.options)
+            self.configure(connection)
             self._check(connection)
+            if not self.options.pooler:
+                with contextlib.suppress(psycopg.errors.InsufficientPrivilege):
+                    timeout = left(self.options.timeout)
+                    connection.is_crowded = bool(connection.run(IS_CROWDED, (), timeout)[0][0])
         except BaseException:
             connection.close()
             raise
-        self.pids.add(connection.info.backend_pid)
         return connection
 
-    def detect_pooler(self, connection: Connection) -> None:
+    def configure(self, connection: Connection) -> None:
+        """Set up a new connection. Raises ``psycopg.Error``."""
+        self._detect_pooler(connection)
+        _configure_session(connection, self.options)
+
+    def _detect_pooler(self, connection: Connection) -> None:
         """Switch to ``pooler=transaction`` if a new connection leads to a pooler.
 
         A pooler invents the process id that it sends at login. Its mode cannot be read, and what
@@ -253,50 +285,19 @@ class Database:
                 logger.warning(OLDER_SCHEMA, where, name, self._version, schema.VERSION)
             self._checked = True
 
-    def _give_back(self, connection: Connection) -> None:
-        if self._closed or connection.closed:
-            self._discard(connection)
-        else:
-            self._idle.append(connection)
-
-    def _discard_idle(self) -> None:
-        with contextlib.suppress(IndexError):
-            while True:
-                self._discard(self._idle.pop())
-
-    def _discard(self, connection: Connection) -> None:
-        with contextlib.suppress(psycopg.Error):
-            self.pids.discard(connection.info.backend_pid)
-            if connection.info.transaction_status == TransactionStatus.ACTIVE:
-                # The abandoned statement may hold locks. Cancel it in a thread, since the caller
-                # has already timed out.
-                threading.Thread(
-                    target=_cancel, args=(connection,), name="taskmq-cancel", daemon=True
-                ).start()
-                return
-        connection.close()
-
     # -- fork.ForkAware ----------------------------------------------------------------------
 
     def after_fork_in_child(self) -> None:
-        self._finalizer.detach()  # closing them here would end the parent's sessions
-        _abandoned.append(self._idle)
+        # Closing the connections here would end the parent's sessions.
+        is_open = self._finalizer.detach() is not None
+        _abandoned.append(self.pool)
         self._begin()
+        if not is_open:
+            self.close()
 
 
-_abandoned: list[list[Connection]] = []
+_abandoned: list[Pool] = []
 """The connections that a forked child inherited. They are never used or closed."""
-
-
-def _cancel(connection: Connection) -> None:
-    with contextlib.suppress(psycopg.Error):
-        connection.cancel_safe(timeout=SECONDS_TO_CANCEL)
-    connection.close()
-
-
-def _close_all(idle: list[Connection]) -> None:
-    while idle:
-        idle.pop().close()
 
 
 def _execute(connection: Connection, query: str, values: Values, timeout: float) -> Rows:

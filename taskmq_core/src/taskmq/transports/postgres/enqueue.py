@@ -9,27 +9,33 @@ import msgspec
 
 from taskmq.envelope import Sealed
 from taskmq.errors import IdempotencyConflict, QueueFull, TransportError, UnknownDependency
+from taskmq.support.deadlines import anew, left
 from taskmq.transport import Enqueued
 from taskmq.transports._shared_fields import all_plain
+from taskmq.transports._sql_constants import SLICE
 
 from .database import Database, Rows
 from .wire import Batch, is_plain, links_of
 
-__all__ = ["REFUSALS", "enqueue", "refusal"]
+__all__ = ["REFUSALS", "enqueue", "enqueue_within", "refusal"]
 
 KEY_CONFLICT, UNKNOWN_DEPENDENCY, QUEUE_FULL = REFUSALS = ("TQ001", "TQ002", "TQ003")
 """SQLSTATEs from ``sql/functions/enqueue.sql``."""
 
-PLAIN = "SELECT taskmq.enqueue(%s::float8, %s::text[], %s::int[], %s::json, %s::int[], %s::bytea)"
-LINKED = (
-    "SELECT taskmq.enqueue_linked(%s::float8, %s::text[], %s::int[], %s::json, %s::int[], "
-    "%s::bytea, %s::json, %s::int[], %s::text[], %s::bool)"
+BATCH = "%s::float8, %s::text[], %s::int[], %s::json, %s::int[], %s::bytea"
+LINKS = "%s::json, %s::int[], %s::text[], %s::bool"
+JOB = (
+    "%s::float8, %s::text, %s::text, %s::smallint, %s::text, %s::float8, "
+    "%s::float8, %s::float8, %s::bool, %s::bool, %s::int, %s::text, %s::bytea"
 )
-UNIQUE = LINKED.replace("enqueue_linked", "enqueue_unique")
-ONE = (
-    "SELECT taskmq.enqueue_one(%s::float8, %s::text, %s::text, %s::smallint, %s::text, %s::float8, "
-    "%s::float8, %s::float8, %s::bool, %s::bool, %s::int, %s::text, %s::bytea)"
-)
+ONE = f"SELECT taskmq.enqueue_one({JOB})"
+ONE_WITHIN = f"SELECT taskmq.submit_one({JOB}, true)"
+PLAIN = f"SELECT taskmq.enqueue({BATCH})"
+SUBMIT = f"SELECT taskmq.submit({BATCH}, {LINKS}, '50ms')"
+"""A wait for a key is short, so that it occupies no connection. `Database.call` repeats it."""
+OLD_LINKED = f"SELECT taskmq.enqueue_linked({BATCH}, {LINKS})"
+OLD_UNIQUE = f"SELECT taskmq.enqueue_unique({BATCH}, {LINKS})"
+SUBMIT_WITHIN = f"SELECT taskmq.submit({BATCH}, {LINKS}, NULL)"
 TURNS_NEEDED = "linked"
 
 _decode = msgspec.json.Decoder().decode
@@ -37,37 +43,72 @@ _decode = msgspec.json.Decoder().decode
 Execute = Callable[[str, Sequence[object]], Rows]
 
 
-def enqueue(
-    database: Database, sealed: Sequence[Sealed], now: float | None, execute: Execute | None = None
-) -> list[Enqueued]:
-    """See `taskmq.transport.Producer.enqueue`.
+def enqueue(database: Database, sealed: Sequence[Sealed], now: float | None) -> list[Enqueued]:
+    """See `taskmq.transport.Producer.enqueue`."""
+    if len(sealed) <= SLICE:
+        return _enqueue(database, sealed, now, None)
+    # A batch is one transaction, so a large one gets the time of each of its slices.
+    timeout = left(database.options.timeout) * len(sealed) / SLICE
+    with anew(timeout):
+        return _enqueue(database, sealed, now, timeout)
 
-    ``execute``, if given, runs the statements in the caller's transaction.
-    """
-    run = database.call if execute is None else execute
+
+def _enqueue(
+    database: Database, sealed: Sequence[Sealed], now: float | None, timeout: float | None
+) -> list[Enqueued]:
     plain = all_plain(sealed, is_plain)
-    if plain and len(sealed) == 1:
-        created = run(ONE, _one(sealed[0], now))[0][0]
-        if created is not None:
-            return [Enqueued(sealed[0].envelope.id, created)]
+    if plain and len(sealed) == 1 and database.call(ONE, _one(sealed[0], now))[0][0]:
+        return [Enqueued(sealed[0].envelope.id, True)]
     batch = Batch(sealed)
     if plain:
-        answer = run(PLAIN, (now, *batch.values))[0][0]
+        answer = database.call(PLAIN, (now, *batch.values), call_timeout=timeout)[0][0]
         if answer != TURNS_NEEDED:
             return _plain(sealed, None if answer is None else _decode(answer))
     values = (now, *batch.values, *links_of(sealed))
-    statement = LINKED
-    if any(one.envelope.unique for one in sealed):
-        database.require("unique jobs")
-        statement = UNIQUE
-    if execute is None:
-        exclusive = _needs_exclusive_lock(sealed)
-        rows = database.call_with_lock(statement, lambda again: (*values, exclusive or again))
-    else:
-        rows = execute(statement, (*values, None))
-    if rows[0][0] is None:
+    exclusive = _needs_exclusive_lock(sealed)
+    rows = database.call_with_lock(
+        SUBMIT if database.has_current_functions() else _old_statement(database, sealed),
+        lambda again: (*values, exclusive or again),
+        call_timeout=timeout,
+        keys=_name_of_keys(sealed),
+    )
+    return _answers(sealed, rows[0][0])
+
+
+def enqueue_within(
+    database: Database, sealed: Sequence[Sealed], now: float | None, execute: Execute
+) -> list[Enqueued]:
+    """`enqueue` with ``execute``, which runs statements in the caller's transaction."""
+    is_current = database.has_current_functions()
+    is_one_plain = len(sealed) == 1 and all_plain(sealed, is_plain)
+    if is_one_plain and execute(ONE_WITHIN if is_current else ONE, _one(sealed[0], now))[0][0]:
+        return [Enqueued(sealed[0].envelope.id, True)]
+    statement = SUBMIT_WITHIN if is_current else _old_statement(database, sealed)
+    rows = execute(statement, (now, *Batch(sealed).values, *links_of(sealed), None))
+    return _answers(sealed, rows[0][0])
+
+
+def _old_statement(database: Database, sealed: Sequence[Sealed]) -> str:
+    """The statement for a schema that has not been migrated."""
+    if not any(one.envelope.unique for one in sealed):
+        return OLD_LINKED
+    database.require("unique jobs")
+    return OLD_UNIQUE
+
+
+def _name_of_keys(sealed: Sequence[Sealed]) -> str:
+    envelope = sealed[0].envelope
+    if len(sealed) > 1 or (envelope.key is not None and envelope.unique is not None):
+        return ""
+    if envelope.unique is not None:
+        return f"the unique key {envelope.unique.key!r} of {envelope.task}"
+    return f"the key {envelope.key!r}"
+
+
+def _answers(sealed: Sequence[Sealed], text: str | None) -> list[Enqueued]:
+    if text is None:
         return _plain(sealed, None)
-    answer = _decode(rows[0][0])
+    answer = _decode(text)
     if isinstance(answer, dict):
         raise refusal(sealed, answer["refused"], answer["why"])
     return [Enqueued(job_id, created) for job_id, created in answer]
@@ -103,11 +144,11 @@ def _needs_exclusive_lock(sealed: Sequence[Sealed]) -> bool:
 def _plain(sealed: Sequence[Sealed], created: list[str] | None) -> list[Enqueued]:
     if created is None:
         return [Enqueued(one.envelope.id, True) for one in sealed]
-    left = set(created)
+    new = set(created)
     answers = []
     for one in sealed:
-        answers.append(Enqueued(one.envelope.id, one.envelope.id in left))
-        left.discard(one.envelope.id)
+        answers.append(Enqueued(one.envelope.id, one.envelope.id in new))
+        new.discard(one.envelope.id)
     return answers
 
 

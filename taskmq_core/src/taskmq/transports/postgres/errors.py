@@ -12,14 +12,23 @@ from taskmq.errors import (
     TransportUnavailable,
 )
 
+from .lock_waits import LOCK_NOT_AVAILABLE, waited_for
 from .options import Options
 
-__all__ = ["NEEDS_EXCLUSIVE_LOCK", "breaks_connection", "is_conflict", "translate"]
+__all__ = [
+    "NEEDS_EXCLUSIVE_LOCK",
+    "breaks_connection",
+    "is_conflict",
+    "is_out_of_connections",
+    "translate",
+]
 
 NEEDS_EXCLUSIVE_LOCK = "TQ000"
-"""Raised by ``sql/functions/base.sql``: retry the transaction with the exclusive lock."""
+"""Raised by ``sql/functions/locks.sql``: retry the transaction with the exclusive lock."""
 
-CONFLICTS = ("40001", "40P01", "55P03")  # serialization, deadlock, lock not available
+CONFLICTS = ("40001", "40P01")  # serialization, deadlock
+OUT_OF_CONNECTIONS = ("too many clients", "too many connections", "connection slots", "max_client")
+"""In the refusals of PostgreSQL and PgBouncer. A failed login has no SQLSTATE in libpq."""
 EXPLANATIONS: dict[str, tuple[type[TransportError], str]] = {
     "22P05": (TransportError, "has an encoding that lacks a character of this name or key; use a "
               "UTF8 database"),
@@ -55,6 +64,13 @@ def translate(error: psycopg.Error, options: Options) -> TransportError:
             f"{options.where}: schema {options.schema!r} lacks a part of taskmq's tables and "
             f"functions ({detail}); run: taskmq migrate-schema"
         )
+    if code == LOCK_NOT_AVAILABLE:
+        return TransportUnavailable(
+            f"{options.where}: timed out waiting for {waited_for(error)}, which another "
+            "transaction holds"
+        )
+    if is_out_of_connections(error):
+        code = "53300"
     for length in (5, 3, 2):
         if len(code) == 5 and code[:length] in EXPLANATIONS:
             kind, text = EXPLANATIONS[code[:length]]
@@ -67,6 +83,11 @@ def translate(error: psycopg.Error, options: Options) -> TransportError:
 def is_conflict(error: psycopg.Error) -> bool:
     """Whether the transaction was rolled back because of another one, and can be retried."""
     return error.sqlstate in CONFLICTS
+
+
+def is_out_of_connections(error: psycopg.Error) -> bool:
+    """Whether the server refused a connection because it has too many."""
+    return not error.sqlstate and any(sign in str(error) for sign in OUT_OF_CONNECTIONS)
 
 
 def breaks_connection(error: BaseException) -> bool:

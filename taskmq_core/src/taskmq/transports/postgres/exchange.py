@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 from collections.abc import Sequence
 from itertools import accumulate
@@ -32,6 +33,7 @@ from taskmq.transport import (
 )
 from taskmq.transports._suspension import SUSPENDED
 
+from .bulk import finish_deferred_work
 from .database import Database, Rows
 from .enqueue import REFUSALS, refusal
 from .wire import batch_of, encode, numbers, replacement, texts
@@ -86,6 +88,10 @@ class Exchanger:
         except TransportError as error:
             raise _refusal_or_error(error, added) from error.__cause__
         answer = _decode(rows.pop()[11])
+        if answer.get("has_deferred_work") and not rows:
+            # With jobs to run, the worker returns instead, and each later exchange does a slice.
+            with contextlib.suppress(TransportError):  # the exchange itself has taken effect
+                finish_deferred_work(self._database, now)
         if answer.get("turns"):
             with self._lock:
                 self._served.update(answer["turns"]["served"])

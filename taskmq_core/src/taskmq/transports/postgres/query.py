@@ -59,8 +59,17 @@ SELECT queue, CASE phase WHEN {HELD} THEN 'held' WHEN {WAITING} THEN 'waiting' E
 FROM taskmq.jobs WHERE phase <= {DEAD} {only} GROUP BY queue, phase
 """)
 
-MEMBERS = "SELECT members.seq FROM taskmq.members WHERE members.workflow = %s"
 PLACE = "(SELECT jobs.seq FROM taskmq.jobs WHERE jobs.id = %s)"
+MEMBERS = f"""
+SELECT member.seq FROM (
+    SELECT members.seq FROM taskmq.members
+    WHERE members.workflow = %s AND members.seq > coalesce({PLACE}, 0)
+    ORDER BY members.seq LIMIT (SELECT NULL::bigint)
+) AS member
+WHERE (SELECT {{where}} FROM taskmq.jobs WHERE jobs.seq = member.seq) LIMIT %s
+"""  # noqa: S608  # constants
+"""A page of a workflow's jobs. With a limit that it cannot see, the planner reads the index in
+order even when it expects less than a page."""
 
 HOLDERS = substitute("""
 SELECT job.id, job.token, cancel_requested::int
@@ -88,6 +97,9 @@ def find(database: Database, wanted: JobFilter) -> list[JobRecord]:
     given = list(_conditions(wanted))
     where = " AND ".join(["true", *(condition for condition, _ in given)])
     values = [value for _, of_one in given for value in of_one]
+    if wanted.workflow is not None:
+        values = [wanted.workflow, wanted.after, *values, wanted.limit]
+        where = f"seq = ANY (ARRAY({MEMBERS.format(where=where)}))"
     order = "seq + 0" if wanted.ids else "seq"  # see sql/functions/base.sql
     query = f"{RECORD} WHERE {where} ORDER BY {order} LIMIT %s"
     return [_record(row) for row in database.call(query, (*values, wanted.limit))]
@@ -99,9 +111,6 @@ def _conditions(wanted: JobFilter) -> Iterator[tuple[str, Sequence[object]]]:
         yield "state = ANY (%s::text[])", (texts([state.value for state in wanted.states]),)
     if wanted.ids:
         yield "id = ANY (%s::text[])", (texts(wanted.ids),)
-    if wanted.workflow is not None:
-        members, values = _members(wanted)
-        yield f"seq = ANY (ARRAY({members}))", values
     for column in ("queue", "task", "key"):
         value = getattr(wanted, column)
         if value is not None:
@@ -116,21 +125,6 @@ def _conditions(wanted: JobFilter) -> Iterator[tuple[str, Sequence[object]]]:
         yield f"revoked_at IS {'NOT ' if wanted.revoked else ''}NULL", ()
     if wanted.parked is not None:
         yield f"park_until IS {'NOT ' if wanted.parked else ''}NULL", ()
-
-
-def _members(wanted: JobFilter) -> tuple[str, list[object]]:
-    """A query for the workflow's jobs that the page may contain, and its values."""
-    query = MEMBERS
-    values: list[object] = [wanted.workflow]
-    if wanted.after is not None:
-        query += f" AND members.seq > {PLACE}"
-        values.append(wanted.after)
-    if wanted == JobFilter(workflow=wanted.workflow, after=wanted.after, limit=wanted.limit):
-        # No other condition can drop a member. With a limit that it cannot see, the planner reads
-        # the index in order even when it expects less than a page.
-        query += " ORDER BY members.seq LIMIT (SELECT %s::bigint)"
-        values.append(wanted.limit)
-    return query, values
 
 
 def _record(row: tuple[Any, ...]) -> JobRecord:

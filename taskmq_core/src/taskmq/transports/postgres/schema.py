@@ -28,9 +28,9 @@ __all__ = ["VERSION", "check", "for_schema", "migrate", "migrate_schema"]
 
 PACKAGE = __package__
 FUNCTIONS = (
-    "base", "rows", "dependencies", "gates", "fair",
-    "unique", "enqueue", "workflows", "settle", "sweep", "queue_head", "claim", "exchange",
-    "reserve", "checkpoints", "upkeep",
+    "base", "locks", "rows", "queue_head", "gates", "fair", "placement", "dependencies", "losses",
+    "workflows", "keys", "unique", "deferred", "wakeups", "capacity", "edges", "insert", "enqueue",
+    "settle", "sweep", "claim", "exchange", "reserve", "checkpoints", "upkeep", "admin",
 )  # fmt: skip
 FUNCTION_FILES = tuple(f"functions/{name}.sql" for name in FUNCTIONS)
 OLDEST_USER = 1
@@ -40,10 +40,12 @@ DEFINITION = re.compile(
     r"^CREATE OR REPLACE FUNCTION taskmq\.(\w+)\(.*?\$\$(.*?)\$\$", re.MULTILINE | re.DOTALL
 )
 LOCK_SCHEMA = substitute("SELECT pg_advisory_xact_lock(hashtext(%s), {SCHEMA_LOCK})")
+LACKS_IDENTITY = "SELECT 1 FROM pg_class WHERE oid = 'taskmq.meta'::regclass AND relreplident = 'd'"
+"""A published table can only be updated if it has a replica identity. The others have keys."""
 
 MIGRATIONS = {1: "0001_tables.sql"}
 """The files, by the schema version that they produce."""
-VERSION = 2
+VERSION = 3
 """Rises with every change to the tables or the functions."""
 
 
@@ -86,6 +88,7 @@ def migrate(connection: psycopg.Connection[tuple[int, int]], options: Options) -
     name = options.schema
     with connection.transaction():
         connection.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED")
+        connection.execute("SET LOCAL lock_timeout = 0")
         connection.execute(LOCK_SCHEMA, (name,))
         found = _found(connection, name)
         pending = _pending(connection, name, None if found is None else found[0])
@@ -101,6 +104,8 @@ def migrate(connection: psycopg.Connection[tuple[int, int]], options: Options) -
                     name,
                 )
             )
+        if connection.execute(for_schema(LACKS_IDENTITY, name)).fetchone():
+            connection.execute(for_schema("ALTER TABLE taskmq.meta REPLICA IDENTITY FULL", name))
         for file in pending:
             connection.execute(for_schema(read_script(file), name))
         connection.execute(

@@ -35,9 +35,9 @@ from taskmq.transport import (
     Settlement,
 )
 
-from . import control, query
+from . import bulk, control, query
 from .database import Database
-from .enqueue import enqueue
+from .enqueue import enqueue, enqueue_within
 from .exchange import Exchanger
 from .listener import Hub
 from .options import Options, parse
@@ -73,8 +73,6 @@ BEHIND_A_POOLER = Capabilities(
         "pooler=transaction: no LISTEN; waiting clients poll at growing intervals, up to a second",
     ),
 )
-ADMIN_TIMEOUT = 60.0
-"""The timeout for administrative calls, in seconds."""
 MAX_MAINTENANCE_BATCH, MIN_MAINTENANCE_BATCH = 1000, 10
 """Bounds on the jobs of each kind per maintenance call. It has the usual timeout, so the batch
 shrinks after a call times out."""
@@ -103,8 +101,8 @@ def reopen(options: dict[str, Any]) -> PostgresTransport:
 class PostgresTransport:
     """A `taskmq.transport.Transport` in a schema of a PostgreSQL database.
 
-    Every operation is one statement, round trip and transaction. With the system clock, times
-    come from the server, so clock skew between hosts does not matter.
+    Every operation is one statement, round trip and transaction, except those of `bulk`. With the
+    system clock, times come from the server, so clock skew between hosts does not matter.
     """
 
     def __init__(self, options: Options, clock: Clock) -> None:
@@ -137,9 +135,8 @@ class PostgresTransport:
 
     def _call_long(self, function: str, casts: str, *values: object) -> Any:
         """Like `_call`, with the longer timeout of administrative calls."""
-        return self._call(
-            function, casts, *values, call_timeout=max(ADMIN_TIMEOUT, self.database.options.timeout)
-        )
+        timeout = max(bulk.ADMIN_TIMEOUT, self.database.options.timeout)
+        return self._call(function, casts, *values, call_timeout=timeout)
 
     # -- producers ---------------------------------------------------------------------------
 
@@ -149,7 +146,7 @@ class PostgresTransport:
     def enqueue_within(self, sealed: Sequence[Sealed], connection: object) -> list[Enqueued]:
         if not sealed:
             return []
-        return enqueue(self.database, sealed, self._now, self._caller(connection).execute)
+        return enqueue_within(self.database, sealed, self._now, self._caller(connection).execute)
 
     def create_within(self, changes: Sequence[DocumentChange], connection: object) -> None:
         caller = self._caller(connection)
@@ -169,10 +166,9 @@ class PostgresTransport:
     ) -> Exchange:
         if not settlements and reservation is None:
             return Exchange()
-        exchanged = self._exchanger.exchange(settlements, reservation, self._now)
-        if exchanged.deliveries:
-            self._hub.reservations += 1
-        return exchanged
+        self.database.pool.keeps_one = True
+        answer = self._exchanger.exchange(settlements, reservation, self._now)
+        return answer if reservation is None else self._hub.record_exchange(reservation, answer)
 
     def reserve(self, reservation: Reservation) -> Sequence[Delivery]:
         return self.exchange((), reservation).deliveries
@@ -181,6 +177,7 @@ class PostgresTransport:
         return self.exchange(settlements).settled
 
     def extend(self, deliveries: Sequence[Delivery], lease: float) -> list[LeaseStatus]:
+        self.database.pool.keeps_one = True
         return query.extend(self.database, deliveries, lease, self._now) if deliveries else []
 
     def check(self, deliveries: Sequence[Delivery]) -> list[LeaseStatus]:
@@ -189,6 +186,8 @@ class PostgresTransport:
     def listen(
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
     ) -> Listener:
+        if self._clock is not None:  # a standby reads the server's clock
+            queues = tuple(queues)
         return self._hub.listen(queues, jobs, kinds)
 
     # -- jobs --------------------------------------------------------------------------------
@@ -211,10 +210,7 @@ class PostgresTransport:
         how = query.LEASE_STATUSES.index(
             LeaseStatus.TERMINATE_REQUESTED if terminate else LeaseStatus.CANCEL_REQUESTED
         )
-        found = self._call_long(
-            "revoke", "float8 text[] int text", self._now, texts(job_ids), how, by
-        )
-        return [job_id in set(found) for job_id in job_ids]
+        return bulk.revoke(self.database, job_ids, how, by, self._now)
 
     def forget(self, job_ids: Sequence[str]) -> int:
         return int(self._call_long("delete_in", "text[] text[]", texts(job_ids), texts(FINISHED)))
@@ -223,18 +219,18 @@ class PostgresTransport:
         return query.stats(self.database, queues, self._now)
 
     def purge(self, queue: str) -> int:
-        return int(self._call_long("purge", "float8 text", self._now, queue))
+        return bulk.purge(self.database, queue, self._now)
 
     # -- dead letters ------------------------------------------------------------------------
 
     def replay(self, job_ids: Sequence[str], envelopes: Mapping[str, Sealed]) -> list[bool]:
         new: dict[str, dict[str, Any]] = {}
-        data = b""
+        data = bytearray()
         for job_id, sealed in envelopes.items():
             place = {"start": len(data), "length": len(sealed.data)}
             new[job_id] = {**replacement(sealed), **place}
             data += sealed.data
-        values = (self._now, texts(job_ids), encode(new).decode(), data)
+        values = (self._now, texts(job_ids), encode(new).decode(), bytes(data))
         left = set(self._call_long("replay", "float8 text[] json bytea", *values))
         answers = []
         for job_id in job_ids:  # a repeated id counts once

@@ -121,7 +121,7 @@ def is_plain(one: Sealed) -> bool:
 
 
 def links_of(sealed: Sequence[Sealed]) -> tuple[str | None, str | None, str | None]:
-    """The links (keys, fair keys, capacities) and the dependency edges, for ``store_batch``.
+    """The links (keys, fair keys, capacities) and the dependency edges, for ``submit``.
 
     The edges are parallel arrays of positions in the batch and dependency ids.
     """

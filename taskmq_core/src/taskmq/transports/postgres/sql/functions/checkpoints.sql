@@ -41,7 +41,7 @@ DECLARE
 BEGIN
     p_now := taskmq.instant(p_now);
     SELECT seq, queue, state, phase, visible_at, settled_as INTO r
-    FROM taskmq.jobs WHERE id = p_id AND finished_at IS NULL FOR UPDATE;
+    FROM taskmq.jobs WHERE id = p_id AND finished_at IS NULL FOR NO KEY UPDATE;
     IF NOT FOUND THEN
         RETURN false;
     END IF;

@@ -60,7 +60,7 @@ BEGIN
         SELECT array_agg(size), sum(size) INTO v_sizes, v_total FROM (
             SELECT octet_length(envelope) AS size FROM taskmq.jobs
             WHERE phase = {READY} AND queue = p_queue AND priority = p_level
-            AND (rank, seq) >= (0, (SELECT taskmq.scan_floor(p_queue, p_level)))
+            AND (rank, seq) >= ((SELECT taskmq.scan_rank(p_queue, p_level)), (SELECT taskmq.scan_floor(p_queue, p_level)))
             ORDER BY rank, seq LIMIT p_count) AS head;
     END IF;
     is_full := bytes + coalesce(v_total, 0) >= v_max_bytes;
@@ -169,15 +169,61 @@ BEGIN
         WHERE seq = ANY (ARRAY(
             SELECT seq FROM taskmq.jobs
             WHERE seq = ANY (v_seqs) AND phase + 0 = {READY} AND workflow = ANY (p_stopped)
-            AND limits IS NULL AND rank = 0 FOR UPDATE SKIP LOCKED));
+            AND limits IS NULL AND rank = 0 FOR NO KEY UPDATE SKIP LOCKED));
         GET DIAGNOSTICS v_count = ROW_COUNT;
         held := held + v_count;
         EXIT WHEN v_count = 0 OR held >= {MAX_HELD};
     END LOOP;
 END $$;
 
--- Like `claim`, under the exclusive lock: jobs with limits are admitted or held, and fair turns are
--- charged. Also returns the lanes to refill and the number of jobs held.
+-- Lease a locked, ready job, or hold it behind a limit or a pause (`p_stopped`: paused workflows). Returns
+-- the gate that holds it, or NULL.
+CREATE OR REPLACE FUNCTION taskmq.lease_or_hold(
+    p_seq bigint, p_limits text, p_workflow text, p_stopped text[], p_now double precision,
+    p_lease_until double precision, p_worker text, p_handout bigint
+) RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+    v_gate text;
+BEGIN
+    IF p_workflow = ANY (p_stopped) THEN
+        v_gate := 'workflow:' || p_workflow;
+    ELSIF p_limits IS NOT NULL THEN
+        v_gate := taskmq.admit(p_limits, p_now);
+        PERFORM taskmq.lower_gate_floor(taskmq.gate_of(value), p_seq) FROM json_array_elements(p_limits::json);
+    END IF;
+    IF v_gate IS NOT NULL THEN
+        UPDATE taskmq.jobs SET phase = {HELD}, gate = 'held ' || v_gate WHERE seq = p_seq;
+    ELSE
+        UPDATE taskmq.jobs SET
+            phase = {RUNNING}, state = 'RUNNING', settled_as = NULL, handout = p_handout,
+            token = greatest(token, seq << {DELIVERY_BITS}) + 1, deliveries = deliveries + 1,
+            lease_until = p_lease_until, started_at = p_now, worker = p_worker,
+            gate = CASE WHEN limits IS NOT NULL THEN 'runs ' || taskmq.concurrency_gate(limits) END
+        WHERE seq = p_seq;
+    END IF;
+    RETURN v_gate;
+END $$;
+
+-- Lock a ready job in order to reserve it, unless a debounced call has changed its limits or queue since
+-- they were read. A job that a caller's transaction holds stops representing its lane, so that the jobs
+-- behind it can run.
+CREATE OR REPLACE FUNCTION taskmq.try_to_lock_ready_job(p_seq bigint, p_limits text, p_queue text)
+RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM 1 FROM taskmq.jobs
+    WHERE seq = p_seq AND phase + 0 = {READY} AND limits IS NOT DISTINCT FROM p_limits AND queue || '' = p_queue
+    FOR UPDATE SKIP LOCKED;
+    IF FOUND THEN
+        RETURN true;
+    END IF;
+    UPDATE taskmq.jobs SET gate = NULL WHERE seq = (
+        SELECT seq FROM taskmq.jobs WHERE seq = p_seq AND phase + 0 = {READY} AND gate || '' IS NOT NULL
+        FOR NO KEY UPDATE SKIP LOCKED);
+    RETURN false;
+END $$;
+
+-- Like `claim` for one priority, under the exclusive lock: jobs with limits are admitted or held, and fair
+-- turns are charged. Also returns the lanes to refill and the number of jobs held.
 CREATE OR REPLACE FUNCTION taskmq.claim_exclusive(
     p_queue text, p_level integer, p_count integer, p_now double precision,
     p_lease_until double precision, p_worker text, p_handout bigint,
@@ -185,51 +231,47 @@ CREATE OR REPLACE FUNCTION taskmq.claim_exclusive(
 ) LANGUAGE plpgsql AS $$
 DECLARE
     r record;
+    v_lane taskmq.lane;
     v_gate text;
-    v_is_stale boolean := true;
+    v_is_stale boolean := true;  -- a held job has become ready, so the scan has to start again
     v_filled taskmq.lane[] := '{}';  -- rate lanes that already have all their representatives
+    v_has_turns boolean := false;
 BEGIN
     seqs := '{}';
     WHILE v_is_stale LOOP
         v_is_stale := false;
         FOR r IN
-            SELECT seq, priority, limits, rank, workflow FROM taskmq.jobs
-            WHERE phase = {READY} AND queue = p_queue AND (p_level IS NULL OR priority = p_level)
+            SELECT seq, limits, rank, workflow FROM taskmq.jobs
+            WHERE phase = {READY} AND queue = p_queue AND priority = p_level
+            AND (rank, seq) >= ((SELECT taskmq.scan_rank(p_queue, p_level)), (SELECT taskmq.scan_floor(p_queue, p_level)))
             AND (expires_at IS NULL OR expires_at > p_now)
-            ORDER BY priority DESC, rank, seq
-            FOR UPDATE SKIP LOCKED  -- a caller's transaction may hold a unique job
+            ORDER BY rank, seq
         LOOP
-            -- Stop after about 50 ms of holding jobs, so that other transactions get the lock.
+            -- The limit on held jobs lets other transactions get the lock.
             EXIT WHEN v_is_stale OR cardinality(seqs) >= p_count OR held >= {MAX_HELD};
-            v_gate := NULL;
-            IF r.workflow = ANY (p_stopped) THEN
-                lanes := lanes || taskmq.lanes_of(r.limits, p_queue, r.priority);
-                v_gate := 'workflow:' || r.workflow;
-            ELSIF r.limits IS NOT NULL THEN
-                lanes := lanes || taskmq.lanes_of(r.limits, p_queue, r.priority);
-                v_gate := taskmq.admit(r.limits, p_now);
+            IF r.limits IS NOT NULL THEN
+                FOREACH v_lane IN ARRAY taskmq.lanes_of(r.limits, p_queue, p_level) LOOP
+                    lanes := lanes || v_lane;
+                END LOOP;
             END IF;
+            CONTINUE WHEN NOT taskmq.try_to_lock_ready_job(r.seq, r.limits, p_queue);
+            v_gate := taskmq.lease_or_hold(
+                r.seq, r.limits, r.workflow, p_stopped, p_now, p_lease_until, p_worker, p_handout);
             IF v_gate IS NOT NULL THEN
-                UPDATE taskmq.jobs SET phase = {HELD}, gate = 'held ' || v_gate WHERE seq = r.seq;
                 held := held + 1;
             ELSE
-                UPDATE taskmq.jobs SET
-                    phase = {RUNNING}, state = 'RUNNING', settled_as = NULL, handout = p_handout,
-                    token = greatest(token, seq << {DELIVERY_BITS}) + 1, deliveries = deliveries + 1,
-                    lease_until = p_lease_until, started_at = p_now, worker = p_worker,
-                    gate = CASE WHEN limits IS NOT NULL THEN 'runs ' || taskmq.concurrency_gate(limits) END
-                WHERE seq = r.seq;
-                IF r.rank > 0 THEN
-                    PERFORM taskmq.charge_turn(r.seq);
-                END IF;
                 seqs := seqs || r.seq;
+                v_has_turns := v_has_turns OR r.rank > 0;
             END IF;
             IF r.limits IS NOT NULL THEN
                 SELECT * INTO v_filled, v_is_stale
-                FROM taskmq.refill_urgent(r.limits, p_queue, r.priority, v_gate, p_now, v_filled);
+                FROM taskmq.refill_urgent(r.limits, p_queue, p_level, v_gate, p_now, v_filled);
             END IF;
         END LOOP;
     END LOOP;
+    IF v_has_turns THEN
+        PERFORM taskmq.charge_turns(seqs);
+    END IF;
 END $$;
 
 -- Lease the named jobs, in the given order, under either lock. Only queues whose entry in `p_tops`
@@ -255,32 +297,20 @@ BEGIN
             FROM (SELECT name, min(n) AS n FROM unnest(p_names) WITH ORDINALITY AS g (name, n) GROUP BY name) AS named
             JOIN taskmq.jobs AS j ON j.id = ANY (ARRAY[named.name])
             WHERE j.phase + 0 = {READY} AND j.queue = ANY (p_queues) AND (j.expires_at IS NULL OR j.expires_at > p_now)
-            ORDER BY named.n FOR UPDATE OF j SKIP LOCKED
+            ORDER BY named.n
         LOOP
             EXIT WHEN v_is_stale OR cardinality(seqs) >= p_count OR held >= {MAX_HELD} OR v_room <= 0;
             CONTINUE WHEN p_tops[r.i] IS NULL OR left_of[r.i] < 1;
             CONTINUE WHEN NOT p_alone AND (r.limits IS NOT NULL OR r.rank > 0);
-            v_gate := NULL;
-            IF r.workflow = ANY (p_stopped) THEN
+            IF r.limits IS NOT NULL THEN
                 lanes := lanes || taskmq.lanes_of(r.limits, r.queue, r.priority);
-                v_gate := 'workflow:' || r.workflow;
-            ELSIF r.limits IS NOT NULL THEN
-                lanes := lanes || taskmq.lanes_of(r.limits, r.queue, r.priority);
-                v_gate := taskmq.admit(r.limits, p_now);
             END IF;
+            CONTINUE WHEN NOT taskmq.try_to_lock_ready_job(r.seq, r.limits, r.queue);
+            v_gate := taskmq.lease_or_hold(
+                r.seq, r.limits, r.workflow, p_stopped, p_now, p_lease_until, p_worker, p_handouts[r.i]);
             IF v_gate IS NOT NULL THEN
-                UPDATE taskmq.jobs SET phase = {HELD}, gate = 'held ' || v_gate WHERE seq = r.seq;
                 held := held + 1;
             ELSE
-                UPDATE taskmq.jobs SET
-                    phase = {RUNNING}, state = 'RUNNING', settled_as = NULL, handout = p_handouts[r.i],
-                    token = greatest(token, seq << {DELIVERY_BITS}) + 1, deliveries = deliveries + 1,
-                    lease_until = p_lease_until, started_at = p_now, worker = p_worker,
-                    gate = CASE WHEN limits IS NOT NULL THEN 'runs ' || taskmq.concurrency_gate(limits) END
-                WHERE seq = r.seq;
-                IF r.rank > 0 THEN
-                    PERFORM taskmq.charge_turn(r.seq);
-                END IF;
                 seqs := seqs || r.seq;
                 v_room := v_room - r.size;
                 left_of[r.i] := left_of[r.i] - 1;
@@ -291,4 +321,7 @@ BEGIN
             END IF;
         END LOOP;
     END LOOP;
+    IF p_alone AND cardinality(seqs) > 0 THEN
+        PERFORM taskmq.charge_turns(seqs);
+    END IF;
 END $$;

@@ -1,4 +1,4 @@
--- Update dependents when jobs end. A job is "lost" if it ended without success or was deleted.
+-- Update dependents when jobs succeed. losses.sql does it for the other endings.
 --
 -- A transaction locks dependents in store order and decides in a later statement, which sees what
 -- others committed meanwhile. So two members of a fan-in can be settled concurrently. Steps that
@@ -60,7 +60,7 @@ CREATE OR REPLACE FUNCTION taskmq.count_down(
 DECLARE
     v_queues text[];
 BEGIN
-    PERFORM 1 FROM taskmq.jobs WHERE seq = ANY (p_children) ORDER BY seq FOR UPDATE;
+    PERFORM 1 FROM taskmq.jobs WHERE seq = ANY (p_children) ORDER BY seq FOR NO KEY UPDATE;
     WITH moved AS (
         UPDATE taskmq.jobs SET
             pending = pending - number,
@@ -163,160 +163,6 @@ RETURNS text[] LANGUAGE sql AS $$
     SELECT array_agg(DISTINCT queue) FROM moved
 $$;
 
--- Skip the direct and indirect dependents of lost jobs, and update dependents that run anyway
--- (`run_if`). It loops because each statement also sees dependents that were stored meanwhile.
-CREATE OR REPLACE FUNCTION taskmq.propagate_failure(
-    p_lost text[], p_now double precision, INOUT queues text[], INOUT ended text[]
-) LANGUAGE plpgsql AS $$
-DECLARE
-    v_lost text[] := p_lost;
-    v_new text[] := p_lost;
-    v_children bigint[];
-    v_parents text[];
-    v_undecided bigint[];
-BEGIN
-    IF NOT EXISTS (SELECT 1 FROM taskmq.edges WHERE parent = ANY (p_lost) AND met = {EDGE_UNMET}) THEN
-        RETURN;
-    END IF;
-    LOOP
-        v_children := ARRAY(
-            WITH RECURSIVE lost (id, seq) AS (
-                SELECT id COLLATE "C", NULL::bigint FROM unnest(v_new) AS given (id)
-                UNION
-                SELECT child.id, child.seq
-                FROM lost
-                CROSS JOIN LATERAL (
-                    SELECT edges.child FROM taskmq.edges
-                    WHERE edges.parent = lost.id AND edges.met = {EDGE_UNMET} OFFSET 0
-                ) AS edge
-                JOIN taskmq.jobs AS child ON child.seq = ANY (ARRAY[edge.child])
-                    AND child.state = 'WAITING' AND child.run_if IS NULL
-            )
-            SELECT seq FROM lost WHERE seq IS NOT NULL
-        );
-        EXIT WHEN cardinality(v_children) = 0;
-        WITH skipped AS (
-            UPDATE taskmq.jobs SET
-                phase = {FINISHED}, state = 'SKIPPED', finished_at = p_now, purge_at = p_now + result_ttl
-            WHERE seq = ANY (v_children) AND phase + 0 = {WAITING}
-            RETURNING id
-        )
-        SELECT array_agg(id) INTO v_new FROM skipped;
-        EXIT WHEN v_new IS NULL;
-        v_lost := v_lost || v_new;
-        ended := ended || v_new;
-    END LOOP;
-    WITH met AS (
-        UPDATE taskmq.edges SET met = {EDGE_LOST}
-        WHERE parent = ANY (v_lost) AND met = {EDGE_UNMET}
-        AND EXISTS (
-            SELECT 1 FROM taskmq.jobs
-            WHERE seq = edges.child AND state = 'WAITING' AND run_if IS NOT NULL OFFSET 0
-        )
-        RETURNING child, parent
-    )
-    SELECT array_agg(child), array_agg(DISTINCT parent) INTO v_children, v_parents FROM met;
-    IF v_children IS NULL THEN
-        RETURN;
-    END IF;
-    INSERT INTO taskmq.losses (parent, data)
-    SELECT id, json_build_object(
-        'state', CASE WHEN phase IN ({DEAD}, {FINISHED}) THEN state ELSE 'UNKNOWN' END,
-        'reason', coalesce(dead_reason, ''), 'failure', failure::json
-    )::text
-    FROM taskmq.jobs WHERE id = ANY (v_parents)
-    ON CONFLICT (parent) DO UPDATE SET data = excluded.data;
-    SELECT * INTO queues, v_undecided FROM taskmq.count_down(v_children, p_now, queues);
-    queues := queues || taskmq.queue_met(v_undecided, p_now);
-END $$;
-
--- Update the dependents of lost jobs, and revoke the rest of fail-fast workflows.
--- `p_in_caller_transaction`: do not take the exclusive lock, which would be held until the caller
--- commits.
-CREATE OR REPLACE FUNCTION taskmq.handle_lost_jobs(
-    p_lost text[], p_now double precision, INOUT queues text[], INOUT ended text[],
-    INOUT lanes taskmq.lane[], p_in_caller_transaction boolean DEFAULT false
-) LANGUAGE plpgsql AS $$
-DECLARE
-    v_workflows text[];
-    v_members text[];
-BEGIN
-    IF EXISTS (SELECT 1 FROM taskmq.edges WHERE parent = ANY (p_lost) AND met = {EDGE_UNMET}) THEN
-        IF NOT p_in_caller_transaction THEN
-            PERFORM taskmq.require_exclusive_lock();
-        END IF;
-        SELECT * INTO queues, ended FROM taskmq.propagate_failure(p_lost, p_now, queues, ended);
-    END IF;
-    SELECT array_agg(DISTINCT workflow) INTO v_workflows FROM taskmq.jobs
-    WHERE id = ANY (p_lost) AND fail_fast AND workflow IS NOT NULL AND state IN ('FAILED', 'EXPIRED');
-    IF v_workflows IS NULL THEN
-        RETURN;
-    END IF;
-    IF NOT p_in_caller_transaction THEN
-        PERFORM taskmq.require_exclusive_lock();
-    END IF;
-    v_members := ARRAY(
-        SELECT job.id
-        FROM taskmq.members
-        CROSS JOIN LATERAL (
-            SELECT id, phase, state, run_if FROM taskmq.jobs WHERE jobs.seq = members.seq OFFSET 0
-        ) AS job
-        WHERE members.workflow = ANY (v_workflows) AND job.phase IN ({HELD}, {WAITING}, {READY}, {DELAYED}, {RUNNING})
-        AND job.state <> 'SUCCEEDED' AND job.run_if IS NULL
-    );
-    IF cardinality(v_members) > 0 THEN
-        SELECT i.queues, i.ended, i.lanes INTO queues, ended, lanes
-        FROM taskmq.revoke_jobs(p_now, v_members, 1, 'workflow', queues, ended, lanes) AS i;
-    END IF;
-END $$;
-
--- Revoke unstarted jobs, and ask running jobs to stop. `open` has the ids that were unfinished.
-CREATE OR REPLACE FUNCTION taskmq.revoke_jobs(
-    p_now double precision, p_ids text[], p_how integer, p_by text, INOUT queues text[],
-    INOUT ended text[], INOUT lanes taskmq.lane[], OUT open text[]
-) LANGUAGE plpgsql AS $$
-DECLARE
-    r record;
-    v_running bigint[] := '{}';
-    v_others bigint[] := '{}';
-    v_ids text[] := '{}';
-BEGIN
-    open := '{}';
-    FOR r IN
-        SELECT seq, id, phase, limits, queue, priority FROM taskmq.jobs
-        WHERE id = ANY (p_ids) AND phase NOT IN ({DEAD}, {FINISHED}) AND state <> 'SUCCEEDED'
-        ORDER BY seq + 0 FOR UPDATE
-    LOOP
-        open := open || r.id;
-        IF r.phase = {RUNNING} THEN
-            v_running := v_running || r.seq;
-            CONTINUE;
-        END IF;
-        v_others := v_others || r.seq;
-        v_ids := v_ids || r.id;
-        IF r.limits IS NOT NULL AND r.phase <> {WAITING} THEN
-            lanes := lanes || taskmq.lanes_to_refill(r.limits, r.queue, r.priority);
-        END IF;
-    END LOOP;
-    IF cardinality(v_running) > 0 THEN
-        UPDATE taskmq.jobs SET
-            cancel_requested = greatest(cancel_requested, p_how),
-            revoked_by = CASE WHEN revoked_at IS NULL THEN p_by ELSE revoked_by END,
-            revoked_at = coalesce(revoked_at, p_now)
-        WHERE seq = ANY (v_running);
-    END IF;
-    IF cardinality(v_others) > 0 THEN
-        UPDATE taskmq.jobs SET
-            phase = {FINISHED}, state = 'REVOKED', finished_at = p_now, purge_at = p_now + result_ttl,
-            gate = NULL, parked_reason = NULL, parked_at = NULL, park_until = NULL,
-            revoked_by = CASE WHEN revoked_at IS NULL THEN p_by ELSE revoked_by END,
-            revoked_at = coalesce(revoked_at, p_now)
-        WHERE seq = ANY (v_others);
-        PERFORM taskmq.refund_turns(v_others);
-        SELECT * INTO queues, ended FROM taskmq.propagate_failure(v_ids, p_now, queues, ended || v_ids);
-    END IF;
-END $$;
-
 -- The jobs that became queued because these jobs ended in this transaction; at most 1000.
 CREATE OR REPLACE FUNCTION taskmq.readied(p_ended text[], p_now double precision)
 RETURNS json LANGUAGE plpgsql AS $$
@@ -337,38 +183,42 @@ BEGIN
     );
 END $$;
 
--- After dead letters are replayed, their dependents wait for them again, including those that were
--- skipped because of them.
-CREATE OR REPLACE FUNCTION taskmq.restore_dependents(p_replayed text[]) RETURNS void LANGUAGE plpgsql AS $$
+-- The results and losses of the dependencies of the jobs in these reservation batches.
+CREATE OR REPLACE FUNCTION taskmq.inputs_of(p_handouts bigint[]) RETURNS SETOF taskmq.answer LANGUAGE plpgsql AS $$
 DECLARE
-    v_level text[] := p_replayed;
+    v_seqs CONSTANT bigint[] := ARRAY(SELECT unnest(seqs) FROM taskmq.handouts WHERE id = ANY (p_handouts));
 BEGIN
-    WHILE v_level IS NOT NULL LOOP
-        WITH awaited AS (
-            UPDATE taskmq.edges SET met = {EDGE_UNMET}
-            WHERE parent = ANY (v_level) AND met = {EDGE_LOST}
-            AND EXISTS (SELECT 1 FROM taskmq.jobs WHERE seq = edges.child AND state = 'WAITING' OFFSET 0)
-            RETURNING child
-        )
-        UPDATE taskmq.jobs SET pending = pending + number
-        FROM (SELECT child, count(*) AS number FROM awaited GROUP BY child) AS counted
-        WHERE seq = ANY (ARRAY[child]);
-        WITH restored AS (
-            UPDATE taskmq.jobs SET phase = {WAITING}, state = 'WAITING', finished_at = NULL, purge_at = NULL
-            WHERE phase = {FINISHED} AND state = 'SKIPPED' AND run_if IS NULL
-            AND seq = ANY (ARRAY(
-                SELECT child FROM taskmq.edges WHERE met = {EDGE_UNMET} AND parent = ANY (v_level)
-            ))
-            AND NOT EXISTS (
-                SELECT 1
-                FROM taskmq.edges_of(ARRAY[jobs.seq]) AS other
-                LEFT JOIN taskmq.jobs AS parent ON parent.id = ANY (ARRAY[other.parent])
-                WHERE other.met = {EDGE_UNMET}
-                AND (parent.id IS NULL OR parent.state IN ('FAILED', 'EXPIRED', 'REVOKED', 'SKIPPED'))
-                OFFSET 0
-            )
-            RETURNING id
-        )
-        SELECT array_agg(id) INTO v_level FROM restored;
-    END LOOP;
+    IF cardinality(v_seqs) = 0 THEN
+        RETURN;
+    END IF;
+    RETURN QUERY
+        SELECT 'input', (SELECT jobs.id FROM taskmq.jobs WHERE jobs.seq = input.child), NULL,
+            NULL::integer, NULL::bigint, NULL::integer, NULL::integer, NULL::integer,
+            NULL::integer, NULL::double precision, string_agg(input.data, NULL),
+            json_build_array(
+                array_agg(input.parent), array_agg(input.codec),
+                array_agg(octet_length(input.data))
+            )::text
+        FROM (
+            SELECT edges.child, edges.parent,
+                coalesce(own.data, (SELECT i.data FROM taskmq.inputs AS i WHERE i.parent = edges.parent)) AS data,
+                coalesce(own.codec, (SELECT i.codec FROM taskmq.inputs AS i WHERE i.parent = edges.parent)) AS codec
+            FROM taskmq.edges_of(v_seqs) AS edges
+            LEFT JOIN LATERAL (
+                SELECT j.result_codec AS codec, j.result AS data
+                FROM taskmq.jobs AS j WHERE j.id = edges.parent OFFSET 0
+            ) AS own ON true
+            WHERE edges.met = {EDGE_MET}  -- a lost dependency may have been replayed, and succeeded since
+        ) AS input
+        GROUP BY input.child;
+    IF EXISTS (SELECT 1 FROM taskmq.losses) THEN
+        RETURN QUERY
+            SELECT 'loss', jobs.id, edges.parent, NULL::integer, NULL::bigint, NULL::integer,
+                NULL::integer, NULL::integer, NULL::integer, NULL::double precision,
+                NULL::bytea, losses.data
+            FROM taskmq.edges_of(v_seqs) AS edges
+            JOIN taskmq.jobs ON jobs.seq = ANY (ARRAY[edges.child])
+            JOIN taskmq.losses ON losses.parent = ANY (ARRAY[edges.parent])
+            WHERE edges.met = {EDGE_LOST};
+    END IF;
 END $$;

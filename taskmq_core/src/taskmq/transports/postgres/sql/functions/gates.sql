@@ -1,5 +1,47 @@
--- Concurrency and rate limits (gates): the rules of taskmq.transports._gates. Callers hold the
--- exclusive lock.
+-- Concurrency and rate limits (gates): the rules of taskmq.transports._gates. Changes need the exclusive
+-- lock. `jobs.gate` is 'runs GATE' for a running job, 'held GATE' for a held one, and 'next GATE' for a
+-- representative.
+
+-- An old snapshot keeps a dead index entry for each job that has passed a gate. A gate whose look-ups
+-- have become slow gets a floor: a `seq` below which none of its jobs is running or held. Entries below
+-- it are rejected in the index, without a visit to the table. Floors are rows of `leases`, with the
+-- `seq` as their owner. Maintenance deletes them, which is always safe.
+CREATE OR REPLACE FUNCTION taskmq.gate_floor(p_gate text) RETURNS bigint LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN coalesce((SELECT owner::bigint FROM taskmq.leases WHERE name = '{GATE_FLOOR_PREFIX}' || p_gate), 0);
+END $$;
+
+-- Call this when a job of the gate is leased or held, before the gate is looked at again.
+CREATE OR REPLACE FUNCTION taskmq.lower_gate_floor(p_gate text, p_seq bigint) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE taskmq.leases SET owner = p_seq WHERE name = '{GATE_FLOOR_PREFIX}' || p_gate
+    AND CASE WHEN starts_with(name, '{GATE_FLOOR_PREFIX}') THEN owner::bigint > p_seq END;
+END $$;
+
+-- A counter of the entries that this session has read from the index of gates.
+CREATE OR REPLACE FUNCTION taskmq.gate_reads() RETURNS bigint LANGUAGE sql AS $$
+    SELECT pg_stat_get_xact_tuples_returned('taskmq.jobs_gated'::regclass)
+$$;
+
+-- Move a gate's floor up to its first job, or to the newest job of all; at most once a second.
+CREATE OR REPLACE FUNCTION taskmq.raise_gate_floor(p_gate text, p_now double precision)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    v_lifetime CONSTANT double precision := 60;
+    v_floor CONSTANT bigint := taskmq.gate_floor(p_gate);
+BEGIN
+    IF (SELECT expires_at FROM taskmq.leases WHERE name = '{GATE_FLOOR_PREFIX}' || p_gate) > p_now + v_lifetime - 1 THEN
+        RETURN;
+    END IF;
+    INSERT INTO taskmq.leases (name, owner, expires_at)
+    SELECT '{GATE_FLOOR_PREFIX}' || p_gate, coalesce(min(seq), (SELECT max(seq) FROM taskmq.jobs), 0), p_now + v_lifetime
+    FROM (
+        SELECT seq FROM taskmq.jobs
+        WHERE gate = ANY (ARRAY['runs ' || p_gate, 'held ' || p_gate, 'next ' || p_gate]) AND seq >= v_floor
+        ORDER BY gate OFFSET 0
+    ) AS gated
+    ON CONFLICT (name) DO UPDATE SET owner = excluded.owner, expires_at = excluded.expires_at;
+END $$;
 
 CREATE OR REPLACE FUNCTION taskmq.gate_of(p_limit json) RETURNS text LANGUAGE sql IMMUTABLE AS $$
     SELECT (p_limit->>'kind') || ':' || (p_limit->>'key')
@@ -27,12 +69,15 @@ END $$;
 CREATE OR REPLACE FUNCTION taskmq.free_slots(p_limit json, p_now double precision)
 RETURNS integer LANGUAGE plpgsql AS $$
 DECLARE
+    v_gate CONSTANT text := taskmq.gate_of(p_limit);
+    v_floor bigint;
     v_early double precision;
 BEGIN
     IF p_limit->>'kind' = 'concurrency' THEN
-        RETURN greatest(0, coalesce((p_limit->>'amount')::integer, 1) - (
-            SELECT count(*) FROM taskmq.jobs WHERE gate = 'runs ' || taskmq.gate_of(p_limit)
-        ));
+        v_floor := taskmq.gate_floor(v_gate);
+        RETURN greatest(0, coalesce((p_limit->>'amount')::integer, 1) - (SELECT count(*) FROM (
+            SELECT 1 FROM taskmq.jobs WHERE gate = 'runs ' || v_gate AND seq >= v_floor ORDER BY queue OFFSET 0
+        ) AS running));
     END IF;
     v_early := p_now - taskmq.opens_at(p_limit);
     IF v_early < 0 THEN
@@ -50,9 +95,16 @@ RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     v_limit json;
     v_interval double precision;
+    v_reads bigint;
+    v_free integer;
 BEGIN
     FOR v_limit IN SELECT value FROM json_array_elements(p_limits::json) WITH ORDINALITY AS e (value, n) ORDER BY n LOOP
-        IF taskmq.free_slots(v_limit, p_now) < 1 THEN
+        v_reads := taskmq.gate_reads();
+        v_free := taskmq.free_slots(v_limit, p_now);
+        IF taskmq.gate_reads() - v_reads > {SLOW_GATE_SCAN} + 2 * coalesce((v_limit->>'amount')::bigint, 1) THEN
+            PERFORM taskmq.raise_gate_floor(taskmq.gate_of(v_limit), p_now);
+        END IF;
+        IF v_free < 1 THEN
             RETURN taskmq.gate_of(v_limit);
         END IF;
     END LOOP;
@@ -78,19 +130,21 @@ RETURNS taskmq.lane[] LANGUAGE plpgsql AS $$
 DECLARE
     v_limit json;
     v_lanes taskmq.lane[] := taskmq.lanes_of(p_limits, p_queue, p_priority);
+    v_floor bigint;
 BEGIN
     FOR v_limit IN SELECT value FROM json_array_elements(p_limits::json) LOOP
         IF v_limit->>'kind' = 'concurrency' THEN
+            v_floor := taskmq.gate_floor(taskmq.gate_of(v_limit));
             v_lanes := v_lanes || ARRAY(
                 WITH RECURSIVE lanes (queue, priority) AS (
                     (SELECT queue, priority FROM taskmq.jobs
-                     WHERE gate = 'held ' || taskmq.gate_of(v_limit)
+                     WHERE gate = 'held ' || taskmq.gate_of(v_limit) AND seq >= v_floor
                      ORDER BY queue, (-priority) LIMIT 1)
                     UNION ALL
                     SELECT following.queue, following.priority
                     FROM lanes, LATERAL (
                         SELECT queue, priority FROM taskmq.jobs
-                        WHERE gate = 'held ' || taskmq.gate_of(v_limit)
+                        WHERE gate = 'held ' || taskmq.gate_of(v_limit) AND seq >= v_floor
                         AND (queue, -priority) > (lanes.queue, -lanes.priority)
                         ORDER BY queue, (-priority) LIMIT 1
                     ) AS following
@@ -100,6 +154,18 @@ BEGIN
         END IF;
     END LOOP;
     RETURN v_lanes;
+END $$;
+
+-- The lanes to refill when these jobs will not run. Call it while they are still queued.
+CREATE OR REPLACE FUNCTION taskmq.lanes_of_jobs(p_seqs bigint[]) RETURNS taskmq.lane[] LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN ARRAY(
+        SELECT lane
+        FROM (
+            SELECT DISTINCT limits, queue, priority FROM taskmq.jobs
+            WHERE seq = ANY (p_seqs) AND limits IS NOT NULL AND phase + 0 IN ({HELD}, {READY}, {DELAYED})
+        ) AS job,
+        unnest(taskmq.lanes_to_refill(limits, queue, priority)) AS lane);
 END $$;
 
 -- Refund the rate used by a job that was admitted but never started, and bring the gate's delayed
@@ -137,16 +203,23 @@ DECLARE
     v_held text;
     v_rank bigint;
     v_seq bigint;
+    v_floor bigint;
+    v_reads bigint;
     v_free integer;
     v_at double precision;
 BEGIN
     ready := '{}';
     later := '{}';
     FOR v_lane IN SELECT DISTINCT gate, queue, priority FROM unnest(p_lanes) LOOP
+        v_floor := taskmq.gate_floor(v_lane.gate);
+        v_reads := taskmq.gate_reads();
         SELECT limits, rank, seq INTO v_held, v_rank, v_seq FROM taskmq.jobs
         WHERE gate = 'held ' || v_lane.gate AND queue = v_lane.queue
-        AND (-priority) = -v_lane.priority
+        AND (-priority) = -v_lane.priority AND (rank, seq) >= (0, v_floor) AND seq >= v_floor
         ORDER BY rank, seq LIMIT 1;
+        IF taskmq.gate_reads() - v_reads > {SLOW_GATE_SCAN} THEN
+            PERFORM taskmq.raise_gate_floor(v_lane.gate, p_now);
+        END IF;
         CONTINUE WHEN v_held IS NULL;
         SELECT value INTO v_limit FROM json_array_elements(v_held::json)
         WHERE taskmq.gate_of(value) = v_lane.gate LIMIT 1;
@@ -156,11 +229,14 @@ BEGIN
             v_free := 1;
             v_at := taskmq.opens_at(v_limit);
         END IF;
-        v_free := v_free - (
-            SELECT count(*) FROM taskmq.jobs
+        CONTINUE WHEN v_free < 1;
+        v_free := v_free - (SELECT count(*) FROM (
+            SELECT 1 FROM taskmq.jobs
             WHERE gate = 'next ' || v_lane.gate AND queue = v_lane.queue
-            AND (-priority) = -v_lane.priority AND (rank, seq) < (v_rank, v_seq)
-        );
+            AND (-priority) = -v_lane.priority AND (rank, seq) >= (0, v_floor) AND seq >= v_floor
+            AND (rank, seq) < (v_rank, v_seq)
+            ORDER BY rank, seq LIMIT v_free
+        ) AS representatives);
         CONTINUE WHEN v_free < 1;
         UPDATE taskmq.jobs SET
             phase = CASE WHEN v_at IS NULL THEN {READY} ELSE {DELAYED} END,
@@ -169,15 +245,28 @@ BEGIN
         WHERE seq = ANY (ARRAY(
             SELECT seq FROM taskmq.jobs
             WHERE gate = 'held ' || v_lane.gate AND queue = v_lane.queue
-            AND (-priority) = -v_lane.priority
+            AND (-priority) = -v_lane.priority AND (rank, seq) >= (v_rank, v_seq)
             ORDER BY rank, seq LIMIT v_free
         ));
         IF v_at IS NULL THEN
             ready := ready || v_lane.queue;
+            IF taskmq.scan_hints() ? v_lane.queue THEN
+                PERFORM taskmq.lower_scan_floor(v_lane.queue, v_lane.priority, v_rank, v_seq);
+            END IF;
         ELSE
             later := later || v_lane.queue;
         END IF;
     END LOOP;
+END $$;
+
+-- `refill`, with both lists of queues in one.
+CREATE OR REPLACE FUNCTION taskmq.refilled_queues(p_lanes taskmq.lane[], p_now double precision)
+RETURNS text[] LANGUAGE plpgsql AS $$
+BEGIN
+    IF coalesce(cardinality(p_lanes), 0) = 0 THEN
+        RETURN '{}';
+    END IF;
+    RETURN (SELECT ready || later FROM taskmq.refill(p_lanes, p_now));
 END $$;
 
 -- After a job was held at `p_gate` or leased (NULL), refill the lanes whose held jobs may sort
@@ -206,71 +295,4 @@ BEGIN
     END IF;
     promoted := cardinality(v_urgent) > 0
         AND (SELECT cardinality(ready) > 0 FROM taskmq.refill(v_urgent, p_now));
-END $$;
-
--- Hold the new jobs that must wait, and make the others representatives of their lanes. With fair
--- scheduling a new job may sort before others, so those lanes are refilled.
-CREATE OR REPLACE FUNCTION taskmq.apply_limits(p_seqs bigint[], p_now double precision)
-RETURNS void LANGUAGE plpgsql AS $$
-DECLARE
-    r record;
-    v_limit json;
-    v_lane text;
-    v_lanes text[];
-    v_holder text;
-    v_last text;
-    v_counts jsonb := '{}';  -- by lane: the number of jobs that are not held
-    v_holding jsonb := '{}';  -- lanes that hold jobs
-BEGIN
-    IF cardinality(p_seqs) = 0 THEN
-        RETURN;
-    END IF;
-    FOR r IN
-        SELECT seq, queue, priority, limits FROM taskmq.jobs
-        WHERE seq = ANY (p_seqs) AND limits IS NOT NULL AND phase + 0 = {READY} ORDER BY seq
-    LOOP
-        v_holder := NULL;
-        v_lanes := '{}';
-        FOR v_limit IN SELECT value FROM json_array_elements(r.limits::json) WITH ORDINALITY AS e (value, n) ORDER BY n LOOP
-            v_last := taskmq.gate_of(v_limit);
-            v_lane := r.queue || ' ' || r.priority || ' ' || v_last;
-            v_lanes := v_lanes || v_lane;
-            IF NOT v_counts ? v_lane THEN
-                v_counts := jsonb_set(v_counts, ARRAY[v_lane], to_jsonb((
-                    SELECT count(*) FROM taskmq.jobs
-                    WHERE gate = 'next ' || v_last AND queue = r.queue AND (-priority) = -r.priority
-                )));
-                IF EXISTS (
-                    SELECT 1 FROM taskmq.jobs
-                    WHERE gate = 'held ' || v_last AND queue = r.queue AND (-priority) = -r.priority
-                ) THEN
-                    v_holding := jsonb_set(v_holding, ARRAY[v_lane], 'true');
-                END IF;
-            END IF;
-            IF v_holding ? v_lane OR (v_counts->>v_lane)::integer >= greatest(
-                taskmq.free_slots(v_limit, p_now), CASE WHEN v_limit->>'kind' = 'rate' THEN 1 ELSE 0 END
-            ) THEN
-                v_holding := jsonb_set(v_holding, ARRAY[v_lane], 'true');
-                v_holder := v_last;
-                EXIT;
-            END IF;
-        END LOOP;
-        IF v_holder IS NOT NULL THEN
-            UPDATE taskmq.jobs SET phase = {HELD}, gate = 'held ' || v_holder WHERE seq = r.seq;
-            CONTINUE;
-        END IF;
-        UPDATE taskmq.jobs SET gate = 'next ' || v_last WHERE seq = r.seq;
-        FOREACH v_lane IN ARRAY v_lanes LOOP
-            v_counts := jsonb_set(v_counts, ARRAY[v_lane], to_jsonb((v_counts->>v_lane)::integer + 1));
-        END LOOP;
-    END LOOP;
-    IF EXISTS (SELECT 1 FROM taskmq.lines) THEN
-        PERFORM taskmq.refill(
-            ARRAY(
-                SELECT ROW (substr(gate, 6), queue, priority)::taskmq.lane
-                FROM taskmq.jobs WHERE seq = ANY (p_seqs) AND phase + 0 = {HELD}
-            ),
-            p_now
-        );
-    END IF;
 END $$;

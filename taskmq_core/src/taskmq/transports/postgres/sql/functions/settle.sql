@@ -43,7 +43,7 @@ BEGIN
         array_agg(n), array_agg(handout),
         array_agg(seq) FILTER (WHERE result_ttl <= 0),
         array_agg(seq) FILTER (WHERE dependencies > 0),
-        array_agg(json_build_array(limits, queue, priority)::text) FILTER (WHERE limits IS NOT NULL),
+        array_agg(DISTINCT json_build_array(limits, queue, priority)::text) FILTER (WHERE limits IS NOT NULL),
         array_agg(n) FILTER (WHERE NOT keep_result)
     INTO v_done, freed, v_without_ttl, v_dependent, v_limited, v_unstored_results
     FROM done;
@@ -108,7 +108,7 @@ BEGIN
     END IF;
     IF r.rank > 0 THEN
         DELETE FROM taskmq.turns WHERE seq = r.seq RETURNING * INTO t;
-        PERFORM taskmq.assign_turn(v_seq, r.queue, r.priority, t.key, 1048576.0 / t.length);
+        PERFORM taskmq.assign_turns(ARRAY[v_seq], ARRAY[t.key], ARRAY[{TURN_LENGTH} / t.length::double precision]);
     END IF;
 END $$;
 
@@ -141,7 +141,7 @@ BEGIN
         IF v_kind = 'ack' THEN
             IF cardinality(v_lost) > 0 THEN  -- a fail-fast failure may revoke this job
                 SELECT * INTO queues, ended, lanes
-                FROM taskmq.handle_lost_jobs(v_lost, p_now, queues, ended || v_lost, lanes);
+                FROM taskmq.handle_losses(v_lost, p_now, queues, ended || v_lost, lanes);
                 v_lost := '{}';
             END IF;
             IF s->'batch' IS NOT NULL THEN
@@ -235,7 +235,7 @@ BEGIN
     END LOOP;
     IF cardinality(v_lost) > 0 THEN
         SELECT * INTO queues, ended, lanes
-        FROM taskmq.handle_lost_jobs(v_lost, p_now, queues, ended || v_lost, lanes);
+        FROM taskmq.handle_losses(v_lost, p_now, queues, ended || v_lost, lanes);
     END IF;
     FOREACH s IN ARRAY v_delegating LOOP
         SELECT * INTO queues, ended FROM taskmq.delegate(

@@ -34,7 +34,7 @@ BEGIN
     PERFORM taskmq.release_reservations(v_freed);
     IF cardinality(v_lost) > 0 THEN
         SELECT * INTO queues, ended, lanes
-        FROM taskmq.handle_lost_jobs(v_lost, p_now, queues, ended || v_lost, lanes);
+        FROM taskmq.handle_losses(v_lost, p_now, queues, ended || v_lost, lanes);
     END IF;
 END $$;
 
@@ -124,31 +124,25 @@ CREATE OR REPLACE FUNCTION taskmq.drop_expired(
     INOUT ended text[], INOUT lanes taskmq.lane[], OUT dropped json[]
 ) LANGUAGE plpgsql AS $$
 DECLARE
-    r record;
-    v_seqs bigint[] := '{}';
-    v_ids text[] := '{}';
+    v_seqs bigint[];
+    v_ids text[];
 BEGIN
-    dropped := '{}';
-    FOR r IN
-        SELECT seq, id, task, queue, priority, limits, phase FROM taskmq.jobs
+    SELECT array_agg(seq), array_agg(id), coalesce(array_agg(json_build_array(id, task, queue, 'expired')), '{}')
+    INTO v_seqs, v_ids, dropped
+    FROM (
+        SELECT seq, id, task, queue FROM taskmq.jobs
         WHERE phase IN ({HELD}, {WAITING}, {READY}, {DELAYED}) AND expires_at IS NOT NULL AND expires_at <= p_now
         AND (p_queues IS NULL OR queue = ANY (p_queues))
         ORDER BY expires_at LIMIT p_limit FOR UPDATE SKIP LOCKED
-    LOOP
-        v_seqs := v_seqs || r.seq;
-        v_ids := v_ids || r.id;
-        dropped := dropped || json_build_array(r.id, r.task, r.queue, 'expired');
-        IF r.limits IS NOT NULL AND r.phase <> {WAITING} THEN
-            lanes := lanes || taskmq.lanes_to_refill(r.limits, r.queue, r.priority);
-        END IF;
-    END LOOP;
-    IF cardinality(v_seqs) > 0 THEN
+    ) AS expired;
+    IF v_seqs IS NOT NULL THEN
+        lanes := lanes || taskmq.lanes_of_jobs(v_seqs);
         UPDATE taskmq.jobs SET
             phase = {FINISHED}, state = 'EXPIRED', finished_at = p_now, purge_at = p_now + result_ttl,
             gate = NULL, parked_reason = NULL, parked_at = NULL, park_until = NULL
         WHERE seq = ANY (v_seqs);
         PERFORM taskmq.refund_turns(v_seqs);
         SELECT * INTO queues, ended, lanes
-        FROM taskmq.handle_lost_jobs(v_ids, p_now, queues, ended || v_ids, lanes);
+        FROM taskmq.handle_losses(v_ids, p_now, queues, ended || v_ids, lanes);
     END IF;
 END $$;

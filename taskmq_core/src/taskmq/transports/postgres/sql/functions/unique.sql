@@ -1,110 +1,138 @@
--- Merge calls that have the same unique key. See taskmq.transports._unique for the design.
+-- Merge calls that have the same unique key. See taskmq.transports._unique for the design, and keys.sql
+-- for the parameters.
 --
 -- A job's link has the key's name in `unique`, and `deadline` and `until_finished`. A debounced call
 -- also has `replacement` (see `replace_envelope`), `eta`, and `after_id`, the offset of the rest of
 -- its envelope.
 
--- `enqueue_linked` for a batch with unique keys. It first locks their entries, in a fixed order and
--- before the store's lock: a producer that waits for another one's transaction blocks no worker.
-CREATE OR REPLACE FUNCTION taskmq.enqueue_unique(
-    p_now double precision, p_ids text[], p_shape integer[], p_shapes json, p_ends integer[],
-    p_data bytea, p_links json, p_children integer[], p_parents text[], p_alone boolean
-) RETURNS text LANGUAGE plpgsql SET enable_seqscan = off SET jit = off AS $$
-BEGIN
-    INSERT INTO taskmq.keys (key, job_id, fingerprint, expires_at)
-    SELECT DISTINCT value->>'unique', '', '', taskmq.instant(p_now) + {UNIQUE_CHECK_INTERVAL}
-    FROM json_array_elements(p_links) WHERE value->>'unique' IS NOT NULL ORDER BY 1
-    ON CONFLICT (key) DO UPDATE SET expires_at = excluded.expires_at;
-    RETURN taskmq.enqueue_linked(
-        p_now, p_ids, p_shape, p_shapes, p_ends, p_data, p_links, p_children, p_parents, p_alone);
-END $$;
-
--- The id of the job that runs a call: `p_id`, unless the call is merged into another job.
--- `p_new_ids` are the jobs of its batch that are about to be stored.
-CREATE OR REPLACE FUNCTION taskmq.resolve_unique(
-    p_now double precision, p_id text, p_link json, p_new_ids text[]
-) RETURNS text LANGUAGE plpgsql AS $$
-DECLARE
-    v_holder CONSTANT text := (SELECT job_id FROM taskmq.keys WHERE key = p_link->>'unique');
-    v_queue text;
-BEGIN
-    IF v_holder <> p_id AND v_holder = ANY (p_new_ids) THEN
-        RETURN v_holder;
-    END IF;
-    -- Workers skip a locked job, so it cannot start before a caller's transaction has ended.
-    SELECT queue INTO v_queue FROM taskmq.jobs
-    WHERE id = v_holder AND state = 'QUEUED' AND deliveries = 0 AND coalesce(p_now < expires_at, true)
-    FOR UPDATE;
-    IF FOUND THEN
-        PERFORM taskmq.announce('w', ARRAY[v_queue], NULL);
-        RETURN v_holder;
-    END IF;
-    IF (p_link->>'until_finished')::boolean AND EXISTS (
-        SELECT 1 FROM taskmq.jobs
-        WHERE id = v_holder AND finished_at IS NULL AND cancel_requested = 0
-        AND NOT (state = 'QUEUED' AND deliveries = 0)
-    ) THEN
-        RETURN v_holder;
-    END IF;
-    INSERT INTO taskmq.keys (key, job_id, fingerprint, expires_at)
-    VALUES (p_link->>'unique', p_id, p_link->>'deadline', p_now + {UNIQUE_CHECK_INTERVAL})
-    ON CONFLICT (key) DO UPDATE SET job_id = excluded.job_id, fingerprint = excluded.fingerprint;
-    RETURN p_id;
-END $$;
-
--- Change the debounced jobs of a batch. `p_merged` has their ids, by the position of each call.
-CREATE OR REPLACE FUNCTION taskmq.debounce_jobs(
-    p_now double precision, p_merged jsonb, p_ends integer[], p_data bytea, p_links json
+-- Lock the unique keys of a batch, and create those that are missing.
+CREATE OR REPLACE FUNCTION taskmq.lock_unique_keys(
+    p_now double precision, p_ids text[], p_links json[], p_wait text
 ) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
-    c record;
-    r taskmq.jobs;
-    v_start integer;
-    v_queues text[] := '{}';
-    v_lanes taskmq.lane[] := '{}';
+    v_timeout CONSTANT text := taskmq.swap_lock_timeout(p_wait);
 BEGIN
-    FOR c IN
-        SELECT DISTINCT ON (id) p_merged->>n::text AS id, n, link
-        FROM json_array_elements(p_links) WITH ORDINALITY AS l (link, n)
-        WHERE p_merged ? n::text AND link->>'after_id' IS NOT NULL ORDER BY id, n DESC
-    LOOP
-        SELECT * INTO r FROM taskmq.jobs WHERE id = c.id;
-        IF r.limits IS NOT NULL THEN
-            v_lanes := v_lanes || taskmq.lanes_to_refill(r.limits, r.queue, r.priority);
-        END IF;
-        v_start := coalesce(p_ends[c.n - 1], 0) + (c.link->>'after_id')::integer;
-        r := taskmq.replace_envelope(r, c.link->'replacement',
-            decode(c.link->>'id_prefix', 'escape') || convert_to(to_json(r.id)::text, 'UTF8')
-            || substring(p_data FROM v_start + 1 FOR p_ends[c.n] - v_start));
-        r := taskmq.requeue_job(r, 'QUEUED', greatest(p_now, least(
-            (c.link->>'eta')::double precision,
-            (SELECT nullif(fingerprint, '')::double precision FROM taskmq.keys WHERE key = c.link->>'unique')
-        )), p_now);
-        PERFORM taskmq.save(r);
-        v_queues := v_queues || r.queue;
-    END LOOP;
-    IF cardinality(v_lanes) > 0 THEN
-        v_queues := v_queues || (taskmq.refill(v_lanes, p_now)).ready;
-    END IF;
-    PERFORM taskmq.announce('w', v_queues, NULL);
+    INSERT INTO taskmq.keys (key, job_id, fingerprint, expires_at)
+    SELECT DISTINCT link->>'unique' COLLATE "C", '', '', p_now + {UNIQUE_CHECK_INTERVAL}
+    FROM unnest(p_ids, p_links) AS job (id, link)
+    WHERE id IS NOT NULL AND link->>'unique' IS NOT NULL ORDER BY 1
+    ON CONFLICT (key) DO UPDATE SET expires_at = excluded.expires_at;
+    PERFORM taskmq.swap_lock_timeout(v_timeout);
 END $$;
 
--- Delete up to `p_limit` expired keys, but renew the unique keys of unfinished jobs. Returns the
--- number deleted.
-CREATE OR REPLACE FUNCTION taskmq.retire_keys(p_now double precision, p_limit integer)
-RETURNS integer LANGUAGE plpgsql AS $$
+-- For each call, the job that it is merged into, or NULL. The keys must be locked, and are given to the
+-- jobs that are not merged.
+--
+-- A stored job must not start before a call that is merged into it has committed, if the call is
+-- debounced or `p_keeps_waiting`. So it is locked, which raises lock_not_available if that fails.
+CREATE OR REPLACE FUNCTION taskmq.merge_calls(
+    p_now double precision, p_ids text[], p_links json[], p_keeps_waiting boolean
+) RETURNS text[] LANGUAGE plpgsql AS $$
 DECLARE
-    v_keys CONSTANT text[] := ARRAY(
-        SELECT key FROM taskmq.keys WHERE expires_at <= p_now
-        ORDER BY expires_at LIMIT p_limit FOR UPDATE SKIP LOCKED);
-    v_deleted integer := 0;
+    v_targets text[];
+    v_debounced text[];
+    v_kept text[];
 BEGIN
-    IF cardinality(v_keys) > 0 THEN
-        UPDATE taskmq.keys SET expires_at = p_now + {UNIQUE_CHECK_INTERVAL}
-        WHERE key = ANY (v_keys) AND starts_with(key, '{UNIQUE_KEY_PREFIX}') AND EXISTS (
-            SELECT 1 FROM taskmq.jobs WHERE jobs.id = keys.job_id AND finished_at IS NULL OFFSET 0);
-        DELETE FROM taskmq.keys WHERE key = ANY (v_keys) AND expires_at + 0 <= p_now;
-        GET DIAGNOSTICS v_deleted = ROW_COUNT;
+    WITH calls AS (
+        SELECT n, job.id, link, entry.key, stored.id AS stored_id, stored.is_waiting,
+            coalesce(stored.is_waiting OR stored.is_started AND (link->>'until_finished')::boolean, false) AS is_absorbed
+        FROM unnest(p_ids, p_links) WITH ORDINALITY AS job (id, link, n)
+        LEFT JOIN LATERAL (
+            SELECT key, job_id FROM taskmq.keys WHERE key = link->>'unique' AND job.id IS NOT NULL OFFSET 0
+        ) AS entry ON true
+        LEFT JOIN LATERAL (
+            SELECT jobs.id,
+                state = 'QUEUED' AND deliveries = 0 AND coalesce(p_now < expires_at, true) AS is_waiting,
+                finished_at IS NULL AND cancel_requested = 0 AND NOT (state = 'QUEUED' AND deliveries = 0) AS is_started
+            FROM taskmq.jobs WHERE jobs.id = entry.job_id OFFSET 0
+        ) AS stored ON true
+    ), decided AS (
+        -- The first call that the stored job does not absorb is stored, and absorbs all later ones.
+        SELECT *, min(n) FILTER (WHERE NOT is_absorbed) OVER same_key AS first_new,
+            first_value(id) OVER same_key AS first_new_id
+        FROM calls WINDOW same_key AS (PARTITION BY key ORDER BY is_absorbed, n
+            ROWS BETWEEN UNBOUNDED PRECEDING AND UNBOUNDED FOLLOWING)
+    ), assigned AS (
+        UPDATE taskmq.keys SET job_id = decided.id, fingerprint = decided.link->>'deadline'
+        FROM decided WHERE keys.key = ANY (ARRAY[decided.key]) AND n = first_new
+    ), merged AS (
+        SELECT n, link, is_waiting AND coalesce(n < first_new, true) AS is_waiting,
+            CASE WHEN key IS NULL OR n = first_new THEN NULL WHEN n > first_new THEN first_new_id ELSE stored_id END AS target
+        FROM decided
+    )
+    SELECT array_agg(target ORDER BY n),
+        array_agg(target) FILTER (WHERE is_waiting AND link->>'after_id' IS NOT NULL),
+        array_agg(target) FILTER (WHERE is_waiting AND p_keeps_waiting)
+    INTO v_targets, v_debounced, v_kept FROM merged;
+    IF v_debounced IS NULL AND v_kept IS NULL THEN
+        RETURN v_targets;
     END IF;
-    RETURN v_deleted;
+    PERFORM taskmq.lock_jobs(v_debounced, 'NO KEY UPDATE');
+    PERFORM taskmq.lock_jobs(v_kept, 'KEY SHARE');
+    IF EXISTS (
+        SELECT 1 FROM unnest(v_debounced || v_kept) AS target WHERE NOT EXISTS (
+            SELECT 1 FROM taskmq.jobs WHERE id = target AND state = 'QUEUED' AND deliveries = 0 OFFSET 0)
+    ) THEN
+        RAISE EXCEPTION 'taskmq: the job of a unique key has just started' USING ERRCODE = 'lock_not_available';
+    END IF;
+    RETURN v_targets;
 END $$;
+
+-- `merge_calls` in a caller's transaction, which waits for no other one. Returns NULL, and has locked
+-- nothing, if the calls have to be merged after the commit.
+CREATE OR REPLACE FUNCTION taskmq.try_to_merge_calls(p_now double precision, p_ids text[], p_links json[])
+RETURNS text[] LANGUAGE plpgsql AS $$
+DECLARE
+    v_targets text[];
+BEGIN
+    PERFORM taskmq.lock_unique_keys(p_now, p_ids, p_links, '{NO_WAIT}');
+    v_targets := taskmq.merge_calls(p_now, p_ids, p_links, true);
+    IF EXISTS (
+        SELECT 1 FROM unnest(v_targets, p_links) AS merged (target, link)
+        WHERE link->>'after_id' IS NOT NULL AND (SELECT gate FROM taskmq.jobs WHERE id = target) IS NOT NULL
+    ) THEN
+        RAISE EXCEPTION 'taskmq: other jobs may wait behind this one' USING ERRCODE = 'lock_not_available';
+    END IF;
+    RETURN v_targets;
+EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
+    RETURN NULL;
+END $$;
+
+-- Give a locked job the envelope and the due time of a debounced call. Returns the changed queues.
+CREATE OR REPLACE FUNCTION taskmq.debounce_job(p_now double precision, p_id text, p_link json, p_envelope bytea)
+RETURNS text[] LANGUAGE plpgsql AS $$
+DECLARE
+    r taskmq.jobs;
+    v_lanes taskmq.lane[];
+BEGIN
+    SELECT * INTO r FROM taskmq.jobs WHERE id = p_id;
+    IF r.gate IS NOT NULL THEN
+        v_lanes := taskmq.lanes_to_refill(r.limits, r.queue, r.priority);
+    END IF;
+    r := taskmq.replace_envelope(r, p_link->'replacement',
+        decode(p_link->>'id_prefix', 'escape') || convert_to(to_json(r.id)::text, 'UTF8')
+        || substring(p_envelope FROM (p_link->>'after_id')::integer + 1));
+    r := taskmq.requeue_job(r, 'QUEUED', greatest(p_now, least(
+        (p_link->>'eta')::double precision,
+        (SELECT nullif(fingerprint, '')::double precision FROM taskmq.keys WHERE key = p_link->>'unique')
+    )), p_now);
+    PERFORM taskmq.save(r);
+    IF v_lanes IS NULL THEN
+        RETURN ARRAY[r.queue];
+    END IF;
+    RETURN r.queue || (taskmq.refill(v_lanes, p_now)).ready;
+END $$;
+
+-- Apply the last debounced call of a batch to each job in `p_targets`. Returns the changed queues.
+CREATE OR REPLACE FUNCTION taskmq.debounce_targets(
+    p_now double precision, p_targets text[], p_links json[], p_ends integer[], p_data bytea
+) RETURNS text[] LANGUAGE sql AS $$
+    SELECT array_agg(DISTINCT queue)
+    FROM (
+        SELECT DISTINCT ON (target) target, link, start, stop
+        FROM unnest(p_targets, p_links, array_prepend(0, p_ends), p_ends)
+            WITH ORDINALITY AS job (target, link, start, stop, n)
+        WHERE target IS NOT NULL AND link->>'after_id' IS NOT NULL ORDER BY target, n DESC
+    ) AS last_call,
+    unnest(taskmq.debounce_job(p_now, target, link, taskmq.slice(p_data, stop, stop - start))) AS queue
+$$;

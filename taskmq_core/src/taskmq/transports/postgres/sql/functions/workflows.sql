@@ -1,5 +1,5 @@
 -- Settlements that spawn jobs or delegate. A batch is a JSON object with the arguments of
--- `store_batch`, except the envelopes. These functions take the exclusive lock.
+-- `store_jobs`, except the envelopes. These functions take the exclusive lock.
 
 -- The envelopes of a settlement's spawned jobs, which follow its own data in the blob.
 CREATE OR REPLACE FUNCTION taskmq.batch_of(p_settlement json, p_blob bytea)
@@ -14,10 +14,10 @@ CREATE OR REPLACE FUNCTION taskmq.store_spawned(p_now double precision, p_batch 
 RETURNS void LANGUAGE plpgsql SET enable_hashjoin = on AS $$
 BEGIN
     PERFORM taskmq.require_exclusive_lock();
-    PERFORM taskmq.store_batch(
+    PERFORM taskmq.store_jobs(
         p_now, (p_batch->>'ids')::text[], (p_batch->>'shape')::integer[], (p_batch->>'shapes')::json,
         (p_batch->>'ends')::integer[], p_data, (p_batch->>'links')::json,
-        (p_batch->>'children')::integer[], (p_batch->>'parents')::text[], true);
+        (p_batch->>'children')::integer[], (p_batch->>'parents')::text[], true, '{BRIEF_WAIT}', true);
 END $$;
 
 -- Process new edges to these jobs, which may already have ended or may not exist.
@@ -88,7 +88,18 @@ BEGIN
     END IF;
 END $$;
 
--- Store jobs, and make a job that is already WAITING depend on one of them.
+-- Make a job that is already WAITING wait for another one, and take its result.
+CREATE OR REPLACE FUNCTION taskmq.follow_job(
+    p_seq bigint, p_to text, p_now double precision, INOUT queues text[], INOUT ended text[]
+) LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE taskmq.jobs SET pending = 1, dependencies = 1, run_if = NULL, delegated_to = p_to
+    WHERE seq = p_seq;
+    INSERT INTO taskmq.edges (parent, child, met) VALUES (p_to, p_seq, {EDGE_UNMET});
+    SELECT * INTO queues, ended FROM taskmq.resolve_new_edges(ARRAY[p_to], p_now, queues, ended);
+END $$;
+
+-- Store jobs, and make a job that is already WAITING follow one of them.
 CREATE OR REPLACE FUNCTION taskmq.delegate(
     p_seq bigint, p_to text, p_now double precision, p_batch json, p_data bytea,
     INOUT queues text[], INOUT ended text[]
@@ -96,8 +107,5 @@ CREATE OR REPLACE FUNCTION taskmq.delegate(
 BEGIN
     PERFORM taskmq.store_spawned(p_now, p_batch, p_data);
     PERFORM taskmq.delete_inputs(ARRAY[p_seq]);
-    UPDATE taskmq.jobs SET pending = 1, dependencies = 1, run_if = NULL, delegated_to = p_to
-    WHERE seq = p_seq;
-    INSERT INTO taskmq.edges (parent, child, met) VALUES (p_to, p_seq, {EDGE_UNMET});
-    SELECT * INTO queues, ended FROM taskmq.resolve_new_edges(ARRAY[p_to], p_now, queues, ended);
+    SELECT * INTO queues, ended FROM taskmq.follow_job(p_seq, p_to, p_now, queues, ended);
 END $$;

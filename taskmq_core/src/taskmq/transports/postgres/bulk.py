@@ -1,0 +1,62 @@
+"""Operations that can reach many jobs. They run in slices, and release the store's lock between."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from taskmq.transports._sql_constants import SLICE
+
+from .database import Database
+from .wire import texts
+
+__all__ = ["ADMIN_TIMEOUT", "finish_deferred_work", "purge", "revoke"]
+
+ADMIN_TIMEOUT = 60.0
+"""The timeout for administrative calls, in seconds."""
+HAS_MORE = "taskmq.has_deferred_work(%(now)s::float8)"
+OLD_REVOKE = "SELECT taskmq.revoke(%(now)s::float8, %(ids)s::text[], %(how)s::int, %(by)s::text)"
+REVOKE = f"{OLD_REVOKE}, {HAS_MORE}"
+OLD_PURGE = "SELECT taskmq.purge(%s::float8, %s::text)"
+PURGE_SLICE = f"""
+SELECT last_seq, deleted, {HAS_MORE}
+FROM taskmq.purge_slice(%(now)s::float8, %(queue)s::text, {SLICE}, %(last_seq)s::bigint)
+"""  # noqa: S608  # constants
+RUN_SLICE = "SELECT taskmq.run_deferred_slice(%s::float8)"
+
+
+def _timeout(database: Database) -> float:
+    return max(ADMIN_TIMEOUT, database.options.timeout)
+
+
+def finish_deferred_work(database: Database, now: float | None) -> None:
+    """Do the deferred work that is due. See ``sql/functions/deferred.sql``."""
+    while database.call(RUN_SLICE, (now,), call_timeout=_timeout(database))[0][0]:
+        pass
+
+
+def revoke(
+    database: Database, job_ids: Sequence[str], how: int, by: str, now: float | None
+) -> list[bool]:
+    """See `taskmq.transport.JobStore.revoke`."""
+    given = {"now": now, "ids": texts(job_ids), "how": how, "by": by}
+    statement = REVOKE if database.has_current_functions() else OLD_REVOKE
+    ((found, *has_more),) = database.call(statement, given, call_timeout=_timeout(database))
+    if any(has_more):
+        finish_deferred_work(database, now)
+    unfinished = set(found)
+    return [job_id in unfinished for job_id in job_ids]
+
+
+def purge(database: Database, queue: str, now: float | None) -> int:
+    """See `taskmq.transport.JobStore.purge`."""
+    timeout = _timeout(database)
+    if not database.has_current_functions():
+        return int(database.call(OLD_PURGE, (now, queue), call_timeout=timeout)[0][0])
+    last_seq, total, deleted = None, 0, SLICE
+    while deleted == SLICE:
+        given = {"now": now, "queue": queue, "last_seq": last_seq}
+        ((last_seq, deleted, has_more),) = database.call(PURGE_SLICE, given, call_timeout=timeout)
+        total += deleted
+        if has_more:
+            finish_deferred_work(database, now)
+    return total

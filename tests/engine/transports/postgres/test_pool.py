@@ -1,0 +1,126 @@
+"""Connections are shared, waited for, and given back."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
+
+import psycopg
+import pytest
+from tests.servers import fresh_name
+from tests.waiting import PATIENCE, wait_for
+
+from taskmq.clock import SystemClock
+from taskmq.errors import TransportUnavailable
+from taskmq.pools.processes.forkserver_client import choose_method
+from taskmq.transports.postgres import from_url, listener, pool
+
+from .jobs import job, wanted
+
+SESSIONS = """
+SELECT count(*) FROM pg_stat_activity
+WHERE datname = current_database() AND application_name = 'taskmq'
+"""
+BLOCK = "SELECT 1 FROM pg_advisory_xact_lock(7)"
+LIMIT = 4
+
+
+@pytest.fixture(autouse=True)
+def short_intervals(monkeypatch):
+    monkeypatch.setattr(pool, "CHECK_INTERVAL", 0.02)
+    monkeypatch.setattr(pool, "CROWDED_LIFETIME", 0.05)
+
+
+@pytest.fixture
+def admin(postgres_url):
+    with psycopg.connect(postgres_url, autocommit=True) as connection:
+        yield connection
+
+
+@pytest.fixture
+def open_store(postgres_url):
+    with ExitStack() as stack:
+        yield lambda url=postgres_url, timeout=60: stack.enter_context(
+            closing(from_url(f"{url}?timeout={timeout}", clock=SystemClock()))
+        )
+
+
+@pytest.fixture
+def limited_url(postgres_url, admin, open_store):
+    """The URL of a user who may have `LIMIT` connections."""
+    with closing(open_store()) as owner:
+        owner.database.prepare()
+    name = fresh_name().replace("-", "_")
+    admin.execute(f"CREATE ROLE {name} LOGIN CONNECTION LIMIT {LIMIT} IN ROLE pg_write_all_data")
+    admin.execute(f"GRANT pg_read_all_data TO {name}")
+    yield postgres_url.replace("postgres@", f"{name}@")
+    admin.execute(f"DROP ROLE {name}")
+
+
+def sessions(admin):
+    return admin.execute(SESSIONS).fetchone()[0]
+
+
+def burst(store, admin, size):
+    admin.execute("SELECT pg_advisory_lock(7)")
+    with ThreadPoolExecutor(size) as threads:
+        calls = [threads.submit(store.database.call, BLOCK) for _ in range(size)]
+        wait_for(lambda: len(store.database.pids) == size)
+        admin.execute("SELECT pg_advisory_unlock(7)")
+        assert [each.result(PATIENCE) for each in calls] == [[(1,)]] * size
+
+
+@pytest.mark.parametrize(("is_worker", "kept"), [(False, 0), (True, 1)])
+def test_idle_connections_are_closed(open_store, admin, monkeypatch, is_worker, kept):
+    monkeypatch.setattr(pool, "URGENT_AFTER", 0.01)
+    store = open_store()
+    if is_worker:
+        store.reserve(wanted())
+    burst(store, admin, 4)
+    monkeypatch.setattr(pool, "SURPLUS_IDLE_TIMEOUT", 0.0)
+    monkeypatch.setattr(pool, "LAST_IDLE_TIMEOUT", 0.0)
+    wait_for(lambda: store.database.pool._closer is None)
+    wait_for(lambda: sessions(admin) == kept)
+    assert store.enqueue([job()])[0].created
+
+
+def test_the_listening_connection_is_closed_after_the_last_listener(open_store, admin, monkeypatch):
+    monkeypatch.setattr(listener, "UNSUBSCRIBE_AFTER", 0.01)
+    store, sealed = open_store(), job()
+    store.enqueue([sealed])
+    store.listen(jobs=["unknown"]).close()
+    wait_for(lambda: store._hub.wake_thread() or sessions(admin) == 1)
+    again = store.listen(jobs=[sealed.envelope.id])
+    store.revoke([sealed.envelope.id])
+    assert again.wait(PATIENCE)
+
+
+def test_more_processes_and_threads_than_the_server_allows_lose_no_call(open_store, limited_url):
+    stores = [open_store(limited_url) for _ in range(2 * LIMIT)]
+    with ThreadPoolExecutor(4 * len(stores)) as threads:
+        answers = threads.map(lambda store: store.enqueue([job()]), stores * 20, timeout=PATIENCE)
+        assert sum(answer.created for (answer,) in answers) == 20 * len(stores)
+
+
+def test_the_last_connections_of_a_server_are_left_to_the_application(
+    open_store, limited_url, admin
+):
+    for _ in range(LIMIT):
+        open_store(limited_url).enqueue([job()])
+    wait_for(lambda: sessions(admin) < LIMIT)
+    psycopg.connect(limited_url).close()
+
+
+def test_a_server_that_stays_full_is_named_as_such(open_store, limited_url):
+    with ExitStack() as stack:
+        for _ in range(LIMIT):
+            stack.enter_context(psycopg.connect(limited_url))
+        with pytest.raises(TransportUnavailable, match="has no connection left"):
+            open_store(limited_url, timeout=0.3).enqueue([job()])
+
+
+def test_the_closing_thread_does_not_change_how_children_start(open_store, monkeypatch):
+    store = open_store()
+    store.enqueue([job()])
+    threads = [threading.current_thread(), store.database.pool._closer]
+    monkeypatch.setattr(threading, "enumerate", lambda: threads)
+    assert choose_method(None) == "fork"
