@@ -23,6 +23,8 @@ logger = logging.getLogger("taskmq.outbox")
 
 POLL_INTERVAL = 1.0
 """Seconds between two checks without a wake-up, which cover another relay's death."""
+FIRST_POLL_INTERVAL = 0.02
+"""The same after jobs were relayed, doubled each time: of concurrent commits, few notify."""
 RETRY_INTERVAL = 0.5
 FULL_QUEUE_PAUSE = 0.1
 FULL_QUEUE_FACTOR = 3
@@ -44,6 +46,7 @@ class Relay:
         self._has_relayed = False
         self._is_failing = False
         self._prune_at = 0.0
+        self._poll_interval = POLL_INTERVAL
 
     def start(self) -> None:
         logger.info("relaying the outbox %s", self._outbox.url)
@@ -100,7 +103,9 @@ class Relay:
             worked = time.monotonic() - began
             self._stopping.wait(max(FULL_QUEUE_PAUSE, FULL_QUEUE_FACTOR * worked))
         elif not done.waiting and not self._stopping.is_set():
-            self._listener.wait(POLL_INTERVAL)
+            interval = FIRST_POLL_INTERVAL if done.stored else 2 * self._poll_interval
+            self._poll_interval = min(interval, POLL_INTERVAL)
+            self._listener.wait(self._poll_interval)
 
     def _should_yield(self) -> bool:
         return self._stopping.is_set() or not self._outbox.table.renew_relay_lock()

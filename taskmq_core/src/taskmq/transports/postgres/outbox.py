@@ -53,7 +53,7 @@ IF NOT EXISTS ({EXISTS}) THEN
 END IF;
 END $$
 """
-INSERT = """
+INSERT = f"""
 WITH batch AS MATERIALIZED (SELECT nextval('taskmq.outbox_place_seq') AS number),
 added AS (
     INSERT INTO taskmq.outbox (channel, batch, created_at, id, workflow, envelope, extras)
@@ -62,8 +62,13 @@ added AS (
         WITH ORDINALITY AS job (id, workflow, envelope, extras, position)
     ORDER BY job.position
 )
-SELECT pg_notify('taskmq' || '.kinds', '["outbox"]')::text
-"""
+SELECT CASE WHEN pg_try_advisory_xact_lock(
+    hashtext('taskmq'), {CONSTANTS["FIRST_OUTBOX_LOCK"]}
+        + mod((20 * date_part('epoch', clock_timestamp()))::int8, 1024)::int
+) THEN pg_notify('taskmq' || '.kinds', '["outbox"]')::text END
+"""  # noqa: S608  # constants
+"""Commits that notify wait for each other's disk flush. So of the open transactions that have
+written in the same twentieth of a second, only the first notifies; the relay polls for the rest."""
 
 
 class PostgresOutbox(OutboxTable):
