@@ -216,6 +216,8 @@ class _Slot:
         if self._closed:
             raise TransportUnavailable(f"this transport on {options.path} is closed")
         suspicious = schema.check_file(options.path)
+        if not options.create and not options.path.exists():
+            raise ConfigError(f"{options.path} does not exist; check the path in the store's URL")
         connection = sqlite3.connect(
             options.path,
             timeout=options.busy_timeout,
@@ -227,6 +229,8 @@ class _Slot:
             if suspicious:
                 schema.check_pages(connection, options.path)
             self.is_shared = schema.is_shared(connection, options.path)
+            if not options.create:
+                schema.require_store(connection, options.path, is_shared=self.is_shared)
             prepare = schema.prepare_shared if self.is_shared else schema.prepare
             prepare(connection, options.path, busy_timeout=options.busy_timeout)
             for setting in (*SETTINGS, f"PRAGMA synchronous = {options.synchronous}"):

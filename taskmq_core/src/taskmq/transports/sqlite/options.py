@@ -12,7 +12,7 @@ from taskmq.support.validation import nearest
 
 __all__ = ["Options", "parse"]
 
-KNOWN = ("synchronous", "busy_timeout")
+KNOWN = ("synchronous", "busy_timeout", "create")
 EXAMPLE = "sqlite:///jobs.db (relative) or sqlite:////var/lib/app/jobs.db (absolute)"
 
 
@@ -25,6 +25,8 @@ class Options:
     synchronous: str = "normal"
     busy_timeout: float = 5.0
     """How long to wait for another process's transaction, in seconds."""
+    create: bool = True
+    """Whether a missing store is created."""
 
 
 def parse(url: str) -> Options:
@@ -48,6 +50,7 @@ def parse(url: str) -> Options:
         path=Path(name).absolute(),
         synchronous=_synchronous(url, given.get("synchronous", Options.synchronous)),
         busy_timeout=_busy_timeout(url, given.get("busy_timeout", Options.busy_timeout)),
+        create=_create(url, given.get("create", "on")),
     )
 
 
@@ -68,6 +71,12 @@ def _synchronous(url: str, text: str) -> str:
         hint = nearest(mode, ("normal", "full"))
         raise ConfigError(f"{url!r}: synchronous must be normal or full, got {text!r}{hint}")
     return mode
+
+
+def _create(url: str, text: str) -> bool:
+    if text not in ("on", "off"):
+        raise ConfigError(f"{url!r}: create must be on or off, got {text!r}")
+    return text == "on"
 
 
 def _busy_timeout(url: str, text: str | float) -> float:

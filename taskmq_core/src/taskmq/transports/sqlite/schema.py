@@ -23,6 +23,7 @@ __all__ = [
     "is_shared",
     "prepare",
     "prepare_shared",
+    "require_store",
 ]
 
 APPLICATION_ID = int.from_bytes(b"tskq", "big")
@@ -218,6 +219,13 @@ def prepare_shared(connection: sqlite3.Connection, path: Path, *, busy_timeout: 
                 connection.execute("CREATE TABLE IF NOT EXISTS taskmq_meta (version INTEGER)")
                 connection.execute("INSERT INTO taskmq_meta VALUES (?)", (VERSION,))
     _use_log(connection, path, busy_timeout)
+
+
+def require_store(connection: sqlite3.Connection, path: Path, *, is_shared: bool) -> None:
+    """Raise `ConfigError` if no store was ever created in the file."""
+    own_version = connection.execute("PRAGMA user_version").fetchone()[0]
+    if not (_shared_version(connection) if is_shared else own_version):
+        raise ConfigError(f"{path} has no taskmq store; check the path in the store's URL")
 
 
 def _shared_version(connection: sqlite3.Connection) -> int:
