@@ -46,6 +46,7 @@ from .wire import array, encode, replacement, texts
 
 if TYPE_CHECKING:
     from taskmq.model.scans import JobScan, ScanPage
+    from taskmq.model.transfer import Importer
 
     from .caller import CallersConnection
 
@@ -203,6 +204,12 @@ class PostgresTransport:
         from .scan import scan  # imported lazily: workers never scan
 
         return scan(self.database, wanted)
+
+    def importer(self) -> Importer:
+        """See `taskmq.model.transfer`."""
+        from .importer import PostgresImporter  # imported lazily: only a move needs it
+
+        return PostgresImporter(self.database, self._clock)
 
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""

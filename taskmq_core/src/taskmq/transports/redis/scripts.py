@@ -54,6 +54,7 @@ COMMANDS: dict[str, tuple[str, ...]] = {
     "export_jobs": RECORDS,
     "import_jobs": (*ALL, "inbound"),
     "remove_jobs": (*ALL, "inbound"),
+    "move_in": INDEXING,
     "extend": INDEXING,
     "get": (*READING, "records"),
     "find": (*READING, "records"),

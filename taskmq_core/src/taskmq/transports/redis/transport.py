@@ -62,6 +62,7 @@ from .worker_watchers import WorkerWatchers
 
 if TYPE_CHECKING:
     from taskmq.model.scans import JobScan, ScanPage
+    from taskmq.model.transfer import Importer
 
     from .watch import WatchTransport
 
@@ -280,6 +281,13 @@ class RedisTransport:
         from .scan import scan  # imported lazily: workers never scan
 
         return scan(self._server, wanted)
+
+    def importer(self) -> Importer:
+        """See `taskmq.model.transfer`. Connects, to detect the mode."""
+        from .importer import RedisImporter  # imported lazily: only a move needs them
+        from .watch.importer import WatchImporter
+
+        return (RedisImporter if self.lua_enabled else WatchImporter)(self._server, self._clock)
 
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""

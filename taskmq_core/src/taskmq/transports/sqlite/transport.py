@@ -51,6 +51,7 @@ from .statements import ENQUEUE as SQL
 
 if TYPE_CHECKING:
     from taskmq.model.scans import JobScan, ScanPage
+    from taskmq.model.transfer import Exporter
 
 __all__ = ["SqliteTransport", "from_url"]
 
@@ -176,6 +177,12 @@ class SqliteTransport:
         from .scan import scan  # imported lazily: workers never scan
 
         return self._database.read(scan, wanted)
+
+    def exporter(self) -> Exporter:
+        """See `taskmq.model.transfer`."""
+        from .exporter import SqliteExporter  # imported lazily: only a move needs it
+
+        return SqliteExporter(self._database)
 
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""

@@ -50,6 +50,13 @@ function Fair.assign_turn(job, fair)
   Store.write('ZADD', turns_of(line, key), start, job.id)
 end
 
+-- Index the turn of a job from another store, where its line had the virtual time "now".
+function Fair.import_turn(job, now)
+  local line = line_of(job)
+  if now > (present(line) or 0) then set_present(line, now) end
+  if job.turn_key then Store.write('ZADD', turns_of(line, job.turn_key), job.rank, job.id) end
+end
+
 -- Remove a job from its key's pending turns.
 function Fair.remove_turn(job)
   if job.turn_key then Store.write('ZREM', turns_of(line_of(job), job.turn_key), job.id) end
