@@ -1,4 +1,4 @@
-"""Options of ``taskmq purge``, ``migrate-schema``, ``payloads``, ``spool`` and ``outbox``."""
+"""Options of ``purge``, ``migrate-schema``, ``move``, ``payloads``, ``spool`` and ``outbox``."""
 
 from __future__ import annotations
 
@@ -42,6 +42,21 @@ def add_maintenance_commands(commands: Any, add: AddCommand) -> None:
         "--check",
         action="store_true",
         help="list pending migrations without running them; exit code 1 if there are any",
+    )
+    moving = add(
+        commands,
+        "move",
+        "move.move",
+        "copy jobs, keys and schedules from SQLite to PostgreSQL or Redis",
+        "taskmq move sqlite:///jobs.db postgresql://app@db/jobs",
+        "taskmq move sqlite:///jobs.db redis://cache:6379/0?namespace=shop",
+    )
+    moving.add_argument("source", metavar="FROM", help="the URL of the store to read")
+    moving.add_argument("target", metavar="TO", help="the URL of the store to write")
+    moving.add_argument(
+        "--force",
+        action="store_true",
+        help="let the copied jobs run even if some have changed since they were copied",
     )
 
 
