@@ -201,14 +201,16 @@ BEGIN
             )::text
         FROM (
             SELECT edges.child, edges.parent,
-                coalesce(own.data, (SELECT i.data FROM taskmq.inputs AS i WHERE i.parent = edges.parent)) AS data,
+                -- A lost dependency has no input, even if it was replayed and has succeeded since.
+                CASE WHEN edges.met = {EDGE_MET} THEN
+                    coalesce(own.data, (SELECT i.data FROM taskmq.inputs AS i WHERE i.parent = edges.parent))
+                END AS data,
                 coalesce(own.codec, (SELECT i.codec FROM taskmq.inputs AS i WHERE i.parent = edges.parent)) AS codec
             FROM taskmq.edges_of(v_seqs) AS edges
             LEFT JOIN LATERAL (
                 SELECT j.result_codec AS codec, j.result AS data
                 FROM taskmq.jobs AS j WHERE j.id = edges.parent OFFSET 0
             ) AS own ON true
-            WHERE edges.met = {EDGE_MET}  -- a lost dependency may have been replayed, and succeeded since
         ) AS input
         GROUP BY input.child;
     IF EXISTS (SELECT 1 FROM taskmq.losses) THEN
