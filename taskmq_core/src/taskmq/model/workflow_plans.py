@@ -137,13 +137,14 @@ def prune(store: Transport, now: float, among: Sequence[Head] | None = None) -> 
     for start in range(0, len(old), PAGE):
         page = old[start : start + PAGE]
         records = store.get([head.result for head in page])
-        gone.update(
+        orphans = [
             head.id
             for head, record in zip(page, records, strict=True)
             if record is None and not store.find(JobFilter(workflow=head.id, limit=1))
-        )
-    if gone:
-        drop(store, sorted(gone))
+        ]
+        if orphans:
+            drop(store, orphans)
+        gone.update(orphans)
     return gone
 
 

@@ -67,6 +67,10 @@ class Heartbeat:
         self._listed: set[tuple[str, float]] = set()
         self._list_at = 0.0
 
+    def now(self) -> float:
+        """The time by the clock that heartbeats use."""
+        return self._app.clock.now()
+
     def register(self) -> None:
         """Register the worker and unpark the jobs of its tasks. Raises `TransportError`."""
         transport = self._app.transport

@@ -16,6 +16,7 @@ from taskmq.errors import TransportError
 from taskmq.records import Dropped, WorkerRecord
 from taskmq.transport import Transport
 
+from .dead_workers import DeadWorkers
 from .heartbeat import Heartbeat
 from .process_liveness import has_ended
 
@@ -59,6 +60,7 @@ class LocalWorkers:
         self._gate = gate
         self._before_reclaim = before_reclaim
         self._known: list[WorkerRecord] = []
+        self._dead_workers = DeadWorkers(transport)
         self._read_at = 0.0
         self._duplicate_until = 0.0
         self._warned = False
@@ -88,6 +90,7 @@ class LocalWorkers:
             if _has_exited(other):
                 self._reclaim_from(other)
                 self._known.remove(other)
+        self._dead_workers.remove_some()
 
     def _read_registry(self) -> None:
         entries = self._transport.workers()
@@ -96,6 +99,7 @@ class LocalWorkers:
         others = [entry for entry in entries if not _is_mine(entry, mine)]
         self._known = [entry for entry in others if _is_local(entry, mine)]
         self._check_duplicate_name(entry for entry in others if entry.id == mine.id)
+        self._dead_workers.observe(others, self._heartbeat.now())
 
     def _check_duplicate_name(self, duplicates: Iterable[WorkerRecord]) -> None:
         """Disable early reclaiming while two workers share a name, because their jobs cannot be

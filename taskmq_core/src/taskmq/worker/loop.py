@@ -21,8 +21,6 @@ from taskmq.envelope import load
 from taskmq.errors import MalformedEnvelope, TransportError, UnsupportedVersion
 from taskmq.events import JobDeferred, JobReleased
 from taskmq.execution.executor import Outcome
-from taskmq.model.progress import prune as prune_progress
-from taskmq.model.workflow_plans import prune as prune_plans
 from taskmq.pools import Pool, RunningJob
 from taskmq.pools.base import AnnouncesShutdown
 from taskmq.support.bounded_waits import wait_interruptibly
@@ -32,6 +30,7 @@ from .fetcher import Fetcher
 from .hook_deliveries import HookDeliveries
 from .inbox import Inbox
 from .interrupt import interrupted_settlement
+from .orphaned_documents import OrphanedDocuments
 from .outcome_journal import OutcomeJournal
 from .prefetch import Prefetch
 from .rate_limits import Throttle
@@ -151,7 +150,8 @@ class Loop:
         self._shutdown_deadline: float | None = None  # end of the shutdown timeout, once stopping
         self._stopped_at = FOREVER
         self._maintain_at = self._prune_dead_letters_at = 0.0
-        self._prune_plans_at = self._monotonic() + PLANS_INTERVAL
+        self._prune_plans_at = self._monotonic() + PLANS_INTERVAL / 6
+        self._documents = OrphanedDocuments(app)
         self._is_maintained = False
         self._idle_interval = idle_interval or IDLE_MAINTENANCE_INTERVAL
 
@@ -648,11 +648,10 @@ class Loop:
             report = self._app.transport.maintain()
             if report.dropped:
                 self._fetcher.report_dropped(report.dropped)
+            self._documents.may_be_orphaned |= report.purged > 0
             if now >= self._prune_plans_at:
                 self._prune_plans_at = now + PLANS_INTERVAL
-                prune_plans(self._app.transport, self._app.clock.now())
-                prune_progress(self._app.transport, self._app.clock.now())
-                self._prune_job_logs()
+                self._documents.prune(self.activity, PLANS_INTERVAL)
             done = max(report.reclaimed, report.expired, report.purged, report.keys_purged)
             if max(done, self._prune_dead_letters(now)) >= BACKLOG_SIZE:
                 interval = BACKLOG_INTERVAL
@@ -665,13 +664,6 @@ class Loop:
         self.stall_detector.at(LoopPhase.WORKING)
         self._maintain_at = now + interval
         self._should_poll = True
-
-    def _prune_job_logs(self) -> None:
-        """Logs must go away with their jobs even after ``job_logs`` was switched off."""
-        from taskmq.model.job_log_pruning import prune_leftovers  # imported late to save memory
-
-        if not self._app.config.job_logs:
-            prune_leftovers(self._app.transport, self._app.clock.now())
 
     def _prune_dead_letters(self, now: float) -> int:
         ttl, keep = self._app.config.dead_letter_ttl, self._app.config.max_dead_letters

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import itertools
 import time
-from collections import defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
@@ -17,7 +16,7 @@ from kombu.utils.encoding import str_to_bytes
 
 from celery._bridge.engine import engine_for, translated
 from taskmq.model.documents import Document, DocumentChange
-from taskmq.model.ids import new_id
+from taskmq.model.ids import new_id, random_bits
 from taskmq.transport import Documents
 from taskmq_celery.configuration.engine_config import result_ttl
 from taskmq_celery.message import MAILBOX, SAVED_GROUP
@@ -44,11 +43,10 @@ CANVAS, PROGRESS = "celery.canvas", "celery.progress"
 LIFETIMES = {CANVAS: 30 * 86_400.0, MAILBOX: 30 * 86_400.0, PROGRESS: 60.0}
 """Seconds, for the kinds that do not follow ``result_expires``."""
 SWEEP_EVERY = 500
-"""The number of writes in one process between two sweeps."""
+"""One write in this many also sweeps, at random: a process may exit before it has made that
+many."""
 
 Payload = TypeVar("Payload", bound=str | bytes)
-
-_writes: dict[str, Iterator[int]] = defaultdict(lambda: itertools.count(1))
 
 
 class StoredState(msgspec.Struct, array_like=True):
@@ -113,7 +111,7 @@ def change(kind: str, name: str, data: bytes | None, old: Document | None = None
 
 def update(app: Celery, kind: str, name: str, edit: Callable[[bytes | None], Payload]) -> Payload:
     """Atomically replace a payload by ``edit(old)``, which may be called more than once."""
-    if next(_writes[kind]) % SWEEP_EVERY == 0:
+    if random_bits(32) % SWEEP_EVERY == 0:
         sweep(app, kind)
     with translated():
         transport = engine_for(app).transport
