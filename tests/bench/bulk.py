@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import argparse
 import logging
+import math
 import os
 import threading
 import time
@@ -22,13 +23,15 @@ from typing import Any
 
 from tests.bench.stores import Place, a_store
 
+from taskmq.admin.control import revoke_where
+from taskmq.admin.finished_jobs import purge_finished
 from taskmq.envelope import Dependency, Envelope, Sealed, seal
 from taskmq.errors import TransportError
 from taskmq.model.ids import new_id
 from taskmq.model.limits import Fair, Limit, Unique
 from taskmq.plugins import open_transport
-from taskmq.records import Failure
-from taskmq.transport import DeadLetter, Reservation, Transport
+from taskmq.records import Failure, JobFilter
+from taskmq.transport import Ack, DeadLetter, Reservation, Transport
 
 STORES = "memory,sqlite,redis,redis-nolua,postgres"
 MAX_GROWTH = 1.5
@@ -113,6 +116,19 @@ def revoke_all(store: Transport, size: int) -> Operation:
     return lambda: store.revoke(ids)
 
 
+def revoke_workflow(store: Transport, size: int) -> Operation:
+    workflow = new_id()
+    store.enqueue([job(workflow=workflow) for _ in range(size)])
+    return lambda: revoke_where(store, JobFilter(workflow=workflow))
+
+
+def finished(store: Transport, size: int) -> Operation:
+    for start in range(0, size, PAGE):
+        store.enqueue([job() for _ in range(min(PAGE, size - start))])
+        store.settle([Ack(each) for each in store.reserve(wanted("bulk", PAGE))])
+    return lambda: purge_finished(store, math.inf)
+
+
 SCENARIOS: dict[str, Scenario] = {
     "submit-key": submit(lambda user: {"key": user}),
     "submit-unique": submit(lambda user: {"unique": Unique(user)}),
@@ -120,11 +136,13 @@ SCENARIOS: dict[str, Scenario] = {
     "submit-fair": submit(lambda user: {"fair": Fair(user)}),
     "purge": purge(lambda _: {}),
     "purge-key": purge(lambda user: {"key": user}),
+    "purge-finished": finished,
     "fail-fan-out": fail_fan_out,
     "fail-chain": fail_chain,
     "fail-fast": fail_fast,
     "revoke-first": revoke_first,
     "revoke-all": revoke_all,
+    "revoke-workflow": revoke_workflow,
 }
 NEED_LUA = ("submit-concurrency", "submit-fair")
 

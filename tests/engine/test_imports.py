@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 204, "redis": 188, "postgres": 183}
+MODULES = {"sqlite": 208, "redis": 193, "postgres": 186}
 """The most taskmq modules that a worker may import."""
 
 

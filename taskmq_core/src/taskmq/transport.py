@@ -1,7 +1,8 @@
 """The transport interface: the small, batch-oriented protocols that a store implements.
 
 Every operation takes and returns sequences and is atomic as a whole: one round trip, one
-transaction or one script, whatever the batch's size. A failed operation raises one of
+transaction or one script, whatever the batch's size. A store may split an operation on thousands of
+jobs into slices (docs/reference/storage.md). A failed operation raises one of
 `taskmq.errors.TransportError` and has changed nothing. All methods are blocking, safe to call
 from several threads at once, and take the time from the transport's `Clock`.
 
@@ -90,7 +91,8 @@ Rules that all stores follow:
 * *Fairness.* In a queue and priority that has a job with `Envelope.fair`, jobs are reserved by
   start-time fair queueing over the keys. Jobs without a key share one implicit key, and jobs stored
   before the first keyed job come first. A job that moves to the end gets a new turn of its key. A
-  key is not charged for a job that never ran.
+  key is not charged for a job that never ran. Maintenance may clear all charges in a queue that has
+  no unfinished job.
 * *Replacing.* A replacement envelope sets the job's task, queue, priority, expiry, ack policy,
   ``max_deliveries``, limits and result settings. In another queue or priority the job loses its
   turn. Its id, key, dependencies and visibility are unchanged.

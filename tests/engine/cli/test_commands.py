@@ -7,6 +7,7 @@ import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -613,3 +614,32 @@ def test_revoke_refuses_ambiguous_arguments(
     assert ran.code == 2
     assert message in ran.err
     assert ran.err.count("\n") == 1
+
+
+def test_purge_finished_deletes_what_status_counts(run: Run) -> None:
+    for task in ("tasks.nothing", "tasks.nothing", "tasks.fail"):
+        submitted(run, task)
+    work()
+    assert "2 finished jobs" in run("status").out
+    assert run("purge", "--finished").code == 2
+    assert run("purge", "--finished", "--older-than", "1h", "-y").out == "0 finished jobs deleted\n"
+    assert run("purge", "--finished", "--queue", "email", "-y").out == "0 finished jobs deleted\n"
+    assert run("purge", "--finished", "-y").out == "2 finished jobs deleted\n"
+    status = run("status", "--json").json
+    assert (status["storage"]["finished_jobs"], status["queues"][0]["dead"]) == (0, 1)
+
+
+@pytest.mark.parametrize("options", [(), ("--queue", "email", "--older-than", "1h")])
+def test_purge_refuses_an_unclear_selection(run: Run, options: tuple[str, ...]) -> None:
+    ran = run("purge", "--yes", *options)
+    assert ran.code == 2
+    assert "--finished" in ran.err
+
+
+@pytest.mark.parametrize(("free", "label", "code"), [(0, "  FULL", 5), (9e6, "NEARLY FULL", 0)])
+def test_status_warns_of_a_full_disk(
+    run: Run, monkeypatch: pytest.MonkeyPatch, free: float, label: str, code: int
+) -> None:
+    monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=int(free)))
+    ran = run("status")
+    assert (ran.code, label in ran.out) == (code, True)

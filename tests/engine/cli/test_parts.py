@@ -314,7 +314,7 @@ def test_common_options_work_before_or_after_the_command(argv: list[str]) -> Non
             "a duration such as 90, 30s, 5m or 1h30m, got 'soon'",
         ),
         (["call"], "the following arguments are required: TASK (see taskmq call --help)"),
-        (["purge"], "the following arguments are required: -q/--queue"),
+        (["purge", "--finished", "--state", "failed"], "invalid choice 'failed'"),
         (["dlq", "list", "--limit", "0"], "expected a positive integer, got '0'"),
     ],
 )

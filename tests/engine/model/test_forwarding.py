@@ -7,7 +7,7 @@ import pytest
 
 from taskmq import ConfigError, transport
 from taskmq.clock import SystemClock
-from taskmq.model import scans, stream_stats
+from taskmq.model import scans, storage, stream_stats
 from taskmq.model.forwarding import ForwardingTransport
 from taskmq.plugins import open_transport
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.unit
 NOT_OF_A_TRANSPORT = {"Listener"}
 MEMBERS = {
     name: member
-    for module in (transport, scans, stream_stats)
+    for module in (transport, scans, storage, stream_stats)
     for protocol in vars(module).values()
     if getattr(protocol, "_is_protocol", False)
     and protocol.__module__ == module.__name__

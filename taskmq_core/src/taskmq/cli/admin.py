@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import argparse
+import math
 import sys
 
 from taskmq import App, UnknownJob
 from taskmq.admin.diagnosis import Finding, diagnose
+from taskmq.admin.finished_jobs import DEFAULT_STATES, purge_finished
 from taskmq.admin.job_logs import log_of
 from taskmq.admin.jobs import look_up, situation_of
 from taskmq.admin.redaction import load_hook
 from taskmq.admin.step_display import shown_steps
+from taskmq.model import progress, workflow_plans
 from taskmq.records import JobRecord, QueueStats
+from taskmq.states import JobState
 
 from .app_loading import open_store
 from .exits import CommandFailed, Exit
@@ -75,12 +79,33 @@ def _in_outbox(app: App, job_id: str) -> tuple[JobRecord, list[Finding]] | None:
 
 
 def purge(arguments: argparse.Namespace) -> int:
-    """Delete the waiting jobs of a queue."""
+    """Delete the waiting jobs of a queue, or finished jobs."""
+    if arguments.finished:
+        return _purge_finished(arguments)
+    if arguments.older_than is not None or arguments.state:
+        raise CommandFailed("--older-than and --state need --finished", Exit.USAGE)
+    if arguments.queue is None:
+        raise CommandFailed("pass --queue to delete waiting jobs, or --finished", Exit.USAGE)
     app = open_store(arguments)
     (depth, *_) = [*app.transport.stats([arguments.queue]), QueueStats(queue=arguments.queue)]
     waiting = depth.ready + depth.delayed
     confirm(arguments, f"Delete {counted(waiting, 'waiting job')} of queue {arguments.queue!r}?")
     Printer().line(f"{counted(app.transport.purge(arguments.queue), 'job')} deleted")
+    return Exit.OK
+
+
+def _purge_finished(arguments: argparse.Namespace) -> int:
+    app = open_store(arguments)
+    states = tuple(JobState[name.upper()] for name in arguments.state or ()) or DEFAULT_STATES
+    names = " and ".join(state.name.lower() for state in states)
+    where = "every queue" if arguments.queue is None else f"queue {arguments.queue!r}"
+    confirm(arguments, f"Delete the {names} jobs of {where}, with their results?")
+    now = app.clock.now()
+    before = now - arguments.older_than if arguments.older_than else math.inf
+    count = purge_finished(app.transport, before, states, arguments.queue)
+    workflow_plans.prune(app.transport, now)
+    progress.prune(app.transport, now)
+    Printer().line(f"{counted(count, 'finished job')} deleted")
     return Exit.OK
 
 

@@ -1,8 +1,9 @@
-"""``taskmq status``: workers, queues, parked jobs, and what the store can and cannot do."""
+"""``taskmq status``: workers, queues, parked jobs, storage, and the store's limitations."""
 
 from __future__ import annotations
 
 import argparse
+import math
 import time
 from collections import Counter
 from typing import Any
@@ -12,6 +13,7 @@ import msgspec
 from taskmq import App
 from taskmq.admin.control import paused_workflows
 from taskmq.admin.diagnosis import format_duration
+from taskmq.model.storage import StorageUsage, storage_usage_of
 from taskmq.model.stream_stats import stream_stats_of
 from taskmq.records import JobFilter, PausedQueue, PausedWorkflow
 from taskmq.support.urls import without_passwords
@@ -20,11 +22,20 @@ from .app_loading import open_store
 from .exits import Exit
 from .outbox import OutboxReading
 from .output import Printer
-from .values import shorten
+from .values import counted, shorten
 
 __all__ = ["status"]
 
 PARKED_LIMIT = 1000
+STORAGE_INTERVAL = 30.0
+"""Seconds between measurements with ``--watch``. They cost more than the rest of the report."""
+MAX_PARTS = 8
+MIN_PART_SIZE = 100 << 10
+"""A smaller part without entries is an empty table, and is not shown."""
+FULLNESS_WARNINGS = {
+    "full": ("red", "FULL", "new jobs are refused"),
+    "nearly_full": ("yellow", "NEARLY FULL", "new jobs will soon be refused"),
+}
 CLEAR = "\x1b[H\x1b[2J"
 
 
@@ -32,8 +43,12 @@ def status(arguments: argparse.Namespace) -> int:
     """Print the status once, or repeatedly with ``--watch``."""
     app = open_store(arguments)
     printer = Printer(timezone=app.display_timezone)
+    storage, measure_at = None, 0.0
     while True:
-        snapshot = Snapshot(app)
+        if time.monotonic() >= measure_at:
+            storage = storage_usage_of(app.transport)
+            measure_at = time.monotonic() + STORAGE_INTERVAL
+        snapshot = Snapshot(app, storage)
         if arguments.json:
             printer.json(snapshot.document())
         else:
@@ -41,15 +56,16 @@ def status(arguments: argparse.Namespace) -> int:
             snapshot.show(printer, by_priority=arguments.by_priority)
         printer.flush()
         if arguments.watch is None:
-            return Exit.OK
+            return Exit.FULL if storage and storage.fullness == "full" else Exit.OK
         time.sleep(arguments.watch)
 
 
 class Snapshot:
     """One reading of the store."""
 
-    def __init__(self, app: App) -> None:
+    def __init__(self, app: App, storage: StorageUsage | None) -> None:
         store = app.transport
+        self.storage = storage
         self.outbox = None if app.outbox is None else OutboxReading(app.outbox)
         self.now = app.clock.now()
         self.url = without_passwords(app.config.transport)
@@ -78,6 +94,7 @@ class Snapshot:
             "paused": [msgspec.structs.asdict(each) for each in self.paused],
             "paused_workflows": [msgspec.structs.asdict(each) for each in self.paused_workflows],
             "streams": [msgspec.structs.asdict(each) for each in self.streams],
+            "storage": msgspec.to_builtins(self.storage),
             "outbox": None if self.outbox is None else self.outbox.document(),
         }
 
@@ -98,12 +115,17 @@ class Snapshot:
             self._show_priorities(printer)
         if self.parked:
             self._show_parked(printer)
+        if self.storage is not None:
+            _show_storage(printer, self.storage)
 
     def _show_store(self, printer: Printer) -> None:
         durable = "durable" if self.capabilities.durable else "not durable"
         shared = "shared by processes" if self.capabilities.shared else "of one process"
         printer.heading(f"Store  {self.url}")
         printer.line(f"  {durable}, {shared}")
+        if self.storage is not None and self.storage.fullness in FULLNESS_WARNINGS:
+            color, label, effect = FULLNESS_WARNINGS[self.storage.fullness]
+            printer.line(f"  {printer.style(color, label)}  {effect}; see Storage below")
         for limitation in self.capabilities.limitations:
             printer.line(f"  {printer.style('yellow', 'limitation')}  {limitation}")
 
@@ -202,3 +224,30 @@ class Snapshot:
     def _parked_groups(self) -> list[tuple[str, str, str, int]]:
         groups = Counter((job.parked_reason or "", job.task, job.queue) for job in self.parked)
         return [(*key, count) for key, count in sorted(groups.items())]
+
+
+def _show_storage(printer: Printer, storage: StorageUsage) -> None:
+    sizes = ((storage.used, "used"), (storage.free, "free"))
+    totals = [f"{_format_size(size)} {word}" for size, word in sizes if size is not None]
+    printer.line()
+    printer.heading(
+        "Storage  " + ", ".join([*totals, counted(storage.finished_jobs, "finished job")])
+    )
+    parts = [part for part in storage.parts if part.entries or (part.size or 0) >= MIN_PART_SIZE]
+    parts.sort(key=lambda part: (part.size or 0, part.entries or 0), reverse=True)
+    rows = [
+        (part.name, "" if part.entries is None else part.entries, _format_size(part.size))
+        for part in parts[:MAX_PARTS]
+    ]
+    printer.table(("PART", "ENTRIES", "SIZE"), rows)
+    if storage.fullness in FULLNESS_WARNINGS:
+        printer.line("  to free space: taskmq purge --finished, or taskmq dlq purge")
+
+
+def _format_size(size: int | None) -> str:
+    if size is None:
+        return ""
+    for unit, scale in (("GiB", 1 << 30), ("MiB", 1 << 20)):
+        if size >= scale:
+            return f"{size / scale:,.1f} {unit}"
+    return f"{math.ceil(size / 1024)} KiB"

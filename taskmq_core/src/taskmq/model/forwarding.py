@@ -9,6 +9,7 @@ from taskmq.errors import ConfigError
 from taskmq.model.documents import Document, DocumentChange
 from taskmq.model.event_source import EventSource, event_source_of
 from taskmq.model.scans import JobScan, ScanPage, scan_of
+from taskmq.model.storage import StorageUsage, storage_usage_of
 from taskmq.model.stream_stats import StreamStats, stream_stats_of
 from taskmq.records import (
     JobFilter,
@@ -195,6 +196,9 @@ class ForwardingTransport:
 
     def scan(self, wanted: JobScan) -> ScanPage | None:
         return scan_of(self.inner, wanted)
+
+    def storage_usage(self) -> StorageUsage | None:
+        return storage_usage_of(self.inner)
 
     def event_source(self) -> EventSource | None:
         return event_source_of(self.inner)

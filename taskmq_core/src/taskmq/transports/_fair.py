@@ -5,6 +5,9 @@ jobs are reserved by rank. A key's jobs are ``1 / weight`` apart. The first job 
 starts at the line's virtual time (``present``), the highest rank served so far. So a job waits for
 at most one job of each other key, and an idle key earns no credit.
 
+When a queue has no unfinished job, maintenance moves the virtual time past every served turn, so
+that the store can forget the keys. Keys with one job each would otherwise never advance it.
+
 A line uses fair scheduling from its first job with a key. Jobs without a key then share the key
 ``""``. Earlier jobs have rank 0 and go first. Lines without keys are FIFO.
 """

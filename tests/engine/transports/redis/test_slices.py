@@ -1,14 +1,17 @@
-"""A large workflow is stored by several short scripts, and takes effect as a whole."""
+"""A large batch is stored by several short scripts, and takes effect as a whole."""
 
 import time
 from types import SimpleNamespace
 
+import msgspec
 import pytest
 import redis
+from tests.engine.transports.redis import redis_tools
 
 from taskmq.codec import Payload
 from taskmq.envelope import VERSION, Dependency, Envelope, seal
-from taskmq.errors import TransportUnavailable, UnknownDependency
+from taskmq.errors import IdempotencyConflict, TransportUnavailable, UnknownDependency
+from taskmq.model.limits import Unique
 from taskmq.records import JobFilter
 from taskmq.support import deadlines
 from taskmq.testing import FakeClock
@@ -167,3 +170,61 @@ def test_the_publish_timeout_applies_to_each_slice(store, monkeypatch, script):
     assert late[0] > 100
     assert all(50 < seconds <= 100 for seconds in seen)
     run_to_the_end(store)
+
+
+def keyed(number, argument=0, **fields):
+    fields = {"key": f"key-{number}", "args": b"[%d]" % argument, **fields}
+    return redis_tools.job(**{**fields, "args": msgspec.Raw(fields["args"])})
+
+
+def ids(batch):
+    return [each.envelope.id for each in batch]
+
+
+def test_a_keyed_batch_is_stored_in_order_by_several_scripts(store, monkeypatch):
+    (held,) = store.enqueue([keyed(20)])
+    batch = [*map(keyed, range(24)), keyed(0)]
+    batch += [redis_tools.job(unique=Unique("u")) for _ in range(6)]
+    depths = []
+    before_call(monkeypatch, "apply_slice", 3, lambda: depths.append(store.stats()[0].ready))
+    answers = store.enqueue(batch)
+    assert depths == [9]
+    expected = [
+        *ids(batch[:20]),
+        held.job_id,
+        *ids(batch[21:24]),
+        *ids([batch[0], *[batch[25]] * 6]),
+    ]
+    assert [each.job_id for each in answers] == expected
+    created = [each.job_id for each in answers if each.created]
+    assert [each.job_id for each in reserve(store)] == [held.job_id, *created]
+
+
+@pytest.mark.parametrize("is_stored", [True, False])
+def test_a_conflict_in_the_last_slice_refuses_the_whole_batch(store, redis_url, is_stored):
+    other = [keyed(24, argument=1)]
+    store.enqueue(other if is_stored else [])
+    with pytest.raises(IdempotencyConflict, match="key-24"):
+        store.enqueue([*([] if is_stored else other), *map(keyed, range(25))])
+    assert len(store.find(JobFilter())) == is_stored
+    with redis.Redis.from_url(redis_url) as client:
+        assert client.keys("*staged*") == []
+
+
+def test_a_key_that_is_taken_after_the_commit_loses_no_job(store, monkeypatch):
+    before_call(monkeypatch, "apply_slice", 2, lambda: store.enqueue([keyed(24, argument=1)]))
+    assert all(each.created for each in store.enqueue(list(map(keyed, range(25)))))
+    assert len(reserve(store)) == 26
+
+
+def test_an_interrupted_keyed_batch_is_finished_and_can_be_repeated(store, clock, monkeypatch):
+    (held,) = store.enqueue([keyed(24)])
+    batch = list(map(keyed, range(25)))
+    before_call(monkeypatch, "apply_slice", 3, disconnect)
+    with pytest.raises(TransportUnavailable, match="All of it will be stored"):
+        store.enqueue(batch)
+    clock.advance(slices.ABANDONED_AFTER)
+    store.maintain()
+    assert store.stats()[0].ready == 25
+    assert [each.job_id for each in store.enqueue(batch)] == [*ids(batch[:24]), held.job_id]
+    assert store.stats()[0].ready == 25

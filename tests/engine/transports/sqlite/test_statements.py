@@ -26,7 +26,6 @@ NOT_HOT = {
     "QUERY/record",  # completed by a condition
     "QUERY/due",  # GROUP BY over what is due
     "REGISTRY/workers",
-    "UPKEEP/depended_on",  # only a purge asks
 }
 
 

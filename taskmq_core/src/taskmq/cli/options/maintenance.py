@@ -25,10 +25,28 @@ def add_maintenance_commands(commands: Any, add: AddCommand) -> None:
         commands,
         "purge",
         "admin.purge",
-        "delete the waiting jobs of a queue",
+        "delete the waiting jobs of a queue, or finished jobs",
         "taskmq purge --queue email",
+        "taskmq purge --finished --older-than 1h",
     )
-    purge.add_argument("-q", "--queue", required=True, help="the queue to purge")
+    purge.add_argument("-q", "--queue", help="the queue to purge")
+    purge.add_argument(
+        "--finished",
+        action="store_true",
+        help="delete finished jobs and their results instead; without --queue, of every queue",
+    )
+    purge.add_argument(
+        "--older-than",
+        type=seconds,
+        metavar="SECONDS",
+        help="with --finished: keep the jobs that finished more recently",
+    )
+    purge.add_argument(
+        "--state",
+        action="append",
+        choices=("succeeded", "expired", "revoked", "skipped"),
+        help="with --finished: a state to delete; repeatable (default: succeeded and expired)",
+    )
     add_yes(purge)
     migrating = add(
         commands,

@@ -16,7 +16,7 @@ from taskmq.transport import MOST_READIED
 from .job import Edge, Job
 from .store import Store
 
-__all__ = ["delegate", "join", "link", "propagate", "restore"]
+__all__ = ["LOST", "delegate", "join", "link", "pass_failure", "propagate", "restore"]
 
 LOST = TERMINAL - {JobState.SUCCEEDED}
 
@@ -41,6 +41,16 @@ def propagate(store: Store, jobs: Iterable[Job], now: float, result: Payload | N
     Deletion counts as a failure. ``result`` is the result of a job that succeeded.
     """
     ended = _Ended((job, result) for job in jobs)
+    _walk(store, ended, now)
+
+
+def pass_failure(store: Store, job_id: str, job: Job | None, to: Iterable[Job], now: float) -> None:
+    """Update some dependents of a lost job. ``job`` is ``None`` if it was deleted."""
+    ended = _Ended()
+    for dependent in to:
+        edge = dependent.edges.get(job_id)
+        if edge is not None and not edge.met and dependent.state is JobState.WAITING:
+            _take(store, job, None, dependent, edge, ended, now)
     _walk(store, ended, now)
 
 
@@ -106,6 +116,8 @@ _Ended = deque[tuple[Job, Payload | None]]
 def _walk(store: Store, ended: _Ended, now: float) -> None:
     while ended:
         job, result = ended.popleft()
+        if job.state is not JobState.SUCCEEDED and store.defers_failure(job):
+            continue
         for dependent, edge in list(_dependents(store, job)):
             if not edge.met and dependent.state in (JobState.WAITING, JobState.SKIPPED):
                 _take(store, job, result, dependent, edge, ended, now)
@@ -121,7 +133,7 @@ def _update_dependent(store: Store, job: Job, dependent: Job, ended: _Ended, now
 
 def _take(
     store: Store,
-    job: Job,
+    job: Job | None,
     result: Payload | None,
     dependent: Job,
     edge: Edge,
@@ -129,7 +141,8 @@ def _take(
     now: float,
 ) -> None:
     """Update a dependent after one of its dependencies has ended."""
-    has_succeeded, is_waiting = job.state is JobState.SUCCEEDED, dependent.state is JobState.WAITING
+    has_succeeded = job is not None and job.state is JobState.SUCCEEDED
+    is_waiting = dependent.state is JobState.WAITING
     if not has_succeeded and (dependent.run_if == "succeeded" or not is_waiting):
         if is_waiting:
             store.move(dependent, Event.DEPENDENCY_FAILED, now)
@@ -157,7 +170,9 @@ def _take(
             store.readied.append(dependent)
 
 
-def _loss(job: Job) -> Loss:
+def _loss(job: Job | None) -> Loss:
+    if job is None:
+        return Loss(state=JobState.UNKNOWN.value)
     state = job.state if job.state in LOST else JobState.UNKNOWN
     return Loss(state=state.value, reason=job.dead_reason or "", failure=job.failure)
 

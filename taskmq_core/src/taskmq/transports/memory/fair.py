@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import heapq
 from collections import defaultdict
+from collections.abc import Callable, Collection
 from typing import TYPE_CHECKING
 
 from taskmq.transports._fair import Line, Turn
@@ -25,15 +26,29 @@ class FairIndex:
         self.turns: defaultdict[tuple[Line, str], list[tuple[int, str]]] = defaultdict(list)
         """Heaps with the last turn first. They may have entries of deleted jobs."""
         self._pruned_at: dict[Line, int] = {}  # the virtual time of the last pruning
+        self._turn_count = 0
 
     def enter(self, job: Job) -> None:
         """Remember the turn of a job."""
         if job.turn is not None and job.turn.key is not None:
             line = Line(job.queue, job.priority)
             heapq.heappush(self.turns[line, job.turn.key], (-job.turn.rank, job.id))
+            self._turn_count += 1
 
-    def prune_served(self) -> None:
-        """Drop the ``served`` entries that their line's virtual time has passed."""
+    def prune_turns(self, jobs: Collection[Job]) -> None:
+        """Drop the turns of deleted jobs, once they outnumber the stored jobs."""
+        if self._turn_count > 2 * len(jobs):
+            self.turns.clear()
+            self._turn_count = 0
+            for job in jobs:
+                self.enter(job)
+
+    def prune_served(self, is_idle: Callable[[str], bool]) -> None:
+        """Drop the ``served`` entries that their line's virtual time has passed. In a queue without
+        unfinished jobs, the time first moves past all of them."""
+        for line, present in self.present.items():
+            if self.served[line] and is_idle(line.queue):
+                self.present[line] = max(present, *self.served[line].values())
         for line, present in self.present.items():
             if self._pruned_at.get(line) != present:
                 served = self.served[line]

@@ -26,6 +26,9 @@ class Lanes:
         self.dead = Ordered[float]()
         self.expiring = Ordered[float]()  # by expires_at
 
+    def has_unfinished(self) -> bool:
+        return any((*self.ready.values(), self.delayed, self.held, self.leased, self.waiting))
+
     def place(self, job: Job, now: float) -> None:
         """Index a job by its state and visibility."""
         if job.held:

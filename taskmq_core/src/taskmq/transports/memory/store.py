@@ -187,6 +187,14 @@ class Store:
                 self.paused_workflows.pop(job.workflow, None)
         self.signals.job_ended(job.id)
 
+    def defers_failure(self, job: Job) -> bool:
+        """Whether later steps will update the dependents of this lost job."""
+        return False
+
+    def defers_fail_fast(self, job: Job) -> bool:
+        """Whether later steps will revoke the rest of this failed job's workflow."""
+        return False
+
     def put_job_document(self, job_id: str, name: str, data: bytes | None) -> None:
         """Store or delete one of a job's own documents."""
         kind = job_kind(job_id)

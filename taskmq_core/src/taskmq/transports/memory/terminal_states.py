@@ -22,6 +22,7 @@ __all__ = [
     "end_all",
     "replay",
     "revoke_all",
+    "revoke_members",
     "succeed",
 ]
 
@@ -51,8 +52,8 @@ def end_all(store: Store, jobs: Sequence[Job], event: Event, now: float) -> None
     dependencies.propagate(store, jobs, now)
     if event in (Event.DEAD, Event.EXPIRE):
         for job in jobs:
-            if job.fail_fast and job.workflow is not None:
-                _end_workflow(store, job.workflow, now)
+            if job.fail_fast and job.workflow is not None and not store.defers_fail_fast(job):
+                revoke_members(store, [store.jobs[id] for id in store.workflows[job.workflow]], now)
 
 
 def revoke_all(
@@ -122,8 +123,7 @@ def replay(store: Store, job_id: str, envelope: Sealed | None, now: float) -> bo
     return True
 
 
-def _end_workflow(store: Store, workflow: str, now: float) -> None:
-    """Fail fast: revoke a workflow's unfinished jobs, except those with a ``run_if``."""
-    members = [store.jobs[job_id] for job_id in store.workflows[workflow]]
+def revoke_members(store: Store, members: Iterable[Job], now: float) -> None:
+    """Fail fast: revoke these jobs of a workflow, unless they are finished or have a ``run_if``."""
     others = [job for job in members if job.state not in TERMINAL and job.run_if == "succeeded"]
     revoke_all(store, others, now, by=BY_WORKFLOW)

@@ -14,6 +14,7 @@ from taskmq.errors import ConfigError
 from taskmq.model.deliveries import is_full
 from taskmq.model.documents import Document, DocumentChange, job_kind
 from taskmq.model.scans import JobScan, ScanPage, page_of
+from taskmq.model.storage import StoragePart, StorageUsage
 from taskmq.model.weighted_turns import Turns
 from taskmq.records import (
     JobFilter,
@@ -391,6 +392,20 @@ class MemoryTransport:
         return True
 
     # -- upkeep ------------------------------------------------------------------------------
+
+    @_atomic
+    def storage_usage(self) -> StorageUsage:
+        """See `taskmq.model.storage`."""
+        store = self._store
+        counts = {
+            "jobs": len(store.jobs),
+            "keys": len(store.keys),
+            "leases": len(store.leases),
+            "workers": len(store.workers),
+            "documents": sum(map(len, store.documents.values())),
+        }
+        parts = tuple(StoragePart(name, count) for name, count in counts.items())
+        return StorageUsage(finished_jobs=len(store.finished), parts=parts)
 
     @_atomic
     def maintain(self, limit: int = 1000) -> MaintenanceReport:

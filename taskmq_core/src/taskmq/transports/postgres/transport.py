@@ -11,6 +11,7 @@ from taskmq.clock import Clock, SystemClock
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportUnavailable
 from taskmq.model.documents import Document, DocumentChange
+from taskmq.model.storage import StorageUsage
 from taskmq.records import (
     Dropped,
     JobFilter,
@@ -35,7 +36,7 @@ from taskmq.transport import (
     Settlement,
 )
 
-from . import bulk, control, query
+from . import bulk, control, query, storage
 from .database import Database
 from .enqueue import enqueue, enqueue_within
 from .exchange import Exchanger
@@ -335,6 +336,10 @@ class PostgresTransport:
         report = _decode(rows[0][0])
         report["dropped"] = tuple(Dropped(*each) for each in report["dropped"])
         return MaintenanceReport(**report)
+
+    def storage_usage(self) -> StorageUsage:
+        """See `taskmq.model.storage`."""
+        return storage.storage_usage(self.database)
 
     def migrate_schema(self, *, check_only: bool = False) -> tuple[int | None, int, list[str]]:
         """Create or update the schema. Raises a `taskmq.errors.TransportError`.

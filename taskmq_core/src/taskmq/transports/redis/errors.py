@@ -58,7 +58,7 @@ def translate(error: Exception, where: str, namespace: str, *, lua: bool = True)
     if isinstance(error, OUT_OF_MEMORY) or "OOM command not allowed" in text:
         return StoreFull(
             f"{where} has no memory left (maxmemory); nothing was written. Raise maxmemory, or "
-            "let finished jobs go earlier (result_ttl)"
+            "run `taskmq status` to see what takes the space"
         )
     is_forbidden = text.startswith("NOPERM") or "user executing the script can't" in text
     if is_forbidden or isinstance(error, driver.NoPermissionError):

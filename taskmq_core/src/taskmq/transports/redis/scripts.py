@@ -27,7 +27,7 @@ COMMANDS: dict[str, tuple[str, ...]] = {
     "enqueue": (*ALL, "capacity", "unique", "intake", "inbound"),
     "enqueue_one": (),
     "enqueue_plain": (),
-    "stage": READING,
+    "stage": (*INDEXING, "unique", "intake"),
     "apply_slice": (*ALL, "unique", "intake", "inbound"),
     "exchange": (
         "plain_records",
@@ -68,7 +68,8 @@ COMMANDS: dict[str, tuple[str, ...]] = {
     "unpark": ALL,
     "checkpoint": RECORDS,
     "wake": ALL,
-    "maintain": (*ALL, "unique", "marker", "failures"),
+    "maintain": (*ALL, "unique", "marker", "failures", "leases"),
+    "retire_leases": (*READING, "leases"),
     "reclaim": ALL,
     "register": READING,
     "workers": READING,
@@ -102,6 +103,7 @@ WHEN_FULL = frozenset(
         "restore",
         "resume",
         "resume_workflow",
+        "retire_leases",
         "return_messages",
         "revoke",
         "unpark",
@@ -213,10 +215,11 @@ MODULES: dict[str, Callable[[], str] | None] = {
     "inbound": None,
     "marker": None,
     "failures": None,
+    "leases": None,
 }
 """The lazy modules, each a Lua table named after its file, and their generated constants."""
 CONTINUED_IN = {
-    "dependencies": ("dependencies_repair",),
+    "dependencies": ("dependencies_cascade", "dependencies_repair"),
     "inbound": ("inbound_lease", "inbound_return", "inbound_take"),
 }
 """Further files of a module, which see the locals of those before them."""

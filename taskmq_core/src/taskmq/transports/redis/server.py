@@ -8,6 +8,8 @@ import re
 import secrets
 import threading
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from typing import Any, TypeVar
 
 from redis.client import PubSub
@@ -22,6 +24,7 @@ from .connections import DeadlineConnection
 from .errors import FAILURES, denies_command, translate
 from .failover import FailoverLink
 from .links import Link, ServerLink, StaleConnectionError
+from .memory_info import MemoryInfo, parse_memory_info
 from .options import Options
 from .receipts import Receipt
 from .scripts import Script, script, script_with_receipt
@@ -38,7 +41,6 @@ WATCH_SCHEMA = 1001
 OLDEST = (6, 0)
 VERSION = re.compile(rb"^redis_version:(\d+)\.(\d+)", re.MULTILINE)
 POLICY = re.compile(rb"^maxmemory_policy:(allkeys-\w+)", re.MULTILINE)
-MEMORY_LIMIT = re.compile(rb"^maxmemory:([1-9]\d*)", re.MULTILINE)
 PROBES = (("EVALSHA", "0" * 40, "0"), ("EVAL", "return 1", "0"))
 """The store needs both commands, and a server can deny either."""
 UNDECLARED_KEY_PROBE = """
@@ -49,6 +51,7 @@ return type(redis.pcall('EXISTS', ARGV[1])) == 'table' and 0 or 1
 The store's scripts compute their keys."""
 UNREPEATABLE = frozenset({"exchange", "write"})
 """Scripts whose second run would lease more jobs, or report a conflict with the first."""
+ATTEMPTS_WHEN_FULL = 5
 
 log = logging.getLogger("taskmq.redis")
 
@@ -92,6 +95,9 @@ class Server:
         self._token = secrets.token_hex(8)
         self._checked = False
         self.memory_limit: int | None = None
+        self.make_room: Callable[[int], bool] = lambda size: False
+        """Frees memory for a write of this many bytes, and returns whether it deleted anything."""
+        self._recovering = threading.local()
         self.mode = options.lua
         """Whether the store uses scripts; ``None`` until that is detected."""
         self._checking = threading.Lock()
@@ -127,11 +133,39 @@ class Server:
                 return self._evaluate(wanted, words)
         except ResponseError as error:
             failure = self.translated(error)
-            if not isinstance(failure, (TransportUnavailable, StoreFull)):
+            if isinstance(failure, StoreFull):
+                again = partial(self.send, command, *values, receipt=receipt)
+                return self.retry_with_room(failure, again, sum(map(len, values)))
+            if not isinstance(failure, TransportUnavailable):
                 self.check_version(self._version())  # a client without Lua may have come since
             raise failure from error
         except FAILURES as error:
             raise self.translated(error) from error
+
+    def retry_with_room(self, failure: StoreFull, write: Callable[[], T], size: int = 0) -> T:
+        """Free memory and repeat a write that a full server has refused as a whole.
+
+        Raises ``failure`` if nothing can be freed.
+        """
+        if vars(self._recovering):  # this write is itself a part of the recovery
+            raise failure
+        self._recovering.is_active = True
+        try:
+            for _ in range(ATTEMPTS_WHEN_FULL):
+                if not self.make_room(size):
+                    break
+                with suppress(StoreFull):
+                    return write()
+        finally:
+            del self._recovering.is_active
+        raise failure
+
+    def memory(self) -> MemoryInfo | None:
+        """The current figures; ``None`` if ``INFO`` is denied. Raises `TransportError`."""
+        memory = parse_memory_info(self._info())
+        if memory is not None:
+            self.memory_limit = memory.limit
+        return memory
 
     def _evaluate(self, wanted: Script, words: tuple[bytes | str, ...]) -> Any:
         try:
@@ -283,8 +317,8 @@ class Server:
                 f"{self.where} is Redis {found[1].decode()}.{found[2].decode()}; taskmq needs "
                 f"{'.'.join(map(str, OLDEST))} or later"
             )
-        policy, limit = POLICY.search(info), MEMORY_LIMIT.search(info)
-        self.memory_limit = int(limit[1]) if limit else None
+        policy, memory = POLICY.search(info), parse_memory_info(info)
+        limit = self.memory_limit = None if memory is None else memory.limit
         if policy and limit:
             log.error(
                 "JOBS CAN BE LOST: %s has maxmemory-policy %s, so it deletes whole queues without "
@@ -292,7 +326,7 @@ class Server:
                 "noeviction, or to volatile-lru if the server is also a cache",
                 self.where,
                 policy[1].decode(),
-                int(limit[1]) / 2**20,
+                limit / 2**20,
             )
 
     def _info(self) -> bytes:

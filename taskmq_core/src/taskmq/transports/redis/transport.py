@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cached_property, wraps
+from itertools import compress
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -12,7 +13,7 @@ from msgspec.structs import replace
 
 from taskmq.clock import Clock, SystemClock
 from taskmq.envelope import Sealed
-from taskmq.errors import TransportError
+from taskmq.errors import TransportError, TransportUnavailable
 from taskmq.model.documents import Document, DocumentChange
 from taskmq.records import (
     WORKER_MEMORY,
@@ -40,9 +41,10 @@ from taskmq.transport import (
     Settlement,
     WorkerQueues,
 )
+from taskmq.transports._slices import in_slices, pages_of
 
 from . import documents, query
-from .enqueue import enqueue, refusal
+from .enqueue import enqueue
 from .exchange import (
     FAST_PATH,
     Answer,
@@ -54,6 +56,7 @@ from .exchange import (
 from .list_watcher import ListWatcher
 from .listener import Hub
 from .options import Options, parse
+from .refusals import refusal
 from .server import Server
 from .slices import apply_slices
 from .subscription import Watch
@@ -62,8 +65,11 @@ from .worker_watchers import WorkerWatchers
 
 if TYPE_CHECKING:
     from taskmq.model.scans import JobScan, ScanPage
+    from taskmq.model.storage import StorageUsage
     from taskmq.model.transfer import Importer
 
+    from .job_index import JobIndex
+    from .retention import Retention
     from .watch import WatchTransport
 
 __all__ = ["RedisTransport", "from_url", "open_store"]
@@ -86,14 +92,14 @@ STATUSES = (
 SETTLED = (Settled.DONE, Settled.REPEATED, Settled.LEASE_LOST)
 PURGED_AT_ONCE = 2000
 """How many jobs of a purge one script deletes."""
-RESUMED_AT_ONCE = 2000
+RESUMED_AT_ONCE = REVOKED_AT_ONCE = 2000
 CHECK_INTERVAL = 4.5
 """Seconds between two tests of an idle worker's connection for wake-ups. With the default
 ``timeout``, a dead one is replaced within ten seconds."""
 
 _decode_answer = msgspec.msgpack.Decoder(Answer).decode
 _decode_report = msgspec.msgpack.Decoder(
-    tuple[int, int, int, int, int, int, list[tuple[str, str, str, str]], list[str]]
+    tuple[int, int, int, int, int, int, list[tuple[str, str, str, str]], list[str], bool]
 ).decode
 _decode_reclaimed = msgspec.msgpack.Decoder(tuple[int, list[tuple[str, str, str, str]]]).decode
 _decode_worker = msgspec.json.Decoder(WorkerRecord).decode
@@ -136,6 +142,7 @@ class RedisTransport:
         self._failure_ttl = options.failure_ttl
         self._hub = Hub(self._server)
         self._watchers = WorkerWatchers(self._server)
+        self._server.make_room = lambda size: self._retention.make_room(size)
         self._last_request: tuple[Reservation | None, str, bytes] = (None, "", b"")
         """The last reservation without settlements, its sender, and its encoded form."""
 
@@ -152,6 +159,20 @@ class RedisTransport:
     def _now(self) -> float | None:
         """The injected clock's time, or ``None`` to use the server's."""
         return None if self._clock is None else self._clock.now()
+
+    def _job_index(self) -> JobIndex:
+        from .job_index import ScriptedJobIndex  # imported lazily, like `Retention`
+
+        return ScriptedJobIndex(self._server)
+
+    @cached_property
+    def _retention(self) -> Retention:
+        from .retention import Retention  # imported lazily: only a memory limit needs it
+
+        return Retention(self._server, self._job_index, self._now)
+
+    def _trim(self) -> int:
+        return 0 if self._server.memory_limit is None else self._retention.trim()
 
     def _count(self, command: str, **arguments: object) -> int:
         return int(self._server.run(command, {"now": self._now(), **arguments}))
@@ -191,9 +212,8 @@ class RedisTransport:
         answer = _decode_answer(data)
         if answer.error:
             raise refusal(data)
-        for name in answer.staged:
-            with suppress(TransportError):  # `maintain` finishes it
-                self._finish_batch(name)
+        if answer.staged:
+            self._finish_staged(answer.staged)
             answer.due = 0.0
         return answer
 
@@ -292,9 +312,17 @@ class RedisTransport:
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
     ) -> list[bool]:
-        arguments: Arguments = {"now": self._now(), "ids": list(job_ids), "by": by}
-        arguments["terminate"] = bool(terminate)
-        return [bool(each) for each in self._server.run("revoke", arguments)]
+        arguments: Arguments = {"now": self._now(), "by": by, "terminate": bool(terminate)}
+        ids = list(dict.fromkeys(job_ids))
+        arguments["is_part"] = len(ids) > REVOKED_AT_ONCE
+        answers, staged = list[int](), set[bytes]()
+        for page in pages_of(ids, REVOKED_AT_ONCE):
+            more, names = self._server.run("revoke", {**arguments, "ids": page})
+            answers += more
+            staged.update(names)
+        self._finish_staged(name.decode() for name in staged)
+        revoked = set(compress(ids, answers))
+        return [job_id in revoked for job_id in job_ids]
 
     def forget(self, job_ids: Sequence[str]) -> int:
         return self._count("delete", ids=list(job_ids), dead=False)
@@ -312,7 +340,8 @@ class RedisTransport:
         left, is_first, all_kept = PURGED_AT_ONCE, True, [0, 0, 0]
         while left > 0:
             arguments.update(now=self._now(), limit=min(PURGED_AT_ONCE, left), kept=all_kept)
-            count, kept, remaining = self._server.run("purge", arguments)
+            count, kept, remaining, staged = self._server.run("purge", arguments)
+            self._finish_staged(name.decode() for name in staged)
             yield count
             all_kept = [before + now for before, now in zip(all_kept, kept, strict=True)]
             left = remaining if is_first else min(left - count - sum(kept), remaining)
@@ -403,8 +432,14 @@ class RedisTransport:
 
     @property
     def memory_limit(self) -> int | None:
-        """The server's ``maxmemory`` at the first connection."""
+        """The server's ``maxmemory``, as last read."""
         return self._server.memory_limit
+
+    def storage_usage(self) -> StorageUsage:
+        """See `taskmq.model.storage`."""
+        from .storage import storage_usage  # imported lazily: workers never measure
+
+        return storage_usage(self._job_index())
 
     def checkpoint(self, delivery: Delivery, changes: Mapping[str, bytes | None]) -> LeaseStatus:
         return STATUSES[documents.checkpoint(self._server, delivery, changes)]
@@ -418,10 +453,15 @@ class RedisTransport:
 
     def _maintain(self, given: Arguments) -> MaintenanceReport:
         arguments: Arguments = {"now": self._now(), "memory": WORKER_MEMORY, **given}
-        *counts, dropped, abandoned = _decode_report(self._server.run("maintain", arguments))
-        for name in abandoned:
-            self._finish_batch(name)
+        report = _decode_report(self._server.run("maintain", arguments))
+        *counts, dropped, abandoned, has_ended_leases = report
         reclaimed, expired, dead, purged, keys, workers = counts
+        with suppress(TransportUnavailable):  # the dropped jobs must be reported
+            for name in abandoned:
+                self._finish_batch(name)
+            if has_ended_leases:
+                in_slices(lambda: self._count("retire_leases", limit=given["limit"]))
+            purged += self._trim()
         return MaintenanceReport(
             reclaimed=reclaimed,
             expired=expired,
@@ -431,6 +471,11 @@ class RedisTransport:
             workers_forgotten=workers,
             dropped=tuple(Dropped(*each) for each in dropped),
         )
+
+    def _finish_staged(self, names: Iterable[str]) -> None:
+        for name in names:
+            with suppress(TransportError):  # `maintain` finishes it
+                self._finish_batch(name)
 
     def _finish_batch(self, name: str) -> None:
         apply_slices(self._server, name, self._now(), None)
@@ -481,6 +526,17 @@ class DualModeTransport(RedisTransport):
         _ = self.lua_enabled  # the check of the namespace's version depends on the mode
         return super().documents(kind, names)
 
+    def _job_index(self) -> JobIndex:
+        return super()._job_index() if self.lua_enabled else self._without_scripts.job_index
+
+    def maintain(self, limit: int = 1000) -> MaintenanceReport:
+        if self.lua_enabled:
+            return super().maintain(limit)
+        report = self._without_scripts.maintain(limit)
+        with suppress(TransportUnavailable):  # the dropped jobs must be reported
+            report = replace(report, purged=report.purged + self._trim())
+        return report
+
     def paused(self) -> list[PausedQueue]:
         _ = self.lua_enabled
         return super().paused()
@@ -525,4 +581,3 @@ class DualModeTransport(RedisTransport):
     checkpoint = _in_selected_mode("checkpoint")
     wake = _in_selected_mode("wake")
     write = _in_selected_mode("write")
-    maintain = _in_selected_mode("maintain")

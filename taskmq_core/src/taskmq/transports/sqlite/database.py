@@ -92,6 +92,11 @@ class Database:
             self._bound_log()
         return result
 
+    def write_slice(self, work: Work[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+        """`write` one of a series of transactions. Waiting writers get the lock first."""
+        time.sleep(2 * LONGEST_PAUSE)
+        return self.write(work, *args, **kwargs)
+
     def change(self, statement: str, values: Sequence[object]) -> int:
         """Run one statement as its own transaction, and return the number of changed rows.
 

@@ -13,21 +13,27 @@ from taskmq.records import Loss, Readied
 from taskmq.states import TERMINAL, JobState
 
 from .rows import insert_many, json_of, json_of_numbers
+from .statements import CASCADES, ENQUEUE, RESERVE, SETTLE
 from .statements import DEPENDENCIES as SQL
-from .statements import ENQUEUE, RESERVE, SETTLE
 
 __all__ = [
+    "MAX_CASCADE",
     "any_edges",
     "any_nodes",
     "count_down",
+    "defer_failure",
     "delete_inputs",
     "inputs_of",
     "losses_of",
+    "pass_failure",
     "propagate_failure",
     "propagate_success",
     "restore",
     "update_dependents",
 ]
+
+MAX_CASCADE = 5000
+"""The most jobs that a failure skips or revokes in its own transaction."""
 
 Results = Mapping[str, Payload | None]
 
@@ -86,12 +92,37 @@ def propagate_failure(
         return readied
     while lost:
         names = json_of(lost)
-        connection.execute(SQL["insert_losses"], (names,))
-        children = count_down(connection, connection.execute(SQL["mark_lost"], (names,)))
-        readied += _queue_met(connection, children, now)
+        readied += _update_conditional(connection, names, now)
         skipped = connection.execute(SQL["skip_waiting"], {"now": now, "ids": names}).fetchall()
         lost = [job_id for (job_id,) in skipped]
     return readied
+
+
+def pass_failure(connection: sqlite3.Connection, lost: Sequence[str], now: float) -> list[Readied]:
+    """`propagate_failure`, or `defer_failure` if it would skip many jobs."""
+    if not lost or not any_edges(connection):
+        return []
+    names, limit = json_of(lost), len(lost) + MAX_CASCADE
+    (is_wide,) = connection.execute(CASCADES["has_many_dependents"], (names, limit)).fetchone()
+    reach = {"ids": names, "limit": limit}
+    if is_wide or len(connection.execute(CASCADES["reach"], reach).fetchall()) == limit:
+        return defer_failure(connection, lost, now)
+    return propagate_failure(connection, lost, now)
+
+
+def defer_failure(connection: sqlite3.Connection, lost: Sequence[str], now: float) -> list[Readied]:
+    """Update the direct dependents that run anyway, and leave the others to `cascades`."""
+    names = json_of(lost)
+    readied = _update_conditional(connection, names, now) if any_nodes(connection) else []
+    connection.execute(CASCADES["defer"], (names,))
+    return readied
+
+
+def _update_conditional(connection: sqlite3.Connection, lost: str, now: float) -> list[Readied]:
+    """Pass the failure of jobs, given as JSON, to their dependents with a ``run_if``."""
+    connection.execute(SQL["insert_losses"], (lost,))
+    children = count_down(connection, connection.execute(SQL["mark_lost"], (lost,)))
+    return _queue_met(connection, children, now)
 
 
 def update_dependents(

@@ -33,7 +33,7 @@ from .rows import (
 )
 from .statements import ENQUEUE as SQL
 
-__all__ = ["enqueue", "row_of", "single_row"]
+__all__ = ["enqueue", "is_plain_batch", "key_holders", "row_of", "single_row"]
 
 
 class _Key(msgspec.Struct):
@@ -54,6 +54,19 @@ def enqueue(connection: sqlite3.Connection, batch: Sequence[Sealed], now: float)
         Enqueued(sealed.envelope.id, place is not None)
         for sealed, place in zip(batch, places, strict=True)
     ]
+
+
+def is_plain_batch(batch: Sequence[Sealed]) -> bool:
+    """Whether no job needs more than its row, which is several times faster to store."""
+    return all_plain(batch, _is_plain)
+
+
+def key_holders(
+    connection: sqlite3.Connection, names: Collection[str], now: float
+) -> dict[str, tuple[str, bytes]]:
+    """The job id and fingerprint of each of these idempotency keys that is in use."""
+    rows = connection.execute(SQL["keys"], (json_of(names), now))
+    return {name: (job_id, print_) for name, job_id, print_ in rows}
 
 
 def _is_plain(sealed: Sealed) -> bool:
@@ -226,8 +239,7 @@ def _enqueue_linked(
 
 def _keys(connection: sqlite3.Connection, batch: Sequence[Sealed], now: float) -> dict[str, _Key]:
     names = {sealed.envelope.key for sealed in batch if sealed.envelope.key is not None}
-    rows = connection.execute(SQL["keys"], (json_of(names), now)).fetchall()
-    return {name: _Key(job_id, print_) for name, job_id, print_ in rows}
+    return {name: _Key(*held) for name, held in key_holders(connection, names, now).items()}
 
 
 def _accept(

@@ -10,23 +10,25 @@ from taskmq.records import WORKER_MEMORY, MaintenanceReport
 from taskmq.states import Event
 
 from . import dependencies
-from .gates import refill
+from .gates import Departure, refill
 from .grace import grant_grace
 from .reserve import drop_expired, dropped_of, reclaim
 from .rows import DEAD, FINISHED, RUNNING, Row, json_of, json_of_numbers, load
-from .statements import CONTROL, FAIR, REGISTRY, SETTLE
+from .statements import CASCADES, CONTROL, FAIR, REGISTRY, SETTLE
 from .statements import UPKEEP as SQL
-from .terminal_states import dead_letter, departures_of, places_of, replace, revoke, write_back
+from .terminal_states import dead_letter, departures_of, places_of, replace, write_back
 
 __all__ = [
     "any_parked",
     "delete",
+    "has_ended_leases_or_rates",
     "is_due",
     "is_mostly_unused",
     "maintain",
     "purge",
+    "queued",
     "replay",
-    "revoke",
+    "retire_leases_and_rates",
     "shrink",
     "unpark",
 ]
@@ -42,14 +44,15 @@ def is_due(connection: sqlite3.Connection, now: float) -> bool:
         rows = connection.execute(SQL[statement], values).fetchall()
         return [at for (at,) in rows if at is not None]
 
-    every = instants("next_park_deadline") + instants("next_key") + instants("next_rate")
-    every += [at for (at,) in connection.execute(REGISTRY["next_lease_end"]) if at is not None]
+    every = instants("next_park_deadline") + instants("next_key")
     for phase in (RUNNING, FINISHED):
         for queue in _queues_in(connection, phase):
             every += instants("next_timed", phase, queue)
     for queue in _expiring_queues(connection):
         every += instants("next_expiry", queue)
-    if any(at <= now for at in every):
+    if any(at <= now for at in every) or has_ended_leases_or_rates(connection, now):
+        return True
+    if connection.execute(FAIR["any_idle_line"]).fetchone()[0]:
         return True
     if connection.execute(CONTROL["any_idle_pause"]).fetchone()[0]:
         return True
@@ -67,8 +70,8 @@ def maintain(connection: sqlite3.Connection, now: float, limit: int) -> Maintena
     expired = drop_expired(connection, _expiring_queues(connection), now, limit)
     parked_too_long = _dead_letter_parked(connection, now, limit)
     purged = 0
-    connection.execute(SQL["retire_rates"], (now, limit))
-    connection.execute(REGISTRY["retire_leases"], (now, limit))
+    retire_leases_and_rates(connection, now, limit)
+    connection.execute(FAIR["advance_idle_lines"])
     connection.execute(FAIR["prune_served"])
     connection.execute(CONTROL["delete_idle_pauses"])
     for queue in _queues_in(connection, FINISHED):
@@ -84,6 +87,20 @@ def maintain(connection: sqlite3.Connection, now: float, limit: int) -> Maintena
         ).rowcount,
         dropped=(*dropped_of(reclaimed), *expired, *dropped_of(parked_too_long)),
     )
+
+
+def has_ended_leases_or_rates(connection: sqlite3.Connection, now: float) -> bool:
+    """Whether `retire_leases_and_rates` would delete anything."""
+    statements = SQL["next_rate"], REGISTRY["next_lease_end"]
+    ends = [connection.execute(statement).fetchone()[0] for statement in statements]
+    return any(end is not None and end <= now for end in ends)
+
+
+def retire_leases_and_rates(connection: sqlite3.Connection, now: float, limit: int) -> bool:
+    """Delete up to ``limit`` ended leases and recovered rates. Returns whether more are left."""
+    connection.execute(SQL["retire_rates"], (now, limit))
+    connection.execute(REGISTRY["retire_leases"], (now, limit))
+    return has_ended_leases_or_rates(connection, now)
 
 
 def _retire_keys(connection: sqlite3.Connection, now: float, limit: int) -> int:
@@ -139,19 +156,22 @@ def delete(connection: sqlite3.Connection, job_ids: Sequence[str], phase: int) -
     return len(seqs)
 
 
-def purge(connection: sqlite3.Connection, queue: str, now: float) -> int:
-    """See `taskmq.transport.JobStore.purge`."""
-    if dependencies.any_edges(connection):
-        # Select the jobs first: dependents with ``run_if`` may join the queue during the purge.
-        seqs = json_of_numbers(seq for (seq,) in connection.execute(SQL["queued"], (queue,)))
-        parents = connection.execute(SQL["depended_on"], (queue,)).fetchall()
-        connection.execute(SQL["free_keys"], {"queue": queue})
-        dependencies.propagate_failure(connection, [job_id for (job_id,) in parents], now)
-        return connection.execute(SETTLE["delete"], (seqs,)).rowcount
-    connection.execute(SQL["free_keys"], {"queue": queue})
-    ready = connection.execute(SQL["purge_ready"], (queue,)).rowcount
-    ready += connection.execute(SQL["purge_held"], (queue,)).rowcount
-    return ready + connection.execute(SQL["purge_delayed"], (queue,)).rowcount
+def queued(connection: sqlite3.Connection, queue: str) -> list[int]:
+    """The positions of a queue's held, ready and delayed jobs."""
+    return [seq for (seq,) in connection.execute(SQL["queued"], {"queue": queue})]
+
+
+def purge(connection: sqlite3.Connection, queue: str, seqs: Sequence[int], now: float) -> int:
+    """Delete those of these jobs that are still queued. See `taskmq.transport.JobStore.purge`."""
+    found = connection.execute(SQL["still_queued"], (json_of_numbers(seqs), queue)).fetchall()
+    positions = json_of_numbers(seq for seq, *_ in found)
+    connection.execute(SQL["free_keys"], (positions,))
+    dependencies.pass_failure(connection, [job_id for _, job_id, *_ in found], now)
+    connection.execute(SETTLE["delete"], (positions,))
+    # A job that was submitted since the purge began may be held behind one of these.
+    departures = [Departure(limits, queue, priority) for *_, limits, priority in found if limits]
+    refill(connection, departures, now)
+    return len(found)
 
 
 def replay(
@@ -174,6 +194,7 @@ def replay(
         row.move(Event.REPLAY, now)
     write_back(connection, dead.values(), now)
     connection.execute(SETTLE["clear_revocation"], (json_of_numbers(rows),))
+    connection.execute(CASCADES["cancel"], (json_of(dead),))
     dependencies.restore(connection, dead)
     replayed = [dead.pop(job_id, None) for job_id in job_ids]  # a repeated id counts once
     return [row is not None for row in replayed]

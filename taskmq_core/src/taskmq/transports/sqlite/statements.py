@@ -5,6 +5,7 @@ from __future__ import annotations
 from taskmq.transports._files import load_blocks
 
 __all__ = [
+    "CASCADES",
     "CHECKPOINTS",
     "CONTROL",
     "DEPENDENCIES",
@@ -25,6 +26,7 @@ def _load(name: str) -> dict[str, str]:
     return load_blocks(__package__, f"sql/{name}.sql")
 
 
+CASCADES = _load("cascades")
 CHECKPOINTS = _load("checkpoints")
 CONTROL = _load("control")
 DEPENDENCIES = _load("dependencies")

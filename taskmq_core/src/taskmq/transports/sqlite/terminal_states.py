@@ -24,18 +24,21 @@ from .rows import (
     replace_envelope,
     save,
 )
-from .statements import DEPENDENCIES, SETTLE, UPKEEP
+from .statements import CASCADES, DEPENDENCIES, SETTLE, UPKEEP
 
 __all__ = [
+    "BY_WORKFLOW",
     "LEASE_STATUSES",
     "Place",
     "dead_letter",
     "departures_of",
     "handle_lost_jobs",
+    "has_cascade",
     "lose_delivery",
     "places_of",
     "replace",
     "requeue",
+    "revocable_members",
     "revoke",
     "write_back",
 ]
@@ -120,23 +123,43 @@ def handle_lost_jobs(
 
     Returns the jobs that became ready.
     """
-    readied = dependencies.propagate_failure(connection, lost, now)
+    readied = dependencies.pass_failure(connection, lost, now)
     if not lost or not dependencies.any_nodes(connection):
         return readied
     ending = connection.execute(DEPENDENCIES["fail_fast"], (json_of(lost),)).fetchall()
-    for workflow in dict.fromkeys(name for (name,) in ending):
-        members = connection.execute(DEPENDENCIES["members"], (workflow,)).fetchall()
-        places = _open_places(connection, [job_id for (job_id,) in members])
-        readied += _revoke_jobs(connection, places, now, False, BY_WORKFLOW)
+    for workflow, job_id in dict(ending).items():
+        size = (workflow, dependencies.MAX_CASCADE)
+        if has_cascade(connection) or connection.execute(CASCADES["is_large"], size).fetchone()[0]:
+            connection.execute(CASCADES["defer_workflow"], (job_id,))
+        else:
+            places = _open_places(connection, revocable_members(connection, workflow))
+            readied += _revoke_jobs(connection, places, now, False, BY_WORKFLOW)
     return readied
 
 
+def has_cascade(connection: sqlite3.Connection) -> bool:
+    """Whether a failure has left work for `cascades.finish`."""
+    return bool(connection.execute(CASCADES["any"]).fetchone()[0])
+
+
+def revocable_members(connection: sqlite3.Connection, workflow: str) -> list[str]:
+    """The jobs that a fail-fast workflow revokes."""
+    return [job_id for (job_id,) in connection.execute(DEPENDENCIES["members"], (workflow,))]
+
+
 def revoke(
-    connection: sqlite3.Connection, job_ids: Sequence[str], now: float, terminate: bool, by: str
+    connection: sqlite3.Connection,
+    job_ids: Sequence[str],
+    now: float,
+    terminate: bool,
+    by: str,
+    *,
+    is_part: bool = False,
 ) -> list[bool]:
-    """See `taskmq.transport.JobStore.revoke`."""
+    """See `taskmq.transport.JobStore.revoke`. ``is_part``: more ids follow, and none of them may be
+    skipped before it is revoked."""
     places = _open_places(connection, job_ids)
-    _revoke_jobs(connection, places, now, terminate, by)
+    _revoke_jobs(connection, places, now, terminate, by, is_part=is_part)
     return [job_id in places for job_id in job_ids]
 
 
@@ -151,6 +174,8 @@ def _revoke_jobs(
     now: float,
     terminate: bool,
     by: str,
+    *,
+    is_part: bool = False,
 ) -> list[Readied]:
     readied: list[Readied] = []
     running = [place.seq for place in open_jobs.values() if place.phase == RUNNING]
@@ -168,7 +193,8 @@ def _revoke_jobs(
         seqs = json_of_numbers(unstarted.values())
         connection.execute(SETTLE["revoke"], {"now": now, "by": by, "seqs": seqs})
         fair.refund_turns(connection, seqs)
-        readied = dependencies.propagate_failure(connection, list(unstarted), now)
+        update = dependencies.defer_failure if is_part else dependencies.pass_failure
+        readied = update(connection, list(unstarted), now)
         departures = [
             Departure(place.limits, place.queue, place.priority)
             for place in open_jobs.values()

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from itertools import compress
 from pathlib import Path
 from sqlite3 import Connection
 from typing import TYPE_CHECKING, Any
@@ -12,6 +13,7 @@ import msgspec
 
 from taskmq.clock import Clock, SystemClock
 from taskmq.envelope import Sealed
+from taskmq.errors import TransportError
 from taskmq.model.documents import Document, DocumentChange
 from taskmq.model.weighted_turns import Turns
 from taskmq.records import (
@@ -26,6 +28,7 @@ from taskmq.records import (
 )
 from taskmq.transport import (
     MOST_READIED,
+    Ack,
     Capabilities,
     Delivery,
     Enqueued,
@@ -37,10 +40,12 @@ from taskmq.transport import (
     Settled,
     Settlement,
 )
+from taskmq.transports._slices import in_slices, pages_of
+from taskmq.transports._staged_batches import MAX_UNSLICED, StagedBatches, can_be_staged
 
-from . import checkpoints, control, documents, maintenance, query, registry
+from . import cascades, checkpoints, control, documents, maintenance, query, registry
 from .database import Database
-from .enqueue import enqueue, single_row
+from .enqueue import enqueue, is_plain_batch, key_holders, single_row
 from .listener import Hub
 from .options import Options, parse
 from .reserve import look, reserve
@@ -48,9 +53,11 @@ from .rows import DEAD, FINISHED
 from .settle import check, extend, settle
 from .shared_database import prefixed
 from .statements import ENQUEUE as SQL
+from .terminal_states import has_cascade, revoke
 
 if TYPE_CHECKING:
     from taskmq.model.scans import JobScan, ScanPage
+    from taskmq.model.storage import StorageUsage
     from taskmq.model.transfer import Exporter
 
 __all__ = ["SqliteTransport", "from_url"]
@@ -65,6 +72,8 @@ CAPABILITIES = Capabilities(
     workflow_pauses=True,
     limitations=("one machine: every process needs the file on a local disk",),
 )
+PURGED_AT_ONCE = 2000
+ONLY_ACKS = frozenset({Ack})
 
 
 def from_url(url: str, *, clock: Clock) -> SqliteTransport:
@@ -113,7 +122,19 @@ class SqliteTransport:
             row = single_row(sealed[0], now)
             if row is not None and self._database.change(SQL["insert_one"], row) == 1:
                 return [Enqueued(sealed[0].envelope.id, True)]
+        elif len(sealed) > MAX_UNSLICED and not is_plain_batch(sealed) and can_be_staged(sealed):
+            return self._staged_batches().enqueue(sealed)
         return self._database.write(enqueue, sealed, now)
+
+    def _staged_batches(self) -> StagedBatches:
+        database, now = self._database, self._clock.now
+        return StagedBatches(
+            enqueue_slice=lambda page: database.write_slice(enqueue, page, now()),
+            key_holders=lambda names: database.read(key_holders, names, now()),
+            read=self.documents,
+            write=self.write,
+            now=now,
+        )
 
     def enqueue_within(self, sealed: Sequence[Sealed], connection: object) -> list[Enqueued]:
         with self._tables_of(connection) as tables:
@@ -142,7 +163,24 @@ class SqliteTransport:
             found, top = self._database.read(look, reservation)
             if not found.needs_sweep(self._clock.now()) and (top is None or reservation.limit < 1):
                 return Exchange(next_due_at=found.next_due_at, waiting_priority=top)
-        return self._database.write(_exchange, self._turns, settlements, reservation, self._clock)
+        answer = self._database.write(_exchange, self._turns, settlements, reservation, self._clock)
+        if answer.dropped or not {*map(type, settlements)} <= ONLY_ACKS:
+            return self._after_failure(answer)
+        return answer
+
+    def _after_failure(self, answer: Exchange) -> Exchange:
+        """A cascade can make jobs ready, so the worker must ask again."""
+        if self._finish_cascades():
+            return msgspec.structs.replace(answer, next_due_at=self._clock.now())
+        return answer
+
+    def _finish_cascades(self) -> bool:
+        """Returns whether there were any. After an error, maintenance finishes them."""
+        with suppress(TransportError):
+            if not self._database.read(has_cascade):
+                return False
+            cascades.finish(self._database, self._clock)
+        return True
 
     def reserve(self, reservation: Reservation) -> Sequence[Delivery]:
         return self.exchange((), reservation).deliveries
@@ -187,7 +225,14 @@ class SqliteTransport:
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
     ) -> list[bool]:
-        return self._database.write(maintenance.revoke, job_ids, self._clock.now(), terminate, by)
+        ids, answers = list(dict.fromkeys(job_ids)), list[bool]()
+        is_part = len(ids) > cascades.SLICE
+        write = self._database.write_slice if is_part else self._database.write
+        for page in pages_of(ids, cascades.SLICE):
+            answers += write(revoke, page, self._clock.now(), terminate, by, is_part=is_part)
+        self._finish_cascades()
+        revoked = set(compress(ids, answers))
+        return [job_id in revoked for job_id in job_ids]
 
     def forget(self, job_ids: Sequence[str]) -> int:
         return self._database.write(maintenance.delete, job_ids, FINISHED)
@@ -196,7 +241,12 @@ class SqliteTransport:
         return self._database.read(query.stats, queues, self._clock.now())
 
     def purge(self, queue: str) -> int:
-        return self._database.write(maintenance.purge, queue, self._clock.now())
+        """Deletes the jobs that were queued at first, in slices that others can write between."""
+        seqs, purged = self._database.read(maintenance.queued, queue), 0
+        for part in pages_of(seqs, PURGED_AT_ONCE):
+            purged += self._database.write_slice(maintenance.purge, queue, part, self._clock.now())
+        self._finish_cascades()
+        return purged
 
     # -- dead letters ------------------------------------------------------------------------
 
@@ -281,9 +331,21 @@ class SqliteTransport:
         report = MaintenanceReport()
         if self._database.read(maintenance.is_due, now()):
             report = self._database.write(lambda db: maintenance.maintain(db, now(), limit))
+            if self._database.read(maintenance.has_ended_leases_or_rates, now()):
+                retire = maintenance.retire_leases_and_rates
+                in_slices(lambda: self._database.write_slice(retire, now(), limit))
+        self._finish_cascades()
+        self._staged_batches().finish_abandoned()
         if not self._database.is_shared and self._database.read(maintenance.is_mostly_unused):
             self._database.write(maintenance.shrink)
         return report
+
+    def storage_usage(self) -> StorageUsage:
+        """See `taskmq.model.storage`."""
+        from .storage import storage_usage  # imported lazily: workers never measure
+
+        prefix = "taskmq_" if self._database.is_shared else ""
+        return self._database.read(storage_usage, self._database.path, prefix)
 
     def close(self) -> None:
         self._hub.close()

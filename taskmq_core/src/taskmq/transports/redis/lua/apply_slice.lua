@@ -1,9 +1,9 @@
--- Apply the next slice of a staged batch, or of a staged fan-out. See slices.py.
+-- Apply the next slice of a staged batch, of a staged fan-out, or of a cascade. See slices.py.
 --
 -- With ARGS.count, first commit the batch, provided that all its slices were uploaded. A slice has
 -- "entries" (see intake.lua), "links" (pairs of a job and some of its dependencies) or "roots" (ids
--- to queue). Returns the number of slices left (-1 if some are missing) and the ids that already
--- existed.
+-- to queue). Returns the number of slices left (-1 if some are missing) and the duplicates: pairs of
+-- an entry's id and that of the job that it duplicates. They are nil if no slice was left.
 
 local key = 'staged:' .. ARGS.name
 
@@ -18,6 +18,11 @@ local function finish(left, existing)
   return {left, existing}
 end
 
+if ARGS.name == 'cascade' then
+  local left = Dependencies.continue_cascade()
+  commit()
+  return {left, {}}
+end
 if Store.call('HEXISTS', key, 'parent') == 1 then
   return finish(Dependencies.continue_fan_out(ARGS.name), {})
 end
@@ -33,7 +38,7 @@ end
 local number, count, base = unpack(Store.fields(key, {'next', 'count', 'base'}))
 if not number then  -- another process has finished it
   Store.call('ZREM', 'staged', ARGS.name)
-  return {0, {}}
+  return {0, false}
 end
 local slice, existing = cmsgpack.unpack(Store.call('HGET', key, number)), {}
 
@@ -45,8 +50,8 @@ local function waiting(id)
 end
 
 if slice.entries then
-  local batch = Intake.accept(slice.entries)
-  for index, other in ipairs(batch.others) do existing[index] = other[2] end
+  local batch = Intake.accept(slice.entries, true)
+  for index, other in ipairs(batch.others) do existing[index] = {slice.entries[other[1]].job.id, other[2]} end
   local size = #batch.entries
   Intake.store(batch.entries, Store.call('HINCRBY', 'meta', 'seq', size) - size)
 end

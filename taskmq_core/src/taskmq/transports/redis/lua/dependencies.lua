@@ -15,7 +15,8 @@
 local UNMET, LOST, EMPTY, FULL, LOSS = '-', 'x', '+', '=', '!'
 local SLICE = 1000  -- dependents of a large fan-out that one script updates
 local ABANDONED_AFTER = 20  -- seconds; see slices.py
-Dependencies.staged = {}  -- names of the fan-outs that this call leaves to apply_slice.lua
+Dependencies.staged = {}  -- names of the work that this call leaves to apply_slice.lua
+local failures_passed = 0  -- dependents of lost jobs that this call has updated
 local readied = {}  -- jobs whose last dependency has finished
 local set = {}  -- edges written by this call, by job, so that a read needs no flush
 
@@ -115,12 +116,16 @@ local function stage_fan_out(job, result)
   append(Dependencies.staged, name)
 end
 
+local defer_failure  -- see dependencies_cascade.lua
+
 local function walk(ended)
   local index = 1
   while ended[index] do
     local job, result = ended[index][1], ended[index][2]
     stage_fan_out(job, result)
-    for _, dependent in ipairs(dependents(job)) do update_dependent(dependent, job, result, ended) end
+    if not defer_failure(job) then
+      for _, dependent in ipairs(dependents(job)) do update_dependent(dependent, job, result, ended) end
+    end
     if job.state == 'SUCCEEDED' and job.result_ttl <= 0 then Endings.remove(job) end
     index = index + 1
   end

@@ -1,6 +1,7 @@
 -- End deliveries and move jobs to terminal states.
 
 local MAX_HISTORY = 20
+local MAX_REVOKED = 2000  -- jobs of a fail-fast workflow that are revoked in the step of the failure
 
 -- Append the end of the current attempt to the job's history.
 function Endings.add_history(job, event, detail)
@@ -34,19 +35,38 @@ local function any_has_dependents(jobs)
   end
 end
 
--- Fail fast: revoke a workflow's unfinished jobs, except those with "run_if". The hash "stopped"
--- has the last position checked, since earlier jobs do not restart by themselves.
-local function end_workflow(workflow)
-  local key = 'workflow:' .. workflow
+local function unexamined_from(workflow)
   local last = Store.call('HGET', 'stopped', workflow)
-  local ids = Store.call('ZRANGEBYSCORE', key, last and '(' .. last or '-inf', '+inf')
-  if #ids == 0 then return end
+  return last and '(' .. last or '-inf'
+end
+
+-- Revoke a workflow's unfinished jobs, except those with "run_if". Examines at most "limit" jobs (-1:
+-- all), and returns their number. The hash "stopped" has the last position examined, since earlier
+-- jobs do not restart by themselves.
+function Endings.revoke_workflow(workflow, limit)
+  local key = 'workflow:' .. workflow
+  local ids = Store.call('ZRANGEBYSCORE', key, unexamined_from(workflow), '+inf', 'LIMIT', 0, limit)
+  if #ids == 0 then return 0 end
   local others = {}
   for _, job in ipairs(Jobs.all(ids)) do
     if not Indexes.is_finished(job) and not job.run_if then others[#others + 1] = job end
   end
   Store.write('HSET', 'stopped', workflow, Store.call('ZSCORE', key, ids[#ids]))
   Endings.revoke_all(others, 'workflow')
+  return #ids
+end
+
+-- Revoke the rest of a failed job's workflow: at once, or in slices if it is large.
+local function fail_fast(job)
+  local workflow = job.workflow
+  local size = Store.call('ZCOUNT', 'workflow:' .. workflow, unexamined_from(workflow), '+inf')
+  local is_skipping = is_loaded(Dependencies) and Dependencies.has_cascade
+  if Store.may_defer and (size > MAX_REVOKED or is_skipping) then
+    Store.write('RPUSH', 'cascade:workflows', cmsgpack.pack({job.id, job.enqueued_at, workflow}))
+    Dependencies.defer_cascade()
+  else
+    Endings.revoke_workflow(workflow, -1)
+  end
 end
 
 local FAILS = {dead = true, expire = true}
@@ -58,7 +78,7 @@ function Endings.end_all(jobs, event)
   if any_has_dependents(jobs) then Dependencies.propagate(jobs) end
   if not FAILS[event] then return end
   for _, job in ipairs(jobs) do
-    if job.fail_fast and job.workflow then end_workflow(job.workflow) end
+    if job.fail_fast and job.workflow then fail_fast(job) end
   end
 end
 

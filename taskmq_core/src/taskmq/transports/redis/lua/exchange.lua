@@ -50,6 +50,7 @@ end
 -- This write allocates nothing, so workers can still drain a full server.
 call('DEL', KEYS[2])
 
+Store.may_defer = true
 local answer, refused = {}, nil
 if ARGS.unrecorded then Inbound.keep_no_record(ARGS.unrecorded) end
 if ARGS.settlements then
@@ -90,6 +91,7 @@ else
   answer.due = earliest(names, Signals.watched_due)
 end
 if is_unfinished or sweep_is_unfinished or ARGS.lists and Inbound.is_unfinished(wanted) then answer.due = NOW end
+if is_loaded(Dependencies) then answer.staged = Dependencies.staged end
 answer.has_uncopied = wanted.has_uncopied or nil
 answer.lease_until = NOW + wanted.lease
 answer.deliveries = {}

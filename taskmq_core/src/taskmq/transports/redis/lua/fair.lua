@@ -95,10 +95,27 @@ function Fair.serve(jobs)
   end
 end
 
--- Delete "served" entries that the line's virtual time has passed.
+local function is_idle(line)
+  local length, start = string.match(line, '^(%d+):()')
+  local queue = string.sub(line, start, start + length - 1)
+  for _, lane in ipairs({'ready:', 'leased:', 'delayed:', 'held:', 'waiting:'}) do
+    if Store.call('EXISTS', lane .. queue) == 1 then return false end
+  end
+  return true
+end
+
+-- Delete "served" entries that the line's virtual time has passed. In a queue without unfinished
+-- jobs, the time first moves past all of them.
 function Fair.prune_served()
   local lines = Store.call('HGETALL', 'present')
   for index = 1, #lines, 2 do
-    Store.call('ZREMRANGEBYSCORE', 'served:' .. lines[index], '-inf', lines[index + 1])
+    local line, key = lines[index], 'served:' .. lines[index]
+    local last = Store.call('ZRANGE', key, -1, -1, 'WITHSCORES')[2]
+    if last and is_idle(line) then
+      set_present(line, math.max(tonumber(last), tonumber(lines[index + 1])))
+      Store.call('UNLINK', key)
+    elseif last then
+      Store.call('ZREMRANGEBYSCORE', key, '-inf', lines[index + 1])
+    end
   end
 end

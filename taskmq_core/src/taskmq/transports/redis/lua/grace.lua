@@ -46,5 +46,6 @@ function Grace.grant()
     for _, job in ipairs(leases_between(queue, covered, ends_at, -1)) do Indexes.extend(job, ends_at) end
   end
   Store.call('HSET', 'leases', LAST_GRACE, cmsgpack.pack({OWNER, ends_at + RECORD_TTL}))
+  Store.call('ZADD', 'lease_ends', ends_at + RECORD_TTL, LAST_GRACE)
   return true
 end

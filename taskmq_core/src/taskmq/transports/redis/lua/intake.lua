@@ -34,14 +34,16 @@ local function load_all(batch)
 end
 
 -- Split a batch into new "entries" and duplicates ("others": pairs of a position and the existing
--- job's id). Returns nil and an error if the batch is refused.
-function Intake.accept(batch)
+-- job's id). Returns nil and an error if the batch is refused. "is_committed": it is too late for
+-- that, so a job whose key another call has taken meanwhile is stored without the key.
+function Intake.accept(batch, is_committed)
   load_all(batch)
   local entries, others = {}, {}
   for index, entry in ipairs(batch) do
     local job = entry.job
     local known, refusal = find_duplicate(entry)
-    if refusal then return nil, refusal end
+    if refusal and not is_committed then return nil, refusal end
+    if refusal then job.key = nil end
     if not known then
       local runs_as = entry.unique and Unique.resolve(entry) or job.id
       if job.key then keys[job.key] = {runs_as, entry.key_print, NOW + entry.key_ttl} end

@@ -1,11 +1,29 @@
 -- Run maintenance on at most ARGS.limit jobs of each kind. See taskmq.transport.Transport.maintain.
 -- Returns the counts (reclaimed, expired, dead, purged, keys purged, workers removed), the dropped
--- jobs, and the names of staged batches that their producers have abandoned.
+-- jobs, the names of the staged work that the caller must finish, and whether ended leases are left.
 
+Store.may_defer = true
 local limit = ARGS.limit
 local queues, dropped = Store.call('SMEMBERS', 'queues'), {}
 
+-- Most stores have none of these keys, and an idle worker then spares the server their commands.
+local RARE = {
+  'forsaken', 'failure_ends', 'present', 'rates', 'key_ends', 'resuming', 'staged', 'cascade', 'cascade:workflows',
+}
+
+local function any_exists(names, suffix)
+  local keys = {}
+  for index, name in ipairs(names) do keys[index] = PREFIX .. name .. (suffix or '') end
+  return call('EXISTS', unpack(keys)) > 0
+end
+
+local absent = {}
+if not any_exists(RARE) then
+  for _, name in ipairs(RARE) do absent[name] = true end
+end
+
 local function due(key)
+  if absent[key] then return {} end
   return Store.call('ZRANGEBYSCORE', key, '-inf', NOW, 'LIMIT', 0, limit)
 end
 
@@ -26,9 +44,7 @@ local LANES = {'ready:', 'delayed:', 'held:', 'leased:', 'waiting:', 'dead:'}
 
 local function remove_empty_queues()
   for _, queue in ipairs(queues) do
-    local count = 0
-    for _, lane in ipairs(LANES) do count = count + Store.call('EXISTS', lane .. queue) end
-    if count == 0 then Store.write('SREM', 'queues', queue) end
+    if not any_exists(LANES, queue) then Store.write('SREM', 'queues', queue) end
   end
 end
 
@@ -57,8 +73,8 @@ end
 Store.send('ZREM', 'failure_ends', failures)
 for _, job in ipairs(past_retention) do Endings.discard(job) end
 if #failures > 0 then Failures.trim_log(limit) end
-Fair.prune_served()
-Store.call('ZREMRANGEBYSCORE', 'rates', '-inf', NOW)
+if not absent.present then Fair.prune_served() end
+if not absent.rates then Store.call('ZREMRANGEBYSCORE', 'rates', '-inf', NOW) end
 local keys = delete_entries('keys', Unique.renew(due('key_ends')), 'key_ends')
 for _, list in ipairs(due('list_ends')) do
   redis.pcall('UNLINK', list)  -- outside the namespace, so this user may lack the permission
@@ -67,13 +83,19 @@ end
 for _, name in ipairs(due('marker_ends')) do Marker.delete(name) end
 local stale_workers = Store.call('ZRANGEBYSCORE', 'heartbeats', '-inf', NOW - ARGS.memory)
 local workers = delete_entries('workers', stale_workers, 'heartbeats')
-for _, workflow in ipairs(Store.call('SMEMBERS', 'resuming')) do
+for _, workflow in ipairs(absent.resuming and {} or Store.call('SMEMBERS', 'resuming')) do
   local left = Gates.release_held(Gates.of_workflow(workflow), limit)
   if left == 0 then Store.call('SREM', 'resuming', workflow) end
 end
+local has_ended_leases = Leases.retire(limit)
 if ARGS.unacked then Unacked.remove_stale(ARGS.unacked, limit) end
 if is_loaded(Gates) then Gates.refill() end
 Store.flush_all()
 remove_empty_queues()
 commit()
-return cmsgpack.pack({reclaimed, expired, dead, #past_retention, keys, workers, dropped, due('staged')})
+local staged = due('staged')
+local may_have_cascade = not absent.cascade or is_loaded(Dependencies)
+if may_have_cascade and any_exists({'cascade', 'cascade:workflows'}) then staged[#staged + 1] = 'cascade' end
+return cmsgpack.pack({
+  reclaimed, expired, dead, #past_retention, keys, workers, dropped, staged, has_ended_leases,
+})

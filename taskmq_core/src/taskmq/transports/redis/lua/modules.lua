@@ -4,7 +4,7 @@
 -- LOADERS maps each module's table to the function that fills it.
 local Jobs, Signals, Indexes, Transitions, Gates, Admission, Fair = {}, {}, {}, {}, {}, {}, {}
 local Dependencies, Endings, Sweep, Capacity, Intake, Plain, Settle, Reserve = {}, {}, {}, {}, {}, {}, {}, {}
-local Inbound, Marker, Failures, Unique, Grace, Unacked = {}, {}, {}, {}, {}, {}
+local Inbound, Marker, Failures, Unique, Grace, Unacked, Leases = {}, {}, {}, {}, {}, {}, {}
 local LOADERS = {}
 local LAZY = {__index = function(module, name)
   setmetatable(module, nil)

@@ -1,11 +1,13 @@
 -- Examine up to ARGS.limit queued jobs, delete them and release their idempotency keys. Returns the
--- number deleted, the number kept in each set, and how many of the previously queued jobs are still
--- to examine. Dependents of the deleted jobs may have joined the queue since.
+-- number deleted, the number kept in each set, how many of the previously queued jobs are still to
+-- examine, and the names of the staged work that the caller must finish. Dependents of the deleted
+-- jobs may have joined the queue since.
 --
 -- With ARGS.keeps_scheduled, a message that was delayed for its ETA or a retry stays, even if it is
 -- due, and so does any retry or deferred workflow step that is not. ARGS.kept of them are at the
 -- start of each set, from the calls before.
 
+Store.may_defer = true
 local LANES = {'ready:', 'delayed:', 'held:'}
 local queue, limit = ARGS.queue, ARGS.limit
 local before, taken, kept, jobs = 0, 0, {0, 0, 0}, {}
@@ -31,8 +33,9 @@ for index, lane in ipairs(LANES) do
   end
 end
 for _, job in ipairs(jobs) do
+  if job.limits then Gates.departed(job) end  -- a job submitted meanwhile may be held behind it
   Endings.discard(job)
   Jobs.free_key(job)
 end
 commit()
-return {#jobs, kept, before - taken}
+return {#jobs, kept, before - taken, Dependencies.staged}

@@ -16,6 +16,7 @@ for index, each in ipairs(ARGS.jobs) do
     Endings.clear_failure(job)
     Transitions.move(job, 'replay')
     Dependencies.restore(job)
+    if job.fail_fast then Dependencies.cancel_fail_fast(job) end
     answers[index] = 1
   else
     answers[index] = 0

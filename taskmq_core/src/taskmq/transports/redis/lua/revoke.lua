@@ -1,6 +1,9 @@
 -- Revoke jobs. See taskmq.transport.JobStore.revoke. Returns 1 for each of ARGS.ids, or 0 if the
--- job is finished or unknown.
+-- job is finished or unknown; and the names of the staged work that the caller must finish.
+--
+-- ARGS.is_part: more ids follow, and none of them may be skipped before it is revoked.
 
+Store.may_defer = true
 local answers, wanted, seen = {}, {}, {}
 Jobs.load(ARGS.ids)
 for index, id in ipairs(ARGS.ids) do
@@ -15,4 +18,4 @@ for index, id in ipairs(ARGS.ids) do
 end
 Endings.revoke_all(wanted, ARGS.by, ARGS.terminate)
 commit()
-return answers
+return {answers, Dependencies.staged}

@@ -15,6 +15,7 @@ if not NOW then
 end
 
 local Store = {}
+Store.may_defer = false  -- set by scripts whose caller finishes a cascade: see dependencies_cascade.lua
 local MAX_VALUES = 3000  -- per command
 local pending = {}  -- by key: a command and its buffered values
 local texts = {}  -- formatted numbers, cached because Redis would format each again

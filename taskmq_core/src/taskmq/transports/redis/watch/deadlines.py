@@ -7,6 +7,7 @@ from typing import Any
 
 from taskmq.records import WORKER_MEMORY, Dropped, MaintenanceReport
 from taskmq.states import Event
+from taskmq.transports._slices import in_slices
 from taskmq.transports.memory import terminal_states
 from taskmq.transports.memory.reserve import PROMOTED_AT_ONCE, dropped_of, reclaim_job
 from taskmq.transports.memory.unique import retire_keys
@@ -98,6 +99,7 @@ def maintain(database: Database, limit: int) -> MaintenanceReport:
     def step(transaction: Transaction) -> MaintenanceReport:
         store, now = WorkingSet(transaction), transaction.now
         queues = sorted(name.decode() for name in transaction.replies[0])
+        transaction.has_cascade = bool(transaction.replies[1])
         indexes = [*indexes_of(queues, "leased", "expiring"), "park_ends", "finished"]
         heads = transaction.read([first_of(keys, index) for index in indexes])
         deadlines = Deadlines(store, indexes, heads)
@@ -126,8 +128,9 @@ def maintain(database: Database, limit: int) -> MaintenanceReport:
         )
 
     _forget_empty_queues(database)
-    registry.forget_ended_leases(database)
-    return database.transact(step, [("SMEMBERS", keys.queues)], size=min(limit, STEP))
+    in_slices(lambda: registry.forget_ended_leases(database, limit))
+    reads = [("SMEMBERS", keys.queues), ("EXISTS", *keys.cascades)]
+    return database.transact(step, reads, size=min(limit, STEP))
 
 
 def _free_ended_keys(store: WorkingSet, limit: int) -> int:

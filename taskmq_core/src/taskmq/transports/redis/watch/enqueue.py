@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from functools import partial
 
 from taskmq.envelope import Sealed
@@ -14,9 +14,9 @@ from taskmq.transports.redis.batch_limit import check_batch_size
 from taskmq.transports.redis.receipts import RECEIPT_TTL, Receipt, with_receipt
 
 from .transaction import MAX_WATCHED, Command, Database, Transaction
-from .working_set import WorkingSet
+from .working_set import WorkingSet, decode_key
 
-__all__ = ["check_supported", "enqueue"]
+__all__ = ["check_supported", "enqueue", "key_holders"]
 
 
 def enqueue(database: Database, batch: Sequence[Sealed]) -> list[Enqueued]:
@@ -69,6 +69,14 @@ def _store(database: Database, batch: Sequence[Sealed], receipt: Receipt | None)
 
     size = len(batch) + edges
     return database.transact(step, reads, size=size, try_unlocked=is_independent)
+
+
+def key_holders(database: Database, names: Collection[str]) -> dict[str, tuple[str, bytes]]:
+    """The job id and fingerprint of each of these idempotency keys that is in use."""
+    (found,) = database.read([("MGET", *map(database.keys.idempotency, names))])
+    keys = {name: decode_key(data) for name, data in zip(names, found, strict=True) if data}
+    now = database.now()
+    return {name: (key.job_id, key.fingerprint) for name, key in keys.items() if now < key.until}
 
 
 def check_supported(batch: Iterable[Sealed]) -> None:

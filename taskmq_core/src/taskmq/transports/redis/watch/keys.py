@@ -1,4 +1,4 @@
-"""The names of keys and channels. docs/reference/redis.md lists their contents."""
+"""The names of keys and channels. docs/reference/storage.md lists their contents."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ class Keys:
         self.of_scripts = (f"{prefix}jobs", f"{prefix}workers")
         self.paused = f"{prefix}paused"
         self.leases = f"{prefix}leases"
+        self.lease_ends = f"{own}lease_ends"
         self.bulk = f"{own}bulk"
+        self.cascades = (f"{own}cascade", f"{own}cascade:workflows")
         self.large = f"{own}large"
         self.sequence = f"{own}sequence"
         self.queues = f"{own}queues"

@@ -82,9 +82,7 @@ def _members(
         keys = list(map(database.keys.index, indexes))
         if sum(database.read([("ZCARD", key) for key in keys])) <= MAX_SORTED:
             reads = [("ZRANGE", key, "0", "-1") for key in keys]
-            every = {
-                each for part in database.read([("MULTI",), *reads, ("EXEC",)])[-1] for each in part
-            }
+            every = {each for part in database.snapshot(reads) for each in part}
             sign = -1 if reverse else 1
             beyond = (m for m in every if start is None or (sequence_of(m) - start) * sign > 0)
             return iter(sorted(beyond, reverse=reverse))
@@ -139,7 +137,7 @@ def stats(database: Database, queues: Sequence[str] | None) -> list[QueueStats]:
         reads.append(first_of(keys, f"ready_since:{queue}"))
         reads.append(("ZRANGEBYSCORE", delayed, "-inf", now, "LIMIT", "0", str(MAX_DUE)))
         reads += [("ZCOUNT", ready, str(-level), str(-level)) for level in levels[queue]]
-    replies = iter(database.read([("MULTI",), *reads, ("EXEC",)])[-1])
+    replies = iter(database.snapshot(reads))
     every = []
     for queue in names:
         size, later, running, waiting, dead, parked, oldest, due = islice(replies, 8)

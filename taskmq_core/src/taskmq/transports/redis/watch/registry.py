@@ -13,7 +13,7 @@ from taskmq.transports.redis.documents import document_of, stored_form
 from taskmq.transports.redis.wire import encode_record
 
 from .records import encode
-from .transaction import Command, Database, Transaction
+from .transaction import Command, Database, Transaction, chunked
 from .working_set import WorkingSet
 
 __all__ = [
@@ -104,25 +104,55 @@ def surrender(database: Database, name: str, owner: str) -> bool:
     def step(transaction: Transaction) -> bool:
         if _holder(transaction.replies[0], transaction.now) != owner:
             return False
-        transaction.writes.append(("HDEL", key, name))
+        transaction.writes += [("HDEL", key, name), ("ZREM", database.keys.lease_ends, name)]
         return True
 
     return database.transact(step, [("HGET", key, name)], lock="leases")
 
 
-def forget_ended_leases(database: Database) -> None:
-    key = database.keys.leases
+def forget_ended_leases(database: Database, limit: int) -> bool:
+    """Delete up to ``limit`` ended leases. Returns whether more work may be left.
 
-    def step(transaction: Transaction) -> None:
-        for name, entry in zip(*transaction.replies, strict=True):
-            if _holder(entry, transaction.now) is None:
-                transaction.writes.append(("HDEL", key, name))
+    Earlier releases do not write the index, so it can be out of date or lack entries.
+    """
+    keys = database.keys
 
-    database.transact(step, [("HKEYS", key), ("HVALS", key)], lock="leases")
+    def step(transaction: Transaction) -> bool:
+        count, indexed = transaction.replies
+        page = ("-inf", repr(transaction.now), "LIMIT", "0", str(limit))
+        (names,) = transaction.read([("ZRANGEBYSCORE", keys.lease_ends, *page)])
+        found = transaction.read([("HMGET", keys.leases, *names)])[0] if names else []
+        entries = dict(zip(names, found, strict=True))
+        is_incomplete = count > indexed and _scan_leases(transaction, entries, limit)
+        ends = {name: lease_end(entry) for name, entry in entries.items()}
+        ended = [name for name, end in ends.items() if end <= transaction.now]
+        live: list[bytes | str] = []
+        for name in ends.keys() - ended:
+            live += repr(ends[name]), name
+        transaction.writes += chunked("HDEL", keys.leases, ended)
+        transaction.writes += chunked("ZREM", keys.lease_ends, ended)
+        transaction.writes += chunked("ZADD", keys.lease_ends, live)
+        return is_incomplete or len(names) == limit
+
+    reads = [("HLEN", keys.leases), ("ZCARD", keys.lease_ends)]
+    return database.transact(step, reads, lock="leases", size=limit)
+
+
+def _scan_leases(transaction: Transaction, entries: dict[bytes, bytes], limit: int) -> bool:
+    """Add the next page of leases to ``entries``. Returns whether pages are left."""
+    keys = transaction.keys
+    (cursor,) = transaction.read([("HGET", keys.meta, "lease_cursor")])
+    scan = ("HSCAN", keys.leases, cursor or "0", "COUNT", str(limit))
+    ((cursor, page),) = transaction.read([scan])
+    entries.update(zip(page[::2], page[1::2], strict=True))
+    transaction.writes.append(("HSET", keys.meta, "lease_cursor", cursor))
+    return bool(cursor != b"0")
 
 
 def write_lease(transaction: Transaction, name: str, owner: str, expires_at: float) -> None:
-    transaction.writes.append(("HSET", transaction.keys.leases, name, encode((owner, expires_at))))
+    keys = transaction.keys
+    transaction.writes.append(("HSET", keys.leases, name, encode((owner, expires_at))))
+    transaction.writes.append(("ZADD", keys.lease_ends, repr(expires_at), name))
 
 
 def lease_end(entry: bytes | None) -> float:

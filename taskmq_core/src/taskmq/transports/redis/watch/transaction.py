@@ -8,12 +8,14 @@ changed hands, ``EXEC`` writes nothing and the transaction starts again.
 from __future__ import annotations
 
 import os
+import threading
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any, TypeVar
 
 from taskmq.clock import Clock
-from taskmq.errors import TransportUnavailable
+from taskmq.errors import StoreFull, TransportUnavailable
 from taskmq.support.deadlines import left
 from taskmq.transports.redis.connections import DeadlineConnection
 from taskmq.transports.redis.errors import FAILURES
@@ -38,6 +40,7 @@ LOCK_WAIT = 0.2
 MAX_WATCHED = 500
 """Redis takes quadratic time to watch many keys."""
 MAX_ARGUMENTS = 10_000
+BYTES_PER_JOB = 500
 MARKER = "this namespace is used without Lua (lua=off)"
 
 
@@ -67,6 +70,7 @@ class Transaction:
         """The replies to the reads that were sent together with the request for the lock."""
         self.writes: list[Command] = []
         self.is_open = True
+        self.has_cascade = False
         self._connection = connection
         self._lock = lock
         self._lock_ms = ""
@@ -146,7 +150,10 @@ class Database:
     def __init__(self, server: Server, clock: Clock | None) -> None:
         self.server = server
         self.keys = Keys(server.prefix)
+        self.has_cascade = False
+        """Whether a transaction has left work for `cascades.finish`."""
         self._clock = clock
+        self._refused = threading.local()
 
     def read(self, commands: Sequence[Command]) -> list[Any]:
         """Send read-only commands in one round trip."""
@@ -154,6 +161,13 @@ class Database:
         version, *replies = self.server.session(lambda connection: connection.pipeline(every))
         self.server.check_version(version)
         return replies
+
+    def snapshot(self, commands: Sequence[Command]) -> list[Any]:
+        """`read` atomically. A full server refuses that, but then it changes little."""
+        try:
+            return list(self.read([("MULTI",), *commands, ("EXEC",)])[-1])
+        except StoreFull:
+            return self.read(commands)
 
     def now(self) -> float:
         if self._clock is not None:
@@ -195,7 +209,21 @@ class Database:
                 "times; nothing was written"
             )
 
-        return self.server.session(run)
+        try:
+            return self._session(run)
+        except StoreFull as failure:
+            again = partial(self._session, run)
+            return self.server.retry_with_room(failure, again, size * BYTES_PER_JOB)
+
+    def _session(self, run: Callable[[DeadlineConnection], T]) -> T:
+        """Run a transaction. If a full server refuses its commit, release its lock."""
+        try:
+            return self.server.session(run)
+        except StoreFull:
+            lock = vars(self._refused).pop("lock", None)
+            if lock is not None:
+                self.server.call("DEL", lock)  # a new holder would only start again
+            raise
 
     def _attempt(
         self,
@@ -216,14 +244,18 @@ class Database:
         try:
             self.server.check_version(version)
             result = step(transaction)
-        except FAILURES:
+            if transaction.is_open:
+                transaction.commit()
+        except FAILURES as error:
+            if isinstance(self.server.translated(error), StoreFull):
+                self._refused.lock = lock
             raise
         except Exception:
             if transaction.is_open:
                 transaction.rollback()
             raise
-        if transaction.is_open:
-            transaction.commit()
+        if transaction.has_cascade:
+            self.has_cascade = True
         return result
 
     def _claim_namespace(self, connection: DeadlineConnection) -> None:

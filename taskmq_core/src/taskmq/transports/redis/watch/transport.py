@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from typing import TypeVar
+
+from msgspec.structs import replace
 
 from taskmq.clock import Clock
 from taskmq.envelope import Sealed
@@ -30,16 +33,21 @@ from taskmq.transport import (
     Reservation,
     Settlement,
 )
+from taskmq.transports._slices import pages_of
+from taskmq.transports._staged_batches import MAX_UNSLICED, StagedBatches, can_be_staged
 from taskmq.transports.memory import checkpoints, terminal_states
 from taskmq.transports.memory.job import lease_status
+from taskmq.transports.redis import documents
+from taskmq.transports.redis.batch_limit import check_batch_size
 from taskmq.transports.redis.server import Server
 
-from . import deadlines, query, registry
-from .enqueue import check_supported, enqueue
+from . import cascades, deadlines, query, registry
+from .enqueue import check_supported, enqueue, key_holders
 from .exchange import exchange
+from .job_index import WatchJobIndex
 from .records import encode
 from .transaction import Command, Database, Transaction
-from .working_set import WorkingSet
+from .working_set import CASCADE_SLICE, WorkingSet
 
 __all__ = ["CAPABILITIES", "WatchTransport"]
 
@@ -73,6 +81,7 @@ class WatchTransport:
         self._keys = self._database.keys
         self._failure_ttl = failure_ttl
         self._turns = Turns()
+        self.job_index = WatchJobIndex(server, self.forget)
 
     def _change(self, ids: Sequence[str], change: Callable[[WorkingSet, float], T]) -> T:
         """Load jobs, apply ``change`` and save the result, atomically."""
@@ -86,19 +95,41 @@ class WatchTransport:
 
         return self._database.transact(step, size=len(ids))
 
+    def _finish_cascades(self) -> None:
+        if self._database.has_cascade:
+            cascades.finish(self._database)
+
     def _command(self, command: Command, *then: Command) -> bool:
         """Run a command in order with the transactions. Returns whether it changed anything."""
         return bool(self._database.transact(lambda each: each.commit([command, *then]))[0])
 
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
+        if len(sealed) > MAX_UNSLICED and can_be_staged(sealed):
+            check_supported(sealed)
+            if limit := self._database.server.max_batch:
+                check_batch_size(sealed, limit)
+            return self._staged_batches().enqueue(sealed)
         return enqueue(self._database, sealed) if sealed else []
+
+    def _staged_batches(self) -> StagedBatches:
+        return StagedBatches(
+            enqueue_slice=partial(enqueue, self._database),
+            key_holders=partial(key_holders, self._database),
+            read=partial(documents.read, self._database.server),
+            write=self.write,
+            now=self._database.now,
+        )
 
     def exchange(
         self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
     ) -> Exchange:
         if not settlements and reservation is None:
             return Exchange()
-        return exchange(self._database, settlements, reservation, self._turns, self._failure_ttl)
+        answer = exchange(self._database, settlements, reservation, self._turns, self._failure_ttl)
+        if self._database.has_cascade:
+            cascades.finish(self._database)
+            return replace(answer, next_due_at=0.0)  # it may have made jobs ready
+        return answer
 
     def extend(self, deliveries: Sequence[Delivery], lease: float) -> list[LeaseStatus]:
         def change(store: WorkingSet, now: float) -> list[LeaseStatus]:
@@ -129,13 +160,19 @@ class WatchTransport:
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
     ) -> list[bool]:
-        def change(store: WorkingSet, now: float) -> list[bool]:
+        def change(store: WorkingSet, now: float) -> list[str]:
             active = {id: job for id, job in store.loaded.items() if job.state not in TERMINAL}
-            store.load_dependents(active.values())
+            if len(job_ids) > CASCADE_SLICE:  # none of the later ids may be skipped instead
+                store.cascade_budget = 0
+            else:
+                store.load_dependents(active.values())
             terminal_states.revoke_all(store, active.values(), now, by=by, terminate=terminate)
-            return [job_id in active for job_id in job_ids]
+            return list(active)
 
-        return self._change(job_ids, change)
+        pages = pages_of(job_ids, CASCADE_SLICE)
+        revoked = {job_id for page in pages for job_id in self._change(page, change)}
+        self._finish_cascades()
+        return [job_id in revoked for job_id in job_ids]
 
     def forget(self, job_ids: Sequence[str]) -> int:
         states = TERMINAL - {JobState.FAILED}
@@ -152,6 +189,7 @@ class WatchTransport:
     def replay(self, job_ids: Sequence[str], envelopes: Mapping[str, Sealed]) -> list[bool]:
         def change(store: WorkingSet, now: float) -> list[bool]:
             store.load_dependents(store.loaded.values())
+            cascades.cancel_fail_fast(store, job_ids)
             return [terminal_states.replay(store, id, envelopes.get(id), now) for id in job_ids]
 
         check_supported(envelopes.values())
@@ -176,6 +214,7 @@ class WatchTransport:
         purged = 0
         while purged < total and (deleted := self._change((), change)):
             purged += deleted
+        self._finish_cascades()
         return purged
 
     def unpark(self, tasks: Sequence[str]) -> int:
@@ -191,7 +230,10 @@ class WatchTransport:
         return self._change((), change)
 
     def maintain(self, limit: int = 1000) -> MaintenanceReport:
-        return deadlines.maintain(self._database, limit)
+        report = deadlines.maintain(self._database, limit)
+        self._finish_cascades()
+        self._staged_batches().finish_abandoned()
+        return report
 
     def register(self, worker: WorkerRecord) -> None:
         registry.register(self._database, worker)

@@ -10,6 +10,7 @@ import msgspec
 
 from taskmq.envelope import Sealed
 from taskmq.model.documents import JOB_REVISION, job_kind
+from taskmq.transports._slices import pages_of
 from taskmq.transports._unique import KEY_PREFIX, entry_name
 from taskmq.transports.memory.job import Job
 from taskmq.transports.memory.lanes import READY_STATES
@@ -21,14 +22,15 @@ from .edges import MAX_INLINE_EDGES, EdgeTable, write_edges
 from .records import StoredJob, decode_job, encode, id_of
 from .transaction import Transaction, chunked
 
-__all__ = ["WorkingSet"]
+__all__ = ["CASCADE_SLICE", "WorkingSet", "decode_key"]
 
+CASCADE_SLICE = 4000
 READ_AHEAD_AFTER = 8
 READ_AHEAD = 500
 """A walk along a chain needs one job after another. After a few such reads, each read also loads
 this many jobs on either side in the store's order."""
 
-_decode_key = msgspec.msgpack.Decoder(Key).decode
+decode_key = msgspec.msgpack.Decoder(Key).decode
 
 
 class WorkingSet(Store):
@@ -47,6 +49,8 @@ class WorkingSet(Store):
         self._edge_tables: dict[str, EdgeTable] = {}
         self._failure_ttl = failure_ttl
         self._single_reads = 0
+        self.cascade_budget = CASCADE_SLICE
+        """How many more dependents of lost jobs this transaction updates; see `cascades`."""
         self.jobs = cast("Any", _Jobs(self))
         self.dependents = cast("Any", _Dependents(self))
         self.workflows = cast("Any", _Workflows(self))
@@ -66,7 +70,7 @@ class WorkingSet(Store):
 
     def accept_keys(self, names: Sequence[str], values: Sequence[bytes | None]) -> None:
         for name, data in zip(names, values, strict=True):
-            key = self._stored_keys[name] = None if data is None else _decode_key(data)
+            key = self._stored_keys[name] = None if data is None else decode_key(data)
             if key is not None:
                 self.keys[name] = key
 
@@ -96,10 +100,16 @@ class WorkingSet(Store):
 
     def load_dependents(self, jobs: Iterable[StoredJob]) -> None:
         """Read the jobs that wait for these, and their edges to these."""
+        # A very wide fan-out is read on demand, since a failure does not need it now.
+        narrow = (job for job in jobs if 0 < len(job.dependents) <= CASCADE_SLICE)
+        self.load_edges({job.id: job.dependents for job in narrow})
+
+    def load_edges(self, dependents: Mapping[str, Sequence[str]]) -> None:
+        """Read the given dependents of each job, and their edges to it."""
         needs: defaultdict[str, list[str]] = defaultdict(list)
-        for job in jobs:
-            for dependent in job.dependents:
-                needs[dependent].append(job.id)
+        for job_id, ids in dependents.items():
+            for dependent in ids:
+                needs[dependent].append(job_id)
         self.load(needs)
         wanted = [(table, needs[id]) for id, table in self._edge_tables.items() if id in needs]
         replies = self.transaction.read([("HMGET", table.key, *ids) for table, ids in wanted])
@@ -160,6 +170,27 @@ class WorkingSet(Store):
         stored = cast("StoredJob", job)
         stored.is_delayed = job.visible_at > now and job.state in READY_STATES
         stored.failure_ttl = self._failure_ttl if job.dead_reason == "error" else None
+
+    def defers_failure(self, job: Job) -> bool:
+        dependents = cast("StoredJob", job).dependents
+        if len(dependents) <= self.cascade_budget:
+            self.cascade_budget -= len(dependents)
+            return False
+        for part in pages_of(dependents, CASCADE_SLICE):
+            self._defer(self.transaction.keys.cascades[0], (job.id, job.enqueued_at, part))
+        return True
+
+    def defers_fail_fast(self, job: Job) -> bool:
+        keys = self.transaction.keys
+        (size,) = self.transaction.read([("ZCARD", keys.index(f"workflow:{job.workflow}"))])
+        if size <= CASCADE_SLICE and not self.transaction.has_cascade:
+            return False
+        self._defer(keys.cascades[1], (job.id, job.enqueued_at, job.workflow, 0))
+        return True
+
+    def _defer(self, key: str, entry: object) -> None:
+        self.transaction.writes.append(("RPUSH", key, encode(entry)))
+        self.transaction.has_cascade = True
 
     def _unindex(self, job: Job) -> None:
         """`save` finds the index entries to remove."""

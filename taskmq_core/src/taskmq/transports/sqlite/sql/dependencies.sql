@@ -135,8 +135,8 @@ AND EXISTS (SELECT 1 FROM jobs WHERE jobs.seq = edges.child AND jobs.phase = {WA
 RETURNING child;
 
 -- name: fail_fast
--- The workflows to stop because one of these fail-fast jobs failed or expired.
-SELECT jobs.workflow
+-- The workflows to stop because one of these fail-fast jobs failed or expired, with that job.
+SELECT jobs.workflow, jobs.id
 FROM json_each(?) AS wanted
 JOIN jobs ON jobs.id = wanted.value
 JOIN nodes ON nodes.seq = jobs.seq

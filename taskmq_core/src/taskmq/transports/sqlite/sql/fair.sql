@@ -45,6 +45,31 @@ UPDATE turns SET key = NULL WHERE seq IN (SELECT value FROM json_each(?));
 -- Delete the turn of a job that moved to another line.
 DELETE FROM turns WHERE seq = ?;
 
+-- name: any_idle_line
+-- Whether `advance_idle_lines` would change a line.
+SELECT EXISTS (SELECT 1 FROM lines WHERE EXISTS (SELECT 1 FROM served WHERE served.queue = lines.queue AND served.priority = lines.priority)
+AND NOT EXISTS (SELECT 1 FROM jobs WHERE phase = {READY} AND queue = lines.queue)
+AND NOT EXISTS (
+    SELECT 1 FROM jobs WHERE phase IN ({DELAYED}, {RUNNING}) AND queue = lines.queue AND due_at IS NOT NULL
+)
+AND NOT EXISTS (
+    SELECT 1 FROM jobs WHERE phase <= {DEAD} AND phase IN ({HELD}, {WAITING}) AND queue = lines.queue
+));
+
+-- name: advance_idle_lines
+-- In the queues without unfinished jobs, move each line's virtual time past all served turns.
+UPDATE lines SET present = max(present, (
+    SELECT max(ends) FROM served WHERE served.queue = lines.queue AND served.priority = lines.priority
+))
+WHERE EXISTS (SELECT 1 FROM served WHERE served.queue = lines.queue AND served.priority = lines.priority)
+AND NOT EXISTS (SELECT 1 FROM jobs WHERE phase = {READY} AND queue = lines.queue)
+AND NOT EXISTS (
+    SELECT 1 FROM jobs WHERE phase IN ({DELAYED}, {RUNNING}) AND queue = lines.queue AND due_at IS NOT NULL
+)
+AND NOT EXISTS (
+    SELECT 1 FROM jobs WHERE phase <= {DEAD} AND phase IN ({HELD}, {WAITING}) AND queue = lines.queue
+);
+
 -- name: prune_served
 -- Delete the `served` entries that their line's virtual time has passed.
 DELETE FROM served WHERE (queue, priority, key) IN (

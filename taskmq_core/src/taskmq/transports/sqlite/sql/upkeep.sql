@@ -96,42 +96,22 @@ UPDATE jobs SET phase = {READY}, due_at = NULL, visible_at = :now
 WHERE park_until IS NOT NULL AND +phase = {DELAYED} AND due_at > :now
 AND task IN (SELECT value FROM json_each(:tasks));
 
--- name: depended_on
--- The jobs that a purge of this queue would delete and that have unmet dependents.
-SELECT DISTINCT edges.parent
-FROM edges JOIN jobs ON jobs.id = edges.parent
-WHERE edges.met = {EDGE_UNMET} AND jobs.queue = ? AND jobs.phase IN ({HELD}, {READY}, {DELAYED});
-
 -- name: queued
--- The jobs that a purge of this queue would delete.
+-- The jobs that a purge of this queue deletes. Held jobs come first, so that none is promoted.
+SELECT seq FROM jobs WHERE phase <= {DEAD} AND phase = {HELD} AND queue = :queue
+UNION ALL
 SELECT seq FROM jobs WHERE phase = {READY} AND queue = :queue
 UNION ALL
-SELECT seq FROM jobs WHERE phase = {DELAYED} AND queue = :queue AND due_at IS NOT NULL
-UNION ALL
-SELECT seq FROM jobs WHERE phase <= {DEAD} AND phase = {HELD} AND queue = :queue;
+SELECT seq FROM jobs WHERE phase = {DELAYED} AND queue = :queue AND due_at IS NOT NULL;
+
+-- name: still_queued
+-- The given jobs that are held, ready or delayed in this queue.
+SELECT seq, id, limits, priority FROM jobs
+WHERE seq IN (SELECT value FROM json_each(?)) AND +queue = ? AND +phase IN ({HELD}, {READY}, {DELAYED});
 
 -- name: free_keys
--- Release the idempotency keys of the jobs that a purge deletes.
-DELETE FROM keys
-WHERE key IN (
-    SELECT key FROM jobs WHERE queue = :queue AND phase = {READY} AND key IS NOT NULL
-    UNION ALL
-    SELECT key FROM jobs WHERE queue = :queue AND phase = {DELAYED} AND due_at IS NOT NULL AND key IS NOT NULL
-    UNION ALL
-    SELECT key FROM jobs WHERE phase <= {DEAD} AND phase = {HELD} AND queue = :queue AND key IS NOT NULL
-)
-AND EXISTS (
-    SELECT 1 FROM jobs WHERE jobs.id = keys.job_id AND jobs.queue = :queue AND jobs.phase IN ({HELD}, {READY}, {DELAYED})
+-- Release the idempotency keys that belong to these jobs.
+DELETE FROM keys WHERE key IN (
+    SELECT jobs.key FROM jobs CROSS JOIN keys AS owned ON owned.key = jobs.key AND owned.job_id = jobs.id
+    WHERE jobs.seq IN (SELECT value FROM json_each(?))
 );
-
--- name: purge_ready
--- Delete the ready jobs of a queue.
-DELETE FROM jobs WHERE phase = {READY} AND queue = ?;
-
--- name: purge_held
--- Delete the jobs of a queue that a limit holds.
-DELETE FROM jobs WHERE phase <= {DEAD} AND phase = {HELD} AND queue = ?;
-
--- name: purge_delayed
--- Delete the delayed jobs of a queue, parked ones included.
-DELETE FROM jobs WHERE phase = {DELAYED} AND queue = ? AND due_at IS NOT NULL;

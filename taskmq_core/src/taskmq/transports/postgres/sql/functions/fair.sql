@@ -82,3 +82,23 @@ BEGIN
         UPDATE taskmq.turns SET key = NULL WHERE seq = ANY (p_seqs);
     END IF;
 END $$;
+
+-- In the queues without unfinished jobs, move each line's present past all served turns, so that
+-- maintenance can delete those.
+CREATE OR REPLACE FUNCTION taskmq.advance_idle_lines() RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    WITH idle AS (
+        SELECT queue, priority FROM taskmq.lines AS line
+        WHERE NOT EXISTS (SELECT 1 FROM taskmq.jobs WHERE phase = {READY} AND queue = line.queue OFFSET 0)
+        AND NOT EXISTS (SELECT 1 FROM taskmq.jobs WHERE phase = {DELAYED} AND queue = line.queue OFFSET 0)
+        AND NOT EXISTS (
+            SELECT 1 FROM taskmq.jobs WHERE phase <= {DEAD} AND phase IN ({HELD}, {WAITING}) AND queue = line.queue OFFSET 0)
+        AND NOT EXISTS (SELECT 1 FROM taskmq.handouts WHERE queue = line.queue OFFSET 0)
+        AND EXISTS (
+            SELECT 1 FROM taskmq.served WHERE queue = line.queue AND priority = line.priority AND ends > line.present OFFSET 0)
+        FOR UPDATE SKIP LOCKED
+    )
+    UPDATE taskmq.lines AS line SET present = greatest(present, (
+        SELECT max(ends) FROM taskmq.served WHERE queue = line.queue AND priority = line.priority))
+    FROM idle WHERE line.queue = idle.queue AND line.priority = idle.priority;
+END $$;

@@ -6,6 +6,7 @@ RETURNS text LANGUAGE plpgsql
 SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off
 SET enable_hashjoin = off SET enable_mergejoin = off SET jit = off AS $$
 DECLARE
+    v_small_rows_limit CONSTANT bigint := 20::bigint * p_limit;  -- the report shows no backlog of these
     r taskmq.jobs;
     v_changed text[] := '{}';
     v_ended text[] := '{}';
@@ -22,6 +23,7 @@ DECLARE
     v_has_deferred_work CONSTANT boolean := taskmq.has_deferred_work(p_now);
 BEGIN
     PERFORM taskmq.lock_store(p_alone OR v_has_deferred_work);
+    PERFORM taskmq.advance_idle_lines();
     p_now := coalesce(p_now, extract(epoch FROM clock_timestamp()));
     IF v_has_deferred_work THEN
         SELECT * INTO v_changed, v_ended, v_lanes FROM taskmq.run_deferred(p_now, v_changed, v_ended, v_lanes);
@@ -58,13 +60,13 @@ BEGIN
         v_purged := taskmq.remove(v_seqs);
     END IF;
     DELETE FROM taskmq.rates WHERE gate = ANY (ARRAY(
-        SELECT gate FROM taskmq.rates WHERE until <= p_now LIMIT p_limit));
+        SELECT gate FROM taskmq.rates WHERE until <= p_now LIMIT v_small_rows_limit));
     v_keys := taskmq.retire_keys(p_now, p_limit);
     DELETE FROM taskmq.workers WHERE heartbeat_at <= p_now - 86400;
     GET DIAGNOSTICS v_workers = ROW_COUNT;
     PERFORM taskmq.delete_leftovers(p_now);
     DELETE FROM taskmq.leases WHERE name = ANY (ARRAY(
-        SELECT name FROM taskmq.leases WHERE expires_at <= p_now LIMIT p_limit FOR UPDATE SKIP LOCKED));
+        SELECT name FROM taskmq.leases WHERE expires_at <= p_now LIMIT v_small_rows_limit FOR UPDATE SKIP LOCKED));
     DELETE FROM taskmq.paused_workflows
     WHERE NOT EXISTS (
         SELECT 1 FROM taskmq.members WHERE members.workflow = paused_workflows.workflow OFFSET 0);

@@ -1,0 +1,45 @@
+"""What takes the space in a store, and how close the store is to refusing jobs."""
+
+from __future__ import annotations
+
+from typing import Literal, Protocol, runtime_checkable
+
+import msgspec
+
+__all__ = ["Fullness", "ReportsStorage", "StoragePart", "StorageUsage", "storage_usage_of"]
+
+Fullness = Literal["ok", "nearly_full", "full", "unknown"]
+
+
+class StoragePart(msgspec.Struct, frozen=True):
+    """A table, or a kind of entry. Either figure may be an estimate, or unknown."""
+
+    name: str
+    entries: int | None = None
+    size: int | None = None
+    """In bytes."""
+
+
+class StorageUsage(msgspec.Struct, frozen=True, kw_only=True):
+    """One reading of a store's size. Sizes are in bytes."""
+
+    fullness: Fullness = "unknown"
+    used: int | None = None
+    free: int | None = None
+    """What the disk or the memory limit has left."""
+    finished_jobs: int = 0
+    """Jobs that are kept until their ``result_ttl`` ends. Dead letters are not counted."""
+    parts: tuple[StoragePart, ...] = ()
+
+
+@runtime_checkable
+class ReportsStorage(Protocol):
+    """A transport that can measure its store."""
+
+    def storage_usage(self) -> StorageUsage | None:
+        """The current usage, or ``None`` if the store cannot tell. It works on a full store."""
+
+
+def storage_usage_of(transport: object) -> StorageUsage | None:
+    """`ReportsStorage.storage_usage`, or ``None``."""
+    return transport.storage_usage() if isinstance(transport, ReportsStorage) else None

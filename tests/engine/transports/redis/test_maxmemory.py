@@ -1,0 +1,154 @@
+"""Near ``maxmemory`` finished jobs go first, and nothing else ever does."""
+
+import json
+import math
+from contextlib import ExitStack, closing
+
+import pytest
+import redis
+from tests import services
+from tests.engine.transports.redis.redis_tools import job, wanted
+
+from taskmq.admin.finished_jobs import purge_finished
+from taskmq.cli.main import main
+from taskmq.codec import Payload
+from taskmq.envelope import Dependency
+from taskmq.errors import StoreFull
+from taskmq.records import Failure, JobFilter
+from taskmq.testing import FakeClock
+from taskmq.transport import Ack, DeadLetter
+from taskmq.transports.redis import from_url, retention
+
+pytestmark = pytest.mark.integration
+
+MB = 1 << 20
+HOSTED = "user hosted on >secret ~* &* +@all -config -info -memory"
+
+
+class Site:
+    def __init__(self, server, lua, stack):
+        self.clock, self.url, self._stack = FakeClock(), f"{server.url}?lua={lua}", stack
+        self.client = stack.enter_context(redis.Redis(port=server.port))
+        self.client.config_set("maxmemory", 0, "maxmemory-policy", "noeviction")
+        self.client.flushall()
+        self.store = self.open(self.url)
+
+    def open(self, url):
+        return self._stack.enter_context(closing(from_url(url, clock=self.clock)))
+
+    def finish(self, count, size=20_000, **fields):
+        """Returns the ids. The jobs are then older than those that a caller may still wait for."""
+        jobs = [job(**fields) for _ in range(count)]
+        self.store.enqueue(jobs)
+        result = Payload("json", b"1" * size)
+        while deliveries := self.store.reserve(wanted(50)):
+            self.store.settle([Ack(each, result) for each in deliveries])
+        self.clock.advance(retention.MIN_AGE + 1)
+        return [each.envelope.id for each in jobs]
+
+    def used(self):
+        return self.client.info("memory")["used_memory"]
+
+    def limit(self, share):
+        """Make the memory in use this share of the limit."""
+        self.client.config_set("maxmemory", limit := int(self.used() / share))
+        self.store = self.open(self.url)
+        return limit
+
+    def stored(self, ids):
+        return [
+            each is not None for start in range(len(ids)) for each in self.store.get([ids[start]])
+        ]
+
+
+@pytest.fixture(scope="module")
+def server(require_server):
+    require_server("redis-server")
+    with services.Redis(users=["user default on nopass ~* &* +@all", HOSTED]) as started:
+        yield started
+
+
+@pytest.fixture(params=["on", "off"])
+def site(request, server):
+    with ExitStack() as stack:
+        yield Site(server, request.param, stack)
+
+
+def test_maintenance_deletes_the_oldest_finished_jobs_and_warns_once(site, caplog):
+    old, new = site.finish(150), site.finish(150)
+    limit = site.limit(0.9)
+    assert 10 < site.store.maintain().purged < 150
+    site.store.maintain()
+    assert site.used() < 0.85 * limit
+    assert not site.stored(old)[0]
+    assert all(site.stored(new))
+    assert [each.levelname for each in caplog.records if "maxmemory" in each.message] == ["WARNING"]
+
+
+@pytest.mark.parametrize("login", ["", "hosted:secret@"])
+def test_a_full_server_takes_new_jobs_and_loses_only_unneeded_ones(site, login):
+    store = site.store
+    (step,) = site.finish(1, workflow="w")
+    failed, revoked = job("failing"), job("later")
+    needed = [job("later", workflow="w", after=(Dependency(step, 0),)), failed, revoked]
+    needed.append(job(after=(Dependency(failed.envelope.id),)))
+    store.enqueue(needed)
+    (delivery,) = store.reserve(wanted(queues={"failing": 1}))
+    store.settle([DeadLetter(delivery, "error", Failure(type="ValueError"))])
+    store.revoke([revoked.envelope.id])
+    site.finish(1, key="k")
+    store.acquire("dedup:d", "job", 3600)
+    done = site.finish(3000, size=500)
+    site.limit(1.01)
+    store, accepted = site.open(site.url.replace("://", f"://{login}")), []
+
+    def fill():
+        while True:
+            accepted.append(store.enqueue([job("new", headers={"x": "x" * 10_000})])[0].job_id)
+
+    with pytest.raises(StoreFull, match="maxmemory"):
+        fill()
+    site.client.config_set("maxmemory", 0)
+    assert len(accepted) > 100
+    assert sum(each is not None for each in store.get(done)) < 300
+    assert all(site.stored([step, *(each.envelope.id for each in needed), *accepted]))
+    assert not store.enqueue([job(key="k")])[0].created
+    assert not store.acquire("dedup:d", "other", 10)
+
+
+def test_results_stay_when_the_application_fills_the_server(site):
+    done = site.finish(10)
+    site.client.set("application", b"x" * 8 * MB)
+    site.limit(0.95)
+    site.store.maintain()
+    site.limit(1.3)
+    with pytest.raises(StoreFull):
+        site.store.enqueue([job()])
+    assert all(site.stored(done))
+    assert site.client.exists("application")
+
+
+def test_results_stay_while_the_server_has_a_cache_to_evict(site):
+    site.finish(150)
+    for number in range(200):
+        site.client.set(f"cache:{number}", b"x" * 10_000, ex=600)
+    site.client.config_set("maxmemory-policy", "volatile-lru")
+    site.limit(0.95)
+    assert site.store.maintain().purged == 0
+    assert site.store.storage_usage().fullness == "ok"
+
+
+def test_status_reports_a_full_server_and_purge_frees_it(site, capsys):
+    site.finish(3000, size=500)
+    site.limit(1.02)
+    assert main(["status", "--transport", site.url, "--json"]) == 5
+    storage = json.loads(capsys.readouterr().out)["storage"]
+    assert (storage["fullness"], storage["finished_jobs"]) == ("full", 3000)
+    assert main(["status", "--transport", site.url]) == 5
+    assert "FULL  new jobs are refused" in capsys.readouterr().out
+    hosted = site.open(site.url.replace("://", "://hosted:secret@"))
+    assert hosted.storage_usage().fullness == "full"
+    assert main(["purge", "--finished", "--yes", "--transport", site.url]) == 0
+    assert site.store.find(JobFilter()) == []
+    assert main(["status", "--transport", site.url]) == 0
+    assert purge_finished(site.store, math.inf) == 0
