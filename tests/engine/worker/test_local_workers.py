@@ -148,3 +148,20 @@ def test_reclaiming_is_retried_after_a_store_error(
 
 def _unavailable(*anything: object) -> None:
     raise TransportUnavailable("gone")
+
+
+def test_a_check_looks_at_a_few_of_many_local_workers(
+    bench: Bench, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for pid in range(1, 31):
+        bench.store.register(msgspec.structs.replace(bench.me, id=f"other{pid}", pid=pid))
+    checked: list[int] = []
+    monkeypatch.setattr(module, "has_ended", lambda pid, mark: checked.append(pid))
+    bench.neighbours.check()
+    assert len(checked) == module.MAX_CHECKED
+    for _ in range(200):
+        bench.neighbours.check()
+    assert set(checked) == set(range(1, 31))
+    checked.clear()
+    bench.neighbours.check_at_startup()
+    assert len(checked) == 30

@@ -8,6 +8,8 @@ their jobs wait until their leases expire.
 from __future__ import annotations
 
 import logging
+import random
+import sys
 import time
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
@@ -31,6 +33,9 @@ READ_INTERVAL = 3.9
 """Base seconds between reads of the registry."""
 READ_INTERVAL_PER_ENTRY = 0.02
 """Seconds added for each registered worker, which bounds the read rate of a large fleet."""
+MAX_CHECKED = 8
+"""Processes that one check looks at, chosen at random. Among many workers, one soon sees
+an exit."""
 DUPLICATE_NAME_SECONDS, DUPLICATE_NAME_HEARTBEATS = 30.0, 3
 """Early reclaiming stays off for the longer of these after a duplicate name is seen."""
 
@@ -61,6 +66,7 @@ class LocalWorkers:
         self._before_reclaim = before_reclaim
         self._known: list[WorkerRecord] = []
         self._dead_workers = DeadWorkers(transport)
+        self._random = random.Random()  # the global one is the application's to seed
         self._read_at = 0.0
         self._duplicate_until = 0.0
         self._warned = False
@@ -69,24 +75,24 @@ class LocalWorkers:
         """Run the first check, before the worker registers. This reclaims the jobs of an exited
         worker with the same name. Raises `TransportError`.
         """
-        self._reclaim_from_exited()
+        self._reclaim_from_exited(sys.maxsize)
         self._warned = False  # a worker with this name may have just exited on another host
 
     def check(self) -> None:
         """Reclaim the jobs of workers that have exited. Call it once or twice a second."""
         try:
-            self._reclaim_from_exited()
+            self._reclaim_from_exited(MAX_CHECKED)
         except TransportError as error:
             logger.debug("cannot check the other workers on this host: %s", error)
             if self._gate is not None:
                 self._gate.reopen()
 
-    def _reclaim_from_exited(self) -> None:
+    def _reclaim_from_exited(self, max_checked: int) -> None:
         if self._heartbeat.record.process is None or not self._transport.capabilities.shared:
             return
         if time.monotonic() >= self._read_at and (self._gate is None or self._gate.passes()):
             self._read_registry()
-        for other in self._known[:]:
+        for other in self._random.sample(self._known, min(len(self._known), max_checked)):
             if _has_exited(other):
                 self._reclaim_from(other)
                 self._known.remove(other)
