@@ -90,7 +90,11 @@ def a_server(store: str, folder: str) -> Iterator[Server]:
     elif store == "postgres":
         import psycopg
 
-        settings = {**SETTINGS, "shared_preload_libraries": "pg_stat_statements"}
+        settings = {
+            **SETTINGS,
+            "shared_preload_libraries": "pg_stat_statements",
+            "max_connections": "700",
+        }
         with (
             services.Postgres(settings) as postgres,
             psycopg.connect(postgres.url, autocommit=True) as admin,
