@@ -67,6 +67,8 @@ nav:
       - howto/history.md
       - howto/job-logs.md
       - howto/deploy.md
+      - howto/backup.md
+      - howto/move.md
       - howto/django.md
       - howto/fastapi.md
       - howto/flask.md
@@ -93,6 +95,7 @@ nav:
       - reference/cli.md
       - reference/errors.md
       - reference/stores.md
+      - reference/storage.md
       - reference/amqp.md
       - reference/envelope.md
       - reference/postgres.md
@@ -153,3 +156,6 @@ nav:
       - adr/0039-a-grace-period-after-an-outage.md
       - adr/0040-outcomes-stand.md
       - adr/0041-an-allow-list-for-native-workflows.md
+      - adr/0042-one-idle-worker-listens.md
+      - adr/0044-moved-jobs-stay-on-hold.md
+      - adr/0045-postgres-beside-an-application.md

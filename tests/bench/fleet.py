@@ -170,7 +170,9 @@ def measure(name: str, workers: int, seconds: float, job_seconds: float) -> list
         others = server.counts()[2]
         fleet = stack.enter_context(a_program(entrant, "workers", order))
         wait_for_start(server, fleet, order)
-        time.sleep(SETTLING.get(entrant, 2.0))
+        print(file=producer.stdin, flush=True)
+        producer.stdout.readline()
+        time.sleep(job_seconds + SETTLING.get(entrant, 2.0))
 
         def usage() -> Usage:
             cpu = server_seconds(server.pid) if server.pid else 0.0
@@ -212,10 +214,11 @@ def main(arguments: Sequence[str]) -> None:
     )
     parser.add_argument("--workers", default="3,30,100")
     parser.add_argument("--seconds", type=float, default=8.0, help="of idleness, and of load")
-    parser.add_argument("--job-seconds", type=float, default=0.25)
+    parser.add_argument("--job-seconds", type=float, help="default: workers / 100, at least 0.25")
     options = parser.parse_args(arguments)
     print(f"| {' | '.join(HEADER)} |\n|---|{'--:|' * (len(HEADER) - 1)}")
     for workers in map(int, options.workers.split(",")):
         for name in options.contestant or DEFAULT:
-            cells = measure(name, workers, options.seconds, options.job_seconds)
+            job_seconds = options.job_seconds or max(0.25, workers / 100)
+            cells = measure(name, workers, options.seconds, job_seconds)
             print(f"| {' | '.join(cells)} |", flush=True)

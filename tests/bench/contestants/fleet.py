@@ -1,8 +1,8 @@
 """The two programs of the fleet benchmark, with an `Order` in their environment.
 
 ``workers`` forks the workers from one process, which saves their imports. ``producer`` creates the
-schema, prints a line, and submits the jobs once it has read a line. It then prints the seconds from
-each submit to the job's start, as JSON.
+schema and prints a line. After each line that it reads it does one step and prints a line: it warms
+the workers up, then submits the jobs and prints the seconds from each submit to its start, as JSON.
 """
 
 from __future__ import annotations
@@ -17,6 +17,8 @@ import time
 from .base import PATIENCE, Contestant, Marks, Order
 
 WARM_UP = -1
+WARM_UP_JOBS = 6
+"""For each worker. A PostgreSQL session plans its statements during its first calls."""
 IMPORTED_LATE = {
     "native": ("redis", "psycopg"),
     "celery_app": ("redis", "celery.apps.worker", "celery.bin.celery"),
@@ -39,12 +41,18 @@ def producer(kind: type[Contestant], order: Order) -> None:
     queue.submit(WARM_UP)
     print(flush=True)
     sys.stdin.readline()
+    warm = 1 + WARM_UP_JOBS * order.processes
+    for _ in range(warm - 1):
+        queue.submit(WARM_UP)
+    marks.wait_for(warm, [])
+    print(flush=True)
+    sys.stdin.readline()
     began, submitted = time.monotonic(), []
     for number, at in enumerate(sorted(draw.uniform(0, order.seconds) for _ in range(order.jobs))):
         time.sleep(max(0.0, began + at - time.monotonic()))
         submitted.append(time.monotonic())
         queue.submit(number)
-    while marks.count() <= order.jobs and time.monotonic() < began + PATIENCE:
+    while marks.count() < warm + order.jobs and time.monotonic() < began + PATIENCE:
         time.sleep(0.05)
     time.sleep(2 * order.job_seconds)  # the last jobs are settled
     waits = [at - submitted[number] for number, at in marks.read() if number != WARM_UP]
