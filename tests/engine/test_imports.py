@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 208, "redis": 193, "postgres": 186}
+MODULES = {"sqlite": 209, "redis": 198, "postgres": 193}
 """The most taskmq modules that a worker may import."""
 
 

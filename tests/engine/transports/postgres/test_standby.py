@@ -133,7 +133,7 @@ def test_another_worker_takes_the_job_of_one_that_is_gone(start, store, postgres
         if fate == "stopped":
             start(1)[0].stop()
         else:
-            gone.execute("SELECT taskmq.standby('q', true, false, NULL, false)")
+            gone.execute("SELECT taskmq.standby('q', true, false, false, NULL, false)")
         workers = start(1)
         with psycopg.connect(postgres_url) as transaction:
             stored = store.enqueue_within([job()], transaction)  # this chooses a slot
@@ -142,6 +142,17 @@ def test_another_worker_takes_the_job_of_one_that_is_gone(start, store, postgres
         await_jobs(workers, stored)
         for _ in range(6):
             await_jobs(workers, store.enqueue([job()]))
+
+
+def test_a_spare_takes_a_job_when_all_holders_are_frozen(start, store, postgres_url, monkeypatch):
+    monkeypatch.setattr(standby, "SPARE_INTERVAL", 0.02)
+    monkeypatch.setattr(standby, "HOLDER_INTERVAL", 0.1)
+    with psycopg.connect(postgres_url, autocommit=True) as frozen:
+        frozen.execute(
+            "SELECT pg_advisory_lock(hashtext('taskmq'), taskmq.first_slot_lock('q') + slot)"
+            " FROM generate_series(0, 7) AS slot"
+        )
+        await_jobs(start(1), store.enqueue([job()]))
 
 
 def test_a_delayed_job_is_run_although_the_woken_worker_has_become_busy(start, store):

@@ -23,7 +23,7 @@ STANDBY = """
 SELECT found.*, pg_sequence_last_value('taskmq.jobs_seq_seq')
 FROM unnest(%s::text[], %s::bool[], %s::bool[], %s::int[], %s::bool[])
     AS given (queue, wants_slot, wants_to_poll, slot, is_poller),
-taskmq.standby(queue, wants_slot, wants_to_poll, slot, is_poller) AS found
+taskmq.standby(queue, wants_slot, wants_to_poll, %s::bool, slot, is_poller) AS found
 """
 
 # All in seconds.
@@ -74,7 +74,7 @@ class Standby:
         """Start again on a new connection."""
         self._state = {queue: _Queue() for queue in sorted(self.queues)}
         self._joined: frozenset[str] = frozenset()  # the queues wanted at the last poll
-        self._poll_at = 0.0
+        self._poll_at = self._look_at = 0.0
         self._silent_pause = 0.0
         self._last_seq: object = ()
         self._stored_at = -math.inf
@@ -119,7 +119,7 @@ class Standby:
         if queue is not None and queue not in self.queues:
             return
         if queue is None or not slots:
-            self._poll_at = now
+            self._poll_at = self._look_at = now
             return
         state = self._state[queue]
         if state.slot is None:
@@ -141,12 +141,16 @@ class Standby:
         return self._poll_at if wanted == self._joined else min(self._poll_at, self._leave_at)
 
     def poll_soon(self) -> None:
-        self._poll_at = 0.0
+        self._poll_at = self._look_at = 0.0
 
     def poll(self, run: Callable[[str, tuple[str, ...]], Rows], now: float) -> None:
         """Take or give up slots, and wake the worker if a queue has work."""
         wanted, states = self._wanted(now), self._state.values()
         may_poll = not self.is_closed and now - self._stored_at < POLLER_IDLE
+        # A spare's poll only tries the slots. It looks now and then: all holders may be frozen.
+        must_look = now >= self._look_at
+        if must_look:
+            self._look_at = now + HOLDER_INTERVAL
         self._poll_at = math.inf  # notifications can arrive during the call
         rows = run(
             STANDBY,
@@ -156,6 +160,7 @@ class Standby:
                 numbers([may_poll and now < state.polls_until for state in states]),
                 numbers([state.slot for state in states]),
                 numbers([state.is_poller for state in states]),
+                str(must_look),
             ),
         )
         self._joined = wanted

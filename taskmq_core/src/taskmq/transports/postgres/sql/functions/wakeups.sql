@@ -163,11 +163,12 @@ CREATE OR REPLACE FUNCTION taskmq.has_silent_writers(p_queues text[]) RETURNS bo
     SELECT EXISTS (SELECT 1 FROM unnest(p_queues) AS name WHERE taskmq.is_held(taskmq.silent_lock(name)))
 $$;
 
--- Take or give up a standby slot and the poller lock of a queue, and look at the queue.
+-- Take or give up a standby slot and the poller lock of a queue, and look at the queue. A session that
+-- has neither only looks if `p_must_look`.
 --   has_silent_writers  this session has to poll, because a commit may come without a notification
 --   due_in              seconds until the queue has work; NULL if it has none
 CREATE OR REPLACE FUNCTION taskmq.standby(
-    p_queue text, p_wants_slot boolean, p_wants_to_poll boolean, INOUT slot integer,
+    p_queue text, p_wants_slot boolean, p_wants_to_poll boolean, p_must_look boolean, INOUT slot integer,
     INOUT is_poller boolean, OUT has_silent_writers boolean, OUT due_in double precision
 ) LANGUAGE plpgsql SET plan_cache_mode = force_generic_plan SET enable_bitmapscan = off AS $$
 DECLARE
@@ -193,6 +194,9 @@ BEGIN
         is_poller := pg_try_advisory_lock(hashtext('taskmq'), v_poller_lock);
     ELSIF NOT p_wants_to_poll AND is_poller THEN
         is_poller := NOT pg_advisory_unlock(hashtext('taskmq'), v_poller_lock);
+    END IF;
+    IF slot IS NULL AND NOT (is_poller OR v_was_watching OR p_must_look) THEN
+        RETURN;
     END IF;
 
     -- Look at the lock before the jobs: a writer that has released it has committed.
