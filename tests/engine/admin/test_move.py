@@ -6,10 +6,13 @@ from contextlib import ExitStack, closing
 
 import msgspec
 import pytest
+import redis
 from tests.engine.admin.move_support import FAILURE, QUEUES, Workload, job, move, reserve, result_of
+from tests.services import NO_SCRIPTING, Redis
 
 from taskmq.admin.move import MoveError
-from taskmq.errors import IdempotencyConflict, TransportUnavailable
+from taskmq.codec import Payload
+from taskmq.errors import IdempotencyConflict, StoreFull, TransportUnavailable
 from taskmq.model.documents import DocumentChange, job_kind
 from taskmq.model.forwarding import ForwardingTransport
 from taskmq.model.limits import Fair, Limit, Unique
@@ -489,4 +492,21 @@ def test_a_store_in_an_applications_database_moves(target, clock, open_store, tm
     Workload(source, clock, 0, with_limits=True).run(10)
     put(source, "schedule", "nightly")
     assert move(source, target, clock).counts["documents"] == 1
+    assert records(target) == records(source)
+
+
+@pytest.mark.parametrize("users", [[], [NO_SCRIPTING]], ids=["lua", "without_lua"])
+def test_a_full_redis_keeps_the_copies_and_the_move_can_be_repeated(
+    source, open_store, start_service, clock, users
+):
+    server = start_service(Redis, users=users)
+    source.enqueue([job(f"done{n}") for n in range(60)])
+    source.settle([Ack(each, Payload("json", b"1" * 100_000)) for each in reserve(source, 60)])
+    target = open_store(server.url)
+    with redis.Redis.from_url(server.url) as client:
+        client.config_set("maxmemory", client.info()["used_memory"] + 3_000_000)
+        with pytest.raises(StoreFull):
+            move(source, target, clock)
+        client.config_set("maxmemory", 0)
+    move(source, target, clock)
     assert records(target) == records(source)

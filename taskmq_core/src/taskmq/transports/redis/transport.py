@@ -307,6 +307,7 @@ class RedisTransport:
         from .importer import RedisImporter  # imported lazily: only a move needs them
         from .watch.importer import WatchImporter
 
+        self._server.make_room = lambda size: False  # it would delete the jobs just imported
         return (RedisImporter if self.lua_enabled else WatchImporter)(self._server, self._clock)
 
     def revoke(
