@@ -87,6 +87,7 @@ __all__ = [
     "StoreFull",
     "TaskNotBound",
     "TaskmqError",
+    "TransportBusy",
     "TransportError",
     "TransportTimeout",
     "TransportUnavailable",
@@ -176,6 +177,10 @@ class TransportUnavailable(TransportError):
 class TransportTimeout(TransportUnavailable):
     """The store accepted the connection but did not answer in time. The call may have taken
     effect."""
+
+
+class TransportBusy(TransportUnavailable):
+    """The store is up, but had no connection or lock free in time."""
 
 
 class PayloadUnavailable(TransportUnavailable):

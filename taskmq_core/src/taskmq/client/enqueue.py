@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import time
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from taskmq.config import Config
+from taskmq.context import active_context
 from taskmq.envelope import Sealed, is_debounced
-from taskmq.errors import ConfigError, WrongDatabase
+from taskmq.errors import ConfigError, TransportBusy, WrongDatabase
 from taskmq.events import Emitter, JobSubmitted
 from taskmq.model.documents import DocumentChange
 from taskmq.model.payload_references import OFFLOADED
@@ -29,6 +31,9 @@ if TYPE_CHECKING:
     from taskmq.spool import Spool
 
 __all__ = ["Destination", "WithDocuments", "store_jobs", "submitted_event"]
+
+BUSY_TIMEOUT = 120.0
+"""Seconds for which a submit in a job is repeated while the store is busy."""
 
 
 class Destination(Protocol):
@@ -69,13 +74,28 @@ def store_jobs(
     else:
         timeout = config.publish_timeout
         store = partial(enqueue_or_wait, transport, sealed, config.queues, publish_timeout=timeout)
-        stored = store() if to.spool is None else to.spool.submit(sealed, store)
+        try:
+            stored = store() if to.spool is None else to.spool.submit(sealed, store)
+        except TransportBusy as error:
+            stored = _retry_in_job(store, error)
     if to.offload is not None:
         _discard_unused(to.offload, sealed, stored)
     if to.emitter.active:
         pairs = zip(sealed, stored, strict=True)
         to.emitter.emit(*(submitted_event(job, known, now) for job, known in pairs))
     return stored
+
+
+def _retry_in_job(store: Callable[[], list[Enqueued]], error: TransportBusy) -> list[Enqueued]:
+    """Repeat a submit that a busy store has refused, if it would otherwise fail a running job."""
+    context, deadline = active_context.get(), time.monotonic() + BUSY_TIMEOUT
+    while context is not None and not context.cancelled and time.monotonic() < deadline:
+        context.log.warning("waiting to submit a job", error=str(error))
+        try:
+            return store()
+        except TransportBusy as again:
+            error = again
+    raise error
 
 
 def submitted_event(job: Sealed, stored: Enqueued, at: float) -> JobSubmitted:

@@ -69,15 +69,17 @@ CONSTANTS = {
     "DOCUMENT_LISTENERS_LOCK": 4,
     "DOCUMENT_WRITERS_LOCK": 5,
     "NOTIFIER_LOCK": 6,  # held by one of the callers' transactions that will notify workers
+    "CALLERS_KEYS_LOCK": 7,  # shared by the callers' transactions that hold unique keys
     "FIRST_SILENT_LOCK": 32,
     "FIRST_OUTBOX_LOCK": 1024,
     # PostgreSQL: rows of general tables
     "DEFERRED_KIND": "taskmq:deferred",
+    "BLOCKED_KIND_PREFIX": "taskmq:blocked:",
     "GATE_FLOOR_PREFIX": "taskmq:floor:",
     # PostgreSQL: waits for locks
     "NO_WAIT": "1ms",  # the shortest `lock_timeout`
     "BRIEF_WAIT": "20ms",
-    "LOCKED_JOB_PAUSE": 0.1,  # seconds until a worker looks at a locked job again
+    "LOCKED_JOB_PAUSE": 0.25,  # seconds until a worker looks at a locked job again
     # Sizes on PostgreSQL
     "DELIVERY_BITS": 20,  # the low bits of a token, which count deliveries; the others are `seq`
     "MAX_BATCH_BYTES": MAX_BATCH_BYTES,

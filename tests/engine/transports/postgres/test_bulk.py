@@ -14,7 +14,7 @@ from taskmq.transports._sql_constants import SLICE
 from taskmq.transports.postgres import from_url
 
 from .catalog import ROWS_READ
-from .jobs import drain, ids_of, job, state_of, wanted
+from .jobs import ids_of, job, state_of, wanted
 
 SIZE = SLICE + 300
 FAILURE = Failure(type="Error", message="")
@@ -53,7 +53,10 @@ def test_a_large_workflow_fails_in_slices_while_other_jobs_run(store, shape):
     answer = store.exchange([DeadLetter(root, "error", FAILURE)], wanted(5, queues))
     assert ids_of(answer.deliveries) == ids_of(other)
     assert states(store)["WAITING"] == SIZE
-    assert drain(store, wanted(5, queues)) == []
+    due_at = answer.next_due_at
+    while answer.next_due_at == due_at:  # the present, on a clock that stands still
+        answer = store.exchange((), wanted(5, queues))
+        assert answer.deliveries == []
     revoked = {"REVOKED": SIZE} if shape == "fail_fast" else {}
     assert states(store) == {"FAILED": 1, "SKIPPED": SIZE, **revoked}
     assert state_of(store, jobs[-1]) == "QUEUED"

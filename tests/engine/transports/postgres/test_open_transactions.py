@@ -54,16 +54,15 @@ def await_a_waiter(store):
     wait_for(lambda: store.database.call(WAITING) != [(0,)])
 
 
-@pytest.mark.parametrize("fields", [{"key": "k"}, {"unique": Unique("k")}], ids=["key", "unique"])
 def test_calls_that_wait_for_a_key_block_neither_workers_nor_connections(
-    postgres_url, store, begin, clock, fields
+    postgres_url, store, begin, clock
 ):
     store.enqueue([job(limits=ONE_AT_A_TIME, eta=clock.now() + 999)])  # the lock is exclusive now
     transaction = begin()
-    (first,) = store.enqueue_within([job(**fields)], transaction)
+    (first,) = store.enqueue_within([job(key="k")], transaction)
     small = from_url(f"{postgres_url}?connections=1&timeout=60", clock=clock)
     with closing(small), ThreadPoolExecutor(3) as threads:
-        repeats = [threads.submit(small.enqueue, [job(**fields)]) for _ in range(3)]
+        repeats = [threads.submit(small.enqueue, [job(key="k")]) for _ in range(3)]
         await_a_waiter(store)
         for _ in range(5):
             other = small.enqueue([job(key=job().envelope.id)])
@@ -124,11 +123,93 @@ def test_a_call_that_commits_after_the_other_job_has_started_runs_too(store, beg
     assert ids_of(store.reserve(wanted())) == ids_of([second])
 
 
-@pytest.mark.parametrize("has_later_call", [False, True])
-def test_the_last_debounced_call_wins_although_it_was_deferred(store, begin, clock, has_later_call):
+def test_many_blocked_calls_are_not_tried_again_until_their_transaction_ends(store, begin, clock):
+    keys = [str(n) for n in range(60)]
+    holder, short, other = begin(), begin(), begin()
+    held = store.enqueue_within([job(unique=Unique(key)) for key in keys], holder)
+    late = store.enqueue_within([job(unique=Unique(key)) for key in keys], other)
+    other.commit()
+    brief = store.enqueue_within([job(unique=Unique("brief"))], short)
+    late += store.enqueue([job(unique=Unique("brief"))])  # it does not wait either
+
+    def work():
+        for _ in range(8):
+            clock.advance(0.3)
+            yield from ids_of(drain(store, result=RESULT))
+
+    assert list(work()) == []
+    assert len(store.documents("taskmq:deferred")) == 1
+    short.commit()
+    assert list(work()) == ids_of(brief)
+    assert len(store.documents("taskmq:deferred")) == 1
+    holder.commit()
+    assert list(work()) == ids_of(held)
+    assert {record.result for record in store.get(ids_of(late))} == {RESULT}
+
+
+@pytest.mark.parametrize("fields", [{"key": "k"}, {"unique": Unique("k")}], ids=["key", "unique"])
+def test_a_settlement_that_adds_a_job_does_not_wait_for_its_key(store, begin, clock, fields):
+    transaction = begin()
+    first = store.enqueue_within([job(**fields)], transaction)
+    store.enqueue([job()])
+    (held,) = store.reserve(wanted())
+    added = job(**fields)
+    assert store.exchange([Ack(held, spawn=[added])], wanted()).deliveries == []
+    transaction.commit()
+    assert ids_of(drain(store)) == ids_of(first)
+    assert state_of(store, added) == "SUCCEEDED"
+
+
+def test_a_unique_call_succeeds_at_repeatable_read_after_its_key_has_changed(store, begin):
+    transaction = begin()
+    transaction.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT 1")
+    store.enqueue([job(unique=Unique("a"))])
+    drain(store)
+    stored = store.enqueue_within([job(unique=Unique("a"))], transaction)
+    transaction.commit()
+    assert ids_of(drain(store)) == ids_of(stored)
+
+
+def test_a_revocation_waits_only_for_the_job_that_a_transaction_has_debounced(store, begin):
+    jobs = [job(unique=Unique(key, debounce=True), eta=4e9) for key in "ab"]
+    store.enqueue(jobs)
+    transaction = begin()
+    store.enqueue_within([job(unique=Unique("a", debounce=True), eta=4e9)], transaction)
+    with ThreadPoolExecutor(1) as threads:
+        revoked = threads.submit(store.revoke, ids_of(jobs))
+        try:
+            wait_for(lambda: state_of(store, jobs[1]) == "REVOKED")
+        finally:
+            transaction.commit()
+        assert revoked.result(PATIENCE) == [True, True]
+
+
+def test_an_older_deferred_call_does_not_run_after_the_last_one(store, begin, clock):
     def call(version):
         clock.advance(1)
-        return job(unique=Unique("a", debounce=True), eta=clock.now() + 10, headers={"v": version})
+        return job(unique=Unique("a", debounce=True), eta=clock.now() + 1, headers={"v": version})
+
+    transaction = begin()
+    store.enqueue_within([call("1")], transaction)
+    store.enqueue([call("2")])
+    store.enqueue_within([call("3")], transaction)
+    clock.advance(5)
+    assert drain(store) == []
+    transaction.commit()
+    assert [load(each.envelope).headers["v"] for each in drain(store)] == ["3"]
+    clock.advance(5)
+    assert drain(store) == []
+
+
+@pytest.mark.parametrize("max_wait", [None, 4])
+@pytest.mark.parametrize("has_later_call", [False, True])
+def test_the_last_debounced_call_wins_although_it_was_deferred(
+    store, begin, clock, has_later_call, max_wait
+):
+    def call(version):
+        clock.advance(1)
+        unique = Unique("a", debounce=True, deadline=max_wait and clock.now() + max_wait)
+        return job(unique=unique, eta=clock.now() + 10, headers={"v": version})
 
     one, two = begin(), begin()
     store.enqueue_within([call("1")], one)

@@ -9,10 +9,12 @@ import pytest
 from tests.servers import fresh_name
 from tests.waiting import PATIENCE, wait_for
 
+from taskmq import App, Config
 from taskmq.clock import SystemClock
-from taskmq.errors import TransportUnavailable
+from taskmq.errors import TransportBusy
 from taskmq.pools.processes.forkserver_client import choose_method
 from taskmq.transports.postgres import from_url, listener, pool
+from taskmq.worker import Worker
 
 from .jobs import job, wanted
 
@@ -114,8 +116,24 @@ def test_a_server_that_stays_full_is_named_as_such(open_store, limited_url):
     with ExitStack() as stack:
         for _ in range(LIMIT):
             stack.enter_context(psycopg.connect(limited_url))
-        with pytest.raises(TransportUnavailable, match="has no connection left"):
+        with pytest.raises(TransportBusy, match="has no connection left"):
             open_store(limited_url, timeout=0.3).enqueue([job()])
+
+
+def test_a_submit_in_a_job_outlasts_a_held_key(postgres_url, caplog):
+    app = App(Config(transport=postgres_url, publish_timeout=2))
+    child = app.task(name="child")(lambda: 1)
+    parent = app.task(name="parent")(lambda: child.submit(key="k").id)
+    with app, psycopg.connect(postgres_url) as transaction, ThreadPoolExecutor(1) as threads:
+        first = child.submit(key="k", connection=transaction)
+        stored = parent.delay()
+        working = threads.submit(Worker(app).run_until_idle, PATIENCE)
+        try:
+            wait_for(lambda: "waiting to submit a job" in caplog.text)
+        finally:
+            transaction.commit()
+        working.result(PATIENCE)
+        assert stored.get(0) == first.id
 
 
 def test_the_closing_thread_does_not_change_how_children_start(open_store, monkeypatch):

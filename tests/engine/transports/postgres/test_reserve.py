@@ -48,7 +48,7 @@ def test_a_locked_job_is_skipped_and_looked_at_again_after_a_pause(postgres_url,
             other.execute("SELECT 1 FROM taskmq.jobs FOR UPDATE")
             answer = store.exchange((), wanted)
             assert answer.deliveries == []
-            assert answer.next_due_at == pytest.approx(clock.now() + 0.1, abs=1e-3)
+            assert answer.next_due_at == pytest.approx(clock.now() + 0.25, abs=1e-3)
         assert len(store.reserve(wanted)) == 1
 
 

@@ -14,8 +14,9 @@ __all__ = ["ADMIN_TIMEOUT", "finish_deferred_work", "purge", "revoke"]
 ADMIN_TIMEOUT = 60.0
 """The timeout for administrative calls, in seconds."""
 HAS_MORE = "taskmq.has_deferred_work(%(now)s::float8)"
-OLD_REVOKE = "SELECT taskmq.revoke(%(now)s::float8, %(ids)s::text[], %(how)s::int, %(by)s::text)"
-REVOKE = f"{OLD_REVOKE}, {HAS_MORE}"
+ARGUMENTS = "%(now)s::float8, %(ids)s::text[], %(how)s::int, %(by)s::text"
+REVOKE = f"SELECT taskmq.revoke({ARGUMENTS})"
+REVOKE_UNLOCKED = f"SELECT *, {HAS_MORE} FROM taskmq.revoke_unlocked({ARGUMENTS})"  # noqa: S608
 OLD_PURGE = "SELECT taskmq.purge(%s::float8, %s::text)"
 PURGE_SLICE = f"""
 SELECT last_seq, deleted, {HAS_MORE}
@@ -39,11 +40,15 @@ def revoke(
 ) -> list[bool]:
     """See `taskmq.transport.JobStore.revoke`."""
     given = {"now": now, "ids": texts(job_ids), "how": how, "by": by}
-    statement = REVOKE if database.has_current_functions() else OLD_REVOKE
-    ((found, *has_more),) = database.call(statement, given, call_timeout=_timeout(database))
-    if any(has_more):
-        finish_deferred_work(database, now)
-    unfinished = set(found)
+    unfinished, left, timeout = set(), list(job_ids), _timeout(database)
+    if database.has_current_functions():
+        ((found, left, has_more),) = database.call(REVOKE_UNLOCKED, given, call_timeout=timeout)
+        unfinished.update(found)
+        if has_more:
+            finish_deferred_work(database, now)
+    if left:  # this waits for the transactions that hold them
+        given["ids"] = texts(left)
+        unfinished.update(database.call(REVOKE, given, call_timeout=timeout)[0][0])
     return [job_id in unfinished for job_id in job_ids]
 
 

@@ -18,7 +18,7 @@ from taskmq.transports._poll import POLLIN, SelectPoll, has_system_poll, new_pol
 
 from .options import Options
 
-__all__ = ["Connection", "Rows", "Values", "connect"]
+__all__ = ["NO_ANSWER", "Connection", "Rows", "Values", "connect"]
 
 R = TypeVar("R")
 Rows = list[tuple[Any, ...]]
@@ -26,6 +26,7 @@ Values = Sequence[object] | Mapping[str, object]
 
 PREPARE_THRESHOLD = 2
 """Executions of a statement before psycopg prepares it, which takes an extra round trip."""
+NO_ANSWER = "no answer"
 CHECK_INTERVAL = 0.1
 """Seconds between two checks of the deadline while the server is silent."""
 
@@ -83,7 +84,7 @@ def _with_timeout(gen: PQGen[R], timeout: float) -> PQGen[R]:
         while True:
             ready = yield wanted
             if not ready and time.monotonic() >= deadline:
-                raise psycopg.OperationalError(f"no answer within {timeout:g} seconds")
+                raise psycopg.OperationalError(f"{NO_ANSWER} within {timeout:.3g} seconds")
             wanted = gen.send(ready)
     except StopIteration as end:
         return cast("R", end.value)

@@ -19,7 +19,7 @@ from typing import Literal, TypeVar
 import psycopg
 from psycopg.pq import TransactionStatus
 
-from taskmq.errors import SchemaMismatch, TransportError, TransportUnavailable
+from taskmq.errors import SchemaMismatch, TransportBusy, TransportError, TransportUnavailable
 from taskmq.support.deadlines import anew, left
 
 from . import fork, schema
@@ -157,7 +157,7 @@ class Database:
             holder = describe_holder(
                 self._with_connection(_execute, statement, (), SECONDS_TO_DIAGNOSE)
             )
-        return TransportUnavailable(
+        return TransportBusy(
             f"{self.options.where}: waited {waited:.1f} s for {waited_for(error, keys)}, which "
             f"another transaction holds; nothing was changed{holder}"
         )

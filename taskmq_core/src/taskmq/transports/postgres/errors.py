@@ -8,10 +8,12 @@ from taskmq.errors import (
     SchemaMismatch,
     StoreCorrupt,
     StoreFull,
+    TransportBusy,
     TransportError,
     TransportUnavailable,
 )
 
+from .connection import NO_ANSWER
 from .lock_waits import LOCK_NOT_AVAILABLE, waited_for
 from .options import Options
 
@@ -46,7 +48,8 @@ EXPLANATIONS: dict[str, tuple[type[TransportError], str]] = {
     "57014": (TransportUnavailable, "cancelled the statement (statement_timeout, or by hand)"),
     "57P": (TransportUnavailable, "is shutting down or starting up"),
     "08": (TransportUnavailable, "cannot be reached"),
-    "40": (TransportUnavailable, "reported transaction conflicts on every retry"),
+    "40": (TransportUnavailable, "reported a conflict between transactions; try again, and repeat "
+           "the whole transaction if it is your own"),
     "55": (TransportUnavailable, "could not acquire a lock"),
     "XX001": (StoreCorrupt, "has damaged data; restore it from a backup, or see pg_amcheck"),
     "XX002": (StoreCorrupt, "has a damaged index; run REINDEX"),
@@ -70,7 +73,9 @@ def translate(error: psycopg.Error, options: Options) -> TransportError:
             "transaction holds"
         )
     if is_out_of_connections(error):
-        code = "53300"
+        return TransportBusy(f"{options.where} {EXPLANATIONS['53300'][1]} ({detail})")
+    if options.pooler and not code and detail.startswith(NO_ANSWER):
+        return TransportBusy(f"{options.where}: {detail}; the pooler may have no free connection")
     for length in (5, 3, 2):
         if len(code) == 5 and code[:length] in EXPLANATIONS:
             kind, text = EXPLANATIONS[code[:length]]

@@ -88,8 +88,8 @@ class Exchanger:
         except TransportError as error:
             raise _refusal_or_error(error, added) from error.__cause__
         answer = _decode(rows.pop()[11])
-        if answer.get("has_deferred_work") and not rows:
-            # With jobs to run, the worker returns instead, and each later exchange does a slice.
+        if answer.get("has_deferred_work"):
+            # Only without a reservation. A worker that reserves does a slice in each exchange.
             with contextlib.suppress(TransportError):  # the exchange itself has taken effect
                 finish_deferred_work(self._database, now)
         if answer.get("turns"):

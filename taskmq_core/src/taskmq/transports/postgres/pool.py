@@ -13,7 +13,7 @@ from collections.abc import Callable
 import psycopg
 from psycopg.pq import TransactionStatus
 
-from taskmq.errors import TransportUnavailable
+from taskmq.errors import TransportBusy, TransportUnavailable
 from taskmq.support.deadlines import left
 from taskmq.support.thread_names import IDLE_CONNECTIONS_THREAD
 
@@ -137,7 +137,7 @@ class Pool:
                         return connection
                 now = time.monotonic()
                 if now - began >= timeout:
-                    raise self._refusal or TransportUnavailable(
+                    raise self._refusal or TransportBusy(
                         f"{self._options.where}: all {self._size} connections were in use for "
                         f"{timeout:.3g} s; allow more with ?connections="
                     )

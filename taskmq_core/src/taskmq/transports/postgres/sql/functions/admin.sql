@@ -20,6 +20,19 @@ BEGIN
     RETURN v_open;
 END $$;
 
+-- `revoke` for the jobs that no caller's transaction holds. The others are returned in `locked`.
+CREATE OR REPLACE FUNCTION taskmq.revoke_unlocked(
+    p_now double precision, p_ids text[], p_how integer, p_by text, OUT unfinished text[], OUT locked text[]
+) LANGUAGE plpgsql
+SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
+BEGIN
+    PERFORM taskmq.lock_store(true);
+    locked := ARRAY(
+        SELECT id FROM taskmq.jobs WHERE id = ANY (p_ids) AND phase + 0 IN ({READY}, {DELAYED})
+        AND NOT EXISTS (SELECT 1 FROM taskmq.jobs AS own WHERE own.seq = jobs.seq OFFSET 0 FOR NO KEY UPDATE SKIP LOCKED));
+    unfinished := taskmq.revoke(p_now, ARRAY(SELECT unnest(p_ids) EXCEPT SELECT unnest(locked)), p_how, p_by);
+END $$;
+
 -- Delete the given jobs that are in one of these states. Returns their number.
 CREATE OR REPLACE FUNCTION taskmq.delete_in(p_ids text[], p_states text[])
 RETURNS integer LANGUAGE plpgsql

@@ -9,7 +9,11 @@
 --   skip       skip these `seqs`, which depend on a lost job
 --   revoke     revoke these `jobs` of a workflow that has failed
 --   resume     end the pause that kept this `workflow` from running while it was being revoked
+--   unblock    put the items of the kind `group` back, once one of these `transactions` has ended
 -- Exchanges and maintenance do the items that are due, under the exclusive lock.
+--
+-- An item that a caller's transaction blocks is not tried again and again. It is set aside with the others
+-- that the same transactions may be blocking, and one `unblock` item watches those.
 
 CREATE OR REPLACE FUNCTION taskmq.defer(p_due_at double precision, p_item json) RETURNS void LANGUAGE sql AS $$
     INSERT INTO taskmq.documents (kind, name, data, revision) VALUES (
@@ -49,12 +53,15 @@ END $$;
 
 -- Look at the keys of a job that waits for that. If another job has one, this job follows it: it does
 -- not run, and gets the other's result. Raises lock_not_available while a transaction holds the key.
+-- `p_seen_at` is a time at which the job was committed, if an earlier attempt was blocked.
 CREATE OR REPLACE FUNCTION taskmq.merge_job(
-    p_id text, p_link json, p_now double precision, INOUT queues text[], INOUT ended text[]
+    p_id text, p_link json, p_seen_at double precision, p_now double precision, INOUT queues text[], INOUT ended text[]
 ) LANGUAGE plpgsql AS $$
 DECLARE
     r taskmq.jobs;
     v_target text;
+    v_holder text;
+    v_has_last_arguments boolean;  -- this is the latest call of a debounced key
 BEGIN
     SELECT * INTO r FROM taskmq.jobs WHERE id = p_id AND phase + 0 = {WAITING} AND delegated_to IS NULL;
     IF NOT FOUND THEN
@@ -70,10 +77,16 @@ BEGIN
         RETURN;
     END;
     IF v_target IS NULL AND p_link->>'unique' IS NOT NULL THEN
-        PERFORM taskmq.lock_unique_keys(p_now, ARRAY[p_id], ARRAY[p_link], '{NO_WAIT}');
-        v_target := nullif((taskmq.merge_calls(p_now, ARRAY[p_id], ARRAY[p_link], false))[1], p_id);
-        -- A later call may have debounced the job already.
-        IF p_link->>'after_id' IS NOT NULL AND r.visible_at >= (SELECT visible_at FROM taskmq.jobs WHERE id = v_target) THEN
+        PERFORM taskmq.lock_unique_keys(r.enqueued_at, ARRAY[p_id], ARRAY[p_link], '{NO_WAIT}');
+        SELECT job_id, p_link->>'after_id' IS NOT NULL AND expires_at <= r.enqueued_at + {UNIQUE_CHECK_INTERVAL}
+        INTO v_holder, v_has_last_arguments FROM taskmq.keys WHERE key = p_link->>'unique';
+        -- A job that started after this call's commit has done its work.
+        v_target := (SELECT id FROM taskmq.jobs WHERE id = v_holder AND NOT v_has_last_arguments
+            AND started_at >= p_seen_at AND state IN ('RUNNING', 'SUCCEEDED') AND cancel_requested = 0);
+        IF v_target IS NULL THEN
+            v_target := nullif((taskmq.merge_calls(p_now, ARRAY[p_id], ARRAY[p_link], false))[1], p_id);
+        END IF;
+        IF v_target IS NOT NULL AND v_has_last_arguments THEN
             queues := queues || taskmq.debounce_job(p_now, v_target, p_link, r.envelope);
         END IF;
     END IF;
@@ -87,6 +100,15 @@ BEGIN
     SELECT * INTO queues, ended FROM taskmq.follow_job(r.seq, v_target, p_now, queues, ended);
 END $$;
 
+-- The other transactions that have written or locked keys or jobs.
+CREATE OR REPLACE FUNCTION taskmq.locking_transactions() RETURNS text[] LANGUAGE sql AS $$
+    SELECT ARRAY(
+        SELECT DISTINCT virtualtransaction FROM pg_locks
+        WHERE database = (SELECT oid FROM pg_database WHERE datname = current_database())
+        AND relation IN ('taskmq.keys'::regclass, 'taskmq.jobs'::regclass)
+        AND mode IN ('RowShareLock', 'RowExclusiveLock') AND pid IS DISTINCT FROM pg_backend_pid() ORDER BY 1)
+$$;
+
 -- Do one item. Raises lock_not_available if a caller's transaction is in its way.
 CREATE OR REPLACE FUNCTION taskmq.run_deferred_item(
     p_item json, p_now double precision, INOUT queues text[], INOUT ended text[], INOUT lanes taskmq.lane[]
@@ -96,7 +118,8 @@ DECLARE
 BEGIN
     CASE p_item->>'do'
         WHEN 'merge' THEN
-            SELECT * INTO queues, ended FROM taskmq.merge_job(p_item->>'job', p_item->'link', p_now, queues, ended);
+            SELECT * INTO queues, ended FROM taskmq.merge_job(
+                p_item->>'job', p_item->'link', (p_item->>'seen_at')::double precision, p_now, queues, ended);
         WHEN 'link' THEN
             PERFORM taskmq.lock_jobs(v_jobs, 'SHARE');
             SELECT * INTO queues, ended FROM taskmq.resolve_new_edges(v_jobs, p_now, queues, ended);
@@ -111,31 +134,55 @@ BEGIN
         WHEN 'revoke' THEN
             SELECT revoked.queues, revoked.ended, revoked.lanes INTO queues, ended, lanes
             FROM taskmq.revoke_jobs(p_now, v_jobs, 1, 'workflow', queues, ended, lanes) AS revoked;
+        WHEN 'unblock' THEN
+            IF p_item->>'transactions' <> '{}' AND (p_item->>'transactions')::text[] <@ taskmq.locking_transactions() THEN
+                PERFORM taskmq.defer(p_now + {LOCKED_JOB_PAUSE}, p_item);
+            ELSE
+                UPDATE taskmq.documents SET kind = '{DEFERRED_KIND}' WHERE kind = p_item->>'group';
+            END IF;
         WHEN 'resume' THEN
             queues := queues || taskmq.end_pause(p_item->>'workflow');
     END CASE;
 END $$;
 
--- Do about one slice of the work that is due. An item that is blocked is tried again later.
+-- Set a blocked item aside. `p_open` are the transactions that may be blocking it; those that were not open
+-- at its last attempt are unlikely to be.
+CREATE OR REPLACE FUNCTION taskmq.set_aside(p_name text, p_item jsonb, p_open text[], p_now double precision)
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    v_suspects CONSTANT text[] := coalesce(
+        (SELECT array_agg(one ORDER BY one) FROM unnest(p_open) AS one WHERE p_item->'suspects' ? one), p_open);
+    v_group CONSTANT text := '{BLOCKED_KIND_PREFIX}' || hashtextextended(v_suspects::text, 0);
+BEGIN
+    IF NOT EXISTS (SELECT 1 FROM taskmq.documents WHERE kind = v_group) THEN
+        PERFORM taskmq.defer(p_now + {LOCKED_JOB_PAUSE}, json_build_object(
+            'do', 'unblock', 'group', v_group, 'transactions', v_suspects::text));
+    END IF;
+    INSERT INTO taskmq.documents (kind, name, data, revision) VALUES (v_group, p_name, convert_to(
+        (jsonb_build_object('seen_at', p_now) || p_item || jsonb_build_object('suspects', v_suspects))::text, 'UTF8'), '');
+END $$;
+
+-- Do about one slice of the work that is due.
 CREATE OR REPLACE FUNCTION taskmq.run_deferred(
     p_now double precision, INOUT queues text[], INOUT ended text[], INOUT lanes taskmq.lane[]
 ) LANGUAGE plpgsql AS $$
 DECLARE
     v_budget integer := {SLICE};  -- in jobs of a bulk item
+    v_name text;
     v_item json;
-    v_pause double precision;
+    v_open text[];
 BEGIN
     WHILE v_budget > 0 AND taskmq.next_deferred_at() <= p_now LOOP
         DELETE FROM taskmq.documents WHERE kind = '{DEFERRED_KIND}' AND name = (
             SELECT name FROM taskmq.documents WHERE kind = '{DEFERRED_KIND}' ORDER BY name LIMIT 1)
-        RETURNING convert_from(data, 'UTF8')::json INTO v_item;
+        RETURNING name, convert_from(data, 'UTF8')::json INTO v_name, v_item;
         BEGIN
             SELECT * INTO queues, ended, lanes FROM taskmq.run_deferred_item(v_item, p_now, queues, ended, lanes);
             v_budget := v_budget - CASE WHEN v_item->>'do' IN ('skip', 'revoke') THEN {SLICE} ELSE {SLICE} / 50 END;
         EXCEPTION WHEN lock_not_available THEN
-            v_pause := least(1, 2 * coalesce((v_item->>'pause')::double precision, 0.01));
-            PERFORM taskmq.defer(p_now + v_pause, (v_item::jsonb || jsonb_build_object('pause', v_pause))::json);
-            v_budget := v_budget - {SLICE} / 10;
+            v_open := coalesce(v_open, taskmq.locking_transactions());
+            PERFORM taskmq.set_aside(v_name, v_item::jsonb, v_open, p_now);
+            v_budget := v_budget - {SLICE} / 20;
         END;
     END LOOP;
 END $$;

@@ -132,6 +132,7 @@ CREATE OR REPLACE FUNCTION taskmq.store_jobs(
 ) RETURNS text LANGUAGE plpgsql AS $$
 DECLARE
     v_in_transaction CONSTANT boolean := p_alone IS NULL;
+    v_must_not_block CONSTANT boolean := v_in_transaction OR p_has_lock;
     v_is_large CONSTANT boolean := cardinality(p_ids) > {SLICE};
     v_links CONSTANT json[] := ARRAY(SELECT json_array_elements(p_links));
     -- Which features the batch uses. Quotes within values are escaped, so only names match.
@@ -145,6 +146,7 @@ DECLARE
     v_new text[] := p_ids;  -- by position: the id of a job to store, or NULL
     v_unknown text[];  -- the same before keys were looked at
     v_targets text[];  -- by position: the job that a unique call is merged into
+    v_can_postpone boolean;
     v_postponed text[] := '{}';  -- the kinds of keys that are looked at after the commit
     v_stored_parents text[];  -- dependencies outside the batch
     v_created text[];
@@ -160,24 +162,27 @@ BEGIN
     END IF;
     v_unknown := v_new;
 
-    -- Keys. A caller's transaction postpones those that it cannot get.
-    IF v_any_key AND v_in_transaction AND p_children IS NULL THEN
+    -- Keys. A job without dependencies can be stored first, and have its keys looked at later.
+    v_can_postpone := p_children IS NULL OR NOT (v_any_key OR v_any_unique) OR NOT EXISTS (
+        SELECT 1 FROM unnest(p_children) AS child WHERE v_links[child]::jsonb ?| '{key,unique}');
+    IF v_any_key AND v_must_not_block AND v_can_postpone THEN
         BEGIN
-            v_new := taskmq.claim_keys(p_now, v_new, v_links, NULL);
-        EXCEPTION WHEN deadlock_detected THEN
+            v_new := taskmq.claim_keys(p_now, v_new, v_links, p_key_wait);
+        EXCEPTION WHEN deadlock_detected OR lock_not_available THEN
             v_postponed := '{key,unique}';
         END;
     ELSIF v_any_key THEN
         v_new := taskmq.claim_keys(p_now, v_new, v_links, p_key_wait);
     END IF;
-    IF v_any_unique AND v_in_transaction AND p_children IS NULL THEN
-        IF cardinality(v_postponed) = 0 THEN
-            v_targets := taskmq.try_to_merge_calls(p_now, v_new, v_links);
-            v_postponed := CASE WHEN v_targets IS NULL THEN '{unique}'::text[] ELSE '{}' END;
-        END IF;
-    ELSIF v_any_unique THEN
-        PERFORM taskmq.lock_unique_keys(p_now, v_new, v_links, p_key_wait);
-        IF v_any_debounce AND NOT v_in_transaction AND NOT p_has_lock THEN
+    IF NOT v_any_unique OR cardinality(v_postponed) > 0 THEN
+        NULL;
+    ELSIF v_must_not_block AND v_can_postpone THEN
+        v_targets := taskmq.try_to_merge_calls(p_now, v_new, v_links);
+        v_postponed := CASE WHEN v_targets IS NULL THEN '{unique}'::text[] ELSE '{}' END;
+    ELSIF NOT taskmq.await_unique_keys(p_now, v_new, v_links, p_key_wait, v_can_postpone) THEN
+        v_postponed := '{unique}';
+    ELSE
+        IF v_any_debounce AND NOT v_must_not_block THEN
             p_alone := taskmq.lock_store(p_alone);
             p_has_lock := true;
         END IF;
@@ -247,7 +252,7 @@ BEGIN
     IF v_any_debounce AND v_targets IS NOT NULL THEN
         v_queues := v_queues || taskmq.debounce_targets(p_now, v_targets, v_links, p_ends, p_data);
     END IF;
-    IF array_remove(v_new, NULL) <> '{}' THEN
+    IF v_in_transaction OR array_remove(v_new, NULL) <> '{}' THEN  -- a merged job is locked until the commit
         v_queues := v_queues || ARRAY(SELECT DISTINCT value->>'queue' FROM json_array_elements(p_shapes));
     END IF;
     IF v_in_transaction THEN

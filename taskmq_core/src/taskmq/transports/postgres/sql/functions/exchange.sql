@@ -179,7 +179,7 @@ BEGIN
         PERFORM taskmq.announce('w', v_changed, v_ended);
         RETURN NEXT taskmq.summary_row(json_build_object(
             'acked', v_acked, 'settled', v_settled, 'readied', v_readied,
-            'has_deferred_work', taskmq.has_deferred_work(p_now)));
+            'has_deferred_work', p_others IS NOT NULL AND taskmq.has_deferred_work(p_now)));
         RETURN;
     END IF;
 
@@ -347,5 +347,5 @@ BEGIN
     RETURN NEXT taskmq.summary_row(json_build_object(
         'acked', v_acked, 'settled', v_settled, 'dropped', v_dropped,
         'next_due_at', v_next_due, 'waiting_priority', v_top, 'lease_until', v_lease_until,
-        'turns', v_turns, 'readied', v_readied, 'has_deferred_work', v_deferred_at <= p_now));
+        'turns', v_turns, 'readied', v_readied));
 END $$;

@@ -5,7 +5,8 @@
 -- also has `replacement` (see `replace_envelope`), `eta`, and `after_id`, the offset of the rest of
 -- its envelope.
 
--- Lock the unique keys of a batch, and create those that are missing.
+-- Lock the unique keys of a batch, and create those that are missing. A key's expiry follows its
+-- latest call, and so tells when that was.
 CREATE OR REPLACE FUNCTION taskmq.lock_unique_keys(
     p_now double precision, p_ids text[], p_links json[], p_wait text
 ) RETURNS void LANGUAGE plpgsql AS $$
@@ -16,8 +17,23 @@ BEGIN
     SELECT DISTINCT link->>'unique' COLLATE "C", '', '', p_now + {UNIQUE_CHECK_INTERVAL}
     FROM unnest(p_ids, p_links) AS job (id, link)
     WHERE id IS NOT NULL AND link->>'unique' IS NOT NULL ORDER BY 1
-    ON CONFLICT (key) DO UPDATE SET expires_at = excluded.expires_at;
+    ON CONFLICT (key) DO UPDATE SET expires_at = greatest(keys.expires_at, excluded.expires_at);
     PERFORM taskmq.swap_lock_timeout(v_timeout);
+END $$;
+
+-- `lock_unique_keys` in the store's own transaction. Returns false if it has timed out while a caller's
+-- transaction holds unique keys, and `p_may_give_up`. The store's other transactions are worth waiting for.
+CREATE OR REPLACE FUNCTION taskmq.await_unique_keys(
+    p_now double precision, p_ids text[], p_links json[], p_wait text, p_may_give_up boolean
+) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    PERFORM taskmq.lock_unique_keys(p_now, p_ids, p_links, p_wait);
+    RETURN true;
+EXCEPTION WHEN lock_not_available THEN
+    IF p_may_give_up AND taskmq.is_held({CALLERS_KEYS_LOCK}) THEN
+        RETURN false;
+    END IF;
+    RAISE;
 END $$;
 
 -- For each call, the job that it is merged into, or NULL. The keys must be locked, and are given to the
@@ -78,13 +94,14 @@ BEGIN
     RETURN v_targets;
 END $$;
 
--- `merge_calls` in a caller's transaction, which waits for no other one. Returns NULL, and has locked
+-- `merge_calls` for a transaction that must wait for no other one. Returns NULL, and has locked
 -- nothing, if the calls have to be merged after the commit.
 CREATE OR REPLACE FUNCTION taskmq.try_to_merge_calls(p_now double precision, p_ids text[], p_links json[])
 RETURNS text[] LANGUAGE plpgsql AS $$
 DECLARE
     v_targets text[];
 BEGIN
+    PERFORM pg_advisory_xact_lock_shared(hashtext('taskmq'), {CALLERS_KEYS_LOCK});
     PERFORM taskmq.lock_unique_keys(p_now, p_ids, p_links, '{NO_WAIT}');
     v_targets := taskmq.merge_calls(p_now, p_ids, p_links, true);
     IF EXISTS (
@@ -94,7 +111,7 @@ BEGIN
         RAISE EXCEPTION 'taskmq: other jobs may wait behind this one' USING ERRCODE = 'lock_not_available';
     END IF;
     RETURN v_targets;
-EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
+EXCEPTION WHEN lock_not_available OR deadlock_detected OR serialization_failure THEN
     RETURN NULL;
 END $$;
 
