@@ -58,7 +58,7 @@ class Pool:
         self._retry_at = 0.0
         self._refusal: psycopg.Error | None = None
         self._closer: threading.Thread | None = None
-        self._closed = threading.Event()
+        self._closing: queue.SimpleQueue[None] = queue.SimpleQueue()  # safe in a finalizer
         self._is_closed = False
 
     def take(self, open_one: Callable[[], Connection]) -> Connection:
@@ -110,7 +110,7 @@ class Pool:
 
     def close(self) -> None:
         self._is_closed = True
-        self._closed.set()
+        self._closing.put(None)
         self.discard_idle()
 
     def _wait(self, open_one: Callable[[], Connection]) -> Connection:
@@ -200,7 +200,9 @@ class Pool:
 
     def _close_idle(self) -> None:
         """Close idle connections, until none is left that could be closed."""
-        while not self._closed.wait(CHECK_INTERVAL):
+        while not self._is_closed:
+            with contextlib.suppress(queue.Empty):
+                self._closing.get(timeout=CHECK_INTERVAL)
             for connection in list(self._idle):
                 with self._lock:
                     if not self._is_due(connection):
