@@ -9,6 +9,8 @@ from typing import Any, NamedTuple, Protocol
 
 from redis.connection import AbstractConnection
 
+from taskmq.errors import TransportError
+
 from .server import Server
 from .watch_lock import LOCK_TTL, RENEW_INTERVAL, Command, StoreKeys, WatchLock
 
@@ -126,12 +128,20 @@ class Subscription:
         self._is_subscribed, self._has_stood_by = True, False
         self._read_at = time.monotonic() + self._watch.check_interval
         commands: list[Command] = [("SUBSCRIBE", *self._watch.channels)]
-        commands += [("ZRANGE", key, "0", "0", "WITHSCORES") for key in keys.deadlines]
         commands.append(("EXISTS", *self._watch.keys, *keys.ready))
-        *heads, found = self._ask(commands, _is_number)
-        self._due_at = min((float(head[0][1]) for head in heads if head), default=math.inf)
-        if found:
+        if self._ask(commands, _is_number)[-1]:
             self._waiter.wake_for_store()
+        self._due_at = self._first_deadline(keys.deadlines)
+
+    def _first_deadline(self, keys: Sequence[str]) -> float:
+        """On another connection: this one would track the keys, and wake for every settlement."""
+        reads = [("ZRANGE", key, "0", "0", "WITHSCORES") for key in keys]
+        try:
+            heads = self._server.session(lambda other: other.pipeline(reads)) if reads else []
+        except TransportError:
+            return 0.0  # the worker's exchange finds the deadline, or reports the error
+        scores = [head[-1] if isinstance(head[0], bytes) else head[0][-1] for head in heads if head]
+        return min(map(float, scores), default=math.inf)
 
     def _renew(self) -> None:
         lock = self._lock
