@@ -13,7 +13,7 @@ import msgspec
 from taskmq import App
 from taskmq.admin.control import paused_workflows
 from taskmq.admin.diagnosis import format_duration
-from taskmq.model.storage import StorageUsage, storage_usage_of
+from taskmq.model.storage import OTHER_KEYS, StorageUsage, storage_usage_of
 from taskmq.model.stream_stats import stream_stats_of
 from taskmq.records import JobFilter, PausedQueue, PausedWorkflow
 from taskmq.support.urls import without_passwords
@@ -242,6 +242,11 @@ def _show_storage(printer: Printer, storage: StorageUsage) -> None:
     printer.table(("PART", "ENTRIES", "SIZE"), rows)
     if storage.fullness in FULLNESS_WARNINGS:
         printer.line("  to free space: taskmq purge --finished, or taskmq dlq purge")
+        if parts and parts[0].name == OTHER_KEYS:
+            printer.line(
+                "  those leave other keys, such as a cache or Celery's results (result_expires)"
+                "; to see them: redis-cli --memkeys"
+            )
 
 
 def _format_size(size: int | None) -> str:

@@ -6,7 +6,17 @@ from typing import Literal, Protocol, runtime_checkable
 
 import msgspec
 
-__all__ = ["Fullness", "ReportsStorage", "StoragePart", "StorageUsage", "storage_usage_of"]
+__all__ = [
+    "OTHER_KEYS",
+    "Fullness",
+    "ReportsStorage",
+    "StoragePart",
+    "StorageUsage",
+    "storage_usage_of",
+]
+
+OTHER_KEYS = "other keys and overhead"
+"""The name of the part of a Redis server that is not the store's."""
 
 Fullness = Literal["ok", "nearly_full", "full", "unknown"]
 

@@ -14,6 +14,7 @@ from tests.waiting import PATIENCE, wait_for
 from taskmq.codec import Payload
 from taskmq.envelope import Dependency, load
 from taskmq.errors import IdempotencyConflict, QueueFull, TransportUnavailable
+from taskmq.model.documents import job_kind
 from taskmq.model.limits import Capacity, Fair, Limit, Unique
 from taskmq.records import Failure, JobFilter
 from taskmq.states import TERMINAL
@@ -123,28 +124,57 @@ def test_a_call_that_commits_after_the_other_job_has_started_runs_too(store, beg
     assert ids_of(store.reserve(wanted())) == ids_of([second])
 
 
-def test_many_blocked_calls_are_not_tried_again_until_their_transaction_ends(store, begin, clock):
-    keys = [str(n) for n in range(60)]
+def test_many_blocked_calls_are_set_aside_and_delay_no_other(store, begin, clock):
+    keys = [str(n) for n in range(150)]
     holder, short, other = begin(), begin(), begin()
     held = store.enqueue_within([job(unique=Unique(key)) for key in keys], holder)
     late = store.enqueue_within([job(unique=Unique(key)) for key in keys], other)
     other.commit()
-    brief = store.enqueue_within([job(unique=Unique("brief"))], short)
-    late += store.enqueue([job(unique=Unique("brief"))])  # it does not wait either
 
     def work():
-        for _ in range(8):
-            clock.advance(0.3)
-            yield from ids_of(drain(store, result=RESULT))
+        clock.advance(0.3)
+        return [job_id for _ in range(10) for job_id in ids_of(drain(store, result=RESULT))]
 
-    assert list(work()) == []
-    assert len(store.documents("taskmq:deferred")) == 1
+    for _ in range(2):
+        assert work() == []
+        assert len(store.documents("taskmq:deferred")) == 1
+    brief = store.enqueue_within([job(unique=Unique("brief"))], short)
+    late += store.enqueue([job(unique=Unique("brief"))])  # it does not wait either
+    assert work() == []
     short.commit()
-    assert list(work()) == ids_of(brief)
-    assert len(store.documents("taskmq:deferred")) == 1
+    assert work() == ids_of(brief)
     holder.commit()
-    assert list(work()) == ids_of(held)
+    assert work() == ids_of(held)
     assert {record.result for record in store.get(ids_of(late))} == {RESULT}
+
+
+def test_a_call_whose_key_changes_hands_does_not_wait_for_an_unrelated_transaction(
+    store, begin, clock
+):
+    store.enqueue_within([job(queue="other")], begin())
+    first, second = begin(), begin()
+    store.enqueue_within([job(unique=Unique("a"))], first)
+    call = store.enqueue([job(unique=Unique("a"))])
+    assert drain(store) == []
+    first.rollback()
+    store.enqueue_within([job(unique=Unique("a"))], second)
+    clock.advance(0.3)
+    assert drain(store) == []
+    second.rollback()
+    clock.advance(0.3)
+    assert ids_of(drain(store)) == ids_of(call)
+
+
+def test_signals_for_a_deferred_call_reach_the_job_that_it_follows(store, begin):
+    transaction = begin()
+    (first,) = store.enqueue_within([job(unique=Unique("a"), eta=4e9)], transaction)
+    (call,) = store.enqueue([job(unique=Unique("a"), eta=4e9)])
+    assert store.wake(call.job_id, {"early": b"1"})
+    transaction.commit()
+    assert drain(store) == []
+    assert store.wake(call.job_id, {"late": b"2"}, any_delay=True)
+    assert [each.name for each in store.documents(job_kind(first.job_id))] == ["early", "late"]
+    assert ids_of(store.reserve(wanted())) == [first.job_id]
 
 
 @pytest.mark.parametrize("fields", [{"key": "k"}, {"unique": Unique("k")}], ids=["key", "unique"])

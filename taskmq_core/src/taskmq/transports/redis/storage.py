@@ -5,7 +5,7 @@ from __future__ import annotations
 from statistics import fmean
 
 from taskmq.errors import StoreFull, TransportError, TransportUnavailable
-from taskmq.model.storage import Fullness, StoragePart, StorageUsage
+from taskmq.model.storage import OTHER_KEYS, Fullness, StoragePart, StorageUsage
 from taskmq.states import TERMINAL, JobState
 
 from .job_index import JobIndex, JobSummary
@@ -42,7 +42,7 @@ def storage_usage(index: JobIndex) -> StorageUsage:
     memory = server.memory()
     if memory is not None:
         rest = memory.used - sum(part.size or 0 for part in parts)
-        parts.append(StoragePart("other keys and overhead", size=max(0, rest)))
+        parts.append(StoragePart(OTHER_KEYS, size=max(0, rest)))
     return StorageUsage(
         fullness=_fullness(server, memory),
         used=None if memory is None else memory.used,

@@ -31,7 +31,7 @@ BEGIN
 END $$;
 
 -- Add documents to an unfinished job, and end its delay or its next suspension. Returns whether the
--- job is unfinished.
+-- job is unfinished. A call that was merged after its commit stands for the job that it follows.
 CREATE OR REPLACE FUNCTION taskmq.wake(
     p_now double precision, p_id text, p_names text[], p_data bytea[], p_any_delay boolean
 ) RETURNS boolean LANGUAGE plpgsql
@@ -40,6 +40,7 @@ DECLARE
     r record;
 BEGIN
     p_now := taskmq.instant(p_now);
+    p_id := coalesce((SELECT delegated_to FROM taskmq.jobs WHERE id = p_id AND deliveries = 0), p_id);
     SELECT seq, queue, state, phase, visible_at, settled_as INTO r
     FROM taskmq.jobs WHERE id = p_id AND finished_at IS NULL FOR NO KEY UPDATE;
     IF NOT FOUND THEN

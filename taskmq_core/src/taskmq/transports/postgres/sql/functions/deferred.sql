@@ -9,7 +9,8 @@
 --   skip       skip these `seqs`, which depend on a lost job
 --   revoke     revoke these `jobs` of a workflow that has failed
 --   resume     end the pause that kept this `workflow` from running while it was being revoked
---   unblock    put the items of the kind `group` back, once one of these `transactions` has ended
+--   unblock    put the items of the kind `group` back, once one of these `transactions` has ended,
+--              or else after 20 ms for each item: another transaction may have taken over the key
 -- Exchanges and maintenance do the items that are due, under the exclusive lock.
 --
 -- An item that a caller's transaction blocks is not tried again and again. It is set aside with the others
@@ -95,6 +96,8 @@ BEGIN
         RETURN;
     END IF;
     PERFORM taskmq.lock_jobs(ARRAY[v_target], 'SHARE');
+    PERFORM taskmq.wake(p_now, v_target, array_agg(name), array_agg(data), false)  -- signals sent meanwhile
+    FROM taskmq.documents WHERE kind = '{JOB_KIND_PREFIX}' || p_id HAVING count(*) > 0;
     PERFORM taskmq.refund_turns(ARRAY[r.seq]);
     UPDATE taskmq.jobs SET expires_at = NULL WHERE seq = r.seq;
     SELECT * INTO queues, ended FROM taskmq.follow_job(r.seq, v_target, p_now, queues, ended);
@@ -135,7 +138,10 @@ BEGIN
             SELECT revoked.queues, revoked.ended, revoked.lanes INTO queues, ended, lanes
             FROM taskmq.revoke_jobs(p_now, v_jobs, 1, 'workflow', queues, ended, lanes) AS revoked;
         WHEN 'unblock' THEN
-            IF p_item->>'transactions' <> '{}' AND (p_item->>'transactions')::text[] <@ taskmq.locking_transactions() THEN
+            IF p_item->>'transactions' <> '{}' AND (p_item->>'transactions')::text[] <@ taskmq.locking_transactions()
+                AND p_now < (p_item->>'since')::double precision
+                    + 0.02 * (SELECT count(*) FROM taskmq.documents WHERE kind = p_item->>'group')
+            THEN
                 PERFORM taskmq.defer(p_now + {LOCKED_JOB_PAUSE}, p_item);
             ELSE
                 UPDATE taskmq.documents SET kind = '{DEFERRED_KIND}' WHERE kind = p_item->>'group';
@@ -156,7 +162,7 @@ DECLARE
 BEGIN
     IF NOT EXISTS (SELECT 1 FROM taskmq.documents WHERE kind = v_group) THEN
         PERFORM taskmq.defer(p_now + {LOCKED_JOB_PAUSE}, json_build_object(
-            'do', 'unblock', 'group', v_group, 'transactions', v_suspects::text));
+            'do', 'unblock', 'group', v_group, 'transactions', v_suspects::text, 'since', p_now));
     END IF;
     INSERT INTO taskmq.documents (kind, name, data, revision) VALUES (v_group, p_name, convert_to(
         (jsonb_build_object('seen_at', p_now) || p_item || jsonb_build_object('suspects', v_suspects))::text, 'UTF8'), '');
