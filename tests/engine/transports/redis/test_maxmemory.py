@@ -138,6 +138,14 @@ def test_results_stay_while_the_server_has_a_cache_to_evict(site):
     assert site.store.storage_usage().fullness == "ok"
 
 
+def test_status_says_when_other_keys_fill_the_server(site, capsys):
+    site.finish(1)
+    site.client.set("celery-task-meta-1", b"x" * 2_000_000)
+    site.limit(1.02)
+    assert main(["status", "--transport", site.url]) == 5
+    assert "result_expires" in capsys.readouterr().out
+
+
 def test_status_reports_a_full_server_and_purge_frees_it(site, capsys):
     site.finish(3000, size=500)
     site.limit(1.02)
