@@ -424,7 +424,7 @@ def losses_have_no_story(patch: Patch) -> None:
 
 
 def failing_fast_stops_nobody(patch: Patch) -> None:
-    patch.setattr(terminal_states, "_end_workflow", lambda store, workflow, now: None)
+    patch.setattr(terminal_states, "revoke_members", lambda store, members, now: None)
 
 
 def nobody_waits_for_the_spawned(patch: Patch) -> None:

@@ -63,7 +63,7 @@ def status(arguments: argparse.Namespace) -> int:
 class Snapshot:
     """One reading of the store."""
 
-    def __init__(self, app: App, storage: StorageUsage | None) -> None:
+    def __init__(self, app: App, storage: StorageUsage | None = None) -> None:
         store = app.transport
         self.storage = storage
         self.outbox = None if app.outbox is None else OutboxReading(app.outbox)

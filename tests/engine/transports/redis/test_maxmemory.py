@@ -140,7 +140,7 @@ def test_results_stay_while_the_server_has_a_cache_to_evict(site):
 
 def test_status_says_when_other_keys_fill_the_server(site, capsys):
     site.finish(1)
-    site.client.set("celery-task-meta-1", b"x" * 2_000_000)
+    site.client.setrange("celery-task-meta-1", 2_000_000, b"x")  # leaves no large input buffer
     site.limit(1.02)
     assert main(["status", "--transport", site.url]) == 5
     assert "result_expires" in capsys.readouterr().out
