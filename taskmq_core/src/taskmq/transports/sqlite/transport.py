@@ -110,7 +110,9 @@ class SqliteTransport:
 
     def reopen_specs(self) -> list[ReopenSpec]:
         """See `taskmq.transport.reopen_specs`."""
-        return [(f"{__name__}:reopen", {**vars(self._options), "path": str(self._options.path)})]
+        options = {**vars(self._options), "path": str(self._options.path)}
+        del options["create"]  # outcome journals are named after a digest of the released options
+        return [(f"{__name__}:reopen", options)]
 
     # -- producers ---------------------------------------------------------------------------
 
