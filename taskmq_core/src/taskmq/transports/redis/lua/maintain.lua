@@ -8,7 +8,8 @@ local queues, dropped = Store.call('SMEMBERS', 'queues'), {}
 
 -- Most stores have none of these keys, and an idle worker then spares the server their commands.
 local RARE = {
-  'forsaken', 'failure_ends', 'present', 'rates', 'key_ends', 'resuming', 'staged', 'cascade', 'cascade:workflows',
+  'forsaken', 'failure_ends', 'list_ends', 'present', 'rates', 'key_ends', 'resuming',
+  'staged', 'cascade', 'cascade:workflows',
 }
 
 local function any_exists(names, suffix)

@@ -2,9 +2,8 @@
 -- delayed heartbeat from an earlier run is ignored.
 
 local entry = call('HGET', PREFIX .. 'workers', ARGS.id)
-local last_heartbeat = tonumber(call('ZSCORE', PREFIX .. 'heartbeats', ARGS.id) or 0)
-if entry and last_heartbeat > ARGS.heartbeat_at
-    and cjson.decode(string.match(entry, '^[^\n]*'))[2] > ARGS.started_at then
+if entry and cjson.decode(string.match(entry, '^[^\n]*'))[2] > ARGS.started_at
+    and tonumber(call('ZSCORE', PREFIX .. 'heartbeats', ARGS.id) or 0) > ARGS.heartbeat_at then
   return 0
 end
 call('HSET', PREFIX .. 'workers', ARGS.id, ARGS.run .. '\n' .. ARGS.record)

@@ -9,21 +9,33 @@ local function revision_of(document)
   return string.sub(document, start, start + tonumber(length) - 1)
 end
 
+local names, stored = {}, {}  -- by kind
+for _, change in ipairs(ARGS.changes) do
+  names[change[1]] = names[change[1]] or {}
+  table.insert(names[change[1]], change[2])
+end
+for kind, list in pairs(names) do
+  stored[kind] = {}
+  for index, document in ipairs(Store.fields('documents:' .. kind, list)) do stored[kind][list[index]] = document end
+end
+
 local answers, kinds = {}, {}
 for index, change in ipairs(ARGS.changes) do
   local kind, name, expected, revision, data = unpack(change, 1, 5)
-  local found = Store.call('HGET', 'documents:' .. kind, name)
+  local found = stored[kind][name]
   if (found and revision_of(found)) ~= expected then
     answers[index] = 0
   else
     answers[index] = 1
     kinds[kind] = true
+    stored[kind][name] = data and #revision .. ':' .. revision .. data or false
     if data then
-      Store.call('HSET', 'documents:' .. kind, name, #revision .. ':' .. revision .. data)
+      Store.write('HSET', 'documents:' .. kind, name, stored[kind][name])
     else
-      Store.call('HDEL', 'documents:' .. kind, name)
+      Store.write('HDEL', 'documents:' .. kind, name)
     end
   end
 end
+Store.flush_all()
 for kind in pairs(kinds) do call('PUBLISH', PREFIX .. 'kind:' .. kind, '') end
 return answers
