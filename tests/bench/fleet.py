@@ -42,7 +42,7 @@ CONTESTANTS = {
 }
 """The entrant and the store of each."""
 DEFAULT = tuple(CONTESTANTS)[:6]
-SETTLING = {"shim": 11.0}
+SETTLING = {"shim": 11.0, "pgqueuer": 25.0}
 """Seconds for an entrant's idle workers to reach their lowest rate of commands, if more than 2."""
 HEADER = (
     "contestant",
