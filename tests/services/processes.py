@@ -5,7 +5,10 @@ from __future__ import annotations
 import contextlib
 import os
 import signal
+import time
 from pathlib import Path
+
+STOP_TIMEOUT = 60.0
 
 
 def descendants(root: int) -> list[int]:
@@ -13,8 +16,7 @@ def descendants(root: int) -> list[int]:
     children: dict[int, list[int]] = {}
     for path in Path("/proc").glob("[0-9]*/stat"):
         with contextlib.suppress(OSError):
-            fields = path.read_text(errors="replace").rpartition(")")[2].split()
-            children.setdefault(int(fields[1]), []).append(int(path.parent.name))
+            children.setdefault(int(_stat_fields(path)[1]), []).append(int(path.parent.name))
     family = [root]
     for each in family:
         family += children.get(each, [])
@@ -30,6 +32,31 @@ def signal_family(root: int, number: signal.Signals) -> None:
         _send(root, signal.SIGSTOP)
     for each in descendants(root):
         _send(each, number)
+
+
+def suspend(pid: int) -> None:
+    """Send SIGSTOP, and wait until every thread has stopped.
+
+    The threads run on until the one that gets the signal is scheduled. On a busy machine, a worker
+    has time to take another task.
+    """
+    _send(pid, signal.SIGSTOP)
+    deadline = time.monotonic() + STOP_TIMEOUT
+    while any(map(_can_run, Path(f"/proc/{pid}/task").glob("*/stat"))):
+        assert time.monotonic() < deadline, f"process {pid} did not stop"
+        time.sleep(0.001)
+
+
+def _can_run(stat: Path) -> bool:
+    try:
+        return _stat_fields(stat)[0] not in "TtZX"
+    except (OSError, IndexError):  # the thread has ended
+        return False
+
+
+def _stat_fields(stat: Path) -> list[str]:
+    """The fields after the name: the state, the parent's id, and so on."""
+    return stat.read_text(errors="replace").rpartition(")")[2].split()
 
 
 def _send(pid: int, number: signal.Signals) -> None:

@@ -18,7 +18,7 @@ from typing import ClassVar, TypeVar
 
 from .home import Home
 from .ports import HOST, free_port, is_free
-from .processes import descendants, signal_family
+from .processes import descendants, signal_family, suspend
 from .programs import find_program
 
 # A machine under load takes its time; nobody waits longer than the server needs.
@@ -223,7 +223,9 @@ class Service:
 
     def pause(self) -> None:
         """SIGSTOP: the kernel still accepts connections and takes bytes, nobody answers."""
-        signal_family(self.pid, signal.SIGSTOP)
+        suspend(self.pid)  # first, so that it starts no more children
+        for child in descendants(self.pid)[1:]:
+            suspend(child)
 
     def resume(self) -> None:
         signal_family(self.pid, signal.SIGCONT)

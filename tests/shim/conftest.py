@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.services.processes import suspend
 from tests.waiting import PATIENCE
 
 from celery import Celery
@@ -185,7 +186,10 @@ class WorkerProcess:
                 return line
 
     def send(self, number: int) -> None:
-        self.process.send_signal(number)
+        if number == signal.SIGSTOP:
+            suspend(self.process.pid)
+        else:
+            self.process.send_signal(number)
 
     def exit_code(self) -> int:
         """Wait for its end."""

@@ -7,6 +7,7 @@ from contextlib import suppress
 
 import pytest
 from tests.engine.pools.test_processes_worker import run_with
+from tests.services.processes import suspend
 from tests.waiting import wait_for
 
 from taskmq import App, Config
@@ -30,7 +31,7 @@ def test_a_sent_socket_is_closed_only_after_the_fork_server_had_it(tmp_path, mon
     def grow(worker):
         pool = worker._session.pool
         fork_server = pool.fork_server_pid
-        os.kill(fork_server, signal.SIGSTOP)
+        suspend(fork_server)
         try:
             monkeypatch.setattr(socket, "send_fds", recording)
             worker.grow()
