@@ -47,6 +47,7 @@ from .model import progress
 from .model.given_transport import GivenTransport
 from .plugins import PREFIX, Plugins
 from .result import Result
+from .support.active_job import without_retries
 from .support.imports import import_optional, import_task_module
 from .support.to_thread import submit_in_thread
 from .tasks import CoroutineTask, FunctionTask, Task
@@ -592,6 +593,7 @@ class App(QueueOperations, PoolSettings):
         has = self.transport.capabilities
         check_tasks_and_queues(self.tasks, self.config.queues, self.store_name, has)
 
+    @without_retries()
     def _save_progress(self, report: progress.Report) -> None:
         try:
             progress.save(self.transport, report)

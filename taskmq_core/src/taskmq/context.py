@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Callable, Mapping
-from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from msgspec.structs import replace
@@ -19,6 +18,7 @@ from .model.ids import child_id, new_id
 from .model.progress import Report
 from .retry import DEFAULT_RETRY, policy_of_job
 from .steps.methods import StepMethods
+from .support.active_job import active_context
 from .support.to_thread import in_thread
 from .support.validation import name_of
 from .transport import Delivery
@@ -39,8 +39,6 @@ __all__ = [
 ]
 
 D = TypeVar("D")
-active_context: ContextVar[TaskContext | None] = ContextVar("taskmq_context", default=None)
-"""The context of the task that runs in this thread or coroutine; set by the executor."""
 _creating_journal = threading.Lock()
 
 

@@ -27,6 +27,7 @@ from .model.ids import timestamp_of
 from .model.progress import Progress
 from .records import JobRecord
 from .states import TERMINAL, JobState
+from .support.active_job import without_retries
 from .support.bounded_waits import wait_interruptibly
 from .support.to_thread import in_thread, submit_in_thread
 from .support.validation import positive
@@ -278,6 +279,7 @@ class _Wait:
         self._timeout = timeout
         self._deadline = None if timeout is None else time.monotonic() + timeout
 
+    @without_retries()
     def run(self) -> JobRecord:
         """The finished job. Raises `ResultTimeout` and `UnknownJob`."""
         if not self._is_new():

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-import time
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from taskmq.config import Config
-from taskmq.context import active_context
 from taskmq.envelope import Sealed, is_debounced
 from taskmq.errors import ConfigError, TransportBusy, WrongDatabase
 from taskmq.events import Emitter, JobSubmitted
 from taskmq.model.documents import DocumentChange
 from taskmq.model.payload_references import OFFLOADED
+from taskmq.support.active_job import retry_in_job
 from taskmq.transport import (
     Enqueued,
     TransactionalDocuments,
@@ -31,9 +30,6 @@ if TYPE_CHECKING:
     from taskmq.spool import Spool
 
 __all__ = ["Destination", "WithDocuments", "store_jobs", "submitted_event"]
-
-BUSY_TIMEOUT = 120.0
-"""Seconds for which a submit in a job is repeated while the store is busy."""
 
 
 class Destination(Protocol):
@@ -77,25 +73,13 @@ def store_jobs(
         try:
             stored = store() if to.spool is None else to.spool.submit(sealed, store)
         except TransportBusy as error:
-            stored = _retry_in_job(store, error)
+            stored = retry_in_job(store, error)
     if to.offload is not None:
         _discard_unused(to.offload, sealed, stored)
     if to.emitter.active:
         pairs = zip(sealed, stored, strict=True)
         to.emitter.emit(*(submitted_event(job, known, now) for job, known in pairs))
     return stored
-
-
-def _retry_in_job(store: Callable[[], list[Enqueued]], error: TransportBusy) -> list[Enqueued]:
-    """Repeat a submit that a busy store has refused, if it would otherwise fail a running job."""
-    context, deadline = active_context.get(), time.monotonic() + BUSY_TIMEOUT
-    while context is not None and not context.cancelled and time.monotonic() < deadline:
-        context.log.warning("waiting to submit a job", error=str(error))
-        try:
-            return store()
-        except TransportBusy as again:
-            error = again
-    raise error
 
 
 def submitted_event(job: Sealed, stored: Enqueued, at: float) -> JobSubmitted:

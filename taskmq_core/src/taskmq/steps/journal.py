@@ -30,6 +30,7 @@ from taskmq.model.argument_conversion import result_type
 from taskmq.model.deliveries import INDEFINITELY, ReleaseInPlace
 from taskmq.model.step_records import Kind, Records, SentSignal, Step
 from taskmq.states import JobState
+from taskmq.support.active_job import without_retries
 from taskmq.transport import LeaseStatus, checkpoints_of, require_steps
 
 from .internal_jobs import cleanup_call
@@ -301,7 +302,8 @@ class Journal:
         deadline, pause = time.monotonic() + self.app.config.lease, FIRST_PAUSE
         while True:
             try:
-                return call()
+                with without_retries():
+                    return call()
             except (TransportUnavailable, StoreFull) as error:
                 context = self.context
                 if context.lease_lost or context.is_stopping or time.monotonic() > deadline:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import time
 from contextvars import ContextVar, Token
 
-__all__ = ["anew", "left", "within"]
+__all__ = ["anew", "has_deadline", "left", "within"]
 
 FOREVER = float("inf")
 LEAST = 0.001
@@ -45,6 +45,10 @@ class anew(within):  # noqa: N801  # read as a statement
 
     def __enter__(self) -> None:
         self._token = _until.set(time.monotonic() + self._seconds)
+
+
+def has_deadline() -> bool:
+    return _until.get() != FOREVER
 
 
 def left(most: float) -> float:

@@ -2,19 +2,23 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager, suppress
 
 import psycopg
 import pytest
 from tests.servers import fresh_name
 from tests.waiting import PATIENCE, wait_for
 
-from taskmq import App, Config
+from taskmq import App, Config, JobState, current_task
 from taskmq.clock import SystemClock
-from taskmq.errors import TransportBusy
+from taskmq.context import TaskContext, active_context
+from taskmq.envelope import load
+from taskmq.errors import ResultTimeout, TransportBusy
 from taskmq.pools.processes.forkserver_client import choose_method
+from taskmq.support import active_job
 from taskmq.transports.postgres import from_url, listener, pool
 from taskmq.worker import Worker
+from taskmq.workflow import group
 
 from .jobs import job, wanted
 
@@ -129,11 +133,81 @@ def test_a_submit_in_a_job_outlasts_a_held_key(postgres_url, caplog):
         stored = parent.delay()
         working = threads.submit(Worker(app).run_until_idle, PATIENCE)
         try:
-            wait_for(lambda: "waiting to submit a job" in caplog.text)
+            wait_for(lambda: "waiting for the store" in caplog.text)
         finally:
             transaction.commit()
         working.result(PATIENCE)
         assert stored.get(0) == first.id
+
+
+@contextmanager
+def job_on_a_full_server(url, call):
+    """Run ``call(app, other)`` in a job, once no connection is left. Yields its future, and a
+    function that frees the connections."""
+    app = App(Config(transport=f"{url}?timeout=1", publish_timeout=1))
+    other = app.task(name="other")(lambda: 1).submit()
+    app.transport.database.pool.discard_idle()
+    with app, ExitStack() as connections, ThreadPoolExecutor(1) as threads:
+        with closing(from_url(url, clock=SystemClock())) as store:
+            (delivery,) = store.reserve(wanted(queues=["default"]))
+        context = TaskContext(app, delivery, load(delivery.envelope), clock=app.clock)
+
+        def connect():
+            with suppress(psycopg.OperationalError):  # a closed session counts for a moment
+                return connections.enter_context(psycopg.connect(url))
+
+        def run():
+            active_context.set(context)
+            return call(app, other)
+
+        for _ in range(LIMIT):
+            wait_for(connect)
+        try:
+            yield threads.submit(run), connections.close
+        finally:
+            context.cancelled = True
+
+
+CALLS = {
+    "state": lambda app, other: other.state is JobState.RUNNING,
+    "progress": lambda app, other: other.progress is None,
+    "signal": lambda app, other: other.signal("go") is None,
+    "revoke": lambda app, other: other.revoke(),
+    "submit": lambda app, other: app.tasks["other"].submit().created,
+    "workflow": lambda app, other: group(app.tasks["other"].call()).submit().results,
+    "size": lambda app, other: app.transport.stats(),
+}
+
+
+@pytest.mark.parametrize("name", CALLS)
+def test_a_call_in_a_job_outlasts_a_full_server(limited_url, caplog, name):
+    with job_on_a_full_server(limited_url, CALLS[name]) as (outcome, free):
+        wait_for(lambda: "waiting for the store" in caplog.text or outcome.done())
+        free()
+        assert outcome.result(PATIENCE)
+
+
+def test_a_call_in_a_job_fails_if_the_server_stays_full(limited_url, monkeypatch):
+    monkeypatch.setattr(active_job, "BUSY_TIMEOUT", 0.1)
+    with job_on_a_full_server(limited_url, CALLS["state"]) as (outcome, _):
+        assert isinstance(outcome.exception(PATIENCE), TransportBusy)
+
+
+def test_a_cancelled_job_stops_waiting_for_a_full_server(limited_url, caplog):
+    with job_on_a_full_server(limited_url, CALLS["state"]) as (outcome, _):
+        wait_for(lambda: "waiting for the store" in caplog.text)
+    assert isinstance(outcome.exception(0), TransportBusy)
+
+
+def test_a_wait_in_a_job_keeps_its_timeout_on_a_full_server(limited_url):
+    with job_on_a_full_server(limited_url, lambda app, other: other.get(0.1)) as (outcome, _):
+        assert isinstance(outcome.exception(PATIENCE), ResultTimeout)
+
+
+def test_a_progress_report_does_not_wait_for_a_full_server(limited_url, caplog):
+    with job_on_a_full_server(limited_url, lambda *_: current_task().progress()) as (outcome, _):
+        outcome.result(PATIENCE)
+    assert "was not stored" in caplog.text
 
 
 def test_the_closing_thread_does_not_change_how_children_start(open_store, monkeypatch):

@@ -19,6 +19,7 @@ from kombu.utils.functional import retry_over_time
 
 from celery import exceptions
 from taskmq.errors import TransportUnavailable
+from taskmq.support.active_job import without_retries
 
 __all__ = ["is_outage", "is_waiting", "limited_pause", "retried", "waiting"]
 
@@ -88,5 +89,6 @@ def retried(read: Callable[[], T]) -> T:
     options = wait.backend.app.conf.get("result_backend_transport_options") or {}
     policy = {**wait.backend.retry_policy, **(options.get("retry_policy") or {})}
     errors = TransportUnavailable, OperationalError
-    result: T = retry_over_time(read, errors, errback=pause, **policy)
+    with without_retries():
+        result: T = retry_over_time(read, errors, errback=pause, **policy)
     return result

@@ -9,10 +9,9 @@ from taskmq.transports._sql_constants import SLICE
 from .database import Database
 from .wire import texts
 
-__all__ = ["ADMIN_TIMEOUT", "finish_deferred_work", "purge", "revoke"]
+__all__ = ["admin_timeout", "finish_deferred_work", "purge", "revoke"]
 
 ADMIN_TIMEOUT = 60.0
-"""The timeout for administrative calls, in seconds."""
 HAS_MORE = "taskmq.has_deferred_work(%(now)s::float8)"
 ARGUMENTS = "%(now)s::float8, %(ids)s::text[], %(how)s::int, %(by)s::text"
 REVOKE = f"SELECT taskmq.revoke({ARGUMENTS})"
@@ -25,13 +24,14 @@ FROM taskmq.purge_slice(%(now)s::float8, %(queue)s::text, {SLICE}, %(last_seq)s:
 RUN_SLICE = "SELECT taskmq.run_deferred_slice(%s::float8)"
 
 
-def _timeout(database: Database) -> float:
+def admin_timeout(database: Database) -> float:
+    """The timeout for administrative calls, in seconds."""
     return max(ADMIN_TIMEOUT, database.options.timeout)
 
 
 def finish_deferred_work(database: Database, now: float | None) -> None:
     """Do the deferred work that is due. See ``sql/functions/deferred.sql``."""
-    while database.call(RUN_SLICE, (now,), call_timeout=_timeout(database))[0][0]:
+    while database.call(RUN_SLICE, (now,), call_timeout=admin_timeout(database))[0][0]:
         pass
 
 
@@ -40,7 +40,7 @@ def revoke(
 ) -> list[bool]:
     """See `taskmq.transport.JobStore.revoke`."""
     given = {"now": now, "ids": texts(job_ids), "how": how, "by": by}
-    unfinished, left, timeout = set(), list(job_ids), _timeout(database)
+    unfinished, left, timeout = set(), list(job_ids), admin_timeout(database)
     if database.has_current_functions():
         ((found, left, has_more),) = database.call(REVOKE_UNLOCKED, given, call_timeout=timeout)
         unfinished.update(found)
@@ -54,7 +54,7 @@ def revoke(
 
 def purge(database: Database, queue: str, now: float | None) -> int:
     """See `taskmq.transport.JobStore.purge`."""
-    timeout = _timeout(database)
+    timeout = admin_timeout(database)
     if not database.has_current_functions():
         return int(database.call(OLD_PURGE, (now, queue), call_timeout=timeout)[0][0])
     last_seq, total, deleted = None, 0, SLICE

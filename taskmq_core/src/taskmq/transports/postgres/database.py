@@ -14,13 +14,15 @@ import time
 import weakref
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import replace
+from functools import partial
 from typing import Literal, TypeVar
 
 import psycopg
 from psycopg.pq import TransactionStatus
 
 from taskmq.errors import SchemaMismatch, TransportBusy, TransportError, TransportUnavailable
-from taskmq.support.deadlines import anew, left
+from taskmq.support.active_job import retry_in_job
+from taskmq.support.deadlines import anew, has_deadline, left
 
 from . import fork, schema
 from .connection import Connection, Rows, Values, connect
@@ -130,8 +132,14 @@ class Database:
         Raises a `taskmq.errors.TransportError`. Then nothing has changed, unless the connection was
         lost, which leaves the outcome unknown. ``keys`` names the call's keys in a lock timeout.
         """
-        statement = self.named(query)
         timeout = self.options.timeout if call_timeout is None else call_timeout
+        try:
+            return self._call(query, values, timeout, keys)
+        except TransportBusy as error:
+            return _retry(partial(self._call, query, values, timeout, keys), error)
+
+    def _call(self, query: str, values: Values, timeout: float, keys: str) -> Rows:
+        statement = self._named.get(query) or self.named(query)
         began = attempt_began = time.monotonic()
         attempt = 0
         while True:
@@ -194,6 +202,12 @@ class Database:
         """Check or create the schema. Raises a `taskmq.errors.TransportError`."""
         if self._checked:
             return
+        try:
+            self._connect()
+        except TransportBusy as error:
+            _retry(self._connect, error)
+
+    def _connect(self) -> None:
         try:
             self._with_connection(lambda connection: None)
         except psycopg.Error as error:
@@ -298,6 +312,13 @@ class Database:
 
 _abandoned: list[Pool] = []
 """The connections that a forked child inherited. They are never used or closed."""
+
+
+def _retry(call: Callable[[], R], error: TransportBusy) -> R:
+    """A caller that has set a deadline decides for itself whether to repeat the call."""
+    if has_deadline():
+        raise error
+    return retry_in_job(call, error)
 
 
 def _execute(connection: Connection, query: str, values: Values, timeout: float) -> Rows:

@@ -137,8 +137,7 @@ class PostgresTransport:
 
     def _call_long(self, function: str, casts: str, *values: object) -> Any:
         """Like `_call`, with the longer timeout of administrative calls."""
-        timeout = max(bulk.ADMIN_TIMEOUT, self.database.options.timeout)
-        return self._call(function, casts, *values, call_timeout=timeout)
+        return self._call(function, casts, *values, call_timeout=bulk.admin_timeout(self.database))
 
     # -- producers ---------------------------------------------------------------------------
 
