@@ -22,22 +22,25 @@ AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
 
 
 class Worker(threading.Thread):
-    """Reserves when it is woken, until it has `room` jobs. It has no timers."""
+    """Reserves when it is woken, until it has `room` jobs. With `has_timer`, it also waits for the
+    deadline that its last exchange reported, as a real worker does."""
 
-    def __init__(self, store, room):
+    def __init__(self, store, room, has_timer):
         super().__init__(daemon=True)
         self.store, self.room, self.held, self.exchanges = store, room, [], 0
         self.listener = store.listen(WorkerQueues(["q"]))
-        self.is_stopped = False
+        self.has_timer, self.is_stopped = has_timer, False
         self.start()
 
     def run(self):
         while len(self.held) < self.room and not self.is_stopped:
             self.listener.clear()
-            self.held += self.store.reserve(wanted(self.room - len(self.held)))
+            answer = self.store.exchange((), wanted(self.room - len(self.held)))
+            self.held += answer.deliveries
             self.exchanges += 1
             if len(self.held) < self.room and not self.is_stopped:
-                self.listener.wait(None)
+                due_at = answer.next_due_at if self.has_timer else None
+                self.listener.wait(due_at and max(0.0, due_at - SystemClock().now()))
 
     def stop(self):
         self.is_stopped = True
@@ -65,8 +68,8 @@ def start(open_store, store):
     """Starts workers. They poll only for a reason, so a lost wake-up makes a test hang."""
     workers = []
 
-    def start(count, room=1000):
-        new = [Worker(open_store(), room) for _ in range(count)]
+    def start(count, room=1000, has_timer=False):
+        new = [Worker(open_store(), room, has_timer) for _ in range(count)]
         workers.extend(new)
         wait_for(lambda: all(each.exchanges for each in new))
         return new
@@ -156,7 +159,8 @@ def test_a_spare_takes_a_job_when_all_holders_are_frozen(start, store, postgres_
 
 
 def test_a_delayed_job_is_run_although_the_woken_worker_has_become_busy(start, store):
-    workers = start(2, room=1)
+    """If the other worker takes the second job, the woken one waits for the first by itself."""
+    workers = start(2, room=1, has_timer=True)
     stored = store.enqueue([job(eta=SystemClock().now() + 0.3)]) + store.enqueue([job()])
     await_jobs(workers, stored)
 
