@@ -13,7 +13,7 @@ from taskmq.errors import TransportBusy
 if TYPE_CHECKING:
     from taskmq.context import TaskContext
 
-__all__ = ["active_context", "retry_in_job", "without_retries"]
+__all__ = ["active_context", "retries_while", "retry_in_job", "without_retries"]
 
 R = TypeVar("R")
 BUSY_TIMEOUT = 120.0
@@ -21,14 +21,24 @@ BUSY_TIMEOUT = 120.0
 
 active_context: ContextVar[TaskContext | None] = ContextVar("taskmq_context", default=None)
 """Set by the executor."""
-_may_retry = ContextVar("taskmq_may_retry", default=True)
+_may_retry: ContextVar[Callable[[], bool]] = ContextVar("taskmq_may_retry", default=lambda: True)
 
 
 def retry_in_job(call: Callable[[], R], error: TransportBusy) -> R:
-    """Repeat a call that a busy store has refused, if it would otherwise fail a running job."""
-    context = active_context.get() if _may_retry.get() else None
-    deadline = time.monotonic() + BUSY_TIMEOUT
-    while context is not None and not context.cancelled and time.monotonic() < deadline:
+    """Repeat a call that a busy store has refused, if it would otherwise fail a running job.
+
+    Gives up at the job's deadline. Raises `JobCancelled` once the job is revoked or lost.
+    """
+    context, may_retry = active_context.get(), _may_retry.get()
+    if context is None:
+        raise error
+    remaining = context.remaining()
+    seconds = BUSY_TIMEOUT if remaining is None else min(BUSY_TIMEOUT, remaining)
+    deadline = time.monotonic() + seconds
+    while may_retry():
+        context.check_cancelled()
+        if time.monotonic() >= deadline:
+            break
         context.log.warning("waiting for the store", error=str(error))
         try:
             return call()
@@ -38,10 +48,17 @@ def retry_in_job(call: Callable[[], R], error: TransportBusy) -> R:
 
 
 @contextmanager
-def without_retries() -> Iterator[None]:
-    """Let store calls raise `TransportBusy` on time, for a caller that handles it."""
-    token = _may_retry.set(False)
+def retries_while(condition: Callable[[], bool]) -> Iterator[None]:
+    """In this block, `retry_in_job` repeats a call only while ``condition`` holds."""
+    token = _may_retry.set(condition)
     try:
         yield
     finally:
         _may_retry.reset(token)
+
+
+@contextmanager
+def without_retries() -> Iterator[None]:
+    """Let store calls raise `TransportBusy` on time, for a caller that handles it."""
+    with retries_while(lambda: False):
+        yield

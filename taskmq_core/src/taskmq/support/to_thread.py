@@ -6,6 +6,8 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, ParamSpec, TypeVar
 
+from .active_job import retries_while
+
 __all__ = ["in_thread", "submit_in_thread"]
 
 P = ParamSpec("P")
@@ -13,10 +15,20 @@ R = TypeVar("R")
 
 
 async def in_thread(function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
-    """Await ``function`` in asyncio's default executor."""
+    """Await ``function`` in asyncio's default executor. Once the caller is cancelled, the thread
+    stops waiting for a busy store."""
     import asyncio  # imported lazily: it costs four MiB, and sync programs do not need it
 
-    return await asyncio.to_thread(function, *args, **kwargs)
+    is_awaited = True
+
+    def run() -> R:
+        with retries_while(lambda: is_awaited):
+            return function(*args, **kwargs)
+
+    try:
+        return await asyncio.to_thread(run)
+    finally:
+        is_awaited = False
 
 
 async def submit_in_thread(

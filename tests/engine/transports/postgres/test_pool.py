@@ -1,5 +1,6 @@
 """Connections are shared, waited for, and given back."""
 
+import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager, suppress
@@ -13,7 +14,7 @@ from taskmq import App, Config, JobState, current_task
 from taskmq.clock import SystemClock
 from taskmq.context import TaskContext, active_context
 from taskmq.envelope import load
-from taskmq.errors import ResultTimeout, TransportBusy
+from taskmq.errors import JobCancelled, ResultTimeout, TransportBusy
 from taskmq.pools.processes.forkserver_client import choose_method
 from taskmq.support import active_job
 from taskmq.transports.postgres import from_url, listener, pool
@@ -141,11 +142,11 @@ def test_a_submit_in_a_job_outlasts_a_held_key(postgres_url, caplog):
 
 
 @contextmanager
-def job_on_a_full_server(url, call):
+def job_on_a_full_server(url, call, **options):
     """Run ``call(app, other)`` in a job, once no connection is left. Yields its future, and a
     function that frees the connections."""
     app = App(Config(transport=f"{url}?timeout=1", publish_timeout=1))
-    other = app.task(name="other")(lambda: 1).submit()
+    other = app.task(name="other", **options)(lambda: 1).submit()
     app.transport.database.pool.discard_idle()
     with app, ExitStack() as connections, ThreadPoolExecutor(1) as threads:
         with closing(from_url(url, clock=SystemClock())) as store:
@@ -196,7 +197,22 @@ def test_a_call_in_a_job_fails_if_the_server_stays_full(limited_url, monkeypatch
 def test_a_cancelled_job_stops_waiting_for_a_full_server(limited_url, caplog):
     with job_on_a_full_server(limited_url, CALLS["state"]) as (outcome, _):
         wait_for(lambda: "waiting for the store" in caplog.text)
-    assert isinstance(outcome.exception(0), TransportBusy)
+    assert isinstance(outcome.exception(0), JobCancelled)
+
+
+def test_a_job_stops_waiting_for_a_full_server_at_its_deadline(limited_url):
+    with job_on_a_full_server(limited_url, CALLS["submit"], timeout=2) as (outcome, _):
+        assert isinstance(outcome.exception(PATIENCE), TransportBusy)
+
+
+def test_a_cancelled_async_submit_stops_waiting_for_a_full_server(limited_url, caplog):
+    async def give_up(app):
+        submit = asyncio.ensure_future(app.tasks["other"].asubmit())
+        await asyncio.to_thread(wait_for, lambda: "waiting for the store" in caplog.text)
+        submit.cancel()
+
+    with job_on_a_full_server(limited_url, lambda app, _: asyncio.run(give_up(app))) as (run, _):
+        assert run.exception(PATIENCE) is None  # asyncio.run waits for the submit's thread
 
 
 def test_a_wait_in_a_job_keeps_its_timeout_on_a_full_server(limited_url):
