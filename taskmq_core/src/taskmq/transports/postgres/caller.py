@@ -1,12 +1,17 @@
-"""Run statements in the caller's own connection and transaction."""
+"""Run statements in the caller's own connection and transaction.
+
+A submit should need no second connection: callers that hold all of a pooler's would deadlock.
+"""
 
 from __future__ import annotations
 
 import contextlib
+import os
 from collections.abc import Sequence
 from typing import Any
 
 import psycopg
+from psycopg.conninfo import conninfo_to_dict
 from psycopg.pq import TransactionStatus
 from psycopg.rows import tuple_row
 
@@ -14,6 +19,7 @@ from taskmq.errors import ConfigError, SchemaMismatch, WrongDatabase
 from taskmq.support.async_bridge import BridgedConnection
 from taskmq.transports._caller_connections import driver_connection
 
+from . import schema
 from .database import Database, Rows
 from .errors import translate
 
@@ -23,6 +29,12 @@ LIBRARIES = ("psycopg", "psycopg2", "asyncpg")
 NO_TRANSACTION = "the connection is in autocommit mode with no open transaction: begin one first"
 IDENTITY = "SELECT current_database()::text, extract(epoch FROM pg_postmaster_start_time())::text"
 """Tells databases apart, whichever host name, user or pooler leads to them."""
+HAS_SCHEMA = """
+SELECT 1 FROM pg_class JOIN pg_namespace AS n ON n.oid = relnamespace
+WHERE nspname = 'taskmq' AND relname = 'meta'
+    AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(pg_class.oid, 'SELECT')
+"""
+SCHEMA_VERSION = "SELECT version FROM taskmq.meta"
 
 
 class _OtherDatabase(WrongDatabase, SchemaMismatch):
@@ -49,7 +61,19 @@ class CallersConnection:
             )
         if _is_autocommitting(driver):
             raise ConfigError(f"connection=: {NO_TRANSACTION}")
-        self._check_database(driver, role)
+        if driver not in database.checked_callers:
+            if library == "asyncpg" or not _has_address(driver, database.options.conninfo):
+                self._check_database(role)
+            with contextlib.suppress(TypeError):  # asyncpg's pool proxies have no weak references
+                database.checked_callers.add(driver)
+
+    def check_schema(self) -> None:
+        """Read the schema's version. Unless it is the current one, the store's own connection
+        creates or checks the schema."""
+        if self.execute(HAS_SCHEMA, ()) and self.execute(SCHEMA_VERSION, ()) == [(schema.VERSION,)]:
+            self._database.version = schema.VERSION
+        else:
+            self._database.prepare()
 
     def execute(self, statement: str, values: Sequence[object]) -> Rows:
         """The rows of a statement. It never waits for, nor ends, the caller's transaction."""
@@ -74,11 +98,9 @@ class CallersConnection:
             other.execute(statement, tuple(values))
             return [_plain(row) for row in other.fetchall()]
 
-    def _check_database(self, driver: object, role: str) -> None:
-        """Jobs written to another database would never run. Each connection is checked once."""
+    def _check_database(self, role: str) -> None:
+        """Jobs written to another database would never run."""
         database = self._database
-        if driver in database.checked_callers:
-            return
         (theirs,) = self.execute(IDENTITY, ())
         if theirs != database.identity:
             (database.identity,) = database.call(IDENTITY)  # it changes with a server restart
@@ -89,8 +111,16 @@ class CallersConnection:
                 f"got one to the database {theirs[0]!r}{server}. Pass another connection, or put "
                 f"this database in the {role}'s URL and run taskmq migrate-schema"
             )
-        with contextlib.suppress(TypeError):  # asyncpg's pool proxies have no weak references
-            database.checked_callers.add(driver)
+
+
+def _has_address(driver: Any, conninfo: str) -> bool:
+    """Whether a psycopg or psycopg2 connection has the host, port and database of ``conninfo``."""
+    wanted, info = conninfo_to_dict(conninfo), driver.info
+    if "hostaddr" in wanted or "service" in wanted:
+        return False
+    port = wanted.get("port") or os.environ.get("PGPORT", "5432")
+    address = wanted.get("host"), str(port), wanted.get("dbname")
+    return (info.host, str(info.port), info.dbname) == address
 
 
 def _library_of(driver: object) -> str:

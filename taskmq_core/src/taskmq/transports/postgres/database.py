@@ -25,8 +25,14 @@ from taskmq.support.active_job import retry_in_job
 from taskmq.support.deadlines import anew, has_deadline, left
 
 from . import fork, schema
-from .connection import Connection, Rows, Values, connect
-from .errors import NEEDS_EXCLUSIVE_LOCK, breaks_connection, is_conflict, translate
+from .connection import NO_ANSWER, Connection, Rows, Values, connect
+from .errors import (
+    NEEDS_EXCLUSIVE_LOCK,
+    SilentAfterLogin,
+    breaks_connection,
+    is_conflict,
+    translate,
+)
 from .lock_waits import LOCK_NOT_AVAILABLE, OLDEST_TRANSACTION, describe_holder, waited_for
 from .options import Options
 from .pool import Pool
@@ -101,7 +107,8 @@ class Database:
         """The database's name and its server's start time, once `caller` has read them."""
         self.checked_callers: weakref.WeakSet[object] = weakref.WeakSet()
         """Callers' connections that are known to lead to this database."""
-        self._version = 0
+        self.version = 0
+        """The schema's version; 0 until it has been read."""
         self._named: dict[str, str] = {}
         self._begin()
         fork.watch(self)
@@ -194,9 +201,9 @@ class Database:
 
     def has_current_functions(self) -> bool:
         """Whether the schema had the functions of version 3 when it was checked."""
-        if not self._checked:
+        if not self.version:
             self.prepare()
-        return self._version >= 3
+        return self.version >= 3
 
     def prepare(self) -> None:
         """Check or create the schema. Raises a `taskmq.errors.TransportError`."""
@@ -219,11 +226,12 @@ class Database:
         Releases with different functions share schema version 1, and their ``migrate-schema`` can
         replace them at any time. Such a schema is therefore checked before each use.
         """
-        self.prepare()
-        if self._version > 1:
+        if not self.version:
+            self.prepare()
+        if self.version > 1:
             return
-        ((self._version, is_supported),) = self.call(HAS_UNIQUE_AND_STEPS)
-        if self._version == 1 and not is_supported:
+        ((self.version, is_supported),) = self.call(HAS_UNIQUE_AND_STEPS)
+        if self.version == 1 and not is_supported:
             raise SchemaMismatch(
                 f"{self.options.where}: schema {self.options.schema!r} has the functions of an "
                 f"older taskmq, which do not support {feature}; run: taskmq migrate-schema"
@@ -277,7 +285,12 @@ class Database:
         """
         if self.options.detects_pooler:
             connection.call_timeout = left(self.options.timeout)
-            found = connection.execute("SELECT pg_backend_pid()").fetchall()
+            try:
+                found = connection.execute("SELECT pg_backend_pid()").fetchall()
+            except psycopg.OperationalError as error:
+                if str(error).startswith(NO_ANSWER):
+                    raise SilentAfterLogin(str(error)) from error
+                raise
             if found != [(connection.info.backend_pid,)]:
                 self.options = replace(self.options, pooler=True, detects_pooler=False)
                 logger.info(POOLER_FOUND, self.options.where)
@@ -290,13 +303,13 @@ class Database:
                 return
             connection.call_timeout = left(self.options.timeout)
             try:
-                self._version = schema.check(connection, replace(self.options, create=False))
+                self.version = schema.check(connection, replace(self.options, create=False))
             except SchemaMismatch:
                 connection.call_timeout = max(CREATE_SCHEMA_TIMEOUT, self.options.timeout)
-                self._version = schema.check(connection, self.options)
-            if self._version < schema.VERSION:
+                self.version = schema.check(connection, self.options)
+            if self.version < schema.VERSION:
                 where, name = self.options.where, self.options.schema
-                logger.warning(OLDER_SCHEMA, where, name, self._version, schema.VERSION)
+                logger.warning(OLDER_SCHEMA, where, name, self.version, schema.VERSION)
             self._checked = True
 
     # -- fork.ForkAware ----------------------------------------------------------------------

@@ -19,6 +19,7 @@ from .options import Options
 
 __all__ = [
     "NEEDS_EXCLUSIVE_LOCK",
+    "SilentAfterLogin",
     "breaks_connection",
     "is_conflict",
     "is_out_of_connections",
@@ -58,6 +59,10 @@ EXPLANATIONS: dict[str, tuple[type[TransportError], str]] = {
 MISSING = ("3F000", "42P01", "42883", "42703", "42704")
 
 
+class SilentAfterLogin(psycopg.OperationalError):
+    """A new connection has not answered its first statement, as when a pooler is full."""
+
+
 def translate(error: psycopg.Error, options: Options) -> TransportError:
     """The taskmq error for a driver error. Never raises."""
     code = error.sqlstate or ""
@@ -74,7 +79,7 @@ def translate(error: psycopg.Error, options: Options) -> TransportError:
         )
     if is_out_of_connections(error):
         return TransportBusy(f"{options.where} {EXPLANATIONS['53300'][1]} ({detail})")
-    if options.pooler and not code and detail.startswith(NO_ANSWER):
+    if _may_be_full_pooler(error, options):
         return TransportBusy(f"{options.where}: {detail}; the pooler may have no free connection")
     for length in (5, 3, 2):
         if len(code) == 5 and code[:length] in EXPLANATIONS:
@@ -83,6 +88,12 @@ def translate(error: psycopg.Error, options: Options) -> TransportError:
     if not code and isinstance(error, (psycopg.OperationalError, psycopg.InterfaceError)):
         return TransportUnavailable(f"{options.where} cannot be reached: {detail}")
     return TransportError(f"{options.where}: unexpected error: {type(error).__name__}: {detail}")
+
+
+def _may_be_full_pooler(error: psycopg.Error, options: Options) -> bool:
+    if isinstance(error, SilentAfterLogin) or "query_wait_timeout" in _first_line(error):
+        return True
+    return options.pooler and not error.sqlstate and _first_line(error).startswith(NO_ANSWER)
 
 
 def is_conflict(error: psycopg.Error) -> bool:

@@ -81,8 +81,9 @@ class PostgresOutbox(OutboxTable):
         self._is_prepared = False
 
     def insert(self, rows: Sequence[NewRow], now: float, connection: object) -> None:
-        self._prepare()  # not in the caller's transaction
         caller = CallersConnection(self._database, connection, "outbox")
+        self._is_prepared = self._is_prepared or bool(caller.execute(EXISTS, ()))
+        self._prepare()  # not in the caller's transaction
         ids, workflows, envelopes, extras = zip(*rows, strict=True)
         columns = (texts(ids), texts(workflows), array(envelopes), array(extras))
         caller.execute(INSERT, (self._channel, now, *columns))

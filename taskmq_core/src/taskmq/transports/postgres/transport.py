@@ -157,8 +157,10 @@ class PostgresTransport:
     def _caller(self, connection: object) -> CallersConnection:
         from .caller import CallersConnection  # imported lazily: most programs never need it
 
-        self.database.prepare()  # not in the caller's transaction
-        return CallersConnection(self.database, connection)
+        caller = CallersConnection(self.database, connection)
+        if not self.database.version:
+            caller.check_schema()
+        return caller
 
     # -- workers -----------------------------------------------------------------------------
 
