@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import time
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, cast, overload
 
 from .admin.control import author, revoke_ids
@@ -66,7 +67,14 @@ class Result(Generic[R]):
     @property
     def record(self) -> JobRecord | None:
         """The job's stored record; ``None`` for an unknown id."""
-        return self.app.job_store.get([self.id])[0]
+        record = self.app.job_store.get([self.id])[0]
+        return record and self._followed(record)
+
+    def _followed(self, record: JobRecord) -> JobRecord:
+        """The job that a call was merged into after it had got an id of its own, or ``record``."""
+        if not _is_merged(record):
+            return record
+        return self.app.job_store.get([str(record.delegated_to)])[0] or record
 
     @property
     def state(self) -> JobState:
@@ -103,7 +111,11 @@ class Result(Generic[R]):
     def progress(self) -> Progress | None:
         """The job's last `TaskContext.progress` report. ``None`` if there is none; workers delete
         it ten minutes or more after the job has finished."""
-        return progress.load(self.app.transport, self.app.codecs, self.id)
+        load_report = partial(progress.load, self.app.transport, self.app.codecs)
+        report = load_report(self.id)
+        if report is None and (record := self.record) is not None and record.id != self.id:
+            return load_report(record.id)
+        return report
 
     def ready(self) -> bool:
         """Whether the job has finished, with any outcome. False for an unknown id."""
@@ -239,7 +251,8 @@ class Result(Generic[R]):
     async def _afinished(self, timeout: float | None) -> JobRecord:
         if self.app.is_eager:  # waiting runs the job
             return await in_thread(self.wait_for_record, timeout)
-        return await self.app.result_watcher.finished(self.id, timeout)
+        record = await self.app.result_watcher.finished(self.id, timeout)
+        return await in_thread(self._followed, record) if _is_merged(record) else record
 
     def value_of(self, record: JobRecord) -> R:
         """The return value in the record of a finished job. Raises as `get` does."""
@@ -344,6 +357,12 @@ class _Wait:
         if record is None:
             raise unknown(self._result.id)
         return record
+
+
+def _is_merged(record: JobRecord) -> bool:
+    """Whether a job that has never run waits for another's outcome, or shares its failure."""
+    follows = record.delegated_to is not None and record.deliveries == 0
+    return follows and record.state in (JobState.WAITING, JobState.SKIPPED)
 
 
 def _error_of(record: JobRecord) -> ResultError:

@@ -165,6 +165,25 @@ def test_a_call_whose_key_changes_hands_does_not_wait_for_an_unrelated_transacti
     assert ids_of(drain(store)) == ids_of(call)
 
 
+@pytest.mark.parametrize("was_blocked", [False, True])
+def test_a_deferred_call_follows_a_job_that_has_started_and_retries(
+    store, begin, clock, was_blocked
+):
+    transaction = begin()
+    (first,) = store.enqueue_within([job(unique=Unique("a"))], transaction)
+    store.enqueue([job(unique=Unique("a"))])
+    if was_blocked:
+        assert drain(store) == []
+    transaction.commit()
+    clock.advance(0.001)
+    (delivery,) = store.reserve(wanted())
+    store.settle([RetryLater(delivery, 5.0, FAILURE)])
+    clock.advance(1)
+    assert drain(store) == []
+    clock.advance(5)
+    assert ids_of(drain(store)) == [first.job_id]
+
+
 def test_signals_for_a_deferred_call_reach_the_job_that_it_follows(store, begin):
     transaction = begin()
     (first,) = store.enqueue_within([job(unique=Unique("a"), eta=4e9)], transaction)

@@ -27,6 +27,10 @@ CREATE OR REPLACE FUNCTION taskmq.revoke_unlocked(
 SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off AS $$
 BEGIN
     PERFORM taskmq.lock_store(true);
+    -- A merged call stands for the job that it follows: see `merge_job`.
+    p_ids := p_ids || ARRAY(
+        SELECT delegated_to FROM taskmq.jobs
+        WHERE id = ANY (p_ids) AND phase + 0 = {WAITING} AND delegated_to IS NOT NULL AND deliveries = 0);
     locked := ARRAY(
         SELECT id FROM taskmq.jobs WHERE id = ANY (p_ids) AND phase + 0 IN ({READY}, {DELAYED})
         AND NOT EXISTS (SELECT 1 FROM taskmq.jobs AS own WHERE own.seq = jobs.seq OFFSET 0 FOR NO KEY UPDATE SKIP LOCKED));

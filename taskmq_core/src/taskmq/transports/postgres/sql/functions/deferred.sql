@@ -36,8 +36,10 @@ CREATE OR REPLACE FUNCTION taskmq.has_deferred_work(p_now double precision) RETU
 $$;
 
 -- Make new jobs wait until the store has looked at their keys. `p_kinds` has 'key', 'unique' or both.
-CREATE OR REPLACE FUNCTION taskmq.defer_merges(p_now double precision, p_ids text[], p_links json[], p_kinds text[])
-RETURNS void LANGUAGE plpgsql AS $$
+-- See `merge_job` for `p_seen_at`.
+CREATE OR REPLACE FUNCTION taskmq.defer_merges(
+    p_now double precision, p_ids text[], p_links json[], p_kinds text[], p_seen_at double precision
+) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     r record;
 BEGIN
@@ -47,14 +49,14 @@ BEGIN
     LOOP
         UPDATE taskmq.jobs SET phase = {WAITING}, state = 'WAITING' WHERE id = r.id;
         PERFORM taskmq.defer(p_now, json_build_object(
-            'do', 'merge', 'job', r.id,
+            'do', 'merge', 'job', r.id, 'seen_at', p_seen_at,
             'link', CASE WHEN 'key' = ANY (p_kinds) THEN r.link::jsonb ELSE r.link::jsonb - 'key' END));
     END LOOP;
 END $$;
 
 -- Look at the keys of a job that waits for that. If another job has one, this job follows it: it does
 -- not run, and gets the other's result. Raises lock_not_available while a transaction holds the key.
--- `p_seen_at` is a time at which the job was committed, if an earlier attempt was blocked.
+-- `p_seen_at` is a time at which the caller's data was committed, if one is known.
 CREATE OR REPLACE FUNCTION taskmq.merge_job(
     p_id text, p_link json, p_seen_at double precision, p_now double precision, INOUT queues text[], INOUT ended text[]
 ) LANGUAGE plpgsql AS $$
@@ -81,9 +83,9 @@ BEGIN
         PERFORM taskmq.lock_unique_keys(r.enqueued_at, ARRAY[p_id], ARRAY[p_link], '{NO_WAIT}');
         SELECT job_id, p_link->>'after_id' IS NOT NULL AND expires_at <= r.enqueued_at + {UNIQUE_CHECK_INTERVAL}
         INTO v_holder, v_has_last_arguments FROM taskmq.keys WHERE key = p_link->>'unique';
-        -- A job that started after this call's commit has done its work.
+        -- A job that started after that does this call's work, even if it retries or sleeps first.
         v_target := (SELECT id FROM taskmq.jobs WHERE id = v_holder AND NOT v_has_last_arguments
-            AND started_at >= p_seen_at AND state IN ('RUNNING', 'SUCCEEDED') AND cancel_requested = 0);
+            AND started_at >= p_seen_at AND (finished_at IS NULL OR state = 'SUCCEEDED') AND cancel_requested = 0);
         IF v_target IS NULL THEN
             v_target := nullif((taskmq.merge_calls(p_now, ARRAY[p_id], ARRAY[p_link], false))[1], p_id);
         END IF;
@@ -165,7 +167,9 @@ BEGIN
             'do', 'unblock', 'group', v_group, 'transactions', v_suspects::text, 'since', p_now));
     END IF;
     INSERT INTO taskmq.documents (kind, name, data, revision) VALUES (v_group, p_name, convert_to(
-        (jsonb_build_object('seen_at', p_now) || p_item || jsonb_build_object('suspects', v_suspects))::text, 'UTF8'), '');
+        (p_item || jsonb_build_object(
+            'seen_at', coalesce((p_item->>'seen_at')::double precision, p_now), 'suspects', v_suspects
+        ))::text, 'UTF8'), '');
 END $$;
 
 -- Do about one slice of the work that is due.

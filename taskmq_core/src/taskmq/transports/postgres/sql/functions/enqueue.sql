@@ -228,7 +228,7 @@ BEGIN
             p_now, v_seqs, p_children, p_parents, v_stored_parents, v_in_transaction, v_queues, v_ended);
     END IF;
     IF cardinality(v_postponed) > 0 THEN
-        PERFORM taskmq.defer_merges(p_now, v_new, v_links, v_postponed);
+        PERFORM taskmq.defer_merges(p_now, v_new, v_links, v_postponed, CASE WHEN NOT v_in_transaction THEN p_now END);
     END IF;
 
     -- Fair turns and limits. A large batch does most of this work before it takes the lock.
