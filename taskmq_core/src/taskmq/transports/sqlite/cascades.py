@@ -5,7 +5,8 @@ dependents are then read without the write lock, and skipped slice by slice. Eac
 jobs whose own dependents still wait, so any maintenance can continue after a crash.
 
 ``cascade.workflow`` records a job whose fail-fast workflow is still to be revoked. That comes last,
-because the job's dependents must be skipped, not revoked.
+because the job's dependents must be skipped, not revoked. Until then, a reservation revokes the
+members that it meets.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from .database import Database
 from .rows import json_of
 from .statements import CASCADES as SQL
 from .statements import DOCUMENTS
-from .terminal_states import BY_WORKFLOW, revocable_members, revoke
+from .terminal_states import revocable_members, revoke_failed_members
 
 __all__ = ["SLICE", "finish"]
 
@@ -82,7 +83,7 @@ def _revoke(
 ) -> bool:
     if _drop_replayed(connection, WORKFLOWS, records):
         return False
-    revoke(connection, ids, now, False, BY_WORKFLOW, is_part=True)
+    revoke_failed_members(connection, ids, now)
     return True
 
 

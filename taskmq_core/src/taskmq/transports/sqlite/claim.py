@@ -14,18 +14,18 @@ from taskmq.transport import MAX_BATCH_BYTES, Delivery, Reservation
 from taskmq.transports._gates import Gates, pause_gate
 
 from . import dependencies, fair, patterns
-from .control import any_paused_workflow
 from .gates import limits_of, open_gates, pass_gates
 from .rows import json_of, json_of_numbers, update_many
 from .statements import CONTROL, GATES
 from .statements import RESERVE as SQL
+from .terminal_states import revoke_failed_members
 
 __all__ = ["Claim", "highest", "without_exhausted"]
 
 CHUNK = 200
 """The number of jobs to fetch next after limits have held some."""
 MAX_HELD = 5_000
-"""The most jobs that one exchange holds (about 50 ms). Beyond that it reports unfinished work."""
+"""The most jobs that one exchange holds or revokes (about 50 ms); it then reports more work."""
 
 Claimed = tuple[Any, ...]
 """A row of the claim statements. The constants below are the positions of its columns."""
@@ -56,12 +56,13 @@ class Claim:
         self._gates: Gates | None = None  # until a job with limits is seen
         self._held = 0
         self._bytes = 0
-        self._no_paused_workflows = not any_paused_workflow(connection)
+        stopped = connection.execute(CONTROL["any_stopped_workflow"]).fetchone()
+        self._has_paused_workflow, self._has_failed_workflow = stopped
         self._quotas = dict(wanted.quotas)
 
     @property
     def has_moved_others(self) -> bool:
-        """Whether jobs may have been held or released."""
+        """Whether jobs may have been held, released or revoked."""
         return self._gates is not None or self._held > 0
 
     @property
@@ -149,7 +150,9 @@ class Claim:
 
         Returns the number leased, and whether a promoted job may sort before the remaining ones.
         """
-        if not self._no_paused_workflows:
+        if self._has_failed_workflow and self._revoke_failed_members(rows):
+            return 0, True
+        if self._has_paused_workflow:
             rows = self._without_paused(queue, rows)
             if (
                 self._gates is not None
@@ -187,6 +190,12 @@ class Claim:
                     break
         self._bytes = size
         return rows
+
+    def _revoke_failed_members(self, rows: list[Claimed]) -> bool:
+        """Revoke the jobs of workflows that have failed fast. Returns whether there were any."""
+        count = revoke_failed_members(self._connection, [row[ID] for row in rows], self._now)
+        self._held += count
+        return count > 0
 
     def _without_paused(self, queue: str, rows: list[Claimed]) -> list[Claimed]:
         """Hold the jobs of paused workflows, and return the others."""

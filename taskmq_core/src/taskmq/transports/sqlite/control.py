@@ -14,7 +14,6 @@ from .statements import CONTROL as SQL
 from .statements import GATES
 
 __all__ = [
-    "any_paused_workflow",
     "pause",
     "pause_workflow",
     "paused",
@@ -78,8 +77,3 @@ def paused_workflows(connection: Connection) -> list[PausedWorkflow]:
         PausedWorkflow(workflow=workflow, by=by, paused_at=at, reason=reason)
         for workflow, by, at, reason in connection.execute(SQL["paused_workflows"]).fetchall()
     ]
-
-
-def any_paused_workflow(connection: Connection) -> bool:
-    """Whether any workflow is paused, so that jobs must be checked before they are leased."""
-    return bool(connection.execute(SQL["any_paused_workflow"]).fetchone()[0])

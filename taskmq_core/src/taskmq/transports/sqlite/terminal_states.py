@@ -27,7 +27,6 @@ from .rows import (
 from .statements import CASCADES, DEPENDENCIES, SETTLE, UPKEEP
 
 __all__ = [
-    "BY_WORKFLOW",
     "LEASE_STATUSES",
     "Place",
     "dead_letter",
@@ -40,6 +39,7 @@ __all__ = [
     "requeue",
     "revocable_members",
     "revoke",
+    "revoke_failed_members",
     "write_back",
 ]
 
@@ -145,6 +145,15 @@ def has_cascade(connection: sqlite3.Connection) -> bool:
 def revocable_members(connection: sqlite3.Connection, workflow: str) -> list[str]:
     """The jobs that a fail-fast workflow revokes."""
     return [job_id for (job_id,) in connection.execute(DEPENDENCIES["members"], (workflow,))]
+
+
+def revoke_failed_members(
+    connection: sqlite3.Connection, job_ids: Sequence[str], now: float
+) -> int:
+    """Revoke those of these jobs whose workflow awaits `cascades.finish`. Returns their number."""
+    found = connection.execute(CASCADES["failed_members"], (json_of(job_ids),)).fetchall()
+    members = [job_id for (job_id,) in found]
+    return sum(revoke(connection, members, now, False, BY_WORKFLOW, is_part=True))
 
 
 def revoke(

@@ -3,7 +3,8 @@
 -- The list "cascade" has the dependents that are still to be updated. Each entry has a lost job's
 -- id, its "enqueued_at", and up to SLICE of its dependents, so it outlives the job. The list
 -- "cascade:workflows" has the fail-fast workflows that are still to be revoked, each with the job
--- that failed. They come last, because that job's dependents must be skipped, not revoked.
+-- that failed and the time. They come last, because that job's dependents must be skipped, not
+-- revoked. Until then, a reservation revokes the members that it meets.
 --
 -- The caller runs apply_slice.lua until both are empty. If it dies, any maintenance does.
 
@@ -60,14 +61,15 @@ end
 local function revoke_next_jobs()
   local entry = Store.call('LPOP', 'cascade:workflows')
   if not entry then return end
-  local id, enqueued_at, workflow = unpack(cmsgpack.unpack(entry))
+  local id, enqueued_at, workflow, failed_at = unpack(cmsgpack.unpack(entry))
   if is_replayed(same_job(id, enqueued_at)) then return end
-  if Endings.revoke_workflow(workflow, SLICE) == SLICE then Store.call('LPUSH', 'cascade:workflows', entry) end
+  if Endings.revoke_workflow(workflow, failed_at, SLICE) then Store.call('LPUSH', 'cascade:workflows', entry) end
 end
 
--- After a replay, leave the rest of the job's workflow alone.
+-- Leave the rest of a dead letter's workflow alone, because it is about to be replayed.
 function Dependencies.cancel_fail_fast(job)
-  Store.call('LREM', 'cascade:workflows', 0, cmsgpack.pack({job.id, job.enqueued_at, job.workflow}))
+  local entry = cmsgpack.pack({job.id, job.enqueued_at, job.workflow, job.finished_at})
+  Store.call('LREM', 'cascade:workflows', 0, entry)
 end
 
 -- Apply the next slice. Returns the number of entries left.

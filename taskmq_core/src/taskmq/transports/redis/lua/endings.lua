@@ -40,20 +40,40 @@ local function unexamined_from(workflow)
   return last and '(' .. last or '-inf'
 end
 
--- Revoke a workflow's unfinished jobs, except those with "run_if". Examines at most "limit" jobs (-1:
--- all), and returns their number. The hash "stopped" has the last position examined, since earlier
--- jobs do not restart by themselves.
-function Endings.revoke_workflow(workflow, limit)
+-- Revoke the unfinished jobs that a workflow had at "failed_at", except those with "run_if". Examines
+-- about "limit" jobs (-1: all), and returns whether more may be left. The hash "stopped" has the last
+-- position examined, since earlier jobs do not restart by themselves.
+function Endings.revoke_workflow(workflow, failed_at, limit)
   local key = 'workflow:' .. workflow
   local ids = Store.call('ZRANGEBYSCORE', key, unexamined_from(workflow), '+inf', 'LIMIT', 0, limit)
-  if #ids == 0 then return 0 end
-  local others = {}
-  for _, job in ipairs(Jobs.all(ids)) do
-    if not Indexes.is_finished(job) and not job.run_if then others[#others + 1] = job end
+  local others, last, has_newer = {}, ids[#ids], false
+  for index, job in ipairs(Jobs.all(ids)) do
+    if job.enqueued_at > failed_at then
+      -- The position stays before this job, which a later failure must find.
+      if not has_newer then last, has_newer = ids[index - 1], true end
+    elseif not Indexes.is_finished(job) and not job.run_if then
+      others[#others + 1] = job
+    end
   end
-  Store.write('HSET', 'stopped', workflow, Store.call('ZSCORE', key, ids[#ids]))
+  if has_newer and #ids == limit then return Endings.revoke_workflow(workflow, failed_at, -1) end
+  if last then Store.write('HSET', 'stopped', workflow, Store.call('ZSCORE', key, last)) end
   Endings.revoke_all(others, 'workflow')
-  return #ids
+  return #ids == limit
+end
+
+local failure_times  -- of the workflows in the list "cascade:workflows"; read on first use
+
+-- Whether a later slice would revoke this job, because its workflow has failed fast.
+function Endings.awaits_revocation(job)
+  if not failure_times then
+    failure_times = {}
+    for _, entry in ipairs(Store.call('LRANGE', 'cascade:workflows', 0, -1)) do
+      local _, _, workflow, failed_at = unpack(cmsgpack.unpack(entry))
+      failure_times[workflow] = failed_at
+    end
+  end
+  local failed_at = failure_times[job.workflow]
+  return failed_at and not job.run_if and job.enqueued_at <= failed_at
 end
 
 -- Revoke the rest of a failed job's workflow: at once, or in slices if it is large.
@@ -62,10 +82,11 @@ local function fail_fast(job)
   local size = Store.call('ZCOUNT', 'workflow:' .. workflow, unexamined_from(workflow), '+inf')
   local is_skipping = is_loaded(Dependencies) and Dependencies.has_cascade
   if Store.may_defer and (size > MAX_REVOKED or is_skipping) then
-    Store.write('RPUSH', 'cascade:workflows', cmsgpack.pack({job.id, job.enqueued_at, workflow}))
+    Store.write('RPUSH', 'cascade:workflows', cmsgpack.pack({job.id, job.enqueued_at, workflow, NOW}))
+    failure_times = nil
     Dependencies.defer_cascade()
   else
-    Endings.revoke_workflow(workflow, -1)
+    Endings.revoke_workflow(workflow, math.huge, -1)
   end
 end
 

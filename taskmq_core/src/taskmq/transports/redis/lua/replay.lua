@@ -6,6 +6,7 @@ local answers = {}
 for index, each in ipairs(ARGS.jobs) do
   local job = Jobs.get(each[1])
   if job and job.state == 'FAILED' then
+    if job.fail_fast then Dependencies.cancel_fail_fast(job) end
     if each[2] then Transitions.replace(job, each[2], each[3]) end
     Endings.add_history(job, 'replay')
     job.attempt, job.deliveries, job.reclaims, job.yields = 1, 0, 0, 0
@@ -16,7 +17,6 @@ for index, each in ipairs(ARGS.jobs) do
     Endings.clear_failure(job)
     Transitions.move(job, 'replay')
     Dependencies.restore(job)
-    if job.fail_fast then Dependencies.cancel_fail_fast(job) end
     answers[index] = 1
   else
     answers[index] = 0

@@ -34,6 +34,7 @@ end
 -- Lease a ready job, or hold it. Returns whether it was leased, and whether a promoted job may now
 -- sort before the next candidate.
 local function try_lease(job)
+  if Indexes.is_finished(job) then return false end  -- an earlier candidate has expired and failed fast
   if job.expires_at and job.expires_at <= NOW then  -- left over by the bounded sweep
     Endings.end_all({job}, 'expire')
     dropped[#dropped + 1] = {job.id, job.task, job.queue, 'expired'}
@@ -42,6 +43,12 @@ local function try_lease(job)
   end
   local gate
   if job.limits then pass = pass or Admission.open() end
+  if job.workflow and Endings.awaits_revocation(job) then
+    if job.limits then pass:withdraw(job.limits, job.queue, job.priority) end
+    Endings.revoke_all({job}, 'workflow')
+    held = held + 1
+    return false, pass and pass.urgent and pass:refill_urgent()
+  end
   if job.workflow and is_paused(job.workflow) then
     gate = Gates.of_workflow(job.workflow)
     if job.limits then pass:withdraw(job.limits, job.queue, job.priority) end

@@ -6,7 +6,7 @@ also has the last position that was examined.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from contextlib import suppress
 
 import msgspec
@@ -19,12 +19,12 @@ from .records import StoredJob, encode, sequence_of
 from .transaction import Database, Transaction
 from .working_set import CASCADE_SLICE, WorkingSet
 
-__all__ = ["cancel_fail_fast", "finish"]
+__all__ = ["cancel_fail_fast", "finish", "revoke_failed_members"]
 
 ENTRIES_AT_ONCE = 1000
 
 _decode_dependents = msgspec.msgpack.Decoder(tuple[str, float, list[str]]).decode
-_decode_workflow = msgspec.msgpack.Decoder(tuple[str, float, str, int]).decode
+_decode_workflow = msgspec.msgpack.Decoder(tuple[str, float, str, float, int]).decode
 
 
 def finish(database: Database) -> None:
@@ -46,6 +46,23 @@ def cancel_fail_fast(store: WorkingSet, replayed: Collection[str]) -> None:
         (entries,) = transaction.read([("LRANGE", key, "0", "-1")])
         ended = [entry for entry in entries if _decode_workflow(entry)[0] in ids]
         transaction.writes += [("LREM", key, "0", entry) for entry in ended]
+
+
+def revoke_failed_members(store: WorkingSet, jobs: Sequence[StoredJob]) -> None:
+    """Revoke those of these jobs that a later slice would revoke, so that they do not start."""
+    transaction = store.transaction
+    if members := [job for job in jobs if job.workflow is not None]:
+        (entries,) = transaction.read([("LRANGE", transaction.keys.cascades[1], "0", "-1")])
+        times = {workflow: at for _, _, workflow, at, _ in map(_decode_workflow, entries)}
+        failed = [
+            job
+            for job in members
+            if job.workflow in store.failed_workflows
+            or (job.workflow in times and job.enqueued_at <= times[job.workflow])
+        ]
+        store.load_dependents(failed)
+        terminal_states.revoke_members(store, failed, transaction.now)
+        store.has_revoked_candidates = any(job.state is JobState.REVOKED for job in failed)
 
 
 def _apply_slice(transaction: Transaction) -> bool:
@@ -88,7 +105,7 @@ def _following(key: str) -> tuple[str, ...]:
 def _revoke_members(store: WorkingSet, entry: bytes) -> None:
     transaction = store.transaction
     key = transaction.keys.cascades[1]
-    failed, enqueued_at, workflow, last = _decode_workflow(entry)
+    failed, enqueued_at, workflow, failed_at, last = _decode_workflow(entry)
     job = _same_job(store, failed, enqueued_at)
     members: list[bytes] = []
     if job is None or job.state in dependencies.LOST:
@@ -96,11 +113,11 @@ def _revoke_members(store: WorkingSet, entry: bytes) -> None:
         page = (f"({last}", "+inf", "LIMIT", "0", str(CASCADE_SLICE))
         (members,) = transaction.read([("ZRANGEBYSCORE", index, *page)])
     if len(members) == CASCADE_SLICE:
-        rest = encode((failed, enqueued_at, workflow, sequence_of(members[-1])))
+        rest = encode((failed, enqueued_at, workflow, failed_at, sequence_of(members[-1])))
         transaction.writes.append(("LSET", key, "0", rest))
     else:
         transaction.writes.append(("LPOP", key))
-    jobs = store.load_members(members)
+    jobs = [each for each in store.load_members(members) if each.enqueued_at <= failed_at]
     store.load_dependents(jobs)
     terminal_states.revoke_members(store, jobs, transaction.now)
 

@@ -13,7 +13,7 @@ from taskmq.envelope import Sealed
 from taskmq.model.deliveries import MAX_BATCH_BYTES, goes_behind, is_full
 from taskmq.model.weighted_turns import Turns
 from taskmq.records import Readied
-from taskmq.states import JobState
+from taskmq.states import TERMINAL, JobState
 from taskmq.transport import (
     Ack,
     Delegate,
@@ -27,6 +27,7 @@ from taskmq.transports.memory.reserve import lease, open_queues, quotas_left
 from taskmq.transports.memory.settle import settle
 from taskmq.transports.redis.batch_limit import check_batch_size
 
+from .cascades import revoke_failed_members
 from .deadlines import Deadlines, first_of, indexes_of
 from .enqueue import check_supported
 from .records import id_of, member_of, scored
@@ -76,7 +77,8 @@ def exchange(
         store.save()
         _announce_leases(transaction, deliveries, deadlines, database.server.sender())
         due, waiting = _commit(transaction, queues, open_queues(allowed, deliveries))
-        is_cut_short = large and waiting is not None and len(deliveries) < limit
+        may_leave_jobs = large or store.has_revoked_candidates
+        is_cut_short = may_leave_jobs and waiting is not None and len(deliveries) < limit
         return replace(
             answer,
             deliveries=deliveries,
@@ -127,8 +129,11 @@ def _reserve(
         members = _choose(_lines(store, wanted, heads), wanted, turns)
         if large and len(members) > 1:
             members = _within_size(store.transaction, members)
-        return [lease(store, job, wanted, now) for job in store.load_members(members)]
+        jobs = store.load_members(members)
+        revoke_failed_members(store, jobs)
+        return [lease(store, job, wanted, now) for job in jobs if job.state not in TERMINAL]
     store.load(wanted.jobs)
+    revoke_failed_members(store, [job for job in map(store.loaded.get, wanted.jobs) if job])
     deliveries: list[Delivery] = []
     for job in map(store.loaded.get, wanted.jobs):
         if len(deliveries) >= wanted.limit or is_full(deliveries):

@@ -51,6 +51,10 @@ class WorkingSet(Store):
         self._single_reads = 0
         self.cascade_budget = CASCADE_SLICE
         """How many more dependents of lost jobs this transaction updates; see `cascades`."""
+        self.failed_workflows: set[str | None] = set()
+        """The fail-fast workflows whose revocation this transaction has left to `cascades`."""
+        self.has_revoked_candidates = False
+        """Whether a reservation has revoked some of the jobs that it chose."""
         self.jobs = cast("Any", _Jobs(self))
         self.dependents = cast("Any", _Dependents(self))
         self.workflows = cast("Any", _Workflows(self))
@@ -182,10 +186,13 @@ class WorkingSet(Store):
 
     def defers_fail_fast(self, job: Job) -> bool:
         keys = self.transaction.keys
+        if job.workflow in self.failed_workflows:
+            return True
         (size,) = self.transaction.read([("ZCARD", keys.index(f"workflow:{job.workflow}"))])
         if size <= CASCADE_SLICE and not self.transaction.has_cascade:
             return False
-        self._defer(keys.cascades[1], (job.id, job.enqueued_at, job.workflow, 0))
+        self._defer(keys.cascades[1], (job.id, job.enqueued_at, job.workflow, job.finished_at, 0))
+        self.failed_workflows.add(job.workflow)
         return True
 
     def _defer(self, key: str, entry: object) -> None:

@@ -59,6 +59,16 @@ RETURNING id;
 -- Whether a workflow has more than the given number of jobs.
 SELECT EXISTS (SELECT 1 FROM jobs WHERE workflow = ? LIMIT 1 OFFSET ?);
 
+-- name: failed_members
+-- Those of these jobs that a `cascade.workflow` revokes. Jobs that were added after the failure stay.
+SELECT member.id FROM json_each(?) AS wanted CROSS JOIN jobs AS member ON member.id = wanted.value
+WHERE EXISTS (
+    SELECT 1 FROM documents LEFT JOIN jobs AS failed ON failed.id = documents.name
+    WHERE documents.kind = 'cascade.workflow' AND documents.data = CAST(member.workflow AS BLOB)
+    AND (failed.finished_at IS NULL OR member.enqueued_at <= failed.finished_at)
+)
+AND NOT EXISTS (SELECT 1 FROM nodes WHERE nodes.seq = member.seq AND run_if <> 'succeeded');
+
 -- name: cancel
 -- Delete the records of these replayed jobs.
 DELETE FROM documents

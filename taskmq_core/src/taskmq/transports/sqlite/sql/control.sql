@@ -27,9 +27,11 @@ DELETE FROM paused_workflows WHERE workflow = ?;
 -- Every paused workflow, by id.
 SELECT workflow, by, paused_at, reason FROM paused_workflows ORDER BY workflow;
 
--- name: any_paused_workflow
--- Whether any workflow is paused. Runs for every reservation.
-SELECT EXISTS (SELECT 1 FROM paused_workflows);
+-- name: any_stopped_workflow
+-- Whether any workflow is paused, and whether any is being revoked. Runs for every reservation.
+SELECT
+    EXISTS (SELECT 1 FROM paused_workflows),
+    EXISTS (SELECT 1 FROM documents WHERE kind = 'cascade.workflow');
 
 -- name: jobs_in_paused_workflows
 -- The given jobs that belong to a paused workflow, with their limits.
