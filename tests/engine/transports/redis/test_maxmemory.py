@@ -160,3 +160,29 @@ def test_status_reports_a_full_server_and_purge_frees_it(site, capsys):
     assert site.store.find(JobFilter()) == []
     assert main(["status", "--transport", site.url]) == 0
     assert purge_finished(site.store, math.inf) == 0
+
+
+def test_finished_jobs_make_room_for_a_large_result(site):
+    site.finish(1000)
+    site.store.enqueue([job(id="large")])
+    (delivery,) = site.store.reserve(wanted())
+    site.limit(1.0)
+    result = Payload("json", b"1" * 5 * MB)
+    site.store.settle([Ack(delivery, result)])
+    assert site.store.enqueue([job()])[0].created
+    assert site.store.get(["large"])[0].result == result
+
+
+def test_finished_jobs_make_room_for_a_batch_of_large_jobs(site):
+    site.finish(1000)
+    site.limit(1.0)
+    batch = [job(headers={"x": "x" * 900_000}) for _ in range(7)]
+    assert all(each.created for each in site.store.enqueue(batch))
+
+
+def test_results_stay_when_a_write_can_never_fit(site):
+    done = site.finish(100)
+    site.limit(0.7)
+    with pytest.raises(StoreFull):
+        site.store.enqueue([job(key=str(n), headers={"x": "x" * 900_000}) for n in range(8)])
+    assert all(site.stored(done))

@@ -135,24 +135,26 @@ class Server:
             failure = self.translated(error)
             if isinstance(failure, StoreFull):
                 again = partial(self.send, command, *values, receipt=receipt)
-                return self.retry_with_room(failure, again, sum(map(len, values)))
+                return self.retry_with_room(failure, again, lambda: sum(map(len, values)))
             if not isinstance(failure, TransportUnavailable):
                 self.check_version(self._version())  # a client without Lua may have come since
             raise failure from error
         except FAILURES as error:
             raise self.translated(error) from error
 
-    def retry_with_room(self, failure: StoreFull, write: Callable[[], T], size: int = 0) -> T:
+    def retry_with_room(
+        self, failure: StoreFull, write: Callable[[], T], size: Callable[[], int]
+    ) -> T:
         """Free memory and repeat a write that a full server has refused as a whole.
 
-        Raises ``failure`` if nothing can be freed.
+        ``size`` returns the bytes of the last attempt. Raises ``failure`` if nothing can be freed.
         """
         if vars(self._recovering):  # this write is itself a part of the recovery
             raise failure
         self._recovering.is_active = True
         try:
             for _ in range(ATTEMPTS_WHEN_FULL):
-                if not self.make_room(size):
+                if not self.make_room(size()):
                     break
                 with suppress(StoreFull):
                     return write()

@@ -8,10 +8,9 @@ changed hands, ``EXEC`` writes nothing and the transaction starts again.
 from __future__ import annotations
 
 import os
-import threading
 import time
 from collections.abc import Callable, Sequence
-from functools import partial
+from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from taskmq.clock import Clock
@@ -40,7 +39,6 @@ LOCK_WAIT = 0.2
 MAX_WATCHED = 500
 """Redis takes quadratic time to watch many keys."""
 MAX_ARGUMENTS = 10_000
-BYTES_PER_JOB = 500
 MARKER = "this namespace is used without Lua (lua=off)"
 
 
@@ -144,6 +142,14 @@ class Transaction:
         self.commit()
 
 
+@dataclass
+class _Refusal:
+    """What a full server has refused last: the transaction's lock, and the bytes of its writes."""
+
+    lock: str | None = None
+    size: int = 0
+
+
 class Database:
     """Runs transactions and reads on one namespace. Raises `TransportError`."""
 
@@ -153,7 +159,6 @@ class Database:
         self.has_cascade = False
         """Whether a transaction has left work for `cascades.finish`."""
         self._clock = clock
-        self._refused = threading.local()
 
     def read(self, commands: Sequence[Command]) -> list[Any]:
         """Send read-only commands in one round trip."""
@@ -193,11 +198,12 @@ class Database:
         attempts: list[tuple[str | None, float]] = [(None, 0.0) for _ in unlocked]
         key = self.keys.lock(lock)
         attempts += [(key, min(ttl * 4**n, max(ttl, MAX_LOCK_TTL))) for n in range(LOCKED_ATTEMPTS)]
+        refusal = _Refusal()
 
         def run(connection: DeadlineConnection) -> T:
             for lock_key, lock_ttl in attempts:
                 try:
-                    return self._attempt(connection, step, reads, lock_key, lock_ttl)
+                    return self._attempt(connection, step, reads, lock_key, lock_ttl, refusal)
                 except ConflictError:
                     continue
                 except LockTimeoutError as error:
@@ -210,17 +216,19 @@ class Database:
             )
 
         try:
-            return self._session(run)
+            return self._session(run, refusal)
         except StoreFull as failure:
-            again = partial(self._session, run)
-            return self.server.retry_with_room(failure, again, size * BYTES_PER_JOB)
+            return self.server.retry_with_room(
+                failure, lambda: self._session(run, refusal), lambda: refusal.size
+            )
 
-    def _session(self, run: Callable[[DeadlineConnection], T]) -> T:
+    def _session(self, run: Callable[[DeadlineConnection], T], refusal: _Refusal) -> T:
         """Run a transaction. If a full server refuses its commit, release its lock."""
         try:
             return self.server.session(run)
         except StoreFull:
-            lock = vars(self._refused).pop("lock", None)
+            lock = refusal.lock
+            refusal.lock = None
             if lock is not None:
                 self.server.call("DEL", lock)  # a new holder would only start again
             raise
@@ -232,6 +240,7 @@ class Database:
         reads: Sequence[Command],
         lock: str | None,
         ttl: float,
+        refusal: _Refusal,
     ) -> T:
         transaction = Transaction(connection, self.keys, lock)
         version = transaction.begin(reads, ttl, left(self.server.timeout))
@@ -248,7 +257,8 @@ class Database:
                 transaction.commit()
         except FAILURES as error:
             if isinstance(self.server.translated(error), StoreFull):
-                self._refused.lock = lock
+                refusal.lock = lock
+                refusal.size = sum(len(word) for each in transaction.writes for word in each)
             raise
         except Exception:
             if transaction.is_open:
