@@ -21,7 +21,8 @@ from taskmq.records import JobFilter, WorkerRecord
 from taskmq.states import JobState
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, DeadLetter
-from taskmq.transports.sqlite import exporter
+from taskmq.transports import _staged_batches
+from taskmq.transports.sqlite import cascades, exporter
 
 on_every_server = pytest.mark.parametrize(
     "server", ["postgres", "redis", "redis_without_lua"], indirect=True
@@ -508,5 +509,58 @@ def test_a_full_redis_keeps_the_copies_and_the_move_can_be_repeated(
         with pytest.raises(StoreFull):
             move(source, target, clock)
         client.config_set("maxmemory", 0)
-    move(source, target, clock)
+        move(source, target, clock)
+        assert records(target) == records(source)
+        client.config_set("maxmemory", client.info()["used_memory"] + 400_000)
+        large = job("new", headers={"padding": "x" * 1_000_000})
+        assert target.enqueue([large])[0].created  # after the move, finished jobs make room
+
+
+def disconnect(*_):
+    raise TransportUnavailable("gone")
+
+
+def interrupt_skipping(source, monkeypatch):
+    monkeypatch.setattr("taskmq.transports.sqlite.dependencies.MAX_CASCADE", 2)
+    monkeypatch.setattr(cascades, "_skip", disconnect)
+    source.enqueue([job("first"), *(job(f"job{n}", after=["first"]) for n in range(5))])
+    source.revoke(["first"])
+
+
+def interrupt_failing_fast(source, monkeypatch):
+    monkeypatch.setattr("taskmq.transports.sqlite.dependencies.MAX_CASCADE", 2)
+    monkeypatch.setattr(cascades, "_revoke", disconnect)
+    source.enqueue([job(f"job{n}", workflow="w", fail_fast=True) for n in range(6)])
+    source.settle([DeadLetter(*reserve(source, 1), "error", FAILURE)])
+
+
+def interrupt_submit(source, monkeypatch, step="_apply"):
+    monkeypatch.setattr("taskmq.transports.sqlite.transport.MAX_UNSLICED", 2)
+    monkeypatch.setattr(_staged_batches.StagedBatches, step, disconnect)
+    with pytest.raises(TransportUnavailable):
+        source.enqueue([job(f"job{n}", key=str(n)) for n in range(6)])
+
+
+@pytest.mark.parametrize(
+    "interrupt", [interrupt_skipping, interrupt_failing_fast, interrupt_submit]
+)
+def test_a_source_with_an_interrupted_bulk_operation_is_refused_until_it_is_finished(
+    source, target, clock, monkeypatch, interrupt
+):
+    with monkeypatch.context() as patch:
+        interrupt(source, patch)
+    with pytest.raises(MoveError, match="Run a worker on the source"):
+        move(source, target, clock)
+    assert target.find(EVERY_JOB) == []
+    clock.advance(_staged_batches.ABANDONED_AFTER)
+    source.maintain()
+    assert move(source, target, clock).states.total() == 6
     assert records(target) == records(source)
+
+
+def test_an_upload_that_was_never_committed_does_not_move(source, target, clock, monkeypatch):
+    monkeypatch.setattr(_staged_batches, "_slice", disconnect)
+    interrupt_submit(source, monkeypatch, "_discard")
+    assert source.documents("staged")
+    move(source, target, clock)
+    assert target.documents("staged") == []

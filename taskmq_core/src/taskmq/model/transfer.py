@@ -7,6 +7,7 @@ cover pauses, documents and named leases, so an `Importer` has nothing for those
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from typing import Protocol, runtime_checkable
 
 import msgspec
@@ -21,6 +22,7 @@ __all__ = [
     "ON_HOLD",
     "Deadlines",
     "EdgeSnapshot",
+    "Evicting",
     "Exportable",
     "Exporter",
     "Importable",
@@ -32,6 +34,7 @@ __all__ = [
     "TurnSnapshot",
     "exporter_of",
     "importer_of",
+    "without_eviction",
 ]
 
 ON_HOLD = 7_258_118_400.0
@@ -133,7 +136,10 @@ class Exporter(Protocol):
     def rates(self) -> Iterator[list[RateSnapshot]]: ...
 
     def documents(self) -> Iterator[list[Document]]:
-        """The documents of every kind, except the jobs' own."""
+        """The documents of every kind, except the jobs' own and the store's internal ones."""
+
+    def has_pending_work(self) -> bool:
+        """Whether the store's maintenance has yet to finish a bulk operation that it committed."""
 
 
 class Importer(Protocol):
@@ -173,6 +179,19 @@ class Importable(Protocol):
     """A store that can be the target of a move."""
 
     def importer(self) -> Importer: ...
+
+
+@runtime_checkable
+class Evicting(Protocol):
+    """A store that deletes finished jobs early, to make room for a write."""
+
+    def without_eviction(self) -> AbstractContextManager[None]:
+        """Within the block, a write of this client that does not fit raises `StoreFull`."""
+
+
+def without_eviction(transport: object) -> AbstractContextManager[None]:
+    """`Evicting.without_eviction`, for any store."""
+    return transport.without_eviction() if isinstance(transport, Evicting) else nullcontext()
 
 
 def exporter_of(transport: object) -> Exporter | None:

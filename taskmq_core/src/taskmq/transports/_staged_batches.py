@@ -25,7 +25,15 @@ from taskmq.transport import Enqueued
 
 from ._slices import pages_of
 
-__all__ = ["MAX_UNSLICED", "StagedBatches", "can_be_staged", "has_conflicting_keys"]
+__all__ = [
+    "BATCHES",
+    "MAX_UNSLICED",
+    "SLICES",
+    "StagedBatches",
+    "can_be_staged",
+    "has_conflicting_keys",
+    "is_committed",
+]
 
 SLICE = 2000
 MAX_UNSLICED = 5000
@@ -38,6 +46,11 @@ class _State(msgspec.Struct, frozen=True):
     slices: int
     changed_at: float
     is_committed: bool = False
+
+
+def is_committed(head: Document) -> bool:
+    """Whether the batch of this `BATCHES` document will be stored."""
+    return msgspec.json.decode(head.data, type=_State).is_committed
 
 
 def can_be_staged(batch: Sequence[Sealed]) -> bool:

@@ -19,6 +19,7 @@ __all__ = [
     "check_ids",
     "check_lease",
     "check_names",
+    "check_pending_work",
     "differences",
     "exited_workers",
     "names_of",
@@ -54,6 +55,16 @@ def exited_workers(
                     "command again once the lease has ended"
                 )
     return exited
+
+
+def check_pending_work(exporter: Exporter) -> None:
+    """Refuse a source with half-done work, which the target could not continue."""
+    if exporter.has_pending_work():
+        raise MoveError(
+            "the source has an unfinished bulk operation: a large submit, or the failure of a "
+            "large workflow. Run a worker on the source for a minute to finish it, stop the "
+            "worker, and run this command again"
+        )
 
 
 def check_lease(job: JobRecord, exited: set[str], now: float) -> None:

@@ -22,6 +22,7 @@ from taskmq.model.transfer import (
     JobSnapshot,
     exporter_of,
     importer_of,
+    without_eviction,
 )
 from taskmq.records import WorkerRecord
 from taskmq.states import TERMINAL, JobState
@@ -97,6 +98,10 @@ class Mover:
 
         With ``force``, jobs are released even if one of the stores has changed or lost some.
         """
+        with without_eviction(self._target):  # it would delete the jobs just copied
+            return self._run(force)
+
+    def _run(self, force: bool) -> Outcome:
         before = self._checkpoint.current
         try:
             inventory = self._check()
@@ -126,6 +131,7 @@ class Mover:
         """Read the whole source, and refuse the move before anything is written."""
         now, checkpoint = self._clock.now(), self._checkpoint.current
         exited = checks.exited_workers(self._source, self._exporter, self._has_exited, now)
+        checks.check_pending_work(self._exporter)
         capabilities = self._target.capabilities
         inventory, sent_digest = Inventory(), b""
         for jobs in self._exporter.jobs(0):
@@ -213,7 +219,7 @@ class Mover:
             self._report("verifying", again.states.total(), inventory.states.total())
         again.add_sections(self._source, self._exporter)
         checks.exited_workers(self._source, self._exporter, self._has_exited, self._clock.now())
-        if again != inventory:
+        if again != inventory or self._exporter.has_pending_work():
             raise MoveError(STILL_WRITTEN_ON_HOLD)
         if count and not force:
             raise MoveError(

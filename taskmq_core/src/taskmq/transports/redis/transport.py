@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import cached_property, wraps
 from itertools import compress
 from typing import TYPE_CHECKING, Any
@@ -307,8 +307,16 @@ class RedisTransport:
         from .importer import RedisImporter  # imported lazily: only a move needs them
         from .watch.importer import WatchImporter
 
-        self._server.make_room = lambda size: False  # it would delete the jobs just imported
         return (RedisImporter if self.lua_enabled else WatchImporter)(self._server, self._clock)
+
+    @contextmanager
+    def without_eviction(self) -> Iterator[None]:
+        """See `taskmq.model.transfer.Evicting`."""
+        make_room, self._server.make_room = self._server.make_room, lambda size: False
+        try:
+            yield
+        finally:
+            self._server.make_room = make_room
 
     def revoke(
         self, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""

@@ -20,11 +20,13 @@ from taskmq.model.transfer import (
 )
 from taskmq.records import JobRecord
 from taskmq.transports._files import load_blocks
+from taskmq.transports._staged_batches import BATCHES, SLICES, is_committed
 
 from . import documents, query
 from .database import Database
 from .dependencies import inputs_of, losses_of
 from .gates import limits_of
+from .terminal_states import has_cascade
 
 __all__ = ["SqliteExporter"]
 
@@ -60,8 +62,12 @@ class SqliteExporter:
         start: tuple[str, str] | None = ("", "")
         while start is not None:
             found, start = self._database.read(_read_documents, start)
-            if found:
+            if found := [each for each in found if each.kind not in (BATCHES, SLICES)]:
                 yield found
+
+    def has_pending_work(self) -> bool:
+        batches = self._database.read(documents.read, BATCHES, None)
+        return any(map(is_committed, batches)) or self._database.read(has_cascade)
 
     def _by_name(self, statement: str) -> Iterator[list[tuple[Any, ...]]]:
         """The rows of a table in slices. The first column is its primary key."""
