@@ -10,12 +10,20 @@ from contextlib import suppress
 import msgspec
 
 from taskmq.errors import ConfigError, TransportUnavailable
-from taskmq.records import JobFilter, PausedWorkflow
+from taskmq.records import JobFilter, JobRecord, PausedWorkflow
 from taskmq.states import TERMINAL, JobState
 from taskmq.support.text import storable
 from taskmq.transport import MAX_TEXT, Transport
 
-__all__ = ["author", "note", "paused_workflows", "revoke_ids", "revoke_where", "whoami"]
+__all__ = [
+    "author",
+    "note",
+    "paused_workflows",
+    "revoke_ids",
+    "revoke_where",
+    "running_jobs",
+    "whoami",
+]
 
 BATCH = 500
 MAX_RUNNING = 1_000_000
@@ -51,6 +59,12 @@ def paused_workflows(store: Transport) -> list[PausedWorkflow]:
     return store.paused_workflows() if store.capabilities.workflow_pauses else []
 
 
+def running_jobs(store: Transport, wanted: JobFilter) -> list[JobRecord]:
+    """All running jobs that match a filter."""
+    running = msgspec.structs.replace(wanted, states=(JobState.RUNNING,), limit=MAX_RUNNING)
+    return store.find(running)
+
+
 def revoke_ids(
     store: Transport, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
 ) -> list[bool]:
@@ -80,8 +94,7 @@ def revoke_where(
         raise ConfigError(f"no jobs selected: pass at least one of {', '.join(SELECTION)}")
     count = 0
     if terminate:  # include jobs that were already revoked without terminate
-        running = msgspec.structs.replace(wanted, states=(JobState.RUNNING,), limit=MAX_RUNNING)
-        ids = [job.id for job in store.find(running)]
+        ids = [job.id for job in running_jobs(store, wanted)]
         count += sum(revoke_ids(store, ids, terminate=True, by=by))
     page = msgspec.structs.replace(wanted, states=OPEN, stopping=False, limit=BATCH, after=None)
     while revoked := _revoke_pages(store, page, terminate=terminate, by=by):

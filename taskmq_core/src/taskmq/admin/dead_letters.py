@@ -15,6 +15,7 @@ from taskmq.codec import CodecRegistry
 from taskmq.envelope import Envelope, Sealed, embed, has_arguments, load
 from taskmq.errors import DecodeError, MessageError, UnknownJob
 from taskmq.records import JobFilter, JobRecord
+from taskmq.support.slices import pages_of
 from taskmq.transport import Transport
 
 __all__ = ["DeadLetterBox", "bury_with_logs"]
@@ -126,9 +127,7 @@ class DeadLetterBox:
         whole = [letter for letter in letters if not _lacks_arguments(letter)]
         if skipped := len(letters) - len(whole):
             logger.warning("%d dead letters stay: their arguments were too large to keep", skipped)
-        return sum(
-            self._replay(whole[start : start + PAGE]) for start in range(0, len(whole), PAGE)
-        )
+        return sum(map(self._replay, pages_of(whole, PAGE)))
 
     def purge(self, *, queue: str | None = None, task: str | None = None) -> int:
         """Delete dead letters permanently. Return the count."""

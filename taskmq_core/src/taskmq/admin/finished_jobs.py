@@ -7,28 +7,20 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from taskmq.model.storage import DISPOSABLE, UNFINISHED_OR_DEAD
 from taskmq.records import JobFilter, JobRecord
 from taskmq.states import JobState
 from taskmq.transport import Transport
 
-__all__ = ["DEFAULT_STATES", "purge_finished"]
+__all__ = ["purge_finished"]
 
-DEFAULT_STATES = (JobState.SUCCEEDED, JobState.EXPIRED)
-"""A replay needs the skipped jobs, and a revoked job can be what stops a Celery message."""
 PAGE = 500
-UNFINISHED_OR_DEAD = (
-    JobState.WAITING,
-    JobState.QUEUED,
-    JobState.RETRYING,
-    JobState.RUNNING,
-    JobState.FAILED,
-)
 
 
 def purge_finished(
     store: Transport,
     before: float,
-    states: tuple[JobState, ...] = DEFAULT_STATES,
+    states: tuple[JobState, ...] = DISPOSABLE,
     queue: str | None = None,
 ) -> int:
     """Delete the jobs that reached one of these states by ``before``, and return their number.

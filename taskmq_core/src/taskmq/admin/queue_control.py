@@ -7,6 +7,7 @@ from collections.abc import Iterable
 from taskmq.clock import Clock
 from taskmq.errors import ConfigError
 from taskmq.records import JobFilter, JobRecord, PausedQueue, WorkerRecord
+from taskmq.support.slices import pages_of
 from taskmq.transport import Transport
 
 from .control import BATCH, author, note, revoke_ids, revoke_where, whoami
@@ -108,7 +109,7 @@ class QueueOperations:
         given = ids if isinstance(ids, Iterable) and not isinstance(ids, str | bytes) else [ids]
         wanted = [each.decode() if isinstance(each, bytes) else str(each) for each in given if each]
         wanted, name = list(dict.fromkeys(wanted)), author(by)
-        batches = (wanted[start : start + BATCH] for start in range(0, len(wanted), BATCH))
+        batches = pages_of(wanted, BATCH)
         return sum(
             sum(revoke_ids(self.job_store, ids, terminate=terminate, by=name)) for ids in batches
         )

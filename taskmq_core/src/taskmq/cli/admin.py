@@ -8,12 +8,13 @@ import sys
 
 from taskmq import App, UnknownJob
 from taskmq.admin.diagnosis import Finding, diagnose
-from taskmq.admin.finished_jobs import DEFAULT_STATES, purge_finished
+from taskmq.admin.finished_jobs import purge_finished
 from taskmq.admin.job_logs import log_of
 from taskmq.admin.jobs import look_up, situation_of
 from taskmq.admin.redaction import load_hook
 from taskmq.admin.step_display import shown_steps
 from taskmq.model import progress, workflow_plans
+from taskmq.model.storage import DISPOSABLE
 from taskmq.records import JobRecord, QueueStats
 from taskmq.states import JobState
 
@@ -96,7 +97,7 @@ def purge(arguments: argparse.Namespace) -> int:
 
 def _purge_finished(arguments: argparse.Namespace) -> int:
     app = open_store(arguments)
-    states = tuple(JobState[name.upper()] for name in arguments.state or ()) or DEFAULT_STATES
+    states = tuple(JobState[name.upper()] for name in arguments.state or ()) or DISPOSABLE
     names = " and ".join(state.name.lower() for state in states)
     where = "every queue" if arguments.queue is None else f"queue {arguments.queue!r}"
     confirm(arguments, f"Delete the {names} jobs of {where}, with their results?")

@@ -1,4 +1,4 @@
-"""What takes the space in a store, and how close the store is to refusing jobs."""
+"""What takes the space in a store, how close it is to refusing jobs, and which jobs may go."""
 
 from __future__ import annotations
 
@@ -6,14 +6,30 @@ from typing import Literal, Protocol, runtime_checkable
 
 import msgspec
 
+from taskmq.states import JobState
+
 __all__ = [
+    "DISPOSABLE",
     "OTHER_KEYS",
+    "UNFINISHED_OR_DEAD",
     "Fullness",
     "ReportsStorage",
     "StoragePart",
     "StorageUsage",
     "storage_usage_of",
 ]
+
+DISPOSABLE = (JobState.SUCCEEDED, JobState.EXPIRED)
+"""The finished jobs that may be deleted early. A replay needs the skipped jobs, and a revoked job
+can be what stops a Celery message."""
+UNFINISHED_OR_DEAD = (
+    JobState.WAITING,
+    JobState.QUEUED,
+    JobState.RETRYING,
+    JobState.RUNNING,
+    JobState.FAILED,
+)
+"""While a workflow has such a job, none of its jobs is deleted early."""
 
 OTHER_KEYS = "other keys and overhead"
 """The name of the part of a Redis server that is not the store's."""

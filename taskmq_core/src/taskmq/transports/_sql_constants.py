@@ -11,6 +11,7 @@ import re
 from taskmq.model.documents import JOB_KIND_PREFIX, JOB_REVISION
 from taskmq.transport import MAX_BATCH_BYTES
 
+from ._fair import UNIT
 from ._suspension import SUSPENDED, WOKEN
 from ._unique import CHECK_INTERVAL, KEY_PREFIX
 
@@ -91,7 +92,7 @@ CONSTANTS = {
     "STANDBY_SLOTS": 8,  # at most 15
     "SILENT_LOCKS": 32,  # a power of two
     "MAX_STANDBY_QUEUES": MAX_STANDBY_QUEUES,
-    "TURN_LENGTH": 1 << 20,  # of weight 1, as `_fair.UNIT`
+    "TURN_LENGTH": UNIT,  # of weight 1
 }
 PLACEHOLDER = re.compile(r"\{([A-Z][A-Z_]+)\}")
 

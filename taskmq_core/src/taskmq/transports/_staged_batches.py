@@ -21,9 +21,8 @@ from taskmq.errors import IdempotencyConflict, TransportError, TransportUnavaila
 from taskmq.model.documents import Document, DocumentChange
 from taskmq.model.ids import new_id
 from taskmq.support import deadlines
+from taskmq.support.slices import pages_of
 from taskmq.transport import Enqueued
-
-from ._slices import pages_of
 
 __all__ = [
     "BATCHES",

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from taskmq.admin.control import running_jobs
 from taskmq.records import JobFilter, WorkerRecord
-from taskmq.states import JobState
 from taskmq.transport import Transport
 
 __all__ = ["DeadWorkers"]
@@ -20,7 +20,6 @@ CONFIRMATION_TIME = 60.0
 """Seconds between two reads that must both show the silence. After an outage every worker seems
 silent until it has reconnected."""
 REMOVED_AT_ONCE = 50
-MAX_RUNNING = 1_000_000
 
 
 class DeadWorkers:
@@ -40,8 +39,7 @@ class DeadWorkers:
         confirmed_by = now - CONFIRMATION_TIME
         dead = [surplus[key] for key, at in self._suspected_at.items() if at <= confirmed_by]
         # A task that holds the GIL silences its worker, while a helper process renews its lease.
-        running = JobFilter(states=(JobState.RUNNING,), limit=MAX_RUNNING)
-        holders = {job.worker for job in self._store.find(running)} if dead else set()
+        holders = {job.worker for job in running_jobs(self._store, JobFilter())} if dead else set()
         self._dead = [each for each in dead if each.id not in holders]
 
     def remove_some(self) -> None:

@@ -6,7 +6,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Sequence
 from typing import Any, NamedTuple
 
-from taskmq.states import TERMINAL, JobState
+from taskmq.model.storage import UNFINISHED_OR_DEAD
+from taskmq.states import JobState
 
 from .server import Server
 from .wire import decode_stored
@@ -18,7 +19,6 @@ Command = tuple[bytes | str, ...]
 OVERHEAD = 330
 """Bytes that a job takes besides its data: its id, and its entries in hashes and sorted sets."""
 MIN_PAGE, MAX_PAGE = 10, 2000
-OVER = TERMINAL - {JobState.FAILED}
 
 
 class JobSummary(NamedTuple):
@@ -73,7 +73,8 @@ class JobIndex(ABC):
             ranks = str(start), str(start + size - 1)
             pages = self.read([("ZREVRANGE", self.key(f"workflow:{w}"), *ranks) for w in pending])
             jobs = self.summaries([member for page in pages for member in page])
-            active.update(job.workflow for job in jobs if job.workflow and job.state not in OVER)
+            needed = (job for job in jobs if job.state in UNFINISHED_OR_DEAD)
+            active.update(job.workflow for job in needed if job.workflow)
             longer = (name for name, page in zip(pending, pages, strict=True) if len(page) == size)
             pending, start = [name for name in longer if name not in active], start + size
         return active

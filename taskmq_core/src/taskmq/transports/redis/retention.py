@@ -1,10 +1,7 @@
 """Delete finished jobs early when Redis is short of memory.
 
-Jobs go in the order in which their ``result_ttl`` would end, and only those that nothing needs:
-
-- A dead letter stays, and so do the skipped jobs that its replay would run.
-- A revoked job stays, since its id can be what stops a message that is still in a list.
-- A job stays while its workflow has an unfinished job or a dead letter.
+Jobs go in the order in which their ``result_ttl`` would end, and only those that
+`taskmq.model.storage` calls disposable.
 """
 
 from __future__ import annotations
@@ -16,7 +13,7 @@ from collections.abc import Callable, Iterator
 from statistics import fmean
 
 from taskmq.errors import StoreFull
-from taskmq.states import JobState
+from taskmq.model.storage import DISPOSABLE
 
 from .job_index import JobIndex, JobSummary
 from .server import Server
@@ -25,7 +22,6 @@ __all__ = ["Retention", "finished_size"]
 
 logger = logging.getLogger("taskmq.redis")
 
-DISPOSABLE = frozenset({JobState.SUCCEEDED, JobState.EXPIRED})
 HIGH_WATER = 0.8
 """Maintenance deletes finished jobs above this share of ``maxmemory``."""
 KEPT_SHARE = 0.1

@@ -28,6 +28,7 @@ from taskmq.records import (
     Reclaimed,
     WorkerRecord,
 )
+from taskmq.support.slices import in_slices, pages_of
 from taskmq.transport import (
     Capabilities,
     Delivery,
@@ -41,7 +42,6 @@ from taskmq.transport import (
     Settlement,
     WorkerQueues,
 )
-from taskmq.transports._slices import in_slices, pages_of
 
 from . import documents, query
 from .enqueue import enqueue

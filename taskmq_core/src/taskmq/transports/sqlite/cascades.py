@@ -15,7 +15,7 @@ import sqlite3
 from collections.abc import Sequence
 
 from taskmq.clock import Clock
-from taskmq.transports._slices import pages_of
+from taskmq.support.slices import pages_of
 
 from . import dependencies
 from .database import Database

@@ -26,6 +26,7 @@ from taskmq.records import (
     Reclaimed,
     WorkerRecord,
 )
+from taskmq.support.slices import in_slices, pages_of
 from taskmq.transport import (
     MOST_READIED,
     Ack,
@@ -40,7 +41,6 @@ from taskmq.transport import (
     Settled,
     Settlement,
 )
-from taskmq.transports._slices import in_slices, pages_of
 from taskmq.transports._staged_batches import MAX_UNSLICED, StagedBatches, can_be_staged
 
 from . import cascades, checkpoints, control, documents, maintenance, query, registry

@@ -7,7 +7,7 @@ from typing import Any
 
 from taskmq.records import WORKER_MEMORY, Dropped, MaintenanceReport
 from taskmq.states import Event
-from taskmq.transports._slices import in_slices
+from taskmq.support.slices import in_slices
 from taskmq.transports.memory import terminal_states
 from taskmq.transports.memory.reserve import PROMOTED_AT_ONCE, dropped_of, reclaim_job
 from taskmq.transports.memory.unique import retire_keys

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 
 from taskmq.errors import StoreFull
 from taskmq.states import JobState
+from taskmq.support.slices import pages_of
 from taskmq.transports.redis.job_index import OVERHEAD, JobIndex, JobSummary
 from taskmq.transports.redis.server import Server
 
@@ -28,8 +29,7 @@ class WatchJobIndex(JobIndex):
 
     def summaries(self, members: Sequence[bytes]) -> list[JobSummary]:
         found = []
-        for start in range(0, len(members), READ_AT_ONCE):
-            page = members[start : start + READ_AT_ONCE]
+        for page in pages_of(members, READ_AT_ONCE):
             (records,) = self.read([("MGET", *(self._keys.job(id_of(each)) for each in page))])
             for member, data in zip(page, records, strict=True):
                 if data is not None:

@@ -23,6 +23,7 @@ from taskmq.records import (
     WorkerRecord,
 )
 from taskmq.states import TERMINAL, JobState
+from taskmq.support.slices import pages_of
 from taskmq.transport import (
     WITHOUT_LUA,
     Capabilities,
@@ -33,7 +34,6 @@ from taskmq.transport import (
     Reservation,
     Settlement,
 )
-from taskmq.transports._slices import pages_of
 from taskmq.transports._staged_batches import MAX_UNSLICED, StagedBatches, can_be_staged
 from taskmq.transports.memory import checkpoints, terminal_states
 from taskmq.transports.memory.job import lease_status

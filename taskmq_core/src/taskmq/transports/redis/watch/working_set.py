@@ -10,7 +10,7 @@ import msgspec
 
 from taskmq.envelope import Sealed
 from taskmq.model.documents import JOB_REVISION, job_kind
-from taskmq.transports._slices import pages_of
+from taskmq.support.slices import pages_of
 from taskmq.transports._unique import KEY_PREFIX, entry_name
 from taskmq.transports.memory.job import Job
 from taskmq.transports.memory.lanes import READY_STATES
