@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 209, "redis": 198, "postgres": 194}
+MODULES = {"sqlite": 209, "redis": 198, "postgres": 195}
 """The most taskmq modules that a worker may import."""
 
 

@@ -120,6 +120,18 @@ def test_no_member_starts_after_a_kill_between_slices(store, clock, monkeypatch,
     assert states(store) == {"FAILED": 1, "REVOKED": SIZE, "RUNNING": 1}
 
 
+@pytest.mark.parametrize("was_paused", [False, True])
+def test_no_member_starts_when_the_failed_workflow_is_resumed(store, clock, was_paused):
+    if not store.capabilities.workflow_pauses:
+        pytest.skip("this store cannot pause workflows")
+    failure = start_workflow(store)
+    if was_paused:
+        store.pause_workflow("w", by="operator")
+    store.exchange([failure], wanted(queues={"other": 1}))  # PostgreSQL leaves slices to later ones
+    store.resume_workflow("w")
+    assert drain(store, clock) == []
+
+
 def test_a_running_member_is_not_delivered_again(store, clock, monkeypatch):
     failure = start_workflow(store, member("running", queue="other"))
     (running,) = store.reserve(wanted(queues={"other": 1}))

@@ -294,6 +294,8 @@ class PostgresTransport:
         return bool(self._call("pause_workflow", types, self._now, workflow, by, reason))
 
     def resume_workflow(self, workflow: str) -> bool:
+        if self.database.has_current_functions():  # the pause may hold a failed workflow's jobs
+            bulk.finish_deferred_work(self.database, self._now)
         return bool(self._call("resume_workflow", "text", workflow))
 
     def paused_workflows(self) -> list[PausedWorkflow]:
