@@ -8,7 +8,7 @@ from importlib.resources import files
 import pytest
 
 from taskmq.states import TRANSITIONS
-from taskmq.transports.redis.scripts import COMMANDS, CONTINUED_IN, MODULES, script
+from taskmq.transports.redis.scripts import COMMANDS, CONTINUED_IN, MODULES, PRECEDED_BY, script
 
 pytestmark = pytest.mark.unit
 
@@ -19,6 +19,7 @@ NAMES = sorted(item.name.removesuffix(".lua") for item in FOLDER.iterdir())
 def test_every_file_is_part_of_a_script() -> None:
     used = {part for parts in COMMANDS.values() for part in parts} | set(COMMANDS)
     used |= {part for module in used for part in CONTINUED_IN.get(module, ())}
+    used |= {part for user in used for part in PRECEDED_BY.get(user, ())}
     assert sorted(used) == NAMES
 
 

@@ -31,6 +31,7 @@ from .wire import Arguments, entry_of, packed, payload_of, raw_bytes, replacemen
 
 __all__ = [
     "FAST_PATH",
+    "MESSAGE_FAST_PATH",
     "Answer",
     "deliveries_of",
     "may_use_fast_path",
@@ -39,8 +40,8 @@ __all__ = [
 ]
 
 MAX_DETAIL = 500
-FAST_PATH = b"lone"
-"""The argument that enables the fast path in lua/exchange_one.lua."""
+FAST_PATH, MESSAGE_FAST_PATH = b"exchange_one", b"exchange_message"
+"""The arguments that enable a fast path. Each is the name of its file in lua/."""
 MAX_FAST_PATH_QUEUES = 20
 """The most queues for which the fast path is tried."""
 

@@ -20,10 +20,10 @@ from taskmq.errors import TransportUnavailable
 from taskmq.model.deliveries import INDEFINITELY
 from taskmq.records import MaintenanceReport
 from taskmq.support.deadlines import anew
-from taskmq.transport import Delivery, Enqueued, Exchange, LeaseStatus, Reservation, Settlement
+from taskmq.transport import Ack, Delivery, Enqueued, Exchange, LeaseStatus, Reservation, Settlement
 
 from .enqueue import enqueue
-from .exchange import Answer
+from .exchange import MESSAGE_FAST_PATH, Answer, may_use_fast_path
 from .list_watcher import ListWatcher
 from .options import Options
 from .recovery import PAGE_TIMEOUT, Recovery
@@ -110,6 +110,14 @@ def taken_at(envelope: bytes) -> float | None:
     return float(number) if found else None
 
 
+def _are_unrecorded_acks(
+    settlements: Sequence[Settlement], unrecorded: Sequence[tuple[Delivery, bool]]
+) -> bool:
+    """Whether every settlement only deletes its job."""
+    acked = [each.delivery for each in settlements if isinstance(each, Ack) and not each.spawn]
+    return len(acked) == len(settlements) and acked == [delivery for delivery, _ in unrecorded]
+
+
 class InboundStore(RedisTransport):
     """`RedisTransport` with inbound lists. A message that is released on its first delivery goes
     back to the head of its list."""
@@ -151,7 +159,10 @@ class InboundStore(RedisTransport):
         arguments["feeding"] = recovery.feeding(settlements) or None
         watcher = self._watchers.of(reservation)
         lock = arguments["watch_lock"] = None if watcher is None else watcher.lock.script_argument()
-        answer, parts = self._exchange_restoring(arguments)
+        is_lone = may_use_fast_path(settlements, reservation) and not arguments["feeding"]
+        answer, parts = self._exchange_restoring(
+            arguments, is_lone=is_lone and _are_unrecorded_acks(settlements, unrecorded)
+        )
         exchange = self._exchange_of(answer, parts)
         if watcher is not None and reservation is not None:
             exchange = self._watchers.record(
@@ -171,15 +182,19 @@ class InboundStore(RedisTransport):
             return exchange
         return replace(exchange, next_due_at=audit_at)
 
-    def _exchange_restoring(self, arguments: Arguments) -> tuple[Answer, Sequence[Any]]:
-        """An exchange that is repeated if jobs have to be restored first."""
+    def _exchange_restoring(
+        self, arguments: Arguments, *, is_lone: bool
+    ) -> tuple[Answer, Sequence[Any]]:
+        """An exchange that is repeated if jobs have to be restored first. ``is_lone`` lets the
+        script try lua/exchange_message.lua."""
         for _ in range(MAX_RESTORES):
             marker = arguments["marker"] = self._recovery.marker()
             unanswered = marker["unanswered"] = self._unanswered[-MAX_UNANSWERED:] or None
             if self._clock_offset is not None:
                 marker["timeout_at"] = self._local_time() + self._clock_offset + self._reply_timeout
+            fast_path = (MESSAGE_FAST_PATH,) if is_lone and not unanswered else ()
             try:
-                data, *parts = self._server.send("exchange", encode(arguments))
+                data, *parts = self._server.send("exchange", encode(arguments), *fast_path)
             except TransportUnavailable:
                 self._unanswered = [*(unanswered or ()), marker["next"]]
                 raise

@@ -30,8 +30,9 @@ COMMANDS: dict[str, tuple[str, ...]] = {
     "stage": (*INDEXING, "unique", "intake"),
     "apply_slice": (*ALL, "unique", "intake", "inbound"),
     "exchange": (
-        "plain_records",
         "watch_lock",
+        "exchange_message",
+        "plain_records",
         "exchange_one",
         *ALL,
         "capacity",
@@ -138,7 +139,7 @@ class Script:
 def script(name: str) -> Script:
     """The script of a command."""
     parts = COMMANDS[name]
-    texts = [_module(part) if part in MODULES else _read(part) for part in parts]
+    texts = [_part(part) for part in parts]
     if name in WHEN_FULL:
         texts.append(BEGIN_WRITING)
     return _hashed(name, "\n".join([*texts, _read(name)]))
@@ -157,11 +158,16 @@ def _hashed(name: str, source: str) -> Script:
     return Script(name, source, hashlib.sha1(source.encode(), usedforsecurity=False).hexdigest())
 
 
-def _module(name: str) -> str:
-    """A Lua module, wrapped so that it loads on first use."""
-    constants = MODULES[name]
-    files = [_read(each) for each in (name, *CONTINUED_IN.get(name, ()))]
-    text = "\n".join([constants(), *files] if constants else files)
+def _part(name: str) -> str:
+    """A part of a script. A module loads on first use, and a fast path when the caller names it."""
+    files = (*PRECEDED_BY.get(name, ()), name, *CONTINUED_IN.get(name, ()))
+    text = "\n".join(map(_read, files))
+    if name in FAST_PATHS:
+        return f"if ARGV[2] == '{name}' then\n{text}\nend"
+    if name not in MODULES:
+        return text
+    if constants := MODULES[name]:
+        text = f"{constants()}\n{text}"
     return f"lazily({name.capitalize()}, function()\n{text}\nend)"
 
 
@@ -222,3 +228,6 @@ CONTINUED_IN = {
     "inbound": ("inbound_lease", "inbound_return", "inbound_take"),
 }
 """Further files of a module, which see the locals of those before them."""
+PRECEDED_BY = {"inbound": ("inbound_format",), "exchange_message": ("inbound_format",)}
+"""Files whose locals a part uses."""
+FAST_PATHS = frozenset({"exchange_one", "exchange_message"})

@@ -101,7 +101,5 @@ local function exchange_one()
   return {cmsgpack.pack(answer), envelopes, {}}
 end
 
-if ARGV[2] then
-  local answer = exchange_one()
-  if answer then return answer end
-end
+local answer = exchange_one()
+if answer then return answer end

@@ -12,8 +12,6 @@
 -- The job of a message has "due_at" if it was delayed for its ETA or for a retry. Once it is
 -- due and has had its turn, it runs before the lists of all priorities and queues.
 local lists = ARGS.lists
-local HEAD = '{"v":1,"codec":"inbound","id":'
-local TOKENS = 1024  -- per job: a later message may reuse its id, but never one of its tokens
 local placeholders = Store.counters('placeholders')  -- by list
 local taken = Store.counters('taken')  -- by list
 local FIRST_COUNT = 1000000  -- above 0, because a returned message counts backwards
@@ -26,10 +24,6 @@ local unlisted
 local has_had_its_turn  -- a step whose placeholder this call has just taken
 Inbound.returned_ids = {}  -- the jobs that this call has turned back into messages
 
-local function key_of(queue, level)
-  return (lists.keys[queue] or lists.prefix .. queue) .. lists.suffixes[level]
-end
-
 -- A failing command must not end the script half way: a key of another type counts as empty.
 local function count(...)
   local answer = redis.pcall(...)
@@ -41,19 +35,16 @@ local function key_of_job(job)
   for index, step in ipairs(lists.steps) do
     if step <= 0 - job.priority then level = index end
   end
-  return key_of(job.queue, level)
+  return key_of(lists, job.queue, level)
 end
 
--- A message that names a job, for programs that read the lists. No worker runs it.
 function Inbound.placeholder_of(job)
-  local parts, encode = lists.job_placeholder, cjson.encode
-  return parts[1] .. encode(job.task) .. parts[2] .. encode(job.id) .. parts[3]
-    .. encode(job.queue) .. parts[4]
+  return placeholder_of(lists, job)
 end
 
 local function push_placeholder(command, job)
   local key = key_of_job(job)
-  if count(command, key, Inbound.placeholder_of(job)) > 0 then placeholders.add(key, 1) end
+  if count(command, key, placeholder_of(lists, job)) > 0 then placeholders.add(key, 1) end
 end
 
 -- An entry at the head is one more that the retries behind the list wait for.

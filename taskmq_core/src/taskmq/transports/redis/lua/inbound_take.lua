@@ -3,7 +3,7 @@
 -- The state of a queue at one priority level, or nil if it is empty. Removes surplus placeholders
 -- that name no job. One that does stays until its turn, like the message of a revoked task.
 local function line_of(queue, level)
-  local key, steps, ready = key_of(queue.name, level), lists.steps, 0
+  local key, steps, ready = key_of(lists, queue.name, level), lists.steps, 0
   if queue.top then
     local below = steps[level + 1] and '(' .. steps[level + 1] or '+inf'
     ready = Store.call('ZCOUNT', 'ready:' .. queue.name, level > 1 and steps[level] or '-inf', below)
@@ -21,13 +21,6 @@ local function line_of(queue, level)
     queue = queue, key = key, size = size, ready = ready, priority = 0 - steps[level],
     has_retries = has_retries,
   }
-end
-
-local MAX_PLACEHOLDER_BYTES = 2 * #lists.placeholder
-
-local function is_placeholder(message)  -- another consumer may have encoded it again
-  return #message < MAX_PLACEHOLDER_BYTES and string.find(message, lists.placeholder_tag, 1, true)
-    or string.sub(message, 1, #lists.job_placeholder[1]) == lists.job_placeholder[1]
 end
 
 -- Whether the first ready job of a line is a native job that has never been delivered.
@@ -79,7 +72,7 @@ local function take_one(line, popped)
     local message = call('RPOP', line.key)
     line.size = message and line.size - 1 or 0
     if line.has_retries then taken.add(line.key, 1) end
-    if message and not is_placeholder(message) then
+    if message and not is_placeholder(lists, message) then
       popped[#popped + 1] = {message = message, line = line}
       bytes = bytes + #message
       return true
