@@ -157,17 +157,13 @@ class InboundStore(RedisTransport):
             arguments["budgeted"] = {name: data is None or raw_bytes(data) for name, data in kept}
         recovery = self._recovery
         arguments["feeding"] = recovery.feeding(settlements) or None
-        watcher = self._watchers.of(reservation)
-        lock = arguments["watch_lock"] = None if watcher is None else watcher.lock.script_argument()
+        watched = self._watchers.begin(reservation)
+        arguments["watch_lock"] = watched.lock
         is_lone = may_use_fast_path(settlements, reservation) and not arguments["feeding"]
         answer, parts = self._exchange_restoring(
             arguments, is_lone=is_lone and _are_unrecorded_acks(settlements, unrecorded)
         )
-        exchange = self._exchange_of(answer, parts)
-        if watcher is not None and reservation is not None:
-            exchange = self._watchers.record(
-                watcher, reservation, exchange, lock_was_sent=bool(lock)
-            )
+        exchange = watched.finish(self._exchange_of(answer, parts))
         recovery.record(arguments["marker"]["next"], settlements, reservation, exchange, answer)
         if answer.raised:  # or the worker would let later deliveries start before these
             deliveries = [

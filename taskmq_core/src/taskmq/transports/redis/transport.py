@@ -191,22 +191,14 @@ class RedisTransport:
     ) -> Exchange:
         if not settlements and reservation is None:
             return Exchange()
-        watcher = self._watchers.of(reservation)
-        lock = None if watcher is None else watcher.lock.script_argument()
-        if lock is None:
-            arguments = self._encoded(settlements, reservation)
+        watched = self._watchers.begin(reservation)
+        if watched.lock is None:
+            data = self._encoded(settlements, reservation)
         else:
-            arguments = encode({**self._arguments(settlements, reservation), "watch_lock": lock})
-        if may_use_fast_path(settlements, reservation):
-            exchange = self._exchanged(*self._server.send("exchange", arguments, FAST_PATH))
-        else:
-            exchange = self._exchanged(*self._server.send("exchange", arguments))
-        if watcher is None or reservation is None:
-            return exchange
-        return self._watchers.record(watcher, reservation, exchange, lock_was_sent=bool(lock))
-
-    def _exchanged(self, data: bytes, *parts: Any) -> Exchange:
-        return self._exchange_of(self._answer_of(data), parts)
+            data = encode({**self._arguments(settlements, reservation), "watch_lock": watched.lock})
+        fast_path = (FAST_PATH,) if may_use_fast_path(settlements, reservation) else ()
+        answer, *parts = self._server.send("exchange", data, *fast_path)
+        return watched.finish(self._exchange_of(self._answer_of(answer), parts))
 
     def _answer_of(self, data: bytes) -> Answer:
         answer = _decode_answer(data)
@@ -563,11 +555,8 @@ class DualModeTransport(RedisTransport):
     ) -> Exchange:
         if self._server.lua_enabled:
             return super().exchange(settlements, reservation)
-        exchange = self._without_scripts.exchange(settlements, reservation)
-        watcher = self._watchers.of(reservation)
-        if watcher is None or reservation is None:
-            return exchange
-        return self._watchers.record(watcher, reservation, exchange, lock_was_sent=False)
+        watched = self._watchers.begin(reservation)
+        return watched.finish(self._without_scripts.exchange(settlements, reservation))
 
     enqueue = _in_selected_mode("enqueue")
     extend = _in_selected_mode("extend")

@@ -32,7 +32,11 @@ class WorkerWatchers:
     def _remove(self, watcher: ListWatcher) -> None:
         self._watchers.pop(watcher, None)
 
-    def of(self, wanted: Reservation | None) -> ListWatcher | None:
+    def begin(self, wanted: Reservation | None) -> WatchedExchange:
+        """Call it before an exchange with this reservation."""
+        return WatchedExchange(self._server, self._watcher_of(wanted), wanted)
+
+    def _watcher_of(self, wanted: Reservation | None) -> ListWatcher | None:
         """The watcher of the worker that makes this reservation, if it can listen for others. One
         with quotas cannot: it may have to leave a job that another worker could take.
 
@@ -44,18 +48,30 @@ class WorkerWatchers:
                 return watcher
         return None
 
-    def record(
-        self, watcher: ListWatcher, wanted: Reservation, exchange: Exchange, *, lock_was_sent: bool
-    ) -> Exchange:
+
+class WatchedExchange:
+    """The effect of one exchange on its worker's watcher, if the worker has one."""
+
+    def __init__(
+        self, server: Server, watcher: ListWatcher | None, wanted: Reservation | None
+    ) -> None:
+        self._server, self._watcher, self._wanted = server, watcher, wanted
+        self.lock = watcher.lock.script_argument() if watcher and server.mode is not False else None
+        """The lock that the script has to release if it takes a job."""
+
+    def finish(self, exchange: Exchange) -> Exchange:
         """Pass the lock on if jobs were taken, unless the script has done that. A worker on standby
         gets no future deadline, since the lock's holder waits for it."""
+        watcher, wanted = self._watcher, self._wanted
+        if watcher is None or wanted is None:
+            return exchange
         if watcher.store_keys is None:
             uses_lua = self._server.mode is not False
             watcher.join_group(StoreKeys.of(self._server, list(wanted.queues), uses_lua=uses_lua))
         if not watcher.lock.is_in_use:
             return exchange
         commands = watcher.lock.release() if exchange.deliveries else ()
-        if commands and not lock_was_sent:
+        if commands and self.lock is None:
             with suppress(TransportError):  # the lock expires
                 self._server.session(lambda connection: connection.pipeline(commands))
         if 0 < wanted.limit <= len(exchange.deliveries):
