@@ -194,3 +194,24 @@ def test_a_killed_worker_loses_only_the_running_at_most_once_task(site):
     site.worker()
     assert len(site.notes(40)) == len(set(site.notes(40))) == 40
     assert isinstance(results[20].get(PATIENCE, propagate=False), WorkerLostError)
+
+
+def test_a_worker_gets_remote_commands_once_it_is_ready(site, server):
+    """kombu subscribes in the first ``drain_events``, which is slow here."""
+    site.tasks("""
+        import time, redis
+        from celery.signals import worker_ready
+        from celery.worker import pidbox
+        from taskmq_celery.wire.kombu_sockets import SubscriptionCheck
+
+        drain = SubscriptionCheck.drain_events
+        SubscriptionCheck.drain_events = lambda *args, **kw: (time.sleep(0.5), drain(*args, **kw))
+        pidbox.START_TIMEOUT = 60
+
+        @worker_ready.connect
+        def count_subscribers(**_):
+            note(redis.Redis.from_url(app.conf.broker_url).pubsub_numpat())
+    """)
+    site.program.environment.update(CELERY_BROKER_URL=server.url)
+    site.worker("-P", "solo", "--without-mingle", "--without-gossip")
+    assert site.notes(1) == ["1"]

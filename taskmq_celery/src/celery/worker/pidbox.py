@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
+from contextlib import suppress
 from typing import Any
 
 from celery.utils.collections import AttributeDict
@@ -182,7 +183,12 @@ class Pidbox:
             channel=channel,
         )
         self.node.listen(channel, callback=self.on_message)
-        self._listening.set()
+        try:
+            if is_redis(conf):  # kombu subscribes in the first call, and Redis keeps no commands
+                with suppress(TimeoutError):
+                    source.drain_events(timeout=POLL_INTERVAL)
+        finally:
+            self._listening.set()
         while not (self._should_stop or self._should_reconnect):
             connection.heartbeat_check(consumer.app.conf.broker_heartbeat_checkrate)
             try:
