@@ -19,7 +19,7 @@ from taskmq.model.limits import Capacity, Fair, Limit, Unique
 from taskmq.records import Failure, JobFilter
 from taskmq.states import TERMINAL
 from taskmq.testing import FakeClock
-from taskmq.transport import Ack, DeadLetter, RetryLater
+from taskmq.transport import Ack, DeadLetter, Defer, RetryLater
 from taskmq.transports.postgres import from_url
 
 from .jobs import drain, ids_of, job, state_of, wanted
@@ -182,6 +182,19 @@ def test_a_deferred_call_follows_a_job_that_has_started_and_retries(
     assert drain(store) == []
     clock.advance(5)
     assert ids_of(drain(store)) == [first.job_id]
+
+
+def test_a_deferred_call_does_not_follow_a_job_that_only_resumes(store, begin, clock):
+    (old,) = store.enqueue([job(unique=Unique("a"))])
+    store.settle([Defer(*store.reserve(wanted()), 5.0, suspends=True)])
+    transaction = begin()
+    store.enqueue_within([job(unique=Unique("a"))], transaction)
+    (call,) = store.enqueue([job(unique=Unique("a"))])
+    clock.advance(6)
+    assert ids_of(store.reserve(wanted())) == [old.job_id]
+    transaction.rollback()
+    clock.advance(1)
+    assert ids_of(drain(store) + drain(store)) == [call.job_id]
 
 
 def test_signals_for_a_deferred_call_reach_the_job_that_it_follows(store, begin):

@@ -83,9 +83,12 @@ BEGIN
         PERFORM taskmq.lock_unique_keys(r.enqueued_at, ARRAY[p_id], ARRAY[p_link], '{NO_WAIT}');
         SELECT job_id, p_link->>'after_id' IS NOT NULL AND expires_at <= r.enqueued_at + {UNIQUE_CHECK_INTERVAL}
         INTO v_holder, v_has_last_arguments FROM taskmq.keys WHERE key = p_link->>'unique';
-        -- A job that started after that does this call's work, even if it retries or sleeps first.
+        -- A job that started after that does this call's work, even if it retries or sleeps first. One
+        -- that has only resumed does not: its earlier steps are not repeated.
         v_target := (SELECT id FROM taskmq.jobs WHERE id = v_holder AND NOT v_has_last_arguments
-            AND started_at >= p_seen_at AND (finished_at IS NULL OR state = 'SUCCEEDED') AND cancel_requested = 0);
+            AND started_at >= p_seen_at AND (finished_at IS NULL OR state = 'SUCCEEDED') AND cancel_requested = 0
+            AND (deliveries = 1 OR deliveries <= attempt
+                AND NOT EXISTS (SELECT 1 FROM taskmq.documents WHERE kind = '{JOB_KIND_PREFIX}' || v_holder)));
         IF v_target IS NULL THEN
             v_target := nullif((taskmq.merge_calls(p_now, ARRAY[p_id], ARRAY[p_link], false))[1], p_id);
         END IF;
