@@ -3,6 +3,7 @@
 import json
 import os
 import signal
+import time
 from pathlib import Path
 
 from celery import Celery, Task, chain, chord, group, signals, signature
@@ -26,6 +27,9 @@ class RequeuedOnce(Task):
         """Have a finished task delivered again, as after the death of its whole worker."""
         if task_id.startswith("crash-after-") and first_time(task_id):
             raise Reject(requeue=True)
+
+    def on_retry(self, exc, task_id, *_):
+        first_time(f"retried-{task_id}")
 
 
 app = Celery("canvas_app", task_cls=RequeuedOnce)
@@ -82,6 +86,9 @@ def count(self, updates):
 def retried(self, value):
     if not self.request.retries:
         raise self.retry(countdown=0)
+    # Celery stores RETRY after it has published, which can overwrite another worker's SUCCESS.
+    while not (FOLDER / f"retried-{self.request.id}").exists():
+        time.sleep(0.01)
     return value
 
 
