@@ -22,7 +22,8 @@ from .processes import descendants, signal_family, suspend
 from .programs import find_program
 
 # A machine under load takes its time; nobody waits longer than the server needs.
-START_SECONDS = 90.0
+START_SECONDS = 180.0
+"""RabbitMQ can take over 90 s to boot beside the ten deployments of the fault comparison."""
 STOP_SECONDS = 30.0
 PORT_ATTEMPTS = 5
 # The process id is on disk before the server's program runs, so that the guard knows it.
