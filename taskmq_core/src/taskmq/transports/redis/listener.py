@@ -4,8 +4,8 @@ The scripts publish to a channel for each queue and job. `Hub.listen` returns on
 confirmed the subscription, so no later message is missed. When the connection breaks, every
 listener is woken, and again when it is back, so callers check the store for what they missed.
 
-An unanswered PING reveals a half-open connection. A worker needs none: its read of the registry
-every few seconds publishes to the private channel of its process. A worker listens here for
+An unanswered PING reveals a half-open connection. A worker needs none: the script that lists the
+workers every few seconds publishes to the private channel of its process. A worker listens here for
 its queues only if it cannot use RESP3; see list_watcher.py.
 """
 

@@ -73,6 +73,7 @@ COMMANDS: dict[str, tuple[str, ...]] = {
     "retire_leases": (*READING, "leases"),
     "reclaim": ALL,
     "register": READING,
+    "workers": READING,
     "deregister": READING,
     "acquire": READING,
     "surrender": READING,

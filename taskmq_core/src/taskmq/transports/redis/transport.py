@@ -379,12 +379,7 @@ class RedisTransport:
         return Reclaimed(count, tuple(Dropped(*each) for each in dropped))
 
     def workers(self) -> list[WorkerRecord]:
-        # Not a script, which would copy every entry twice more. The pulse is a keepalive for this
-        # process's listening connection; see listener.py.
-        server = self._server
-        pulse = ("PUBLISH", server.name(f"pulse:{server.sender()}"), "")
-        commands = [pulse, ("HVALS", server.name("workers"))]
-        _, entries = server.session(lambda connection: connection.pipeline(commands))
+        entries = self._server.run("workers", {"sender": self._server.sender()})
         found = [_decode_worker(entry.partition(b"\n")[2]) for entry in entries]
         return sorted(found, key=lambda worker: worker.id)
 
