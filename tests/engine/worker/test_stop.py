@@ -12,7 +12,7 @@ from tests.waiting import PATIENCE
 from taskmq import App, Call, Config, JobState
 from taskmq.events import CollectingSink, JobReleased, WorkerStarted, WorkerStopped
 from taskmq.testing import TransportWrapper
-from taskmq.transport import Delivery, Exchange, Reservation, Settlement, Transport
+from taskmq.transport import Exchange, Reservation, Settlement, Transport
 from taskmq.worker import Worker, WorkerHook
 from taskmq.worker.signals import handle_signals
 
@@ -279,12 +279,14 @@ def test_a_pool_that_can_kill_its_jobs_releases_them(run_worker: Start) -> None:
     jobs = bench.hold.submit_many([(1,), (2,)])
     bench.wait_until_running(2)
 
-    def abort() -> list[Delivery]:  # as if threads could be ended
-        ended: list[Delivery] = running.worker.in_flight()
-        bench.go.set()
-        return ended
+    pool = running.worker._session.pool
+    stop_pool = pool.stop
 
-    running.worker._session.pool.abort = abort
+    def stop(timeout: float) -> bool:
+        bench.go.set()  # no earlier: a killed job has no outcome
+        return stop_pool(timeout)
+
+    pool.abort, pool.stop = running.worker.in_flight, stop  # as if threads could be ended
     running.worker.stop()
     report = running.result()
     assert (report.interrupted, report.abandoned) == (2, 0)
