@@ -173,6 +173,7 @@ class Producer:
             time.sleep(0.1)
 
     def close(self) -> None:
+        self._stopping.set()  # after a failure, it would go on into the next tests
         self.app.close()
 
 

@@ -19,12 +19,8 @@ from .outages import LEASE, Crew, Ground, Scene, postgres_ground, scene
 
 Measured = Callable[..., None]
 EVERYBODY = "pid <> pg_backend_pid() AND backend_type = 'client backend'"
-LISTENERS = (
-    "pid <> pg_backend_pid()"
-    " AND pid IN (SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND objid::int < 0)"
-)
+SLOT_HOLDERS = "SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND objid::int < 0"
 END = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE"
-COUNT = "SELECT count(*) FROM pg_stat_activity WHERE"
 OPTIONS = ("--lease", str(LEASE))
 IN_FLIGHT = ("threads", "processes", "asyncio")
 """Pools that run a long job beside short ones."""
@@ -55,9 +51,8 @@ def test_no_job_is_lost_when_all_sessions_are_terminated(hurt: Scene, measured: 
     """A producer may never notice: an idle connection that has ended is not used."""
     with hurt.outage("terminated", measured) as producer:
         for _ in range(3):
-            acknowledged = len(producer.acknowledged)
             assert end_sessions(hurt, EVERYBODY) >= len(hurt.crew.processes)
-            wait_for(lambda: len(producer.acknowledged) > acknowledged + 8, "jobs")  # noqa: B023  # waited for here
+            hurt.crew.resume(producer, 0.0)  # every worker has connected again
 
 
 def test_no_job_is_lost_while_the_server_is_read_only(hurt: Scene, measured: Measured) -> None:
@@ -84,21 +79,28 @@ def test_no_job_is_lost_while_the_server_is_frozen(hurt: Scene, measured: Measur
 
 def test_workers_recover_from_lost_listener_connections(hurt: Scene, measured: Measured) -> None:
     """Then workers look by themselves; soon they listen again, each on one connection."""
+    workers = len(hurt.crew.processes)
 
-    def listeners() -> int:
-        return int(sql(hurt, f"{COUNT} {LISTENERS}"))
+    def wait_for_listeners(ended: set[str]) -> set[str]:
+        """Only an idle worker holds a standby slot, so one look may miss a busy one."""
+        seen: set[str] = set()
 
-    crew = hurt.crew
-    wait_for(lambda: listeners() >= len(crew.processes), "listeners")
+        def has_seen_all() -> bool:
+            seen.update(set(sql(hurt, SLOT_HOLDERS).split()) - ended)
+            return len(seen) >= workers
+
+        wait_for(has_seen_all, "listeners")
+        return seen
+
     with hurt.outage("deaf", measured):
-        assert end_sessions(hurt, LISTENERS) >= len(crew.processes)
-        wait_for(lambda: listeners() >= len(crew.processes), "listeners again")
+        listeners = wait_for_listeners(set())
+        assert end_sessions(hurt, f"pid IN ({', '.join(listeners)})") == workers
+        assert len(wait_for_listeners(listeners)) == workers
 
 
 # -- failover ----------------------------------------------------------------------------------
 
 
-@pytest.mark.timeout(300)
 @pytest.mark.parametrize("trouble", ["killed", "black-holed"])
 def test_jobs_in_flight_survive_a_failover_to_a_standby(
     tmp_path: Path, require_server: Callable[[str], Path], measured: Measured, trouble: str
@@ -138,7 +140,6 @@ def test_jobs_in_flight_survive_a_failover_to_a_standby(
 # -- behind a pooler ---------------------------------------------------------------------------
 
 
-@pytest.mark.timeout(300)
 def test_no_job_is_lost_when_pgbouncer_and_the_server_restart(
     tmp_path: Path, require_server: Callable[[str], Path], measured: Measured
 ) -> None:

@@ -239,10 +239,9 @@ def test_a_job_in_flight_survives_client_kill(hurt: Scene, measured: Measured) -
     with hurt.outage("client-kill", measured) as producer, hurt.crew.in_flight(producer, "kill"):
         for _ in range(3):
             wait_for(lambda: subscribers(hurt) >= len(hurt.crew.processes), "the subscriptions")
-            acknowledged = len(producer.acknowledged)
             assert int(cli(hurt, "CLIENT", "KILL", "TYPE", "pubsub")) >= len(hurt.crew.processes)
             assert int(cli(hurt, "CLIENT", "KILL", "TYPE", "normal")) >= len(hurt.crew.processes)
-            wait_for(lambda: len(producer.acknowledged) > acknowledged + 8, "jobs")  # noqa: B023  # waited for here
+            hurt.crew.resume(producer, 0.0)  # every worker has connected again
 
 
 def test_a_job_in_flight_survives_a_killed_server(hurt: Scene, measured: Measured) -> None:
