@@ -33,7 +33,9 @@ def main() -> None:
     wait_for_end(owner)
     for path in folder.rglob("*.pid"):
         with contextlib.suppress(OSError, ValueError):
-            signal_family(int(path.read_text()), signal.SIGKILL)
+            server = int(path.read_text())
+            signal_family(server, signal.SIGKILL)
+            wait_for_end(server)  # until then it still accepts connections
     deadline = time.monotonic() + 10
     while folder.exists() and time.monotonic() < deadline:
         shutil.rmtree(folder, ignore_errors=True)
