@@ -11,6 +11,9 @@ from .checks import BrokenPromise
 __all__ = ["TIMEOUT", "together"]
 
 TIMEOUT = 30.0
+"""Seconds for one wait."""
+HANG_TIMEOUT = 300.0
+"""Seconds for all of a thread's work, which can be thousands of calls to a slow store."""
 
 
 def together(body: Callable[[int], None], count: int) -> None:
@@ -27,10 +30,10 @@ def together(body: Callable[[int], None], count: int) -> None:
     threads = [threading.Thread(target=guarded, args=(n,), daemon=True) for n in range(count)]
     for thread in threads:
         thread.start()
-    deadline = time.monotonic() + TIMEOUT
+    deadline = time.monotonic() + HANG_TIMEOUT
     for thread in threads:
         thread.join(max(0.0, deadline - time.monotonic()))
     if errors:
         raise errors[0]
     if any(thread.is_alive() for thread in threads):
-        raise BrokenPromise(f"a thread did not finish within {TIMEOUT:g} seconds")
+        raise BrokenPromise(f"a thread did not finish within {HANG_TIMEOUT:g} seconds")
