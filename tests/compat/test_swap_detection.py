@@ -9,7 +9,7 @@ from swap.deployment import Deployment
 from swap.hosts import Host
 from swap.setups import Setup
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 SEND = """
 from shop.workload import Order

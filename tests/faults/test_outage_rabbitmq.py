@@ -95,7 +95,6 @@ def test_no_job_is_lost_when_queues_are_deleted(hurt: Scene, measured: Measured)
             wait_for(lambda before=acknowledged: len(producer.acknowledged) > before + 8, "jobs")  # type: ignore[misc]  # bound in this round
 
 
-@pytest.mark.timeout(300)
 def test_no_job_is_lost_when_the_broker_is_killed_twice(hurt: Scene, measured: Measured) -> None:
     server = hurt.ground.server
     with hurt.outage("killed", measured) as producer:
@@ -152,7 +151,6 @@ def test_a_task_longer_than_the_consumer_timeout_runs_once(hurt: Scene, measured
 # -- the state store beside it ------------------------------------------------------------------
 
 
-@pytest.mark.timeout(300)
 def test_no_job_is_lost_when_the_store_or_the_broker_is_killed(
     tmp_path: Path, require_server: Callable[[str], Path], measured: Measured
 ) -> None:

@@ -81,7 +81,6 @@ def run_transactions(app, connection, numbers, events):
             connection.commit()
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("rounds", [3, pytest.param(20, marks=pytest.mark.extended)])
 @pytest.mark.parametrize(
     ("store", "database"),

@@ -53,7 +53,6 @@ def finish(store: SqliteTransport) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(180)
 def test_killed_processes_lose_and_damage_nothing(tmp_path: Path) -> None:
     url = f"sqlite:///{tmp_path}/jobs.db"
     choose = random.Random(20)

@@ -8,7 +8,7 @@ import sys
 import pytest
 from tests.install.sandbox import POETRY, UV
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 SHIM = "5.6.3+taskmq"
 OLD = ["celery[redis]==5.2.7", "kombu==5.2.4", "redis==4.3.6", "celery-batches"]

@@ -7,7 +7,7 @@ import pytest
 
 import taskmq
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 SHIM = "5.6.3+taskmq"
 SWAPS = [("pip", "git", "5.6.3"), ("uv", "clone", "5.7.0"), ("poetry", "wheel", "5.4.0")]

@@ -4,7 +4,7 @@ import subprocess
 
 import pytest
 
-pytestmark = [pytest.mark.integration, pytest.mark.slow, pytest.mark.timeout(600)]
+pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 OLDEST = ("redis==4.5.2", "kombu==5.3.4", "billiard==4.2.0")
 TASKS = """

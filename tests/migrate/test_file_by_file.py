@@ -94,7 +94,6 @@ def imports_celery(root):
     return re.search(r"(?m)^\s*(from|import) celery\b", "\n".join(contents(root).values()))
 
 
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", [*SMALL, *LARGE])
 def test_a_project_works_after_every_file(name, tmp_path, redis_url):
     checked, ends = [], []

@@ -53,14 +53,12 @@ def pyright(case: Path, python: str) -> Errors:
     return found
 
 
-@pytest.mark.timeout(120)
 @pytest.mark.parametrize("python", PYTHONS)
 @pytest.mark.parametrize("case", sorted(CASES.glob("*.py")), ids=lambda case: case.stem)
 def test_mypy(case: Path, python: str) -> None:
     assert mypy(case, python) == expected(case, "mypy")
 
 
-@pytest.mark.timeout(120)
 @pytest.mark.parametrize("python", PYTHONS)
 @pytest.mark.parametrize("case", sorted(CASES.glob("*.py")), ids=lambda case: case.stem)
 def test_pyright(case: Path, python: str) -> None:

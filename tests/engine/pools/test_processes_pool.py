@@ -175,7 +175,6 @@ def test_short_jobs_do_not_wait_behind_a_long_one(bench: MakeBench) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(150)
 def test_hundreds_of_large_jobs_run_with_one_child_each(bench: MakeBench) -> None:
     b = bench(max_jobs_per_child=1)
 

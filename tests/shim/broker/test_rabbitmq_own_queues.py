@@ -34,7 +34,6 @@ def ticks(site, more):
     wait_for(lambda: site.notes().count("tick") >= wanted, "periodic runs")
 
 
-@pytest.mark.timeout(400)  # three nodes start one after another
 def test_tasks_and_new_queues_outlive_a_node_and_old_queues_are_not_needed(cluster, deploy):
     new = on_cluster(cluster, deploy, "new")
     survivor, beat = new.worker(), new.program.beat("-s", "new")

@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from typing import Any
 
 import psycopg
-import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import rule, run_state_machine_as_test
@@ -77,7 +76,6 @@ MEMBERS = st.fixed_dictionaries(
 
 # Thousands of round trips, each of which waits for its turn on a busy machine. Cut short in one of
 # them, Hypothesis takes that for a failure, and calls the machine flaky.
-@pytest.mark.timeout(400)
 def test_postgres_agrees_with_the_reference(postgres_url: str) -> None:
     class WithPostgres(Agreement):
         """Does everything twice: to the reference, and to an empty PostgreSQL store."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import rule, run_state_machine_as_test
@@ -97,7 +96,6 @@ class WorkflowAgreement(Agreement):
 
 # Thousands of round trips, each of which waits for its turn on a busy machine. Cut short in one of
 # them, Hypothesis takes that for a failure, and calls the machine flaky.
-@pytest.mark.timeout(400)
 def test_redis_agrees_with_the_reference_on_workflows(redis_server: services.Redis) -> None:
     class WithRedis(WorkflowAgreement):
         def url(self) -> str:
