@@ -29,7 +29,7 @@ from tests.services import MissingProgram, find_program
 
 from taskmq.client import adoption
 
-pytest_plugins = ["tests.servers"]
+pytest_plugins = ["tests.servers", "tests.throttle"]
 
 HERE = Path(__file__).parent
 MARKERS_BY_FOLDER = {
@@ -76,7 +76,11 @@ def pytest_configure() -> None:
         # Of a shell's background job. Whoever is started here would ignore it as well.
         signal.signal(signal.SIGINT, signal.default_int_handler)
     hypothesis.settings.register_profile(
-        "taskmq", deadline=None, derandomize=under_ci(), print_blob=True
+        "taskmq",
+        deadline=None,
+        suppress_health_check=[hypothesis.HealthCheck.too_slow],
+        derandomize=under_ci(),
+        print_blob=True,
     )
     hypothesis.settings.load_profile("taskmq")
 
