@@ -36,6 +36,8 @@ from .telling import show, show_verdict
 from .verdict import UNEXPECTED, compare
 
 PROCESSES = "pytest processes, for suites whose tests share nothing"
+CI_STRETCH = 4.0
+"""In CI the suites share the machine with the system tests, so their time limits are longer."""
 OK, DIFFERS, WRONG_CALL, INTERRUPTED = 0, 1, 2, 130
 EPILOG = """\
 examples:
@@ -263,6 +265,7 @@ def ci(tool: Tool) -> int:
             keyword=part.keyword,
             tests=part.tests,
             processes=tool.arguments.processes if suite.parallel else 1,
+            stretch=CI_STRETCH,
         )
         statuses.append(carry_out(tool, request))
     return max(statuses, default=OK)
