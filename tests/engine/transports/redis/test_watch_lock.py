@@ -8,7 +8,7 @@ from __future__ import annotations
 import random
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, suppress
 from queue import SimpleQueue
 from typing import Any, TypeVar
 
@@ -21,7 +21,7 @@ from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config, QueueConfig
 from taskmq.testing.wrapper import TransportWrapper
-from taskmq.transports.redis import watch_lock
+from taskmq.transports.redis import subscription, watch_lock
 from taskmq.worker import Worker
 
 R = TypeVar("R")
@@ -129,14 +129,25 @@ def fleet(server: services.Redis, stack: ExitStack, lua: str) -> Fleet:
 
 @pytest.fixture
 def no_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only a handover can end a worker's standby."""
+    """Only a handover can end a worker's standby. So the lock must not expire either: that pushes
+    no token."""
+    monkeypatch.setattr(watch_lock, "LOCK_TTL", 3600.0)
+    monkeypatch.setattr(subscription, "LOCK_TTL", 3600.0)
+    monkeypatch.setattr(watch_lock, "SUSPENSION", 3600.0)
     monkeypatch.setattr(watch_lock, "MIN_BLOCK", 3600.0)
     monkeypatch.setattr(watch_lock, "MAX_BLOCK", 3600.0)
 
 
+@pytest.fixture
+def slow_holders_stay(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A holder whose exchange is slow keeps the lock. Otherwise it hands over twice, which wakes
+    more workers, and can leave two of them listening until the next job."""
+    monkeypatch.setattr(subscription, "MAX_BUSY", 3600.0)
+
+
 @MODES
 @pytest.mark.parametrize("delay", [None, 0.05])
-@pytest.mark.usefixtures("no_timeouts")
+@pytest.mark.usefixtures("no_timeouts", "slow_holders_stay")
 def test_a_job_costs_a_few_exchanges_and_workers_take_turns(
     fleet: Fleet, delay: float | None
 ) -> None:
@@ -168,10 +179,11 @@ def test_a_burst_reaches_every_free_worker(fleet: Fleet) -> None:
     fleet.add(5)
     for delay in (None, 0.05):
         fleet.settle(4)
-        for _ in range(5):
-            fleet.tasks["hold"].submit(eta=delay)
+        jobs = [fleet.tasks["hold"].submit(eta=delay) for _ in range(5)]
         assert len(fleet.starts(5)) == 5
         fleet.may_finish.release(5)
+        for job in jobs:  # or a job of the next round could take its permit
+            job.get(PATIENCE)
 
 
 @pytest.mark.usefixtures("no_timeouts")
@@ -182,7 +194,7 @@ def test_the_last_free_worker_gets_every_job(fleet: Fleet) -> None:
     assert {fleet.run() for _ in range(5)} == {free}
 
 
-@pytest.mark.usefixtures("no_timeouts")
+@pytest.mark.usefixtures("no_timeouts", "slow_holders_stay")
 def test_a_freed_concurrency_slot_and_a_resumed_queue_wake_a_worker(fleet: Fleet) -> None:
     fleet.add(4)
     fleet.tasks["exclusive"].submit_many([()] * 2)
@@ -198,7 +210,19 @@ def test_a_freed_concurrency_slot_and_a_resumed_queue_wake_a_worker(fleet: Fleet
 
 
 @pytest.mark.usefixtures("no_timeouts")
-def test_workers_that_drain_or_have_stopped_pass_their_turn_on(fleet: Fleet) -> None:
+def test_workers_that_drain_or_have_stopped_pass_their_turn_on(
+    fleet: Fleet, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ask = subscription.Subscription._ask
+
+    def stay_in_line(self: Any, commands: Any, *rest: Any) -> list[Any]:
+        """A token that arrives while a worker disconnects is lost, which only a timeout repairs."""
+        while True:
+            with suppress(subscription._ClosedError):
+                return ask(self, commands, *rest)
+            commands = []
+
+    monkeypatch.setattr(subscription.Subscription, "_ask", stay_in_line)
     fleet.add(6, concurrency=2)
     fleet.settle(5)
     fleet.tasks["hold"].submit()
@@ -210,6 +234,7 @@ def test_workers_that_drain_or_have_stopped_pass_their_turn_on(fleet: Fleet) -> 
 
 
 @pytest.mark.parametrize("is_frozen", [True, False])
+@pytest.mark.usefixtures("slow_holders_stay")
 def test_a_frozen_or_killed_listener_is_replaced(
     fleet: Fleet, server: services.Redis, start_service: Callable[..., Any], is_frozen: bool
 ) -> None:
@@ -259,7 +284,7 @@ def test_every_worker_listens_if_the_server_refuses_a_command(fleet: Fleet, deni
     assert len(fleet.starts(3)) == 3
 
 
-@pytest.mark.usefixtures("no_timeouts")
+@pytest.mark.usefixtures("no_timeouts", "slow_holders_stay")
 def test_the_documented_permissions_suffice(fleet: Fleet) -> None:
     fleet.add(3, fleet.login("app", DOCUMENTED_ACL))
     fleet.settle(2)
@@ -287,7 +312,7 @@ def test_workers_with_quotas_or_without_resp3_listen_beside_the_group(fleet: Fle
     assert len(fleet.starts(5)) == 5
 
 
-@pytest.mark.usefixtures("no_timeouts")
+@pytest.mark.usefixtures("no_timeouts", "slow_holders_stay")
 def test_the_keys_of_the_lock_expire(fleet: Fleet) -> None:
     fleet.add(3)
     fleet.settle(2)
@@ -295,8 +320,12 @@ def test_the_keys_of_the_lock_expire(fleet: Fleet) -> None:
     fleet.tasks["hold"].submit_many([()] * 3)
     fleet.starts(3)
     (tokens,) = wait_for(lambda: fleet.redis.keys("*:handover:*"), "a token")
-    assert fleet.redis.llen(tokens) == 1
-    assert fleet.redis.ttl(tokens) > 0
+
+    def has_one_expiring_token() -> bool:  # a worker that has just filled up may still pass it on
+        length, ttl = fleet.redis.pipeline().llen(tokens).ttl(tokens).execute()
+        return length == 1 and ttl > 0
+
+    wait_for(has_one_expiring_token, "one token that expires")
 
 
 @pytest.mark.usefixtures("no_timeouts")
