@@ -51,6 +51,8 @@ class Site:
 
     def limit(self, share):
         """Make the memory in use this share of the limit."""
+        # The server shrinks large input buffers at a time of its own, so they must not count.
+        self.client.client_kill_filter(_type="normal", skipme=True)
         self.client.config_set("maxmemory", limit := int(self.used() / share))
         self.store = self.open(self.url)
         return limit
@@ -118,7 +120,7 @@ def test_a_full_server_takes_new_jobs_and_loses_only_unneeded_ones(site, login):
 
 def test_results_stay_when_the_application_fills_the_server(site):
     done = site.finish(10)
-    site.client.set("application", b"x" * 8 * MB)
+    site.client.setrange("application", 8 * MB, b"x")  # leaves no large input buffer
     site.limit(0.95)
     site.store.maintain()
     site.limit(1.3)
