@@ -17,6 +17,7 @@ from .jobs import ids_of, job, wanted
 SLOTS = 8
 HELD = """
 SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND objid::int < 0 AND objid::int & 15 {} 8
+AND mode = 'ExclusiveLock'
 AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
 """
 
@@ -181,7 +182,9 @@ def test_a_transaction_that_saw_no_listener_is_noticed(start, store, postgres_ur
 def test_concurrent_transactions_stop_notifying(start, store, postgres_url, monkeypatch):
     monkeypatch.setattr(standby, "POLLER_IDLE", 3600.0)
     monkeypatch.setattr(standby, "POLLER_TERM", 3600.0)
+    monkeypatch.setattr(standby, "ANSWER_TIME", 3600.0)  # writers contend only if a slot is held
     workers = start(2)
+    wait_for(lambda: len(holders(store)) == 2)
     with psycopg.connect(postgres_url) as one, psycopg.connect(postgres_url) as two:
         stored = store.enqueue_within([job()], one) + store.enqueue_within([job()], two)
     wait_for(lambda: pollers(store))
@@ -214,8 +217,7 @@ def test_a_worker_without_room_leaves_and_comes_back(start, store):
 
 def test_a_lost_connection_takes_a_slot_again(start, store):
     workers = start(1)
-    wait_for(lambda: holders(store))
-    (pid,) = holders(store)
+    (pid,) = wait_for(lambda: holders(store))
     store.database.call("SELECT pg_terminate_backend(%s::int, 5000)", (pid,))
     wait_for(lambda: holders(store) not in ([], [pid]))
     await_jobs(workers, store.enqueue([job()]))
