@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 import psycopg
 import pytest
+from tests.waiting import PATIENCE
 
 from taskmq.clock import SystemClock
 from taskmq.codec import Payload
@@ -33,7 +34,9 @@ from taskmq.transport import (
     Settled,
     Settlement,
 )
-from taskmq.transports.postgres import PostgresTransport, from_url
+from taskmq.transports.postgres import PostgresTransport, database, from_url
+
+from .lock_timeouts import hasten_lock_timeouts
 
 FAILURE = Failure(type="builtins.ValueError", message='a\0b "c" \\ {d}')
 
@@ -193,8 +196,11 @@ def test_workers_claim_concurrently_without_waiting(
         assert [held.job_id for held in got] == ids[2:]
 
 
-def test_a_locked_table_times_out(postgres_url: str) -> None:
-    store = from_url(f"{postgres_url}?timeout=2", clock=SystemClock())
+def test_a_locked_table_times_out(postgres_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert database.LOCK_TIMEOUT_SHARE < 1, "the server gives up before the client"
+    monkeypatch.setattr(database, "LOCK_TIMEOUT_SHARE", 0.1 / PATIENCE)
+    hasten_lock_timeouts(monkeypatch)
+    store = from_url(f"{postgres_url}?timeout={PATIENCE}", clock=SystemClock())
     store.database.prepare()
     with psycopg.connect(postgres_url) as other:
         other.execute("LOCK TABLE taskmq.jobs")

@@ -23,6 +23,7 @@ from taskmq.transport import Ack, DeadLetter, Defer, RetryLater
 from taskmq.transports.postgres import from_url
 
 from .jobs import drain, ids_of, job, state_of, wanted
+from .lock_timeouts import hasten_lock_timeouts
 
 ONE_AT_A_TIME = (Limit("concurrency", "one", 1),)
 RESULT = Payload("json", b"7")
@@ -72,14 +73,17 @@ def test_calls_that_wait_for_a_key_block_neither_workers_nor_connections(
         assert [ids_of(each.result(PATIENCE)) for each in repeats] == [[first.job_id]] * 3
 
 
-def test_a_lock_timeout_names_the_key_and_the_transaction(postgres_url, store, begin, clock):
+def test_a_lock_timeout_names_the_key_and_the_transaction(
+    postgres_url, store, begin, clock, monkeypatch
+):
+    hasten_lock_timeouts(monkeypatch)
     transaction = begin(application_name="shop")
     store.enqueue_within([job(key="order:1")], transaction)
     said = (
         rf"for the key 'order:1', .* process {transaction.info.backend_pid} of 'shop', "
         "idle in transaction"
     )
-    with closing(from_url(f"{postgres_url}?timeout=2", clock=clock)) as hasty:
+    with closing(from_url(f"{postgres_url}?timeout={PATIENCE}", clock=clock)) as hasty:
         hasty.database.prepare()
         with pytest.raises(TransportUnavailable, match=said):
             hasty.enqueue([job(key="order:1")])

@@ -17,11 +17,13 @@ from taskmq.envelope import load
 from taskmq.errors import JobCancelled, ResultTimeout, TransportBusy
 from taskmq.pools.processes.forkserver_client import choose_method
 from taskmq.support import active_job
+from taskmq.support.deadlines import left
 from taskmq.transports.postgres import from_url, listener, pool
 from taskmq.worker import Worker
 from taskmq.workflow import group
 
 from .jobs import job, wanted
+from .lock_timeouts import hasten_lock_timeouts
 
 SESSIONS = """
 SELECT count(*) FROM pg_stat_activity
@@ -65,6 +67,12 @@ def limited_url(postgres_url, admin, open_store):
 
 def sessions(admin):
     return admin.execute(SESSIONS).fetchone()[0]
+
+
+def try_to_connect(url):
+    """A closed session counts for a moment, even after it has left ``pg_stat_activity``."""
+    with suppress(psycopg.OperationalError):
+        return psycopg.connect(url)
 
 
 def burst(store, admin, size):
@@ -114,7 +122,7 @@ def test_the_last_connections_of_a_server_are_left_to_the_application(
     for _ in range(LIMIT):
         open_store(limited_url).enqueue([job()])
     wait_for(lambda: sessions(admin) < LIMIT)
-    psycopg.connect(limited_url).close()
+    wait_for(lambda: try_to_connect(limited_url)).close()
 
 
 def test_a_server_that_stays_full_is_named_as_such(open_store, limited_url):
@@ -125,8 +133,9 @@ def test_a_server_that_stays_full_is_named_as_such(open_store, limited_url):
             open_store(limited_url, timeout=0.3).enqueue([job()])
 
 
-def test_a_submit_in_a_job_outlasts_a_held_key(postgres_url, caplog):
-    app = App(Config(transport=postgres_url, publish_timeout=2))
+def test_a_submit_in_a_job_outlasts_a_held_key(postgres_url, caplog, monkeypatch):
+    hasten_lock_timeouts(monkeypatch)
+    app = App(Config(transport=f"{postgres_url}?timeout={PATIENCE}", publish_timeout=PATIENCE))
     child = app.task(name="child")(lambda: 1)
     parent = app.task(name="parent")(lambda: child.submit(key="k").id)
     with app, psycopg.connect(postgres_url) as transaction, ThreadPoolExecutor(1) as threads:
@@ -145,24 +154,27 @@ def test_a_submit_in_a_job_outlasts_a_held_key(postgres_url, caplog):
 def job_on_a_full_server(url, call, **options):
     """Run ``call(app, other)`` in a job, once no connection is left. Yields its future, and a
     function that frees the connections."""
-    app = App(Config(transport=f"{url}?timeout=1", publish_timeout=1))
+    app = App(Config(transport=f"{url}?timeout={PATIENCE}", publish_timeout=PATIENCE))
     other = app.task(name="other", **options)(lambda: 1).submit()
     app.transport.database.pool.discard_idle()
-    with app, ExitStack() as connections, ThreadPoolExecutor(1) as threads:
+    with (
+        pytest.MonkeyPatch.context() as patch,
+        app,
+        ExitStack() as connections,
+        ThreadPoolExecutor(1) as threads,
+    ):
         with closing(from_url(url, clock=SystemClock())) as store:
             (delivery,) = store.reserve(wanted(queues=["default"]))
         context = TaskContext(app, delivery, load(delivery.envelope), clock=app.clock)
-
-        def connect():
-            with suppress(psycopg.OperationalError):  # a closed session counts for a moment
-                return connections.enter_context(psycopg.connect(url))
 
         def run():
             active_context.set(context)
             return call(app, other)
 
+        # Only the wait for a connection is short. A call that has got one may take its time.
+        patch.setattr(pool, "left", lambda most: left(min(most, 0.5)))
         for _ in range(LIMIT):
-            wait_for(connect)
+            connections.enter_context(wait_for(lambda: try_to_connect(url)))
         try:
             yield threads.submit(run), connections.close
         finally:
