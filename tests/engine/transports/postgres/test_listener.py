@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import multiprocessing
 import threading
-import time
 from collections.abc import Callable, Iterator
 
 import psycopg
@@ -120,7 +119,7 @@ def test_a_forked_child_has_connections_of_its_own(postgres_url: str) -> None:
 def quiet_server(require_server: Callable[[str], None]) -> Iterator[Postgres]:
     """A server where nobody else commits: who waits behind a pooler looks at its snapshot."""
     require_server(Postgres.program)
-    with Postgres() as server:
+    with Postgres({"autovacuum": "off"}) as server:
         yield server
 
 
@@ -197,21 +196,25 @@ def test_listeners_poll_behind_a_pooler(pooler_url: str) -> None:
 
 
 def test_unrelated_commits_do_not_wake_workers_behind_a_pooler(
-    pooler_url: str, quiet_server: Postgres
+    pooler_url: str, quiet_server: Postgres, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A snapshot is the whole server's: intervals grow all the same while no job is got."""
     store = from_url(pooler_url, clock=SystemClock())
     listener = store.listen(["q"])
+    pauses: list[float] = []
+    take = listener._take
+    monkeypatch.setattr(listener, "_take", lambda seconds: pauses.append(seconds) or take(seconds))
     with psycopg.connect(quiet_server.url, autocommit=True) as other:
 
         def look(times: int) -> float:
-            started = time.monotonic()
+            """The seconds that the listener chose to wait."""
+            pauses.clear()
             for _ in range(times):
                 listener.clear()
                 other.execute("SELECT pg_current_xact_id()")
                 assert listener.wait(PATIENCE)
                 store.reserve(WANTED)
-            return time.monotonic() - started
+            return sum(pauses)
 
         assert look(6) > sum(FIRST_INTERVAL * 2**n for n in range(6)) * 0.9
         store.enqueue([job() for _ in range(200)])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from multiprocessing import get_context
 from typing import Any
 
@@ -88,19 +89,24 @@ def test_no_wake_up_is_lost_while_connections_die(
 
 def open_behind_a_proxy(
     start_service: Start, server: services.Redis, monkeypatch: pytest.MonkeyPatch
-) -> tuple[services.Proxy, RedisTransport]:
-    """A store that soon asks whether its server still lives."""
+) -> tuple[services.Proxy, RedisTransport, Any]:
+    """A store that soon asks whether its server still lives, and its listener for ``q``."""
     monkeypatch.setattr(listening, "QUIET", 0.3)
     monkeypatch.setattr(listening, "SILENCE", 0.3)
     proxy = start_service(services.Proxy, server)
-    return proxy, open_store(f"{proxy.url}?timeout=1&connect_timeout=1")
+    store = open_store(f"{proxy.url}?timeout=1&connect_timeout=1")
+
+    def listen() -> Any:
+        with suppress(TransportUnavailable):  # these timeouts also end a slow first connection
+            return store.listen(["q"])
+
+    return proxy, store, wait_for(listen, "a subscription")
 
 
 def test_a_server_that_went_silent_is_noticed(
     start_service: Start, server: services.Redis, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    proxy, store = open_behind_a_proxy(start_service, server, monkeypatch)
-    listener = store.listen(["q"])
+    proxy, store, listener = open_behind_a_proxy(start_service, server, monkeypatch)
     proxy.black_hole()  # neither side hears that the other is gone
     listener.clear()
     assert listener.wait(PATIENCE)
@@ -140,7 +146,11 @@ def test_listening_without_a_server_raises(server: services.Redis) -> None:
     store.close()
 
 
-def test_an_idle_listener_sends_no_commands(server: services.Redis, store: RedisTransport) -> None:
+def test_an_idle_listener_sends_no_commands(
+    server: services.Redis, store: RedisTransport, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert listening.QUIET > 2.0
+    monkeypatch.setattr(listening, "QUIET", 3600.0)  # or a slow run would reach the first PING
     listener = store.listen(["q"])
     listener.clear()
     before = commands(server)
@@ -219,8 +229,7 @@ def test_a_half_open_subscription_is_replaced(
     other: RedisTransport,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    proxy, store = open_behind_a_proxy(start_service, server, monkeypatch)
-    listener = store.listen(["q"])
+    proxy, store, listener = open_behind_a_proxy(start_service, server, monkeypatch)
     listener.clear()
     proxy.strand()
     other.enqueue([job()])  # its message is lost
