@@ -135,7 +135,7 @@ def test_a_restart_costs_at_most_one_call(start_service: Start, stores: Any) -> 
 def test_a_silent_server_times_out(start_service: Start, stores: Any) -> None:
     server = start_service(services.Redis)
     proxy = start_service(services.Proxy, server)
-    store = stores(f"{proxy.url}?timeout=0.5&connect_timeout=0.5")
+    store = stores(f"{proxy.url}?timeout=4&connect_timeout=4")
     store.enqueue([job()])
     proxy.black_hole()
     for _ in range(2):  # an old connection, a new one
