@@ -214,8 +214,11 @@ def test_a_client_that_outlasts_its_lock_writes_nothing_stale(url, stores, monke
     assert len({each.job_id for each in taken}) == 2
 
 
-def test_a_held_lock_delays_workers_but_not_producers(url, stores, redis_without_lua_server):
-    store = stores(f"{url}?timeout=0.3")
+def test_a_held_lock_delays_workers_but_not_producers(
+    url, stores, redis_without_lua_server, monkeypatch
+):
+    monkeypatch.setattr(transaction, "left", lambda _: 0.3)  # the wait for a lock, not for a reply
+    store = stores(f"{url}?timeout={PATIENCE}")
     store.enqueue([job()])
     redis_without_lua_server.cli("SET", "{taskmq}:tx:lock:jobs", "another client")
     assert store.enqueue([job()])[0].created
