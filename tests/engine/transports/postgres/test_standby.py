@@ -215,6 +215,17 @@ def test_a_worker_without_room_leaves_and_comes_back(start, store):
     assert worker.listener.wait(PATIENCE)
 
 
+def test_a_notification_during_the_poll_that_takes_a_slot_is_not_dropped():
+    spare = standby.Standby(["q"], wake=lambda: None)
+
+    def take_slot(statement, values):
+        spare.on_notification("job", "q", [3], now=1.0)
+        return [(3, False, False, None, 1)]
+
+    spare.poll(take_slot, now=1.0)
+    assert spare.next_poll_at(1.0) <= 1.0
+
+
 def test_a_lost_connection_takes_a_slot_again(start, store):
     workers = start(1)
     (pid,) = wait_for(lambda: holders(store))
