@@ -164,6 +164,18 @@ def test_status_reports_a_full_server_and_purge_frees_it(site, capsys):
     assert purge_finished(site.store, math.inf) == 0
 
 
+def test_searches_find_the_jobs_that_a_full_server_has_kept(site):
+    done = site.finish(3000, size=2000)
+    site.limit(1.01)
+    site.store.enqueue([job(queue="new")])
+    site.client.config_set("maxmemory", 0)
+    kept = {each.id for each in site.store.get(done) if each is not None}
+    assert 0 < len(kept) < len(done)
+    assert {each.id for each in site.store.find(JobFilter(queue="q", limit=3000))} == kept
+    assert site.store.storage_usage().finished_jobs == len(kept)
+    assert purge_finished(site.store, math.inf) == len(kept)
+
+
 def test_finished_jobs_make_room_for_a_large_result(site):
     site.finish(1000)
     site.store.enqueue([job(id="large")])

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, NamedTuple
 
 from taskmq.model.storage import UNFINISHED_OR_DEAD
@@ -12,7 +13,7 @@ from taskmq.states import JobState
 from .server import Server
 from .wire import decode_stored
 
-__all__ = ["Command", "JobIndex", "JobSummary", "ScriptedJobIndex"]
+__all__ = ["Command", "Delete", "JobIndex", "JobSummary", "ScriptedJobIndex"]
 
 Command = tuple[bytes | str, ...]
 
@@ -29,6 +30,10 @@ class JobSummary(NamedTuple):
     finished_at: float | None
     workflow: str | None
     size: int
+
+
+Delete = Callable[[Sequence[JobSummary]], int]
+"""Deletes finished jobs, on a full server too. Returns their number."""
 
 
 class JobIndex(ABC):
@@ -50,8 +55,8 @@ class JobIndex(ABC):
         """The jobs of these members that still exist."""
 
     @abstractmethod
-    def delete(self, jobs: Sequence[JobSummary]) -> int:
-        """Delete finished jobs, on a full server too. Returns their number."""
+    def deleting(self) -> AbstractContextManager[Delete]:
+        """One pass of deletions."""
 
     def count(self, name: str) -> int:
         return int(self.read([("ZCARD", self.key(name))])[0])
@@ -109,5 +114,8 @@ class ScriptedJobIndex(JobIndex):
             for (member, job, record_size), data_size in zip(jobs, sizes, strict=True)
         ]
 
-    def delete(self, jobs: Sequence[JobSummary]) -> int:
+    def deleting(self) -> AbstractContextManager[Delete]:
+        return nullcontext(self._delete)
+
+    def _delete(self, jobs: Sequence[JobSummary]) -> int:
         return int(self.server.run("delete", {"ids": [job.id for job in jobs], "dead": False}))

@@ -93,20 +93,23 @@ class Retention:
         index, deleted, kept = self._index(), 0, 0
         before = self._server_time() - min_age
         workflows: dict[str, bool] = {}
-        while size > 0 and deleted < most and (members := index.members("finished", kept, PAGE)):
-            chosen = []
-            for job in _disposable(index, index.summaries(members), before, workflows):
-                if size > 0:
-                    chosen.append(job)
-                    size -= job.size
-            try:
-                count = index.delete(chosen) if chosen else 0
-            except StoreFull:  # without Lua, even deleting needs some memory
-                break
-            deleted += count
-            kept += len(members) - len(chosen) if size > 0 else 0
-            if chosen and not count:  # another process has deleted them, which frees as much
-                return deleted + len(chosen), kept
+        with index.deleting() as delete:
+            while size > 0 and deleted < most:
+                if not (members := index.members("finished", kept, PAGE)):
+                    break
+                chosen = []
+                for job in _disposable(index, index.summaries(members), before, workflows):
+                    if size > 0:
+                        chosen.append(job)
+                        size -= job.size
+                try:
+                    count = delete(chosen) if chosen else 0
+                except StoreFull:  # without Lua, even deleting needs some memory
+                    break
+                deleted += count
+                kept += len(members) - len(chosen) if size > 0 else 0
+                if chosen and not count:  # another process has deleted them, which frees as much
+                    return deleted + len(chosen), kept
         self._warn(deleted)
         return deleted, kept
 

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from functools import partial
 
 from taskmq.errors import StoreFull
 from taskmq.states import JobState
 from taskmq.support.slices import pages_of
-from taskmq.transports.redis.job_index import OVERHEAD, JobIndex, JobSummary
-from taskmq.transports.redis.server import Server
+from taskmq.transports.redis.job_index import OVERHEAD, Delete, JobIndex, JobSummary
 
-from .keys import Keys
-from .records import decode_job, id_of
+from .records import decode_job, id_of, sequence_of
+from .transaction import Database, Transaction, chunked
 
 __all__ = ["WatchJobIndex"]
 
@@ -22,9 +23,9 @@ UNLISTED_AT_ONCE = 200
 
 
 class WatchJobIndex(JobIndex):
-    def __init__(self, server: Server, forget: Callable[[Sequence[str]], int]) -> None:
-        super().__init__(server, "tx:")
-        self._keys = Keys(server.prefix)
+    def __init__(self, database: Database, forget: Callable[[Sequence[str]], int]) -> None:
+        super().__init__(database.server, "tx:")
+        self._database, self._keys = database, database.keys
         self._forget = forget
 
     def summaries(self, members: Sequence[bytes]) -> list[JobSummary]:
@@ -39,28 +40,51 @@ class WatchJobIndex(JobIndex):
                     )
         return found
 
-    def delete(self, jobs: Sequence[JobSummary]) -> int:
-        try:
-            return self._forget([job.id for job in jobs])
-        except StoreFull:
-            return self._delete_when_full([job.id for job in jobs])
+    @contextmanager
+    def deleting(self) -> Iterator[Delete]:
+        unlisted: set[bytes] = set()
+        yield partial(self._delete, unlisted)
+        with suppress(StoreFull):  # the next pass deletes these jobs first
+            for page in pages_of(sorted(unlisted), UNLISTED_AT_ONCE):
+                self._list_again(page)
 
-    def _delete_when_full(self, ids: Sequence[str]) -> int:
+    def _delete(self, unlisted: set[bytes], jobs: Sequence[JobSummary]) -> int:
+        ids = [job.id for job in jobs]
+        try:
+            return self._forget(ids)
+        except StoreFull:
+            return self._delete_when_full(ids, unlisted)
+
+    def _delete_when_full(self, ids: Sequence[str], unlisted: set[bytes]) -> int:
         """A full server refuses every transaction, and deleting a record outside one could hit a
-        new job with the same id. So the room for a transaction comes from the index ``order``:
-        the succeeded jobs that are next to be deleted leave it early. Only searches use it.
+        new job with the same id. So the room for a transaction comes from the index ``order``,
+        which only searches use: the succeeded jobs that are next to be deleted leave it, and are
+        added to ``unlisted``.
         """
-        deleted = done = unlisted = 0
+        deleted = done = examined = 0
         while done < len(ids):
             try:
                 deleted += self._forget(ids[done : done + DELETED_WHEN_FULL])
                 done += DELETED_WHEN_FULL
             except StoreFull:
-                members = self.members("finished", unlisted, UNLISTED_AT_ONCE)
+                members = self.members("finished", examined, UNLISTED_AT_ONCE)
                 if not members:
                     raise
-                unlisted += len(members)
+                examined += len(members)
                 jobs = self.summaries(members)
                 if succeeded := [job.member for job in jobs if job.state is JobState.SUCCEEDED]:
                     self.read([("ZREM", self.key("order"), *succeeded)])
+                    unlisted.update(succeeded)
         return deleted
+
+    def _list_again(self, members: Sequence[bytes]) -> None:
+        """Put the jobs that still exist back into the index ``order``."""
+
+        def step(transaction: Transaction) -> None:
+            entries: list[bytes | str] = []
+            for member, score in zip(members, transaction.replies, strict=True):
+                if score is not None:
+                    entries += str(sequence_of(member)), member
+            transaction.writes += chunked("ZADD", self.key("order"), entries)
+
+        self._database.transact(step, [("ZSCORE", self.key("finished"), each) for each in members])

@@ -81,7 +81,7 @@ class WatchTransport:
         self._keys = self._database.keys
         self._failure_ttl = failure_ttl
         self._turns = Turns()
-        self.job_index = WatchJobIndex(server, self.forget)
+        self.job_index = WatchJobIndex(self._database, self.forget)
 
     def _change(self, ids: Sequence[str], change: Callable[[WorkingSet, float], T]) -> T:
         """Load jobs, apply ``change`` and save the result, atomically."""
