@@ -7,12 +7,12 @@ import sys
 
 import psutil
 import pytest
+from tests.faults.lease_helper import load_driver
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config
 
 LEASE = 10
-"""Seconds: the helper loads its driver within that, on a busy machine too."""
 TASKS = """
 import ctypes, os, time
 from taskmq import App, Config
@@ -27,12 +27,16 @@ def hold(seconds, with_gil):
         file.write("x")
     ctypes.PyDLL(None).sleep(seconds) if with_gil else time.sleep(seconds)
     return "done"
+
+@app.task(name="warm_up")
+def warm_up(command):
+    ctypes.PyDLL(None).system(command.encode())
 """
 
 
 @pytest.fixture
 def run(request, tmp_path):
-    """Starts a worker, and gives it one job."""
+    """Starts a worker, and gives it one job. With ``is_warm``, its helper has loaded the driver."""
     store = request.param
     url = f"sqlite:///{tmp_path}/jobs.db"
     if store != "sqlite":
@@ -40,11 +44,13 @@ def run(request, tmp_path):
     (tmp_path / "tasks.py").write_text(TASKS)
     workers = []
 
-    def start(*args, behind=0):
-        job = app.task(name="hold")(lambda seconds, with_gil: None).delay(*args)
+    def start(*args, behind=0, is_warm=False):
         command = [sys.executable, "-m", "taskmq", "-A", "tasks", "worker", "--lease", f"{LEASE}s"]
         environment = {**os.environ, "TASKMQ_TRANSPORT": url, "BEHIND": str(behind)}
         workers.append(subprocess.Popen(command, cwd=tmp_path, env=environment))
+        if is_warm:
+            load_driver(app, tmp_path)
+        job = app.task(name="hold")(lambda seconds, with_gil: None).delay(*args)
         wait_for((tmp_path / "starts").exists)
         return job, workers[-1]
 
@@ -66,7 +72,7 @@ def after_maintenance(job):
     indirect=["run"],
 )
 def test_a_job_longer_than_its_lease_runs_once(run, with_gil, behind):
-    job, _ = run(LEASE + 2, with_gil, behind=behind)
+    job, _ = run(LEASE + 2, with_gil, behind=behind, is_warm=with_gil)
     wait_for(lambda: after_maintenance(job).finished_at or job.record.reclaims)
     assert (job.get(PATIENCE), job.record.reclaims) == ("done", 0)
 

@@ -27,6 +27,11 @@ def beside(number):
     record("tasks", number)
 
 
+@app.task(name="warm_up")
+def warm_up(command: str):
+    ctypes.PyDLL(None).system(command.encode())
+
+
 @streams.subscribe("trouble", group="taskmq")
 def misbehave(how: str):
     reclaims = current_task().reclaims

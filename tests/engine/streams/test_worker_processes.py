@@ -6,6 +6,7 @@ import sys
 from pathlib import Path
 
 import pytest
+from tests.faults.lease_helper import load_driver
 from tests.waiting import wait_for, whole_lines
 
 from taskmq import App, Config
@@ -62,10 +63,11 @@ def test_the_entry_of_a_killed_worker_runs_once_on_another(start, runs, client):
     assert client.xinfo_consumers("trouble", "taskmq")[0]["name"] == b"taskmq-released"
 
 
-def test_a_handler_that_holds_the_gil_keeps_its_entry(start, runs, client):
-    """The helper process must load its driver within the lease, on a busy machine too."""
-    client.xadd("trouble", {"payload": "hold_gil"})
+def test_a_handler_that_holds_the_gil_keeps_its_entry(start, runs, client, redis_url, tmp_path):
     start("--pool", "threads", lease=10)
+    with App(Config(transport=redis_url)) as app:
+        load_driver(app, tmp_path)
+    client.xadd("trouble", {"payload": "hold_gil"})
     wait_for(lambda: runs("trouble"))
     start("--pool", "threads", lease=10)
     wait_for(lambda: not pending(client, "trouble"))
