@@ -110,13 +110,14 @@ def test_three_short_jobs_behind_a_long_one_run_at_once_on_an_idle_worker(
     busy = fleet.start(*LONG_LEASE, "-c", "1")
     for job in fleet.task("add").submit_many([(1, 2)] * 300):
         job.wait(PATIENCE)
-    idle = fleet.start(*LONG_LEASE, "-c", "1")
-    fleet.freeze(idle)
+    fleet.start(*LONG_LEASE, "-c", "1", "-Q", "default,other")
     hold, add = fleet.task("hold"), fleet.task("add")
+    hold.submit("other", 60.0, queue="other")  # so that this worker reserves none of the four
+    fleet.wait_until("other", "started")
     calls = [hold.call("long", 60.0), *(add.call(1, number) for number in range(3))]
     long, *short = fleet.app.submit_many(calls)
     fleet.wait_until("long", "started")
-    idle.send(signal.SIGCONT)
+    fleet.touch("other.go")
     woken_at = time.monotonic()
     assert [job.get(PATIENCE) for job in short] == [1, 2, 3]
     took = time.monotonic() - woken_at

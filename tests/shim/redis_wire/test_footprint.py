@@ -103,6 +103,8 @@ def test_an_idle_worker_takes_over_from_one_that_started_after_it(site, deploy, 
     idle = site.worker("-P", "solo", "-n", "idle", *QUIET, WHO="idle")
     doomed = site.worker("-P", "solo", "-n", "doomed", *QUIET, WHO="doomed")
     idle.send(signal.SIGSTOP)  # so that the other worker gets the task
+    with redis.Redis.from_url(setup.proxy.url) as client:
+        client.ping()  # the proxy has passed on the last request of the frozen worker
     setup.app.send_task("hang")
     site.notes(1)
     idle.send(signal.SIGCONT)
