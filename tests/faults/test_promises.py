@@ -230,7 +230,7 @@ def test_another_local_worker_gets_a_killed_workers_job_at_once(
     fleet.touch("a.go")
     assert job.get(PATIENCE) == neighbour.pid
     assert job.info["reclaims"] == 1
-    assert f"(pid {victim.pid}) has exited: reclaimed 1 jobs" in neighbour.err
+    neighbour.wait_for_log(f"(pid {victim.pid}) has exited: reclaimed 1 jobs")
     assert [entry.pid for entry in fleet.app.transport.workers()] == [neighbour.pid]
     measured(took=took)
     assert took < 1.0 + SLACK
