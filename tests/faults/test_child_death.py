@@ -123,9 +123,11 @@ def test_a_child_that_is_killed_from_outside_is_replaced_and_its_job_runs_again(
     ground: Ground,
 ) -> None:
     ground.start()
-    job = ground.task("sleep").delay("a", 0.5)
+    job = ground.task("hold").delay("a")
     first = int(ground.word("a-runs"))
     os.kill(first, signal.SIGKILL)
+    ground.until(lambda: int(ground.word("a-runs")) != first)
+    (ground.folder / "a-may-end").touch()
     assert job.get(PATIENCE) == "a"
     assert job.record.reclaims == 1
     assert int(ground.word("a-runs")) != first
@@ -146,8 +148,11 @@ def test_children_do_not_outlive_their_worker(ground: Ground, method: str) -> No
 @pytest.mark.parametrize("method", ["fork", "spawn"])
 def test_a_worker_whose_fork_server_is_killed_makes_another(ground: Ground, method: str) -> None:
     ground.start(start_method=method)
-    job = ground.task("sleep").delay("a", 0.5)
-    os.kill(parent_of(int(ground.word("a-runs"))), signal.SIGKILL)
+    job = ground.task("hold").delay("a")
+    first = int(ground.word("a-runs"))
+    os.kill(parent_of(first), signal.SIGKILL)
+    ground.until(lambda: int(ground.word("a-runs")) != first)
+    (ground.folder / "a-may-end").touch()
     assert job.get(PATIENCE) == "a"
     assert job.record.reclaims == 1
 

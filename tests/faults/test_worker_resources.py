@@ -83,11 +83,12 @@ def test_a_worker_survives_a_long_database_lock(fleet: Any, pool: str, measured:
     """Ten times as long as the worker's patience with a lock, at least."""
     impatient = f"{fleet.url}?busy_timeout=0.2"
     worker = fleet.start(*LEASE, "-P", pool, "-c", "2", TASKMQ_TRANSPORT=impatient)
-    job = fleet.submit("hold", "a", 0.3)
+    job = fleet.submit("hold", "a", 60.0)
     waiting = [fleet.submit("add", 1, number) for number in range(20)]
     fleet.wait_until("a", "started")
-    holder = sqlite3.connect(fleet.folder / "jobs.db", isolation_level=None)
+    holder = sqlite3.connect(fleet.folder / "jobs.db", timeout=PATIENCE, isolation_level=None)
     holder.execute("BEGIN IMMEDIATE")
+    fleet.touch("a.go")
     fleet.wait_until("a", "ended")
     worker.wait_for_log("the store is unavailable")
     time.sleep(LOCKED)
