@@ -11,7 +11,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from tests.waiting import PATIENCE
+from tests.services.processes import suspend
+from tests.waiting import PATIENCE, wait_for
 
 from taskmq import JobState
 from taskmq.hooks import MOST_HELD
@@ -126,13 +127,15 @@ def test_a_frozen_worker_of_any_pool_is_superseded_and_settles_nothing(
 def test_a_frozen_child_blocks_no_other_and_its_job_can_be_terminated(fleet: Any) -> None:
     """The worker keeps the lease of a job that does not come on: it cannot tell it from a long
     one. A limit or a revoke ends it."""
-    fleet.start("--lease", str(LEASE), "-P", "processes", "-c", "2")
+    fleet.start("--lease", "4", "-P", "processes", "-c", "2")  # outlasts a pause of the worker
     job = fleet.submit("hold", "a", 60.0)
     fleet.wait_until("a", "started")
     (child,) = fleet.pids("a", "started")
-    os.kill(child, signal.SIGSTOP)
+    suspend(child)
+    lease_until = job.record.lease_until
     others = [fleet.submit("add", 1, number) for number in range(50)]
     assert [each.get(PATIENCE) for each in others] == [1 + number for number in range(50)]
+    wait_for(lambda: time.time() > lease_until, "the end of the lease that it was frozen in")
     assert job.state is JobState.RUNNING
     assert job.revoke(terminate=True)
     assert job.wait(PATIENCE) is JobState.REVOKED

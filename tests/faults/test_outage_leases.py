@@ -8,7 +8,7 @@ from tests.waiting import PATIENCE, wait_for
 
 @pytest.mark.stores("sqlite", "redis", "postgres", "nolua")
 def test_an_outage_longer_than_the_lease_repeats_no_job(fleet):
-    worker = fleet.start("--lease", "3", "-c", "2")
+    worker = fleet.start("--lease", "8", "-c", "2")  # it has half of that to come back
     jobs = [fleet.submit("hold", name, PATIENCE) for name in ("ends", "outlasts")]
     fleet.wait_until("ends", "started")
     fleet.wait_until("outlasts", "started")

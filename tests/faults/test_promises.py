@@ -20,23 +20,25 @@ from taskmq import JobState
 pytestmark = pytest.mark.stores
 
 SLACK = float(os.environ.get("PROMISES_SLACK", "5"))
-GRACE = float(os.environ.get("PROMISES_GRACE", "2"))
+GRACE = float(os.environ.get("PROMISES_GRACE", "5"))
 LEASE = 1.0
 SHORT_LEASE = ("--lease", str(LEASE))
 LONG_LEASE = ("--lease", "60")
+KEPT_LEASE = 4.0
+"""Seconds of a lease that must not end. Its worker can be paused for two thirds of it."""
 Measured = Callable[..., None]
 
 
 def test_a_job_of_six_lease_lengths_runs_once(fleet: Any, measured: Measured) -> None:
     """In every pool; and there is somebody who would take it."""
     pools = ("solo", "threads", "processes", "asyncio")
-    jobs = {}
+    lease, jobs = ("--lease", str(KEPT_LEASE)), {}
     for pool in pools:
-        fleet.start(*SHORT_LEASE, "-P", pool, "-c", "1", "-Q", pool)
-        jobs[pool] = fleet.task("hold").submit(pool, 6 * LEASE, queue=pool)
+        fleet.start(*lease, "-P", pool, "-c", "1", "-Q", pool)
+        jobs[pool] = fleet.task("hold").submit(pool, 6 * KEPT_LEASE, queue=pool)
     for pool in pools:
         fleet.wait_until(pool, "started")
-    fleet.start(*SHORT_LEASE, "-c", "4", "-Q", ",".join(pools))
+    fleet.start(*lease, "-c", "4", "-Q", ",".join(pools))
     for pool, job in jobs.items():
         assert job.get(PATIENCE) in fleet.pids(pool, "started")
         assert len(fleet.pids(pool, "started")) == 1

@@ -34,6 +34,8 @@ POOLS = {
 }
 IN_CI = ("processes", "asyncio")
 ITEMS = 100_000
+LONG_LEASE = ("--lease", "60")
+"""For workers that are not killed: a pause must not cost them a job."""
 
 
 def define(app):
@@ -120,14 +122,14 @@ def check_waits(app, crew):
 
 
 def test_a_job_sleeps_and_waits_for_a_signal_and_a_child(app, crew, pool):
-    crew.hire(*pool)
+    crew.hire(*pool, *LONG_LEASE)
     check_waits(app, crew)
 
 
 @pytest.mark.extended
 @pytest.mark.stores("redis", "nolua", "postgres", "rabbitmq")
 def test_child_processes_reach_every_store(app, crew):
-    crew.hire(*POOLS["processes"])
+    crew.hire(*POOLS["processes"], *LONG_LEASE)
     check_waits(app, crew)
 
 
@@ -135,7 +137,7 @@ def test_an_iteration_continues_after_sigterm_without_repeating(app, crew, pool)
     job = app.tasks["rows"].delay()
     for _ in range(2):
         count = len(crew.effects()) + 5
-        crew.hire(*pool, "--shutdown-timeout", "1000")
+        crew.hire(*pool, *LONG_LEASE, "--shutdown-timeout", "1000")
         crew.wait(lambda count=count: len(crew.effects()) >= count, "items")
         worker = crew.alive.pop()
         worker.terminate()
@@ -160,14 +162,14 @@ def test_an_iteration_continues_from_its_cursor_after_sigkill(app, crew, pool):
 
 def test_progress_outlives_more_lost_processes_than_max_deliveries(app, crew):
     job = app.tasks["dies"].delay()
-    crew.hire(*POOLS["processes"])
+    crew.hire(*POOLS["processes"], *LONG_LEASE)
     assert (job.wait(PATIENCE), crew.effects()) == ("SUCCEEDED", ["0", "1", "2"])
 
 
 @pytest.mark.extended
 def test_steps_are_kept_after_a_hard_timeout(app, crew):
     job = app.tasks["hangs"].delay()
-    crew.hire(*POOLS["processes"])
+    crew.hire(*POOLS["processes"], *LONG_LEASE)
     assert (job.wait(PATIENCE), crew.effects()) == ("SUCCEEDED", ["first"])
 
 
@@ -191,7 +193,7 @@ def test_a_step_is_recorded_after_its_store_was_killed(start_service, tmp_path, 
     request.addfinalizer(crew.close)
     with define(App(Config(transport=server.url))) as app:
         job_id = app.tasks["holds"].delay().id
-    crew.hire(*POOLS["processes"], "--lease", "60")
+    crew.hire(*POOLS["processes"], *LONG_LEASE)
     crew.wait(lambda: "held" in crew.effects(), "the step")
     server.kill()
     (tmp_path / "go").touch()

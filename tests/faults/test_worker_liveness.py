@@ -51,9 +51,9 @@ def test_a_worker_in_another_container_is_not_mistaken_for_a_dead_one(
 
 def test_a_task_may_hold_the_gil_for_half_a_lease(fleet: Any) -> None:
     """The bound is two thirds; a busy machine needs some of it."""
-    first = fleet.start("--lease", "2", "-c", "1")
-    second = fleet.start("--lease", "2", "-c", "1")
-    jobs = [fleet.submit("grab", f"a{number}", 1.0) for number in range(4)]
+    first = fleet.start("--lease", "6", "-c", "1")
+    second = fleet.start("--lease", "6", "-c", "1")
+    jobs = [fleet.submit("grab", f"a{number}", 3.0) for number in range(4)]
     pids = [job.get(PATIENCE) for job in jobs]
     assert set(pids) <= {first.pid, second.pid}
     assert [job.info["deliveries"] for job in jobs] == [1] * 4
