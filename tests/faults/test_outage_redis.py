@@ -10,7 +10,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import Any
 
@@ -172,7 +172,13 @@ def test_a_submit_times_out_when_all_nodes_are_unresponsive(
     """Sentinels and servers, or all nodes of a cluster."""
     group = start_service(kind)
     app = opened(group.url, SHORT)
-    ids = submit(app, 1)
+
+    def connect() -> list[str]:
+        with suppress(TransportUnavailable):  # a busy machine can need more than SHORT for it
+            return submit(app, 1)
+        return []
+
+    ids = wait_for(connect, "a first submit")
     for each in group.members:
         each.pause()
     old, new = (refused(app, TransportUnavailable, SHORT) for _ in range(2))

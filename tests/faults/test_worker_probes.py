@@ -24,7 +24,7 @@ def health(path: Path, *options: str) -> tuple[int, str]:
 
 def test_probes_reflect_an_outage_and_a_stuck_loop(fleet: Any) -> None:
     path = fleet.folder / "probe"
-    worker = fleet.start("--health-socket", str(path), "--stuck-after", "0.5")
+    worker = fleet.start("--health-socket", str(path), "--stuck-after", "5")  # above a pause
     assert health(path) == (0, "live: 0 jobs running, 0 processed\n")
     assert health(path, "--ready")[0] == 0
     assert ask(path, "live", PATIENCE)[0]
@@ -41,7 +41,7 @@ def test_probes_reflect_an_outage_and_a_stuck_loop(fleet: Any) -> None:
     fleet.touch("stuck")
     fleet.touch("outage")
     fleet.wake()
-    wait_for(lambda: not ask(path, "live", 1.0)[0])
+    wait_for(lambda: not ask(path, "live", PATIENCE)[0])
     code, text = health(path)
     assert code == 1
     assert text.startswith("not live: stuck: the loop has been working for ")

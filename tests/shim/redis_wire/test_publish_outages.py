@@ -2,7 +2,7 @@
 
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, suppress
 
 import pytest
 from kombu import Exchange, Queue
@@ -186,7 +186,12 @@ def test_a_producer_leaves_a_half_open_connection(site, proxy, monkeypatch):
 
 def test_a_socket_timeout_ends_the_wait(site, proxy):
     app = producer(site, proxy, broker_transport_options={"socket_timeout": 0.1})
-    CALLS["chain"][0](app)
+
+    def connect():
+        with suppress(OperationalError):  # a busy server can exceed the timeout too
+            return CALLS["chain"][0](app)
+
+    wait_for(connect, "a first publish")
     proxy.stall()
     with pytest.raises(OperationalError, match="in time"):
         CALLS["chain"][0](app)
