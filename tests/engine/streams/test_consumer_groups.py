@@ -169,7 +169,7 @@ def test_entries_of_a_lost_read_are_found_behind_those_that_are_held(subscribed,
 def test_a_long_handler_is_not_reclaimed_while_its_worker_lives(
     make_app, subscribed, client, running
 ):
-    app, streams = make_app(lease=1.0, heartbeat_interval=1.0)
+    app, streams = make_app(lease=4.0, heartbeat_interval=1.0)  # outlasts a pause
     finish = threading.Event()
     streams.subscribe("s", group="g", name="h")(lambda _: finish.wait())
     rival, _, _ = subscribed()
@@ -178,7 +178,7 @@ def test_a_long_handler_is_not_reclaimed_while_its_worker_lives(
 
     def is_long_idle():
         stolen.extend(reserve(rival, 1, lease=0.01))
-        return streams.stats()[0].longest_idle > 1.5
+        return streams.stats()[0].longest_idle > 1.5 * app.config.lease
 
     with running(app, concurrency=1):
         wait_for(lambda: streams.stats()[0].pending)
