@@ -48,7 +48,7 @@ def run(request, tmp_path):
         command = [sys.executable, "-m", "taskmq", "-A", "tasks", "worker", "--lease", f"{LEASE}s"]
         environment = {**os.environ, "TASKMQ_TRANSPORT": url, "BEHIND": str(behind)}
         workers.append(subprocess.Popen(command, cwd=tmp_path, env=environment))
-        if is_warm:
+        if is_warm and store != "sqlite":  # its driver loads quickly
             load_driver(app, tmp_path)
         job = app.task(name="hold")(lambda seconds, with_gil: None).delay(*args)
         wait_for((tmp_path / "starts").exists)
