@@ -6,6 +6,7 @@ This needs an unresponsive server and a ``socket_timeout`` longer than a shutdow
 from __future__ import annotations
 
 import _thread
+import atexit
 import threading
 import time
 from collections.abc import Callable
@@ -21,11 +22,21 @@ BLOCKED_LIMIT = 20.0
 """The longest that one broker call may block after the last task has ended, in seconds."""
 CLEANUP_TIMEOUT = 2.0
 INTERVAL = 0.5
+START_TIMEOUT = 10.0
 
 
 def watch_shutdown(engine: EngineWorker, end_process: Callable[[], object]) -> None:
     """Start the watchdog thread. Safe in a signal handler, unlike `threading.Thread.start`."""
-    _thread.start_new_thread(_watch, (engine, end_process))
+    starting = _thread.allocate_lock()
+    starting.acquire()
+
+    def run() -> None:
+        starting.release()
+        _watch(engine, end_process)
+
+    _thread.start_new_thread(run, ())
+    # Python can crash if it exits before a new thread has started (gh-108987).
+    atexit.register(starting.acquire, timeout=START_TIMEOUT)
 
 
 def _watch(engine: EngineWorker, end_process: Callable[[], object]) -> None:
