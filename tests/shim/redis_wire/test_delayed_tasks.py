@@ -442,6 +442,25 @@ def test_cancelling_a_queue_in_an_outage_leaves_its_tasks_in_the_store(site, mon
     assert listed(site) == ["a"]
 
 
+def test_a_task_that_another_caller_has_returned_gets_no_placeholder(site, monkeypatch):
+    worker = Consumer(site)
+    worker.send("a", countdown=HOUR)
+    assert worker.take() == []
+    message_of = delayed_tasks._message_of
+
+    def cancel():
+        delayed_tasks.return_after_cancel(worker.store.store, worker.app.conf, ["celery"], "w")
+
+    def let_another_caller_overtake(conf, job):
+        monkeypatch.setattr(delayed_tasks, "_message_of", message_of)
+        cancel()
+        return message_of(conf, job)
+
+    monkeypatch.setattr(delayed_tasks, "_message_of", let_another_caller_overtake)
+    cancel()
+    assert listed(site) == ["a"]
+
+
 def test_cancel_consumer_returns_eta_tasks_at_once(site):
     site.tasks("")
     app = site.app()

@@ -105,9 +105,11 @@ def return_messages(
         named = [(raw_bytes(each.id), each.token) for each in jobs[start : start + SLICE]]
         examined, rows = run("read_messages", {"jobs": named, "max_bytes": MAX_BATCH_BYTES})
         start += examined
-        stayed = _replace(run, [_Found(*row) for row in rows], rewrite) if rows else []
-        left.update(each.priority for each in stayed)
-        yield Slice(len(rows) - len(stayed), left)
+        found = [_Found(*row) for row in rows]
+        outcomes = _replace(run, found, rewrite) if found else []
+        pairs = zip(found, outcomes, strict=True)
+        left.update(each.priority for each, outcome in pairs if outcome == b"stays")
+        yield Slice(outcomes.count(b"replaced"), left)
         left = Counter()
     if left:
         yield Slice(0, left)
@@ -125,14 +127,13 @@ def _pages(run: Run, wanted: Arguments) -> Iterator[tuple[list[Any], list[int]]]
             yield rows, priorities
 
 
-def _replace(run: Run, found: Sequence[_Found], rewrite: Rewrite) -> list[_Found]:
-    """Replace jobs by their messages, and return those that stay."""
+def _replace(run: Run, found: Sequence[_Found], rewrite: Rewrite) -> list[bytes]:
+    """Replace jobs by their messages. Returns the outcomes of lua/return_messages.lua."""
     messages = []
     for each in found:
         payload = rewrite(QueuedMessage(each.message, each.attempt, float(each.visible_at)))
         messages.append((raw_bytes(each.id), each.token, raw_bytes(payload) if payload else False))
-    replaced = run("return_messages", {"messages": messages, "placeholders": []})
-    return [each for each, is_replaced in zip(found, replaced, strict=True) if not is_replaced]
+    return list(run("return_messages", {"messages": messages, "placeholders": []}))
 
 
 def ensure_placeholders(run: Run, queue: str, counts: Mapping[int, int]) -> None:
