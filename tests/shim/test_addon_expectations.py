@@ -43,7 +43,8 @@ def test_task_revoked_gives_a_signal_with_a_name(program, name, expected):
         @app.task
         def hang():
             note("started")
-            signal.pause()
+            while True:  # any handled signal ends a pause
+                signal.pause()
 
         @task_revoked.connect
         def on_revoked(signum, **_):

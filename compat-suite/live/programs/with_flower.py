@@ -21,7 +21,8 @@ def add(x, y):
 
 @app.task(name="hang")
 def hang():
-    signal.pause()
+    while True:  # any handled signal ends a pause
+        signal.pause()
 
 
 def main():

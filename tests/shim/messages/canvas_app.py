@@ -128,7 +128,8 @@ def fill_backend_until_redelivered(self):
 
 @app.task(time_limit=0.2)
 def hang():
-    signal.pause()
+    while True:  # any handled signal ends a pause
+        signal.pause()
 
 
 @app.task(acks_late=False)
