@@ -19,7 +19,10 @@ from .outages import LEASE, Crew, Ground, Scene, postgres_ground, scene
 
 Measured = Callable[..., None]
 EVERYBODY = "pid <> pg_backend_pid() AND backend_type = 'client backend'"
-SLOT_HOLDERS = "SELECT pid FROM pg_locks WHERE locktype = 'advisory' AND objid::int < 0"
+SLOT_HOLDERS = """
+SELECT pid FROM pg_locks
+WHERE locktype = 'advisory' AND mode = 'ExclusiveLock' AND objid::int < 0 AND objid::int & 15 < 8
+"""
 END = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE"
 OPTIONS = ("--lease", str(LEASE))
 IN_FLIGHT = ("threads", "processes", "asyncio")
