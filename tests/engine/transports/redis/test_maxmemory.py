@@ -18,6 +18,7 @@ from taskmq.records import Failure, JobFilter
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, DeadLetter
 from taskmq.transports.redis import from_url, retention
+from taskmq.transports.redis.watch.job_index import WatchJobIndex
 
 pytestmark = pytest.mark.integration
 
@@ -174,6 +175,22 @@ def test_searches_find_the_jobs_that_a_full_server_has_kept(site):
     assert {each.id for each in site.store.find(JobFilter(queue="q", limit=3000))} == kept
     assert site.store.storage_usage().finished_jobs == len(kept)
     assert purge_finished(site.store, math.inf) == len(kept)
+
+
+@pytest.mark.parametrize("site", ["off"], indirect=True)
+def test_a_submit_succeeds_if_kept_jobs_cannot_be_listed_again(site, monkeypatch):
+    refused = []
+
+    def refuse(self, members):
+        refused.extend(members)
+        raise StoreFull("no memory left")
+
+    monkeypatch.setattr(WatchJobIndex, "_list_again", refuse)
+    done = site.finish(3000, size=2000)
+    site.limit(1.01)
+    assert site.store.enqueue([job()])[0].created
+    assert refused
+    assert site.stored(done[-1:]) == [True]
 
 
 def test_finished_jobs_make_room_for_a_large_result(site):
