@@ -124,7 +124,7 @@ class Standby:
         state = self._state[queue]
         if state.slot is None:
             if self._poll_at == math.inf:  # the poll under way may have taken a slot
-                self._poll_at = self._look_at = now
+                self.poll_soon()
             return
         place = slots.index(state.slot) if state.slot in slots else len(BACKUP_DELAYS)
         if place == 0 and kind != "check":
