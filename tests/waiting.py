@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import TypeVar
 
 T = TypeVar("T")
 
-__all__ = ["PATIENCE", "wait_for", "whole_lines"]
+__all__ = ["PATIENCE", "wait_for", "wait_for_success", "whole_lines"]
 
 PATIENCE = 60.0
 """Seconds. Nobody waits so long for a test that passes: what is waited for comes within moments on
@@ -27,6 +28,17 @@ def wait_for(condition: Callable[[], T], what: str = "what was waited for") -> T
         assert time.monotonic() < deadline, f"{what} did not come"
         time.sleep(POLL)
     return value
+
+
+def wait_for_success(call: Callable[[], T], error: type[Exception], what: str) -> T:
+    """Repeat a call until it does not raise ``error``, and return its value."""
+
+    def attempt() -> list[T]:
+        with suppress(error):
+            return [call()]
+        return []
+
+    return wait_for(attempt, what)[0]
 
 
 def whole_lines(path: Path) -> list[str]:

@@ -10,13 +10,13 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
 import pytest
 from tests import services
-from tests.waiting import PATIENCE, wait_for
+from tests.waiting import PATIENCE, wait_for, wait_for_success
 
 from taskmq import App, Config
 from taskmq.errors import StoreFull, TransportError, TransportUnavailable
@@ -172,13 +172,8 @@ def test_a_submit_times_out_when_all_nodes_are_unresponsive(
     """Sentinels and servers, or all nodes of a cluster."""
     group = start_service(kind)
     app = opened(group.url, SHORT)
-
-    def connect() -> list[str]:
-        with suppress(TransportUnavailable):  # a busy machine can need more than SHORT for it
-            return submit(app, 1)
-        return []
-
-    ids = wait_for(connect, "a first submit")
+    # A busy machine can need more than SHORT to connect.
+    ids = wait_for_success(lambda: submit(app, 1), TransportUnavailable, "a first submit")
     for each in group.members:
         each.pause()
     old, new = (refused(app, TransportUnavailable, SHORT) for _ in range(2))

@@ -2,7 +2,7 @@
 
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, suppress
+from contextlib import closing
 
 import pytest
 from kombu import Exchange, Queue
@@ -10,7 +10,7 @@ from kombu.exceptions import OperationalError
 from tests import services
 from tests.shim.known_tasks import known
 from tests.shim.redis_wire.conftest import Site
-from tests.waiting import PATIENCE, wait_for
+from tests.waiting import PATIENCE, wait_for, wait_for_success
 
 from celery import chain, chord, group
 from celery._bridge.execution import outages
@@ -186,12 +186,8 @@ def test_a_producer_leaves_a_half_open_connection(site, proxy, monkeypatch):
 
 def test_a_socket_timeout_ends_the_wait(site, proxy):
     app = producer(site, proxy, broker_transport_options={"socket_timeout": 0.1})
-
-    def connect():
-        with suppress(OperationalError):  # a busy server can exceed the timeout too
-            return CALLS["chain"][0](app)
-
-    wait_for(connect, "a first publish")
+    # A busy server can exceed the timeout too.
+    wait_for_success(lambda: CALLS["chain"][0](app), OperationalError, "a first publish")
     proxy.stall()
     with pytest.raises(OperationalError, match="in time"):
         CALLS["chain"][0](app)

@@ -3,12 +3,12 @@
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager
 
 import psycopg
 import pytest
 from tests.servers import fresh_name
-from tests.waiting import PATIENCE, wait_for
+from tests.waiting import PATIENCE, wait_for, wait_for_success
 
 from taskmq import App, Config, JobState, current_task
 from taskmq.clock import SystemClock
@@ -69,10 +69,9 @@ def sessions(admin):
     return admin.execute(SESSIONS).fetchone()[0]
 
 
-def try_to_connect(url):
+def connect_when_free(url):
     """A closed session counts for a moment, even after it has left ``pg_stat_activity``."""
-    with suppress(psycopg.OperationalError):
-        return psycopg.connect(url)
+    return wait_for_success(lambda: psycopg.connect(url), psycopg.OperationalError, "a connection")
 
 
 def burst(store, admin, size):
@@ -122,7 +121,7 @@ def test_the_last_connections_of_a_server_are_left_to_the_application(
     for _ in range(LIMIT):
         open_store(limited_url).enqueue([job()])
     wait_for(lambda: sessions(admin) < LIMIT)
-    wait_for(lambda: try_to_connect(limited_url)).close()
+    connect_when_free(limited_url).close()
 
 
 def test_a_server_that_stays_full_is_named_as_such(open_store, limited_url):
@@ -174,7 +173,7 @@ def job_on_a_full_server(url, call, **options):
         # Only the wait for a connection is short. A call that has got one may take its time.
         patch.setattr(pool, "left", lambda most: left(min(most, 0.5)))
         for _ in range(LIMIT):
-            connections.enter_context(wait_for(lambda: try_to_connect(url)))
+            connections.enter_context(connect_when_free(url))
         try:
             yield threads.submit(run), connections.close
         finally:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import suppress
 from multiprocessing import get_context
 from typing import Any
 
@@ -13,7 +12,7 @@ import pytest
 from redis.client import PubSub
 from tests import services
 from tests.engine.transports.redis.redis_tools import commands, job, open_store, wanted
-from tests.waiting import PATIENCE, wait_for
+from tests.waiting import PATIENCE, wait_for, wait_for_success
 
 from taskmq.errors import TransportUnavailable
 from taskmq.model.documents import DocumentChange
@@ -95,12 +94,9 @@ def open_behind_a_proxy(
     monkeypatch.setattr(listening, "SILENCE", 0.3)
     proxy = start_service(services.Proxy, server)
     store = open_store(f"{proxy.url}?timeout=1&connect_timeout=1")
-
-    def listen() -> Any:
-        with suppress(TransportUnavailable):  # these timeouts also end a slow first connection
-            return store.listen(["q"])
-
-    return proxy, store, wait_for(listen, "a subscription")
+    # These timeouts also end a slow first connection.
+    listener = wait_for_success(lambda: store.listen(["q"]), TransportUnavailable, "a subscription")
+    return proxy, store, listener
 
 
 def test_a_server_that_went_silent_is_noticed(
