@@ -32,11 +32,12 @@ from .client.pool_settings import PoolSettings
 from .client.registry import Registry
 from .client.result_watcher import ResultWatcher
 from .client.routing import Router, Routing
+from .client.step_hooks import StepHooks
 from .clock import Clock, SystemClock
 from .codec import Codec, CodecRegistry
 from .config import Config
 from .envelope import Envelope, Sealed
-from .errors import ConfigError, StepError, TransportError
+from .errors import ConfigError, TransportError
 from .events import AttachedSink, Emitter, EventSink, JsonLinesSink
 from .execution.builtin_tasks import builtin_tasks
 from .execution.eager import EagerRunner, SkippingClock
@@ -51,17 +52,14 @@ from .support.active_job import without_retries
 from .support.imports import import_optional, import_task_module
 from .support.to_thread import submit_in_thread
 from .tasks import CoroutineTask, FunctionTask, Task
-from .transport import Capabilities, Transport, checkpoints_of
+from .transport import Capabilities, Transport
 
 if TYPE_CHECKING:
-    from .context import TaskContext
     from .outbox import Outbox
     from .payloads import Offload, PayloadStore
-    from .records import Loss
     from .schedule import Schedule
     from .schedule.source import ScheduleSource
     from .spool import Spool
-    from .steps.journal import Journal
 
 __all__ = ["App", "task"]
 
@@ -73,7 +71,7 @@ T = TypeVar("T")
 AnyTask = TypeVar("AnyTask", bound=Task[..., Any])
 
 
-class App(QueueOperations, PoolSettings):
+class App(QueueOperations, PoolSettings, StepHooks):
     """A program's tasks and the store that holds their jobs. A process can have several apps.
 
     No connection is opened until the first job is submitted or read. Without ``config``, settings
@@ -279,6 +277,10 @@ class App(QueueOperations, PoolSettings):
             importlib.import_module("taskmq.integrations.django.connections").manage_connections(
                 self
             )
+        if "sqlalchemy.orm" in sys.modules:
+            from .transactions.sqlalchemy import track_sessions
+
+            track_sessions()
         for task in self.tasks:
             if task.policy.codec is not None:
                 self.codecs.want(task.policy.codec)
@@ -430,32 +432,6 @@ class App(QueueOperations, PoolSettings):
             Result(self, one.job_id, call.task, one.created)  # positional is twice as fast
             for one, call in zip(stored, calls, strict=True)
         ]
-
-    def child_call(self, given: object) -> Call[Any] | None:
-        """The call that an argument of `TaskContext.run` stands for, if it is one."""
-        return given if isinstance(given, Call) else None
-
-    def child_error(self, child_id: str, loss: Loss) -> BaseException | None:
-        """What `TaskContext.run` raises for a child that did not succeed, unless it is the usual
-        error."""
-        return None
-
-    def open_journal(self, context: TaskContext) -> Journal:
-        """The steps of a running job, when its task first uses one. It must not block."""
-        from .batching import batch_policy_of  # imported lazily: most tasks have no steps
-        from .steps.journal import Journal
-
-        task = self.tasks.find(context.task)
-        if task is not None and batch_policy_of(task) is not None:
-            raise StepError(
-                f"{task.name}: a batch task cannot use steps, since they belong to one job. "
-                "Submit a task without @batch for this work"
-            )
-        return Journal(context)
-
-    def add_signal(self, job_id: str, document: str, data: bytes) -> bool:
-        """Store an encoded signal and wake its job. False if the job is finished or unknown."""
-        return checkpoints_of(self.transport).wake(job_id, {document: data})
 
     def before_submit(self, calls: Sequence[Call[Any]]) -> Sequence[Call[Any]]:
         """Pass calls through the routers and then `MiddlewareChain.before_submit`."""

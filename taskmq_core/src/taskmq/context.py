@@ -17,7 +17,7 @@ from .model.dependency_inputs import inject
 from .model.ids import child_id, new_id
 from .model.progress import Report
 from .retry import DEFAULT_RETRY, policy_of_job
-from .steps.methods import StepMethods
+from .steps.methods import REPLACES, StepMethods
 from .support.active_job import active_context
 from .support.to_thread import in_thread
 from .support.validation import name_of
@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from .result import Result
     from .steps.journal import Journal
     from .tasks import Task
+    from .transactions.base import Transaction
 
 __all__ = [
     "CoroutineContext",
@@ -94,6 +95,7 @@ class TaskContext(StepMethods):
         "journal",
         "lease_lost",
         "started_at",
+        "transactions",
         "worker",
     )
 
@@ -119,6 +121,8 @@ class TaskContext(StepMethods):
         self.deadline = None if envelope.timeout is None else self.started_at + envelope.timeout
         self.journal: Journal | None = None
         """The job's steps, once the task has used one."""
+        self.transactions: dict[Transaction, None] | None = None
+        """The SQLAlchemy transactions that the run has begun, for its steps."""
         self._extend = extend
         self._is_stopping = is_stopping
 
@@ -257,9 +261,14 @@ class TaskContext(StepMethods):
         ids = {
             str(call.id): child_id(self.id, str(call.id)) for call in calls if call.with_.id is None
         }
+        calls = [self._continued_by(call) if call.id == to else call for call in calls]
         return Replacement(
             tuple(self.with_trace(_renamed(call, ids)) for call in calls), ids.get(to, to)
         )
+
+    def _continued_by(self, call: Call[Any]) -> Call[Any]:
+        """The job that takes this one's place also takes the signals that it has not consumed."""
+        return call.options(headers={**(call.with_.headers or {}), REPLACES: self.id})
 
     def extend(self, *calls: Call[Any], result: Any = None) -> Extension:
         """Add sibling jobs: ``return ctx.extend(visit.call(url), …, result=page)``.

@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack, ExitStack
 from typing import TYPE_CHECKING, Any
 
 from .errors import ConfigError
+from .support.active_job import injected_values
 from .support.annotations import signature_of
 
 if TYPE_CHECKING:
@@ -76,6 +77,7 @@ class Injection:
         keywords = dict(kwargs)
         for middleware in self._middleware:
             keywords.update(middleware.provide(self._task, stack))
+        injected_values.set([keywords[name] for name in self.names if name in keywords])
         return self._task.body(*self._positions(args, keywords), **keywords)
 
     async def acall(
@@ -86,6 +88,7 @@ class Injection:
         keywords = dict(kwargs)
         for middleware in self._middleware:
             keywords.update(await middleware.aprovide(self._task, stack))
+        injected_values.set([keywords[name] for name in self.names if name in keywords])
         return await self._task.body(*self._positions(args, keywords), **keywords)
 
     def _positions(self, args: Sequence[Any], keywords: dict[str, Any]) -> list[Any]:

@@ -181,6 +181,7 @@ __all__ = [
     "SchemaOwner",
     "Settled",
     "Settlement",
+    "TransactionalCheckpoints",
     "TransactionalDocuments",
     "TransactionalProducer",
     "Transport",
@@ -529,6 +530,15 @@ class Checkpoints(Protocol):
         is delayed for another reason becomes visible too. Returns false, and changes nothing, if
         the job is finished or unknown.
         """
+
+
+@runtime_checkable
+class TransactionalCheckpoints(Protocol):
+    """Optional for a `TransactionalProducer` with steps: commits a record with a step's writes."""
+
+    def checkpoint_within(self, job_id: str, name: str, data: bytes, connection: object) -> bool:
+        """Create a job's document in the caller's open transaction, without locking the job. False
+        if it exists. Raises `ConfigError`, and leaves the transaction usable, if it cannot."""
 
 
 class KnowsCapabilities(Protocol):

@@ -3,7 +3,7 @@
 import pytest
 
 from taskmq import Retry, current_task
-from taskmq.steps.iteration import SAVE_INTERVAL
+from taskmq.steps.position import SAVE_INTERVAL
 
 
 def after(last):

@@ -56,6 +56,7 @@ from taskmq_celery.wire.scripting import detect, known
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
+    from taskmq.client.step_hooks import AfterCommit
     from taskmq.steps.journal import Journal
     from taskmq_celery.wire.redis.transport import RedisWire
 
@@ -311,6 +312,25 @@ class CeleryEngine(taskmq.App):
         from .steps.signals import add_signal
 
         return add_signal(self._celery_app, job_id, document, data)
+
+    def signal_transaction(self) -> AfterCommit | None:
+        from taskmq.transactions.watch import atomic_block
+
+        return atomic_block()
+
+    def handle_state(self, value: object) -> list[Any] | None:
+        from .steps.handles import handle_state
+
+        return handle_state(value)
+
+    def handle_from(self, state: list[Any]) -> object:
+        from .steps.handles import handle_from
+
+        return handle_from(self._celery_app, state)
+
+    def child_result_type(self, task: str) -> object:
+        native = vars(self._celery_app).get("engine")
+        return native and native.child_result_type(task)
 
     def child_call(self, given: object) -> taskmq.Call[Any] | None:
         from .steps.children import placeholder

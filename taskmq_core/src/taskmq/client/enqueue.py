@@ -12,7 +12,7 @@ from taskmq.errors import ConfigError, TransportBusy, WrongDatabase
 from taskmq.events import Emitter, JobSubmitted
 from taskmq.model.documents import DocumentChange
 from taskmq.model.payload_references import OFFLOADED
-from taskmq.support.active_job import retry_in_job
+from taskmq.support.active_job import active_context, retry_in_job
 from taskmq.transport import (
     Enqueued,
     TransactionalDocuments,
@@ -102,6 +102,8 @@ def _enqueue_within(
     documents: Sequence[DocumentChange] = ()
     if isinstance(connection, WithDocuments):
         connection, documents = connection
+    if (job := active_context.get()) is not None and job.journal is not None:
+        job.journal.commits.watch.note_write(connection)
     if to.outbox is None:
         return _store_within(to, sealed, documents, connection)
     try:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager, AsyncExitStack, ExitStack
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any
+
+from taskmq.support.active_job import active_context
 
 if TYPE_CHECKING:
     from taskmq.context import CoroutineContext
@@ -23,7 +26,8 @@ def call_injected(
         with limit:
             result = injection.call(stack, args, kwargs)
     except BaseException as error:
-        stack.__exit__(type(error), error, error.__traceback__)
+        with _seen_by_teardown(error) as seen:
+            stack.__exit__(*seen)
         raise
     stack.close()
     return result
@@ -49,9 +53,22 @@ async def await_injected(
         if interrupter is not None:
             interrupter.release()
             cause = interrupter.explain(error)
-        await stack.__aexit__(type(cause), cause, cause.__traceback__)
+        with _seen_by_teardown(cause) as seen:
+            await stack.__aexit__(*seen)
         raise
     if interrupter is not None:
         interrupter.release()
     await stack.aclose()
     return result
+
+
+@contextmanager
+def _seen_by_teardown(error: BaseException) -> Iterator[tuple[Any, Any, Any]]:
+    """The arguments of ``__exit__``. A suspension ends the dependencies as a success does."""
+    context = active_context.get()
+    journal = None if context is None else context.journal
+    if journal is None or not journal.is_suspension(error):
+        yield type(error), error, error.__traceback__
+        return
+    with journal.ending_as_success():
+        yield None, None, None

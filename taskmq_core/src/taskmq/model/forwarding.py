@@ -33,6 +33,7 @@ from taskmq.transport import (
     SchemaOwner,
     Settled,
     Settlement,
+    TransactionalCheckpoints,
     TransactionalDocuments,
     TransactionalProducer,
     Transport,
@@ -217,6 +218,11 @@ class ForwardingTransport:
         if not isinstance(self.inner, TransactionalProducer):
             raise ConfigError("this store cannot store jobs within your transaction")
         return self.inner.enqueue_within(sealed, connection)
+
+    def checkpoint_within(self, job_id: str, name: str, data: bytes, connection: object) -> bool:
+        if not isinstance(self.inner, TransactionalCheckpoints):
+            raise ConfigError("this store cannot record steps within your transaction")
+        return self.inner.checkpoint_within(job_id, name, data, connection)
 
     def create_within(self, changes: Sequence[DocumentChange], connection: object) -> None:
         if isinstance(self.inner, TransactionalDocuments):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import Literal
+from typing import Any, Literal
 
 import msgspec
 
@@ -16,6 +16,7 @@ __all__ = [
     "OUTCOME",
     "SIGNAL",
     "ChildOutcome",
+    "Item",
     "Kind",
     "Records",
     "SentSignal",
@@ -30,6 +31,15 @@ SIGNAL, OUTCOME = "signal:", "outcome:"
 """The prefixes of the documents that others add to a job. Steps are named after their `Kind`."""
 
 
+class Item(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """An unfinished item of an iteration: a hash of it, or the keys of its rows and their types."""
+
+    has_steps: bool = False
+    inputs: bytes = b""
+    keys: Payload | None = None
+    types: Any = None
+
+
 class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One recorded operation. ``number`` is its place in the order of recording."""
 
@@ -38,7 +48,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     number: int
     at: float
     is_done: bool = False
-    """A sleep or a run is never marked: its deadline or its outcome shows that it has ended."""
+    """A sleep or a run may have ended without it, as its deadline or its outcome shows."""
     value: Payload | None = None
     """The value of a step, or the cursor of an iteration."""
     count: int = 0
@@ -50,8 +60,25 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     signal: str | None = None
     """The document of the signal that a wait has consumed; ``None`` after a timeout."""
     children: tuple[str, ...] = ()
+    tasks: tuple[str, ...] = ()
+    """The task of each child, or the one that all have."""
     outcome: str | None = None
     """The id of the outcome that ends a run, or skips a sleep."""
+    inputs: bytes | None = None
+    """A hash of the arguments, or of an iteration's last finished item. Empty if there is nothing
+    to compare, and ``None`` in records of version 0.2.0."""
+    is_concurrent: bool = False
+    """Whether another thread or asyncio task had used a step before."""
+    has_handles: bool = False
+    """Whether ``value`` has job handles; see `taskmq.steps.handles`."""
+    error: str | None = None
+    """Why the children of a run were not stored."""
+    types: Any = None
+    """The types of an iteration's cursor; see `taskmq.steps.cursors`."""
+    by_key: bool = False
+    """Whether an iteration's cursor is the sort key of a query's row."""
+    item: Item | None = None
+    """The item that an iteration was working on."""
 
 
 class SentSignal(msgspec.Struct, frozen=True):

@@ -6,17 +6,101 @@ import asyncio
 import inspect
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Any, NoReturn
+from typing import Any, NoReturn, TypeVar
+from weakref import WeakKeyDictionary
 
-from taskmq.support.to_thread import in_thread
+from taskmq.support.job_threads import in_job_thread
+from taskmq.support.shared_threads import current_borrower
+from taskmq.support.to_thread import submit_in_thread
 
 from .journal import Journal
-from .methods import Waiting
-from .operations import StepCall
+from .methods import Wait, Waiting
+from .step_call import StepCall
 
-__all__ = ["run_step", "wait"]
+__all__ = ["beside_transactions", "blocking", "callers_of", "run_step", "wait"]
+
+T = TypeVar("T")
 
 DRAIN_INTERVAL = 0.005
+LOOP_TURNS = 20
+"""Enough turns of the event loop for a result to reach the task that awaits it, through several
+layers of ``wait`` or ``gather``, and for that task to cancel the others."""
+
+
+class Callers:
+    """The asyncio tasks of one run that have used steps."""
+
+    def __init__(self) -> None:
+        self.in_flight = 0
+        """The operations that have begun and are not waiting."""
+        self.finished = 0
+        self._first_keys: WeakKeyDictionary[asyncio.Task[Any], str] = WeakKeyDictionary()
+        self._count = 0
+        self._turns: dict[asyncio.AbstractEventLoop, asyncio.Lock] = {}
+
+    @property
+    def first_key(self) -> str:
+        """That of the calling task's first operation, if it has had one."""
+        return self._first_keys.get(_current_task(), "")
+
+    def note(self, key: str) -> bool:
+        """Note an operation of the calling task, and return whether it is its first."""
+        is_first = not self.first_key
+        if is_first:
+            self._first_keys[_current_task()] = key
+            self._count += 1
+        return is_first
+
+    def open_branch(self, journal: Journal, key: str) -> None:
+        """After the first operation of the calling task has found its record."""
+        self._first_keys[_current_task()] = key
+        journal.open_branch(key)
+
+    @property
+    def turn(self) -> asyncio.Lock:
+        """Waits end one at a time, in the order in which they have begun."""
+        return self._turns.setdefault(asyncio.get_running_loop(), asyncio.Lock())
+
+    @contextmanager
+    def operation(self) -> Iterator[None]:
+        self.in_flight += 1
+        try:
+            yield
+        finally:
+            self.in_flight -= 1
+            self.finished += 1
+
+    async def let_others_run(self) -> None:
+        for _ in range(LOOP_TURNS if self._count > 1 else 0):
+            await asyncio.sleep(0)
+
+
+_callers: WeakKeyDictionary[Journal, Callers] = WeakKeyDictionary()
+
+
+def callers_of(journal: Journal) -> Callers:
+    return _callers.get(journal) or _callers.setdefault(journal, Callers())
+
+
+def _current_task() -> asyncio.Task[Any]:
+    task = asyncio.current_task()
+    assert task is not None  # noqa: S101  # only coroutines call this
+    return task
+
+
+def _has_django_transaction() -> bool:
+    job = current_borrower.get()
+    return job is not None and job.is_in_transaction
+
+
+async def blocking(function: Callable[[], T]) -> T:
+    """Call a journal's method in a thread: that of the job's Django transaction, if one is open."""
+    return await submit_in_thread(function)
+
+
+async def beside_transactions(function: Callable[[], T]) -> T:
+    """Call a function that does not block where it sees all of the job's transactions."""
+    return await blocking(function) if _has_django_transaction() else function()
 
 
 async def run_step(
@@ -27,44 +111,80 @@ async def run_step(
     kwargs: Mapping[str, Any],
 ) -> Any:
     """See `taskmq.steps.methods.StepMethods.astep`."""
-    call = StepCall(journal, name, function)
-    with _in_flight(journal):
-        if not await in_thread(call.start):
-            return await in_thread(call.recorded_value)
-        with call.running():
-            if inspect.iscoroutinefunction(function):
-                value = function(*args, **kwargs)
-            else:
-                value = await in_thread(function, *args, **kwargs)
-            if inspect.isawaitable(value):
-                value = await value
-        value = await in_thread(call.finish, value)
-    if journal.app.config.restart_after_steps:
+    callers = callers_of(journal)
+    call = StepCall(journal, name, function, args, kwargs, id(_current_task()), callers.first_key)
+    is_first = callers.note(call.key)
+    with callers.operation():
+        must_run = await blocking(call.start)
+        if is_first:
+            callers.open_branch(journal, call.key)
+        if not must_run:
+            return await blocking(call.recorded_value)
+        if call.is_atomic:
+            value = await in_job_thread(call.run)
+        else:
+            value = await _run(call, function, args, kwargs, callers)
+    if journal.restarts_now:
         await _suspend(journal, 0.0)
     return value
 
 
-async def wait(journal: Journal, attempt: Callable[[], object]) -> object:
-    """The result of a sleep, a wait or a run. Suspends the job if it has none yet."""
-    with _in_flight(journal):
-        answer = await in_thread(attempt)
+async def _run(
+    call: StepCall,
+    function: Callable[..., Any],
+    args: Sequence[Any],
+    kwargs: Mapping[str, Any],
+    callers: Callers,
+) -> Any:
+    await beside_transactions(call.watch)
+    with call.running():
+        if inspect.iscoroutinefunction(function):
+            value = function(*args, **kwargs)
+        else:
+            value = await in_job_thread(function, *args, **kwargs)
+        if inspect.isawaitable(value):
+            value = await value
+    connection = await beside_transactions(call.find_writes)
+    if _has_django_transaction():
+        return await blocking(lambda: call.finish(value, connection=connection))
+    if callers.in_flight > 1 and not call.uses_given_connection:
+        connection = None  # the writes may be those of another step, which is still using it
+    return await submit_in_thread(call.finish, value, connection=connection)
+
+
+async def wait(journal: Journal, operation: Wait) -> object:
+    """The result of a sleep, a wait or a run. Suspends the job if it has none yet.
+
+    Waits that have ended in an earlier run go first, so a race has the same winner each time.
+    """
+    callers = callers_of(journal)
+    is_first, caller = callers.note(operation.key), id(_current_task())
+    with callers.operation():
+        async with callers.turn:
+            has_ended = await blocking(lambda: operation.find(caller))
+            if is_first:
+                callers.open_branch(journal, operation.key)
+            if has_ended:
+                answer = await blocking(operation.attempt)
+        if not has_ended:
+            async with callers.turn:
+                await callers.let_others_run()
+                answer = await blocking(operation.attempt)
     if isinstance(answer, Waiting):
         await _suspend(journal, answer.deadline)
     return answer
 
 
 async def _suspend(journal: Journal, deadline: float | None) -> NoReturn:
-    """Concurrent steps finish first. They could not be recorded after the suspension."""
+    """Concurrent steps finish first, since they could not be recorded later. A wait that has lost a
+    race is cancelled meanwhile."""
     journal.resume_by(deadline)
-    while journal.in_flight:  # noqa: ASYNC110  # a step may follow another without a pause
-        await asyncio.sleep(DRAIN_INTERVAL)
+    callers = callers_of(journal)
+    while True:
+        finished = callers.finished
+        await (asyncio.sleep(DRAIN_INTERVAL) if callers.in_flight else callers.let_others_run())
+        if not callers.in_flight and callers.finished == finished:
+            break
+    # asyncio would log the suspension if no other task reads this one's result.
+    _current_task().add_done_callback(lambda task: task.cancelled() or task.exception())
     journal.suspend()
-
-
-@contextmanager
-def _in_flight(journal: Journal) -> Iterator[None]:
-    journal.in_flight += 1
-    try:
-        yield
-    finally:
-        journal.in_flight -= 1

@@ -7,96 +7,164 @@ children if it is revoked or deleted.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
 
 from taskmq.call import Call
 from taskmq.envelope import Dependency
-from taskmq.errors import JobExpired, JobRevoked, JobSkipped, RemoteError, ResultError, StepError
+from taskmq.errors import (
+    JobExpired,
+    JobRevoked,
+    JobSkipped,
+    RemoteError,
+    ResultError,
+    StepError,
+    TaskmqError,
+)
 from taskmq.model.ids import new_id
 from taskmq.model.step_records import ChildOutcome, Step
 from taskmq.records import Loss
 from taskmq.states import TERMINAL, JobState
 
+from .commits import Held
+from .inputs import describe, digest
 from .internal_jobs import DELIVER_OUTCOME, cleanup_call, internal_call
 from .journal import Journal
-from .methods import Waiting
+from .methods import Invocation, Waiting
 
-__all__ = ["calls_of", "run"]
+__all__ = ["Children"]
 
-
-def calls_of(journal: Journal, name: str, given: Sequence[object]) -> tuple[list[Call[Any]], bool]:
-    """The calls that ``run`` was given, and whether it returns one result instead of a list."""
-    to_call = journal.app.child_call
-    if len(given) == 1 and (only := to_call(given[0])) is not None:
-        return [only], True
-    items = list(given[0]) if len(given) == 1 and isinstance(given[0], Iterable) else given
-    calls = [call for call in map(to_call, items) if call is not None]
-    if len(calls) < len(items) or not given:
-        raise StepError(f"run {name!r} needs calls, as in run({name!r}, resize.call(path))")
-    return calls, False
+ROLLED_BACK = (
+    "its transaction had writes, and the suspension has rolled it back. Commit before run(), or "
+    "move it out of the transaction"
+)
 
 
-def run(journal: Journal, key: str, name: str, calls: Sequence[Call[Any]]) -> list[Any] | Waiting:
-    """The children's results, once all have ended. Raises the error of the first that failed."""
-    if not calls:
-        return []
-    step = journal.records.steps.get(key)
-    if step is None or _is_abandoned(journal, step):
-        step = _start(journal, key, name, calls, step)
-    outcomes = journal.records.outcome_of(step)
-    if outcomes is None:
-        return Waiting(None)
-    hints = [call.task.result_type for call in calls]
-    if len(hints) != len(outcomes):  # the code has changed since the children were started
-        hints = [None] * len(outcomes)
-    return [_value(journal, *each) for each in zip(step.children, outcomes, hints, strict=True)]
+class Children:
+    """One call of ``run``. Its record decides: the arguments are read only to start the children,
+    since a query that gave them may have another answer when the job resumes."""
 
+    def __init__(self, journal: Journal, name: str, given: Sequence[object]) -> None:
+        self._journal, self._name, self._given = journal, name, given
+        self._only = journal.app.child_call(given[0]) if len(given) == 1 else None
+        self.inputs = b""
+        """A hash of a single call's arguments."""
+        if self._only is not None:
+            arguments = describe([*self._only.args, *self._only.kwargs.values()], depth=5)
+            self.inputs = digest(journal.context.id, arguments)
 
-def _is_abandoned(journal: Journal, step: Step) -> bool:
-    """Whether no outcome has come and none will: the run crashed before it stored its jobs, or the
-    job that delivers the outcome has ended without doing so."""
-    if journal.records.outcome_of(step) is not None:
-        return False
-    store = journal.app.transport
-    (courier,) = journal.through_outage(lambda: store.get([str(step.outcome)]))
-    if courier is not None and courier.state not in TERMINAL:
-        return False
-    journal.refresh()
-    return journal.records.outcome_of(step) is None
+    def results(self, key: str, invocation: Invocation) -> object:
+        """The children's results once all have ended, or `Waiting`. Raises the error of the first
+        that failed."""
+        journal = self._journal
+        step = journal.records.steps.get(key)
+        if step is not None and step.error is not None:
+            journal.delete(key)
+            raise StepError(f"run {self._name!r} did not start its children: {step.error}")
+        if step is None or (step.children and self._is_abandoned(step)):
+            step = self._start(key, step, invocation)
+        outcomes = journal.records.outcome_of(step) if step.children else []
+        if outcomes is None:
+            return Waiting(None)
+        journal.mark_done(key, step)
+        children = zip(step.children, outcomes, self._result_types(step), strict=True)
+        values = [_value(journal, *each) for each in children]
+        return values[0] if self._only is not None and values else values
 
+    def _calls(self) -> list[Call[Any]]:
+        given, name = self._given, self._name
+        if self._only is not None:
+            return [self._only]
+        items = list(given[0]) if len(given) == 1 and isinstance(given[0], Iterable) else given
+        calls = [call for call in map(self._journal.app.child_call, items) if call is not None]
+        if len(calls) < len(items) or not given:
+            raise StepError(f"run {name!r} needs calls, as in run({name!r}, resize.call(path))")
+        return calls
 
-def _start(
-    journal: Journal, key: str, name: str, calls: Sequence[Call[Any]], earlier: Step | None
-) -> Step:
-    """Record the ids first, so that starting again stores no child twice."""
-    context, app = journal.context, journal.app
-    if not journal.is_stored:
-        raise StepError(f"run {name!r} needs a stored job: submit the task to a worker")
-    if any(call.with_.key is not None for call in calls):
-        raise StepError(
-            f"run {name!r} has a call with key=, which could name a job that is not its child. "
-            "Remove the key: run submits each child once"
+    def _result_types(self, step: Step) -> list[object]:
+        count = len(step.children)
+        if self._only is not None or not step.tasks:  # version 0.2.0 recorded no tasks
+            hints: list[object] = [call.task.result_type for call in self._calls()] if count else []
+            return hints if len(hints) == count else [None] * count
+        hints = list(map(self._journal.app.child_result_type, step.tasks))
+        return hints * count if len(hints) == 1 else hints
+
+    def _is_abandoned(self, step: Step) -> bool:
+        """Whether no outcome has come and none will: the run crashed before it stored its jobs, or
+        the job that delivers the outcome has ended without doing so."""
+        journal = self._journal
+        if journal.records.outcome_of(step) is not None:
+            return False
+        store = journal.app.transport
+        (courier,) = journal.through_outage(lambda: store.get([str(step.outcome)]))
+        if courier is not None and courier.state not in TERMINAL:
+            return False
+        journal.refresh()
+        return journal.records.outcome_of(step) is None
+
+    def _start(self, key: str, earlier: Step | None, invocation: Invocation) -> Step:
+        """Record the ids first, so that starting again stores no child twice. The children of a
+        task that has uncommitted writes are stored after the commit."""
+        journal, name, calls = self._journal, self._name, self._calls()
+        step = earlier or journal.begin("run", name, invocation)
+        if not calls:
+            return journal.record(key, replace(step, children=(), is_done=True))
+        if not journal.is_stored:
+            raise StepError(f"run {name!r} needs a stored job: submit the task to a worker")
+        if any(call.with_.key is not None for call in calls):
+            raise StepError(
+                f"run {name!r} has a call with key=, which could name a job that is not its child. "
+                "Remove the key: run submits each child once"
+            )
+        ids = step.children
+        if len(ids) != len(calls):
+            now = journal.context.clock.now()
+            ids = tuple(call.with_.id or journal.app.new_id(now) for call in calls)
+        tasks = tuple(call.task.name for call in calls)
+        tasks = tasks[:1] if len(set(tasks)) == 1 else tasks
+        step = replace(step, children=ids, tasks=tasks, outcome=new_id())
+        store = journal.through_outage(
+            lambda: journal.app.prepare_children(self._jobs(step, calls))
         )
-    ids = tuple(call.with_.id or app.new_id(context.clock.now()) for call in calls)
-    if earlier is not None and len(earlier.children) == len(calls):
-        ids = earlier.children
-    step = replace(earlier or journal.begin("run", name), children=ids, outcome=new_id())
-    journal.record(key, step)
-    children = [
-        replace(context.with_trace(call), id=child_id, feeds=True)
-        for call, child_id in zip(calls, ids, strict=True)
-    ]
-    deliver = replace(
-        internal_call(app, DELIVER_OUTCOME, context.queue, context.id),
-        id=step.outcome,
-        after=tuple(Dependency(child_id) for child_id in ids),
-        run_if="finished",
-    )
-    journal.through_outage(lambda: app.submit_many([*children, deliver, cleanup_call(context)]))
-    return step
+        open_now = journal.commits.watch.open_transactions()
+        if written := [each for each in open_now if each.may_have_written()]:
+            later = journal.before_suspension.append
+            start = partial(later, partial(self._store_after_run, key, step, store))
+            refuse = partial(later, partial(self._fail_next_run, key, step, ROLLED_BACK))
+            journal.commits.held.append(Held(journal.commits.pending(written), start, None, refuse))
+        else:
+            journal.record(key, step)
+            journal.through_outage(store)
+        return step
+
+    def _jobs(self, step: Step, calls: Sequence[Call[Any]]) -> list[Call[Any]]:
+        context = self._journal.context
+        children = [
+            replace(context.with_trace(call), id=child_id, feeds=True)
+            for call, child_id in zip(calls, step.children, strict=True)
+        ]
+        deliver = replace(
+            internal_call(context.app, DELIVER_OUTCOME, context.queue, context.id),
+            id=step.outcome,
+            after=tuple(Dependency(child_id) for child_id in step.children),
+            run_if="finished",
+        )
+        return [*children, deliver, cleanup_call(context)]
+
+    def _store_after_run(self, key: str, step: Step, store: Callable[[], object]) -> None:
+        self._journal.record(key, step)
+        try:
+            self._journal.through_outage(store)
+        except TaskmqError as error:
+            self._fail_next_run(key, step, str(error))
+
+    def _fail_next_run(self, key: str, step: Step, error: str) -> None:
+        """The function has ended, so the job resumes at once and ``run`` raises the error then."""
+        self._journal.record(key, replace(step, children=(), error=error))
+        self._journal.resume_by(0.0)
 
 
 def _value(journal: Journal, child_id: str, outcome: ChildOutcome, hint: object) -> Any:

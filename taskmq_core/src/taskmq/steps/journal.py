@@ -6,10 +6,10 @@ import logging
 import math
 import threading
 import time
-from collections.abc import Callable, Iterable
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
-from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from msgspec.structs import replace
@@ -19,10 +19,12 @@ from taskmq.errors import (
     ControlSignal,
     JobCancelled,
     JobSuspended,
+    MessageError,
     RejectJob,
     StepError,
     StoreFull,
     TaskmqError,
+    TransportError,
     TransportUnavailable,
 )
 from taskmq.model import step_records as records
@@ -31,15 +33,21 @@ from taskmq.model.deliveries import INDEFINITELY, ReleaseInPlace
 from taskmq.model.step_records import Kind, Records, SentSignal, Step
 from taskmq.states import JobState
 from taskmq.support.active_job import without_retries
+from taskmq.transactions.base import CommitState
 from taskmq.transport import LeaseStatus, checkpoints_of, require_steps
 
+from .commits import Commits, Held
+from .continuations import inherited_signals
+from .identity import Keys, check_name
 from .internal_jobs import cleanup_call
+from .methods import Invocation
 from .values import decode_value, encode_value, within_limit
 
 if TYPE_CHECKING:
     from taskmq.context import TaskContext
+    from taskmq.transactions.base import Transaction
 
-__all__ = ["MAX_STEPS", "Journal", "Scope", "active_scope", "active_step", "check_name"]
+__all__ = ["MAX_STEPS", "Journal", "active_step"]
 
 logger = logging.getLogger("taskmq.steps")
 
@@ -47,7 +55,6 @@ T = TypeVar("T")
 
 MAX_STEPS = 10_000
 """Each resumption reads all steps of its job."""
-MAX_NAME_LENGTH = 200
 MAX_RESULT_TYPES = 16
 """Reading annotations is a fifth of a step's CPU time, so those of recent functions are kept."""
 VERIFY_AFTER = 0.25
@@ -56,22 +63,12 @@ worker that was frozen must not repeat what its successor has recorded."""
 FIRST_PAUSE, MAX_PAUSE = 0.05, 1.0
 OUTAGE_DELAY = 5.0
 SHORT_DELAY = 0.001
+ROLLED_BACK = (
+    "job %s is suspended, and the writes of its step %r were rolled back. The step runs again when "
+    "the job resumes. Commit before a wait"
+)
 
 
-@dataclass(eq=False)
-class Scope:
-    """One item of an iteration. The steps inside it are counted apart, and end with it."""
-
-    journal: Journal
-    label: Callable[[], str]
-    """Identifies the item. It is computed only for items that have steps."""
-    outer: Scope | None
-    is_open: bool = True
-    counts: dict[tuple[Kind, str], int] = field(default_factory=dict)
-    keys: list[str] = field(default_factory=list)
-
-
-active_scope: ContextVar[Scope | None] = ContextVar("taskmq_scope", default=None)
 active_step: ContextVar[tuple[Journal, str] | None] = ContextVar("taskmq_step", default=None)
 """The journal and key of the step whose function is running."""
 
@@ -87,10 +84,13 @@ class Journal:
         self.app = context.app
         self.suspension: JobSuspended | None = None
         """Set once a wait has left the function, which may have caught it."""
-        self.in_flight = 0
-        """The async operations that have begun and are not waiting."""
-        self.cursors: dict[str, Callable[[], None]] = {}
+        self.keys = Keys()
+        self.commits = Commits(context, self._save_after_commit)
+        self.before_suspension: list[Callable[[], None]] = []
+        """Called if the job is suspended, once the run's transactions have ended."""
+        self._cursors: dict[str, Callable[[], None]] = {}
         """By key, for each iteration that has advanced: puts its cursor."""
+        self._is_save_due = False
         self._store = checkpoints_of(context.app.transport) if self.is_stored else None
         self._records = None if self.is_stored else Records()
         self._exit: ControlSignal | None = None
@@ -99,7 +99,6 @@ class Journal:
         self._unconsumed: dict[str, SentSignal] | None = None
         self._result_types: dict[int, tuple[object, object]] = {}
         """By the function's `id`. Each entry keeps its function alive, so that is not reused."""
-        self._counts: dict[tuple[Kind, str], int] = {}
         self._changes: dict[str, bytes | None] = {}
         self._next_number = 0
         self._resume_at = math.inf
@@ -117,27 +116,24 @@ class Journal:
                 "Steps cannot be nested: call it from the task itself"
             )
         self.check_not_suspended()
-        scope = self.scope
-        counts = self._counts if scope is None else scope.counts
-        occurrence = counts[kind, name] = counts.get((kind, name), 0) + 1
-        key = f"{kind}:{'' if scope is None else scope.label()}:{occurrence}:{name}"
-        if scope is not None:
-            scope.keys.append(key)
-        return key
+        return self.keys.next(kind, name)
+
+    def find(self, key: str, invocation: Invocation) -> str:
+        """See `Keys.match`. Raises `RejectJob`."""
+        try:
+            return self.keys.match(key, invocation, self.records.steps)
+        except StepError as error:
+            raise self.reject("ambiguous_steps", error) from error
+
+    def open_branch(self, first_key: str) -> None:
+        """See `Keys.open_branch`. The records must have been read."""
+        self.keys.open_branch(first_key, self.records.steps.get(first_key))
 
     @property
     def running_step(self) -> str | None:
         """The key of the step that the caller is inside."""
         active = active_step.get()
         return active[1] if active is not None and active[0] is self else None
-
-    @property
-    def scope(self) -> Scope | None:
-        """The innermost item of an iteration that the caller is inside."""
-        scope = active_scope.get()
-        while scope is not None and not scope.is_open:
-            scope = scope.outer
-        return scope if scope is not None and scope.journal is self else None
 
     # -- reading -----------------------------------------------------------------------------
 
@@ -150,9 +146,11 @@ class Journal:
                     self._require_job()
                     # Before any step's function runs: its effect could not be recorded.
                     self.through_outage(lambda: require_steps(self.app.transport))
-                    self._records = self._read()
-                    numbers = [step.number for step in self._records.steps.values()]
+                    known = self._read()
+                    numbers = [step.number for step in known.steps.values()]
                     self._next_number = max(numbers, default=-1) + 1
+                    self.keys.index(known.steps)
+                    self._records = known
         return self._records
 
     def refresh(self) -> None:
@@ -167,6 +165,7 @@ class Journal:
         with self._lock:
             known = self.records
             if self._unconsumed is None:
+                self._inherit_signals(known)
                 self._unconsumed = known.unconsumed_signals()
             for document, signal in self._unconsumed.items():
                 if signal.name in wait.names:
@@ -174,6 +173,16 @@ class Journal:
                     known.steps[key] = replace(wait, is_done=True, signal=document)
                     return known.steps[key]
             return None
+
+    def _inherit_signals(self, known: Records) -> None:
+        found = self.through_outage(
+            lambda: inherited_signals(self.app.transport, self.context.envelope)
+        )
+        if added := {key: each for key, each in found.items() if key not in known.signals}:
+            self._changes |= {key: records.encode(each) for key, each in added.items()}
+            known.signals = dict(
+                sorted((known.signals | added).items(), key=lambda item: item[1].order)
+            )
 
     def _require_job(self) -> None:
         """A stream entry is not in the job store. A release with a delay moves it there."""
@@ -189,17 +198,14 @@ class Journal:
 
     # -- writing -----------------------------------------------------------------------------
 
-    def begin(self, kind: Kind, name: str) -> Step:
+    def begin(self, kind: Kind, name: str, invocation: Invocation | None = None) -> Step:
         """The record of an operation that is about to have its first effect.
 
         Raises `JobCancelled`, and `RejectJob` if the job has too many steps.
         """
-        context = self.context
         if self._is_closed:
             raise JobCancelled(f"{kind} {name!r} did not start: the run of its job has ended")
-        if self.is_stored and context.clock.monotonic() - self._verified_at > VERIFY_AFTER:
-            check = self.app.transport.check
-            self._note(self.through_outage(lambda: check([context.delivery])[0]))
+        self._verify_lease()
         self.check_cancelled()
         with self._lock:
             if len(self.records.steps) >= MAX_STEPS:
@@ -207,10 +213,28 @@ class Journal:
                     f"{kind} {name!r} is over the limit of {MAX_STEPS:,} steps in one job. Loop "
                     "with iterate(), or continue in a new job with ctx.replace()"
                 )
-                self._exit = RejectJob("too_many_steps", error=StepError(problem))
-                raise self._exit
+                raise self.reject("too_many_steps", StepError(problem))
+            self.commits.watch.check_ended(CommitState.COMMITTED)
+            self._is_save_due |= self.keys.enter_scopes() | self.commits.release()
+            if self._is_save_due and kind == "step":
+                self.save()
             self._next_number += 1
-            return Step(kind=kind, name=name, number=self._next_number - 1, at=context.clock.now())
+            return Step(
+                kind=kind,
+                name=name,
+                number=self._next_number - 1,
+                at=self.context.clock.now(),
+                inputs=b"" if invocation is None else invocation.inputs,
+                is_concurrent=invocation is not None and self.keys.is_concurrent(invocation),
+            )
+
+    def _verify_lease(self) -> None:
+        context = self.context
+        if self.is_stored and context.clock.monotonic() - self._verified_at > VERIFY_AFTER:
+            check = self.app.transport.check
+            self._note(self.through_outage(lambda: check([context.delivery])[0]))
+        if context.lease_lost:
+            self.check_cancelled()
 
     def result_type(self, function: Callable[..., object]) -> object:
         """The type that a function's recorded value is converted to, if any."""
@@ -245,16 +269,67 @@ class Journal:
         self.save()
         return step
 
-    def finish_item(self, key: str, put_cursor: Callable[[], None], scope: Scope) -> None:
-        """Advance an iteration with the next write, which also deletes the steps of the item."""
-        if not scope.counts:
-            self.cursors[key] = put_cursor
+    def mark_done(self, key: str, step: Step) -> None:
+        """Add to the next write that a sleep or a run has ended."""
+        if not step.is_done:
+            self.put(key, replace(step, is_done=True))
+
+    def delete(self, key: str) -> None:
+        """Delete a record now. Raises as `save` does."""
+        with self._lock:
+            self._forget([key])
+        self.save()
+
+    def record_with_commit(
+        self, key: str, step: Step, written: Sequence[Transaction], connection: object | None
+    ) -> None:
+        """Record a step once the transactions in which it has written have committed. If the store
+        is in the database of ``connection``, the record is part of that transaction."""
+        is_created = None
+        if connection is not None and self.is_stored:
+            try:
+                is_created = self.commits.write_within(
+                    written[0], connection, key, records.encode(step)
+                )
+            except (TransportUnavailable, StoreFull) as error:  # it has aborted the transaction
+                raise self._defer(error) from error
+        if is_created is False:
+            self._exit = ReleaseInPlace("recorded_by_another_run", delay=SHORT_DELAY)
+            raise self._exit
+        held = Held(self.commits.pending(written), partial(self.put, key, step), key)
+        held.is_in_transaction = bool(is_created)
+        self.commits.held.append(held)
+        if is_created:
+            self._verify_lease()  # a successor may have recorded the step, and finished its item
+
+    def is_recorded(self, key: str) -> bool:
+        """Whether a step is recorded, or its transaction is still open."""
+        self.release()
+        return key in self.records.steps or any(
+            each.key == key for each in reversed(self.commits.held)
+        )
+
+    def release(self) -> None:
+        """Add the records whose transactions have committed to the next write."""
+        with self._lock:
+            self._is_save_due |= self.commits.release()
+
+    def _save_after_commit(self) -> None:
+        """An error must not stop the application's callbacks. The next write raises it."""
+        if not self._is_closed:
+            with suppress(ControlSignal, MessageError, TransportError):
+                self.save()
+
+    def advance(self, key: str, put_cursor: Callable[[], None], finished: Sequence[str]) -> None:
+        """Move an iteration with the next write, which also deletes the steps of finished items."""
+        if not finished:
+            self._cursors[key] = put_cursor
             return
         with self._lock:
-            self.cursors[key] = put_cursor
-            for inner in scope.keys:
-                self.cursors.pop(inner, None)
-            self._forget([inner for inner in scope.keys if inner in self.records.steps])
+            self._cursors[key] = put_cursor
+            for inner in finished:
+                self._cursors.pop(inner, None)
+            self._forget([inner for inner in finished if inner in self.records.steps])
 
     def _forget(self, keys: Iterable[str]) -> None:
         """The signals that these steps consumed stay consumed."""
@@ -268,10 +343,16 @@ class Journal:
                 self._changes[step.signal] = records.encode(used)
 
     def save(self) -> None:
-        """Write all changes atomically. Raises `JobCancelled` if the lease is lost."""
+        """Write all changes atomically, unless the task itself has locked the store. Raises
+        `JobCancelled` if the lease is lost."""
         with self._lock:
-            for key in list(self.cursors):
-                self.cursors.pop(key)()
+            self.commits.release()
+            if not self._is_closed and self.commits.wait_for_store_lock():
+                self._is_save_due = True
+                return
+            self._is_save_due = False
+            for key in list(self._cursors):
+                self._cursors.pop(key)()
             store, delivery, changes = self._store, self.context.delivery, self._changes
             if store is not None and changes:
                 self._note(self.through_outage(lambda: store.checkpoint(delivery, changes)))
@@ -307,13 +388,26 @@ class Journal:
             except (TransportUnavailable, StoreFull) as error:
                 context = self.context
                 if context.lease_lost or context.is_stopping or time.monotonic() > deadline:
-                    logger.warning("job %s is deferred: %s", context.id, error)
-                    self._exit = ReleaseInPlace("unavailable", delay=OUTAGE_DELAY)
-                    raise self._exit from error
+                    raise self._defer(error) from error
             time.sleep(pause)
             pause = min(MAX_PAUSE, 2 * pause)
 
     # -- leaving the function ----------------------------------------------------------------
+
+    def _defer(self, error: TransportError) -> ControlSignal:
+        logger.warning("job %s is deferred: %s", self.context.id, error)
+        self._exit = ReleaseInPlace("unavailable", delay=OUTAGE_DELAY)
+        return self._exit
+
+    def reject(self, reason: str, error: Exception) -> ControlSignal:
+        """The exception that fails the job without a retry."""
+        self._exit = RejectJob(reason, error=error)
+        return self._exit
+
+    @property
+    def restarts_now(self) -> bool:
+        """Whether ``restart_after_steps`` applies. It would roll back what is held."""
+        return self.app.config.restart_after_steps and not self.commits.held
 
     def resume_by(self, deadline: float | None) -> None:
         """Note an unfinished wait. The job resumes at the earliest of their deadlines."""
@@ -335,21 +429,47 @@ class Journal:
         if self.suspension is not None:
             raise self.suspension
 
+    def is_suspension(self, error: BaseException) -> bool:
+        """Whether an error is the run's suspension, alone or from a task group."""
+        members: Sequence[BaseException] = getattr(error, "exceptions", ())
+        return error is self.suspension or (bool(members) and all(map(self.is_suspension, members)))
+
+    @contextmanager
+    def ending_as_success(self) -> Iterator[None]:
+        """Around the teardown of injected values. If it fails, so does the attempt."""
+        self.commits.watch.check_ended(CommitState.ROLLED_BACK)
+        try:
+            yield
+        except BaseException:
+            self.suspension = None
+            raise
+        self.commits.watch.check_ended(CommitState.COMMITTED)
+
     @property
     def cause(self) -> ControlSignal | None:
         """What a step has raised to end this run, if anything."""
         return self.suspension or self._exit
 
     def close(self, raised: BaseException) -> BaseException:
-        """Save the cursors of a run that has raised, and return the cause of its end. A cause
-        that a step has raised stands even if it was wrapped, as by a task group, or replaced."""
+        """Save the cursors and the committed steps of a run that has raised, and return the cause
+        of its end. A cause that a step has raised stands even if it was wrapped, as by a task
+        group, or replaced."""
         self._is_closed, cause = True, self.cause or raised
         try:
+            with self._lock:
+                self.commits.close()
             self.save()
+            for action in self.before_suspension if self.suspension else ():
+                action()
         except (ControlSignal, TaskmqError) as error:
+            self.resume_by(self.context.clock.now() + OUTAGE_DELAY)
             if not self.context.lease_lost:
-                logger.warning("the cursor of job %s is not saved: %s", self.context.id, error)
+                logger.warning("the progress of job %s is not saved: %s", self.context.id, error)
         if self.suspension is not None:
+            if self.commits.rolled_back is not None:
+                logger.warning(
+                    ROLLED_BACK, self.context.id, self.commits.rolled_back.split(":", 3)[3]
+                )
             left = self._resume_at - self.context.clock.now()
             self.suspension.delay = max(0.0, min(left, INDEFINITELY))
             if self.is_stored and self.suspension.delay and self.context.envelope.dedup is not None:
@@ -364,11 +484,3 @@ class Journal:
         except TaskmqError as error:
             logger.warning("job %s resumes early: %s", self.context.id, error)
             suspension.delay = min(suspension.delay, OUTAGE_DELAY)
-
-
-def check_name(what: str, name: object) -> None:
-    """Raises `StepError` unless every store can keep the name."""
-    if not (isinstance(name, str) and 0 < len(name) <= MAX_NAME_LENGTH and name.isprintable()):
-        raise StepError(
-            f"{what} must be printable text of 1 to {MAX_NAME_LENGTH} characters, got {name!r}"
-        )

@@ -4,6 +4,7 @@ their guide."""
 from __future__ import annotations
 
 import datetime
+import threading
 from collections.abc import (
     AsyncIterable,
     AsyncIterator,
@@ -13,7 +14,6 @@ from collections.abc import (
     Iterator,
     Sequence,
 )
-from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple, ParamSpec, TypeVar, overload
 
 from taskmq.call import Call
@@ -25,11 +25,14 @@ if TYPE_CHECKING:
 __all__ = [
     "DELIVER_OUTCOME",
     "DELIVER_SIGNAL",
+    "REPLACES",
     "REVOKE_CHILDREN",
     "STEP_TASKS",
     "Duration",
+    "Invocation",
     "Signal",
     "StepMethods",
+    "Wait",
     "Waiting",
 ]
 
@@ -39,11 +42,20 @@ T = TypeVar("T")
 Duration = float | str | datetime.timedelta | datetime.datetime
 """Seconds, text such as ``"1h 30m"``, a timedelta, or the aware datetime at which it ends."""
 
+AsyncSource = (
+    AsyncIterable[T]
+    | Iterable[T]
+    | Callable[..., AsyncIterable[T] | Iterable[T] | Awaitable[Iterable[T]]]
+)
+
 DELIVER_OUTCOME = "taskmq.deliver_outcome"
 DELIVER_SIGNAL = "taskmq.deliver_signal"
 REVOKE_CHILDREN = "taskmq.revoke_children"
 STEP_TASKS = (DELIVER_OUTCOME, DELIVER_SIGNAL, REVOKE_CHILDREN)
 """The built-in tasks of `taskmq.steps.internal_jobs`."""
+
+REPLACES = "taskmq.replaces"
+"""The header with the id of the job that this one has replaced."""
 
 NO_DEFAULT: Any = object()
 
@@ -59,6 +71,43 @@ class Waiting(NamedTuple):
     """The answer of an operation that has to wait, until a deadline or until it is woken."""
 
     deadline: float | None
+
+
+class Invocation(NamedTuple):
+    """What tells an operation from others with its name."""
+
+    inputs: bytes
+    """A hash of its arguments."""
+    caller: int
+    """Identifies its thread or asyncio task during this run."""
+
+
+class Wait:
+    """A sleep, a wait for a signal, or a run. Its methods block.
+
+    ``attempt`` takes the key and the invocation, and returns the result or `Waiting`.
+    """
+
+    def __init__(
+        self,
+        journal: Journal,
+        key: str,
+        attempt: Callable[[str, Invocation], object],
+        inputs: bytes = b"",
+    ) -> None:
+        self.key = key
+        self._journal, self._attempt, self._inputs, self._caller = journal, attempt, inputs, 0
+
+    def find(self, caller: int) -> bool:
+        """Look for the record, and return whether the wait has ended in an earlier run."""
+        self._caller = caller
+        if self._inputs:
+            self.key = self._journal.find(self.key, Invocation(self._inputs, caller))
+        step = self._journal.records.steps.get(self.key)
+        return step is not None and step.is_done
+
+    def attempt(self) -> object:
+        return self._attempt(self.key, Invocation(self._inputs, self._caller))
 
 
 class StepMethods:
@@ -85,18 +134,20 @@ class StepMethods:
 
         A step runs at least once. If it raises, nothing is recorded. The value is always returned
         as it is decoded, and converted to the function's return annotation.
-        """
-        from .operations import StepCall
 
-        call = StepCall(self._steps, name, function)
+        A step that writes in an open transaction counts only once that has committed. If the store
+        is in the same database, the record commits with the writes, which then happen exactly once.
+        """
+        from .step_call import StepCall
+
+        journal = self._steps
+        call = StepCall(journal, name, function, args, kwargs, threading.get_ident())
         if not call.start():
             recorded: T = call.recorded_value()
             return recorded
-        with call.running():
-            value = function(*args, **kwargs)
-        decoded: T = call.finish(value)
-        if self._steps.app.config.restart_after_steps:
-            self._steps.restart()
+        decoded: T = call.run()
+        if journal.restarts_now:
+            journal.restart()
         return decoded
 
     @overload
@@ -217,46 +268,107 @@ class StepMethods:
         """`run` for ``async def`` tasks."""
         return await self._await(self._run(name, calls))
 
+    @overload
     def iterate(
         self,
         name: str,
         source: Iterable[T] | Callable[..., Iterable[T]],
         *,
         cursor: Callable[[T], object] | None = None,
-    ) -> Iterator[T]:
-        """Iterate over the items that earlier runs have not finished.
+    ) -> Iterator[T]: ...
 
-        ``source(after)`` returns the items after a cursor, which is ``None`` at first, and
-        ``cursor(item)`` gives an item's cursor. Without ``cursor``, ``source`` is an iterable or
-        returns one, and the finished items are skipped by their number.
+    @overload
+    def iterate(
+        self,
+        name: str,
+        source: Iterable[T] | Callable[..., Iterable[T]],
+        *,
+        cursor: Callable[[T], object] | None = None,
+        chunks: int,
+    ) -> Iterator[list[T]]: ...
 
-        The position is saved every few seconds, with each step and when the run ends. At shutdown
-        the job goes back to its queue between two items, uncounted.
+    @overload
+    def iterate(
+        self,
+        name: str,
+        source: object,
+        *,
+        cursor: Callable[[Any], object] | None = None,
+        session: object,
+        chunks: int | None = None,
+    ) -> Iterator[Any]: ...
+
+    def iterate(
+        self,
+        name: str,
+        source: object,
+        *,
+        cursor: Callable[[Any], object] | None = None,
+        session: object | None = None,
+        chunks: int | None = None,
+    ) -> Iterator[Any]:
+        """Iterate over the items that earlier runs have not finished, or with ``chunks`` over lists
+        of that many.
+
+        A Django queryset, or a SQLAlchemy select with its ``session``, resumes after the sort key
+        of the last finished row. With ``cursor``, ``source(after)`` returns the items after a
+        cursor, which is ``None`` at first, and ``cursor(item)`` gives an item's cursor. Any other
+        iterable resumes by position, and fails the job if it has another item there.
+
+        The position is saved every few seconds, with each step and when the run ends, but never
+        ahead of the items' writes. At shutdown the job goes back to its queue between two items.
         """
-        from .iteration import Items
+        from .iteration import Items, Options
 
-        return Items(self._steps, name, source, cursor)
+        return Items(self._steps, name, source, Options(cursor, session, chunks))
+
+    @overload
+    def aiterate(
+        self, name: str, source: AsyncSource[T], *, cursor: Callable[[T], object] | None = None
+    ) -> AsyncIterator[T]: ...
+
+    @overload
+    def aiterate(
+        self,
+        name: str,
+        source: AsyncSource[T],
+        *,
+        cursor: Callable[[T], object] | None = None,
+        chunks: int,
+    ) -> AsyncIterator[list[T]]: ...
+
+    @overload
+    def aiterate(
+        self,
+        name: str,
+        source: object,
+        *,
+        cursor: Callable[[Any], object] | None = None,
+        session: object,
+        chunks: int | None = None,
+    ) -> AsyncIterator[Any]: ...
 
     def aiterate(
         self,
         name: str,
-        source: AsyncIterable[T]
-        | Iterable[T]
-        | Callable[..., AsyncIterable[T] | Iterable[T] | Awaitable[Iterable[T]]],
+        source: object,
         *,
-        cursor: Callable[[T], object] | None = None,
-    ) -> AsyncIterator[T]:
+        cursor: Callable[[Any], object] | None = None,
+        session: object | None = None,
+        chunks: int | None = None,
+    ) -> AsyncIterator[Any]:
         """`iterate` for ``async for``."""
-        from .iteration import AsyncItems
+        from .async_iteration import AsyncItems, Options
 
-        return AsyncItems(self._steps, name, source, cursor)
+        return AsyncItems(self._steps, name, source, Options(cursor, session, chunks))
 
-    # -- each wait is a blocking function that returns its result, or `Waiting` ----------------
-
-    def _sleep(self, name: str, duration: Duration) -> Callable[[], object]:
+    def _sleep(self, name: str, duration: Duration) -> Wait:
         from .operations import sleep
 
-        return partial(sleep, self._steps, self._steps.key("sleep", name), name, duration)
+        journal = self._steps
+        return Wait(
+            journal, journal.key("sleep", name), lambda key, _: sleep(journal, key, name, duration)
+        )
 
     def _wait_for(
         self,
@@ -264,14 +376,13 @@ class StepMethods:
         timeout: Duration | None,
         default: object,
         hint: object,
-    ) -> Callable[[], object]:
+    ) -> Wait:
         from .operations import signal_names, wait_for
 
         journal, names = self._steps, signal_names(given)
-        key = journal.key("wait", " or ".join(names))
         is_single = len(given) == 1 and isinstance(given[0], str)
 
-        def attempt() -> object:
+        def attempt(key: str, _: Invocation) -> object:
             try:
                 answer = wait_for(journal, key, names, timeout, hint)
             except SignalTimeout:
@@ -280,29 +391,24 @@ class StepMethods:
                 return default
             return answer.value if is_single and isinstance(answer, Signal) else answer
 
-        return attempt
+        return Wait(journal, journal.key("wait", " or ".join(names)), attempt)
 
-    def _run(self, name: str, given: Sequence[object]) -> Callable[[], object]:
-        from .children import calls_of, run
+    def _run(self, name: str, given: Sequence[object]) -> Wait:
+        from .children import Children
 
         journal = self._steps
-        calls, is_single = calls_of(journal, name, given)
-        key = journal.key("run", name)
+        children = Children(journal, name, given)
+        return Wait(journal, journal.key("run", name), children.results, children.inputs)
 
-        def attempt() -> object:
-            answer = run(journal, key, name, calls)
-            return answer[0] if is_single and isinstance(answer, list) else answer
-
-        return attempt
-
-    def _wait(self, attempt: Callable[[], object]) -> Any:
-        answer = attempt()
+    def _wait(self, operation: Wait) -> Any:
+        operation.find(threading.get_ident())
+        answer = operation.attempt()
         if isinstance(answer, Waiting):
             self._steps.resume_by(answer.deadline)
             self._steps.suspend()
         return answer
 
-    async def _await(self, attempt: Callable[[], object]) -> Any:
+    async def _await(self, operation: Wait) -> Any:
         from .aio import wait
 
-        return await wait(self._steps, attempt)
+        return await wait(self._steps, operation)

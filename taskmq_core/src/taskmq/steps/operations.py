@@ -1,13 +1,12 @@
-"""Steps, sleeps and waits for signals. Each call blocks; the async forms run it in a thread."""
+"""Sleeps and waits for signals. Each call blocks; the async forms run it in a thread."""
 
 from __future__ import annotations
 
 import datetime
-import inspect
 import math
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
-from typing import Any, cast
+from collections.abc import Sequence
+from contextlib import suppress
+from typing import cast
 
 from msgspec.structs import replace
 
@@ -16,63 +15,14 @@ from taskmq.model.ids import new_id
 from taskmq.model.step_records import Step
 from taskmq.support.units import DURATION_EXAMPLE, parse_duration
 
-from .journal import Journal, active_step, check_name
+from .identity import check_name
+from .journal import Journal
 from .methods import Duration, Signal, Waiting
 
-__all__ = ["StepCall", "signal_names", "sleep", "wait_for"]
+__all__ = ["signal_names", "sleep", "wait_for"]
 
 EARLY = 0.001
 """Seconds by which a deadline may be missed through rounding, and count as reached."""
-
-
-class StepCall:
-    """One call of ``step``: `start`, the function inside `running`, then `finish`."""
-
-    def __init__(self, journal: Journal, name: str, function: Callable[..., object]) -> None:
-        given: object = function
-        if not callable(given):
-            raise StepError(
-                f"step {name!r} needs a function and its arguments, as in "
-                f"step({name!r}, charge, order), got {function!r}"
-            )
-        self._journal, self._name = journal, name
-        self._key = journal.key("step", name)
-        self._hint = journal.result_type(function)
-        self._step: Step | None = None
-
-    def start(self) -> bool:
-        """Whether the function has to run. If not, `recorded_value` is its value."""
-        journal = self._journal
-        if self._key in journal.records.steps:
-            return False
-        self._step = journal.begin("step", self._name)
-        return True
-
-    @contextmanager
-    def running(self) -> Iterator[None]:
-        """Mark the caller as inside this step."""
-        token = active_step.set((self._journal, self._key))
-        try:
-            yield
-        finally:
-            active_step.reset(token)
-
-    def finish(self, value: object) -> Any:
-        """Record the function's value, and return it as a replay would."""
-        journal = self._journal
-        if inspect.iscoroutine(value):
-            value.close()
-            raise StepError(f"step {self._name!r} is async: write await ctx.astep(...)")
-        assert self._step is not None  # noqa: S101  # `start` has set it
-        payload = journal.encode(f"the value of step {self._name!r}", value, self._hint)
-        decoded = journal.decode(payload, self._hint)
-        journal.record(self._key, replace(self._step, is_done=True, value=payload))
-        return decoded
-
-    def recorded_value(self) -> Any:
-        """The value of an earlier run."""
-        journal = self._journal
-        return journal.decode(journal.records.steps[self._key].value, self._hint)
 
 
 def sleep(journal: Journal, key: str, name: str, duration: Duration) -> Waiting | None:
@@ -82,9 +32,12 @@ def sleep(journal: Journal, key: str, name: str, duration: Duration) -> Waiting 
         until = _deadline(journal, f"sleep {name!r}", duration)
         step = replace(journal.begin("sleep", name), until=until, outcome=new_id())
         journal.record(key, step)
-    if _is_over(journal, step) or journal.records.outcome_of(step) is not None:
-        return None
-    return Waiting(step.until)
+    if not (
+        step.is_done or _is_over(journal, step) or journal.records.outcome_of(step) is not None
+    ):
+        return Waiting(step.until)
+    journal.mark_done(key, step)
+    return None
 
 
 def signal_names(given: Sequence[object]) -> list[str]:

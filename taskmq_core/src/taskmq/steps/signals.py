@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import base64
+import logging
 import threading
 import time
+from functools import partial
 from typing import TYPE_CHECKING
 
-from taskmq.errors import JobFinished, UnknownJob
+from taskmq.errors import JobFinished, TransportError, UnknownJob
 from taskmq.model import step_records as records
 from taskmq.model.documents import job_kind
 from taskmq.model.ids import new_id
@@ -15,14 +17,17 @@ from taskmq.records import JobRecord
 from taskmq.states import TERMINAL
 from taskmq.transport import checkpoints_of, known_capabilities, require_steps
 
+from .continuations import latest_job
+from .identity import check_name
 from .internal_jobs import DELIVER_SIGNAL, internal_call
-from .journal import check_name
 from .values import encode_value, within_limit
 
 if TYPE_CHECKING:
     from taskmq.app import App
 
 __all__ = ["send_signal"]
+
+logger = logging.getLogger("taskmq.steps")
 
 
 class _Order:
@@ -58,22 +63,49 @@ def send_signal(
     document = records.SIGNAL + (new_id() if key is None else f"key:{key}")
     data = records.encode(records.SentSignal(name, _order.next(), payload))
     checkpoints_of(app.transport)  # refuses a store without steps
-    if connection is None and app.add_signal(job_id, document, data):
+    after_commit = app.signal_transaction() if connection is None else None
+    is_transactional = connection is not None or after_commit is not None
+    if not is_transactional and app.add_signal(job_id, document, data):
         app.run_eagerly(job_id)
         return
-    (job,) = app.job_store.get([job_id])
-    if connection is not None and (job is None or job.state not in TERMINAL):
-        require_steps(app.transport)
-        # A job delivers it after the commit: a lock on the target's row would stall its worker.
-        # An unknown target may have been submitted in the same transaction.
+    job = latest_job(app.job_store, job_id)
+    # An unknown job may have been submitted in the same transaction.
+    if not is_transactional or (job is not None and job.state in TERMINAL):
+        if key is None or not app.transport.documents(job_kind(job_id), [document]):
+            raise _refusal(job_id, name, job)
+        return
+    require_steps(app.transport)
+    connection = app.implicit_connection() if connection is None else connection
+    if connection is not None:
         queue = app.config.default_queue if job is None else job.queue
-        arguments = job_id, document, base64.b64encode(data).decode()
-        call = internal_call(app, DELIVER_SIGNAL, queue, *arguments)
-        if known_capabilities(app.transport).limits:  # one at a time keeps them in order
-            call = call.options(concurrency_key=f"{DELIVER_SIGNAL}:{job_id}")
-        app.submit_many([call], connection=connection)
-    elif key is None or not app.transport.documents(job_kind(job_id), [document]):
-        raise _refusal(job_id, name, job)
+        _submit_delivery(app, queue, job_id, document, data, connection)
+    if after_commit is not None:
+        after_commit(partial(_deliver, app, job_id, name, document, data, connection is not None))
+
+
+def _submit_delivery(
+    app: App, queue: str, job_id: str, document: str, data: bytes, connection: object
+) -> None:
+    """A job delivers the signal: a lock on the target's row would stall its worker."""
+    arguments = job_id, document, base64.b64encode(data).decode()
+    call = internal_call(app, DELIVER_SIGNAL, queue, *arguments)
+    if known_capabilities(app.transport).limits:  # one at a time keeps them in order
+        call = call.options(concurrency_key=f"{DELIVER_SIGNAL}:{job_id}")
+    app.submit_many([call], connection=connection)
+
+
+def _deliver(app: App, job_id: str, name: str, document: str, data: bytes, has_job: bool) -> None:
+    """After the commit. With ``has_job``, a worker delivers the signal if this process cannot."""
+    try:
+        if app.add_signal(job_id, document, data):
+            app.run_eagerly(job_id)
+        elif not has_job:
+            logger.warning(
+                "signal %r was not sent: job %s has finished or is unknown", name, job_id
+            )
+    except TransportError:
+        if not has_job:
+            raise
 
 
 def _refusal(job_id: str, name: str, job: JobRecord | None) -> JobFinished | UnknownJob:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, TypeVar
@@ -13,7 +13,7 @@ from taskmq.errors import TransportBusy
 if TYPE_CHECKING:
     from taskmq.context import TaskContext
 
-__all__ = ["active_context", "retries_while", "retry_in_job", "without_retries"]
+__all__ = ["active_context", "injected_values", "retries_while", "retry_in_job", "without_retries"]
 
 R = TypeVar("R")
 BUSY_TIMEOUT = 120.0
@@ -21,6 +21,8 @@ BUSY_TIMEOUT = 120.0
 
 active_context: ContextVar[TaskContext | None] = ContextVar("taskmq_context", default=None)
 """Set by the executor."""
+injected_values: ContextVar[Collection[object]] = ContextVar("taskmq_injected", default=())
+"""The injected arguments of the running job. Steps follow the connections among them."""
 _may_retry: ContextVar[Callable[[], bool]] = ContextVar("taskmq_may_retry", default=lambda: True)
 
 

@@ -3,30 +3,44 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextvars import copy_context
 from functools import partial
-from typing import Any, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from .active_job import retries_while
+from .long_waits import long_wait
 
-__all__ = ["in_thread", "submit_in_thread"]
+if TYPE_CHECKING:
+    from concurrent.futures import Future
+
+__all__ = ["await_call", "in_thread", "submit_in_thread"]
 
 P = ParamSpec("P")
 R = TypeVar("R")
 
 
 async def in_thread(function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
-    """Await ``function`` in asyncio's default executor. Once the caller is cancelled, the thread
-    stops waiting for a busy store."""
+    """Await one of taskmq's own blocking calls. Their threads are separate from the job threads
+    and from the loop's default executor, so a slow store delays neither."""
+    from .shared_threads import STORE_THREADS  # imported lazily: sync programs do not need it
+
+    return await await_call(STORE_THREADS.submit, partial(function, *args, **kwargs))
+
+
+async def await_call(submit: Callable[[Callable[[], R]], Future[R]], call: Callable[[], R]) -> R:
+    """Await ``call`` in the thread that ``submit`` gives it, with the caller's context variables.
+    Once the caller is cancelled, the thread stops waiting for a busy store."""
     import asyncio  # imported lazily: it costs four MiB, and sync programs do not need it
 
     is_awaited = True
 
     def run() -> R:
         with retries_while(lambda: is_awaited):
-            return function(*args, **kwargs)
+            return call()
 
     try:
-        return await asyncio.to_thread(run)
+        with long_wait():  # this loop may itself run in a shared thread
+            return await asyncio.wrap_future(submit(partial(copy_context().run, run)))
     finally:
         is_awaited = False
 
@@ -36,9 +50,15 @@ async def submit_in_thread(
 ) -> R:
     """Await ``submit(*args, connection=connection, **kwargs)``, run in a thread.
 
+    If the running job has a transaction open in a job thread, the submit runs there and follows it.
     After this returns or is cancelled, no more statements are sent on an async connection.
     """
     if connection is None:
+        from .shared_threads import JOB_THREADS, current_borrower
+
+        if (job := current_borrower.get()) is not None and job.is_in_transaction:
+            call = partial(submit, *args, **kwargs)
+            return await await_call(partial(JOB_THREADS.submit, job=job), call)
         return await in_thread(submit, *args, **kwargs)
     from .async_bridge import BridgedConnection
     from .async_drivers import async_driver, is_async_connection

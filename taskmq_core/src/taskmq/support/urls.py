@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-from urllib.parse import parse_qsl, quote, urlsplit
+from urllib.parse import parse_qsl, quote, unquote, urlsplit
 
 from taskmq.errors import ConfigError
 
-__all__ = ["CLUSTER_SCHEMES", "normalized", "rename_prefix", "without_passwords"]
+__all__ = ["CLUSTER_SCHEMES", "normalized", "rename_prefix", "sqlite_path", "without_passwords"]
 
 SCHEME_ALIASES = {
     "postgresql+asyncpg": "postgresql",
@@ -108,3 +108,12 @@ def rename_prefix(options: dict[str, str], name: str) -> None:
         prefix = options.pop("prefix")
         if options.setdefault(name, prefix) != prefix:
             raise ConfigError(f"the URL options prefix and {name} mean the same: pass only one")
+
+
+def sqlite_path(url: str) -> str:
+    """The file that a ``sqlite://`` URL names.
+
+    >>> sqlite_path("sqlite:///my%20shop.db?create=off")
+    'my shop.db'
+    """
+    return unquote(url.partition("://")[2].partition("?")[0][1:])

@@ -28,7 +28,7 @@ from kombu.exceptions import EncodeError, OperationalError
 from celery._bridge.engine import job_named
 from celery._bridge.publishing.route import as_messages
 from celery._bridge.publishing.stored_messages import next_attempt, store_received
-from celery._bridge.steps.suspension import SUSPENDED, is_broker_message
+from celery._bridge.steps.suspension import SUSPENDED, is_broker_message, without_ended_expiry
 from celery.utils.saferepr import saferepr
 from taskmq import TaskContext, errors
 from taskmq.call import Call, Extension, Options, Replacement
@@ -195,6 +195,8 @@ def retry_ending(
         return _publish_retry(ctx, retry)
     else:
         envelope = retry_envelope(ctx, celery_task, retry)
+    if envelope is not None and "expires" not in (getattr(retry.sig, "retry_changes", None) or ()):
+        envelope = without_ended_expiry(ctx, envelope)
     return RetryJob(
         str(retry),
         delay=_seconds_until(retry.when, ctx.clock.now()),

@@ -30,6 +30,7 @@ from .values import encode_arguments
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
+    from taskmq.client.step_hooks import AfterCommit
 
 __all__ = ["EngineApp"]
 
@@ -170,6 +171,9 @@ class EngineApp(App):
 
     def add_signal(self, job_id: str, document: str, data: bytes) -> bool:
         return engine_for(self.celery_app).add_signal(job_id, document, data)
+
+    def signal_transaction(self) -> AfterCommit | None:
+        return engine_for(self.celery_app).signal_transaction()
 
     def for_store(self, calls: Sequence[Call[R]]) -> list[Call[R]]:
         """Route calls and pass them through the middleware, for a caller that stores them."""

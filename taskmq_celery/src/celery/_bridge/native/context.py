@@ -12,6 +12,7 @@ from taskmq.transport import Delivery
 
 if TYPE_CHECKING:
     from taskmq.steps.journal import Journal
+    from taskmq.transactions.base import Transaction
 
 __all__ = ["CeleryContext"]
 
@@ -76,6 +77,15 @@ class CeleryContext(TaskContext):
     @journal.setter
     def journal(self, value: Journal | None) -> None:
         """The steps belong to the job or the eager call around this run."""
+
+    @property
+    def transactions(self) -> dict[Transaction, None] | None:
+        return None if self._owner is None else self._owner.transactions
+
+    @transactions.setter
+    def transactions(self, value: dict[Transaction, None] | None) -> None:
+        if self._owner is not None and value is not None:
+            self._owner.transactions = value
 
     @property
     def _steps(self) -> Journal:

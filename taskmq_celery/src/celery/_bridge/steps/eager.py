@@ -29,7 +29,7 @@ class EagerContext(TaskContext):
     __slots__ = ("_job", "_retries", "_task", "_task_id")
 
     def __init__(self, task: Any, task_id: str) -> None:
-        self.journal = None
+        self.journal = self.transactions = None
         self._job: EagerJob | None = None
         self._task, self._task_id, self._retries = task, task_id, 0
 
@@ -43,7 +43,9 @@ class EagerContext(TaskContext):
         return getattr(self, name)
 
     def _start_run(self, job: EagerJob) -> None:
+        transactions = self.transactions  # the first run has begun before this call
         super().__init__(job, job.delivery, job.envelope, worker="eager", clock=job.clock)
+        self.transactions = transactions
 
     @property
     def attempt(self) -> int:

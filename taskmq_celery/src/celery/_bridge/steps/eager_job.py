@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Any
 
 from celery import states
@@ -10,7 +11,7 @@ from celery._bridge.engine import CeleryJob, kombu_codecs
 from celery._bridge.native.counterpart import counterpart_of
 from celery._bridge.native.values import encode_arguments
 from celery.result import EagerResult
-from taskmq import App, Call, Config, Result, TaskContext
+from taskmq import App, Call, Config, TaskContext
 from taskmq.call import Options
 from taskmq.clock import SystemClock
 from taskmq.envelope import load
@@ -29,6 +30,7 @@ from taskmq_celery.codec import codec_name
 from taskmq_celery.configuration.engine_config import MAX_MESSAGE_BYTES, restarts_after_steps
 
 from .children import child_of, placeholder
+from .handles import handle_state
 from .journal import CeleryJournal
 
 __all__ = ["EagerJob", "SuspendedResult"]
@@ -57,6 +59,7 @@ class EagerJob(App):
         self.envelope = load(self.delivery.envelope)
         self._delay: float | None = None
         self._errors: dict[str, BaseException] = {}
+        self._handles: list[object] = []
 
     def _reserve(self) -> Sequence[Delivery]:
         wanted = Reservation(queues={QUEUE: 1}, worker="eager", lease=LEASE, limit=1)
@@ -90,15 +93,29 @@ class EagerJob(App):
     def child_error(self, child_id: str, loss: Loss) -> BaseException | None:
         return self._errors.get(child_id)
 
-    def submit_many(
-        self, calls: Sequence[Call[Any]], *, connection: object | None = None
-    ) -> list[Result[Any]]:
+    def child_result_type(self, task: str) -> object:
+        native = vars(self._celery_app).get("engine")
+        return native and native.child_result_type(task)
+
+    def handle_state(self, value: object) -> list[Any] | None:
+        """An eager result has its value only in this process, so the handle itself is kept."""
+        if handle_state(value) is None:
+            return None
+        self._handles.append(value)
+        return [len(self._handles) - 1]
+
+    def handle_from(self, state: list[Any]) -> object:
+        return self._handles[state[0]]
+
+    def prepare_children(self, calls: Sequence[Call[Any]]) -> Callable[[], object]:
+        return partial(self._apply_all, calls)
+
+    def _apply_all(self, calls: Sequence[Call[Any]]) -> None:
         """Apply the children of ``run``, and deliver their outcomes."""
         outcomes = [self._apply(str(c.id), child.work) for c in calls if (child := child_of(c))]
         (courier,) = (call for call in calls if call.task.name == DELIVER_OUTCOME)
         document = {step_records.outcome_name(str(courier.id)): step_records.encode(outcomes)}
         checkpoints_of(self.transport).wake(self.envelope.id, document)
-        return []
 
     def _apply(self, child_id: str, work: Any) -> ChildOutcome:
         if isinstance(work, Call):

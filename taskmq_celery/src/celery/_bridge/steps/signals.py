@@ -19,6 +19,7 @@ from celery._bridge.engine import engine_for, translated
 from celery._bridge.publishing.hooks import app_hook, is_observed
 from celery._bridge.results import custom_states
 from taskmq.errors import TransportUnavailable
+from taskmq.model import step_records
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL, JobState
 from taskmq.transport import checkpoints_of
@@ -87,6 +88,7 @@ def collect_signals(app: Celery, task_id: str, job_id: str) -> None:
     alias = None if job_id == task_id else job_id
     mailbox = _read(app, [task_id]).get(task_id, Mailbox())
     if mailbox.job != alias:
+        _inherit_signals(app, mailbox.job or task_id, job_id)
         mailbox = _update(app, task_id, lambda box: setattr(box, "job", alias))
     if not mailbox.signals:
         return
@@ -99,6 +101,16 @@ def collect_signals(app: Celery, task_id: str, job_id: str) -> None:
         found = store.documents(MAILBOX, [task_id])
         if found and custom_states.payload_of(found[0]) == _encode(Mailbox()):
             custom_states.remove(store, found)
+
+
+def _inherit_signals(app: Celery, earlier: str, job_id: str) -> None:
+    """Copy the signals that the task's earlier job has not consumed, as before ``replace``."""
+    with translated():
+        store = engine_for(app).transport
+        left = step_records.read(store, earlier).unconsumed_signals()
+        if left:
+            added = {name: step_records.encode(signal) for name, signal in left.items()}
+            checkpoints_of(store).wake(job_id, added)
 
 
 def continuing_jobs(app: Celery, task_ids: Sequence[str]) -> list[str]:

@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager
 
+from msgspec.structs import replace
+
 from taskmq import TaskContext
 from taskmq.context import active_context
-from taskmq.envelope import Envelope
+from taskmq.envelope import Envelope, Sealed
 from taskmq.errors import JobSuspended, RejectJob, TransportError
 from taskmq.model.documents import job_kind
 from taskmq.transport import known_capabilities
@@ -21,6 +23,7 @@ __all__ = [
     "checking_steps",
     "has_steps",
     "is_broker_message",
+    "without_ended_expiry",
 ]
 
 SUSPENDED = "SUSPENDED"
@@ -67,6 +70,17 @@ def has_steps(conf: object, context: TaskContext | None = None) -> bool:
         return not is_message or context.journal.suspension is not None
     if context is None or is_broker_message(conf, context.envelope):
         return False
+    return _has_documents(context)
+
+
+def without_ended_expiry(context: TaskContext, retry: Sealed) -> Sealed:
+    """A retry's new envelope repeats the task's expiry, which its first step has ended."""
+    if retry.envelope.expires_at is None or not _has_documents(context):
+        return retry
+    return context.app.seal_envelope(replace(retry.envelope, expires_at=None))
+
+
+def _has_documents(context: TaskContext) -> bool:
     store = context.app.transport
     try:
         return known_capabilities(store).steps and bool(store.documents(job_kind(context.id)))

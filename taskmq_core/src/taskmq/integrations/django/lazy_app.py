@@ -21,8 +21,10 @@ from taskmq.client.capability_checks import check_jobs
 from taskmq.client.decorators import TaskBase
 from taskmq.client.enqueue import store_jobs
 from taskmq.client.routing import Router, Routing
+from taskmq.client.step_hooks import AfterCommit
 from taskmq.result import Result
 from taskmq.schedule import Schedule
+from taskmq.transactions.watch import atomic_block
 from taskmq.transport import known_capabilities
 
 from .extension import ExtensionConfig
@@ -168,6 +170,9 @@ class DjangoApp(App):
         transactions = open_transactions() if self.is_atomic else []
         is_usable = len(transactions) == 1 and can_store_jobs(transactions[0], self)
         return transactions[0] if is_usable else None
+
+    def signal_transaction(self) -> AfterCommit | None:
+        return atomic_block() if self.is_atomic else None
 
     def submit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
         if self.is_atomic and connection is None and open_transactions():

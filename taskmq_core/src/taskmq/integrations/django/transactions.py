@@ -1,49 +1,19 @@
-"""Find the caller's open ``atomic()`` blocks, and decide whether jobs can be written in them."""
+"""Decide whether jobs can be written in the caller's ``atomic()`` block."""
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
-from django.db import connections
-
 from taskmq import App
-from taskmq.support.urls import normalized
+from taskmq.support.urls import normalized, sqlite_path
+from taskmq.transactions.django import after_commit, open_transactions
 
 __all__ = ["after_commit", "can_store_jobs", "connects_to", "open_transactions"]
 
 LOOPBACK = ("localhost", "127.0.0.1", "::1")
-
-
-def open_transactions() -> list[Any]:
-    """This thread's connections that are inside ``atomic()``.
-
-    The blocks that ``django.test.TestCase`` opens around a test never commit, and do not count.
-    """
-    return [
-        connection
-        for connection in connections.all(initialized_only=True)
-        if any(not getattr(block, "_from_testcase", False) for block in connection.atomic_blocks)
-    ]
-
-
-def after_commit(transactions: Sequence[Any], callback: Callable[[], object]) -> None:
-    """Call ``callback`` once all of ``transactions`` have committed; at once if there are none."""
-    pending = len(transactions)
-    if not pending:
-        callback()
-
-    def committed() -> None:
-        nonlocal pending
-        pending -= 1
-        if not pending:
-            callback()
-
-    for connection in transactions:
-        connection.on_commit(committed)
 
 
 def can_store_jobs(connection: Any, app: App) -> bool:
@@ -59,11 +29,10 @@ def can_store_jobs(connection: Any, app: App) -> bool:
 
 def connects_to(connection: Any, url: str) -> bool:
     """Whether a Django connection's settings and ``url`` name the same database."""
-    scheme, _, rest = normalized(url).partition("://")
+    scheme = normalized(url).partition("://")[0]
     database = connection.settings_dict
     if scheme == connection.vendor == "sqlite":
-        path = unquote(rest.partition("?")[0][1:])
-        return Path(path).resolve() == Path(database["NAME"]).resolve()
+        return Path(sqlite_path(url)).resolve() == Path(database["NAME"]).resolve()
     if scheme in ("postgres", "postgresql") and connection.vendor == "postgresql":
         own = _address(database["HOST"], database["PORT"], database["NAME"])
         return own == _address_in(url)

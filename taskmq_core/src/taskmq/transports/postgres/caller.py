@@ -34,6 +34,12 @@ SELECT 1 FROM pg_class JOIN pg_namespace AS n ON n.oid = relnamespace
 WHERE nspname = 'taskmq' AND relname = 'meta'
     AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(pg_class.oid, 'SELECT')
 """
+MAY_WRITE_DOCUMENTS = """
+SELECT 1 FROM pg_class JOIN pg_namespace AS n ON n.oid = relnamespace
+WHERE nspname = 'taskmq' AND relname = 'documents'
+    AND current_setting('transaction_read_only') = 'off'
+    AND has_schema_privilege(n.oid, 'USAGE') AND has_table_privilege(pg_class.oid, 'INSERT')
+"""
 SCHEMA_VERSION = "SELECT version FROM taskmq.meta"
 
 
@@ -74,6 +80,11 @@ class CallersConnection:
             self._database.version = schema.VERSION
         else:
             self._database.prepare()
+
+    def check_may_write_documents(self) -> None:
+        """Raises `ConfigError` where an insert would fail, and so abort the transaction."""
+        if not self.execute(MAY_WRITE_DOCUMENTS, ()):
+            raise ConfigError("the transaction may not insert into the store's table documents")
 
     def execute(self, statement: str, values: Sequence[object]) -> Rows:
         """The rows of a statement. It never waits for, nor ends, the caller's transaction."""

@@ -10,7 +10,7 @@ import msgspec
 from taskmq.clock import Clock, SystemClock
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportUnavailable
-from taskmq.model.documents import Document, DocumentChange
+from taskmq.model.documents import JOB_REVISION, Document, DocumentChange, job_kind
 from taskmq.model.storage import StorageUsage
 from taskmq.records import (
     Dropped,
@@ -153,6 +153,11 @@ class PostgresTransport:
         caller = self._caller(connection)
         for change in changes:
             caller.execute(control.CREATE, (change.kind, change.name, change.data, change.revision))
+
+    def checkpoint_within(self, job_id: str, name: str, data: bytes, connection: object) -> bool:
+        caller = self._caller(connection)
+        caller.check_may_write_documents()
+        return bool(caller.execute(control.CREATE, (job_kind(job_id), name, data, JOB_REVISION)))
 
     def _caller(self, connection: object) -> CallersConnection:
         from .caller import CallersConnection  # imported lazily: most programs never need it

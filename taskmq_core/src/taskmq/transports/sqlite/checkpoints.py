@@ -12,7 +12,7 @@ from .statements import CHECKPOINTS as SQL
 from .statements import DOCUMENTS
 from .terminal_states import LEASE_STATUSES
 
-__all__ = ["checkpoint", "wake"]
+__all__ = ["checkpoint", "create", "wake"]
 
 
 def checkpoint(
@@ -33,6 +33,13 @@ def checkpoint(
         else:
             connection.execute(SQL["put"], (kind, name, data, JOB_REVISION))
     return LEASE_STATUSES[int(cancel_requested)]
+
+
+def create(connection: Connection, job_id: str, name: str, data: bytes) -> bool:
+    """See `taskmq.transport.TransactionalCheckpoints.checkpoint_within`."""
+    connection.execute(SQL["delete_with_job"])
+    row = (job_kind(job_id), name, data, JOB_REVISION)
+    return connection.execute(DOCUMENTS["create"], row).rowcount == 1
 
 
 def wake(

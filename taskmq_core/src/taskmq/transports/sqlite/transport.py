@@ -146,6 +146,10 @@ class SqliteTransport:
         with self._tables_of(connection) as tables:
             documents.write(tables, changes)
 
+    def checkpoint_within(self, job_id: str, name: str, data: bytes, connection: object) -> bool:
+        with self._tables_of(connection) as tables:
+            return checkpoints.create(tables, job_id, name, data)
+
     @contextmanager
     def _tables_of(self, connection: object) -> Iterator[Connection]:
         from .caller import callers_connection  # imported lazily: most programs never need it

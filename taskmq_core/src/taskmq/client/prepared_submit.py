@@ -1,0 +1,37 @@
+"""Encode jobs now, and store them once a transaction has committed."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+
+from taskmq.call import Call
+from taskmq.transport import Enqueued, known_capabilities
+
+from .capability_checks import check_jobs
+from .enqueue import store_jobs
+
+if TYPE_CHECKING:
+    from taskmq.app import App
+
+__all__ = ["PreparedSubmit"]
+
+
+class PreparedSubmit:
+    """A bad call fails here, inside the transaction, and later changes to its arguments have no
+    effect. Middleware sees the submit here too, in its caller's context."""
+
+    def __init__(self, app: App, calls: Sequence[Call[Any]]) -> None:
+        self._app = app
+        self.calls = calls = app.before_submit(calls)
+        try:
+            self.sealed = app.seal_many(calls, app.clock.now())
+            check_jobs(self.sealed, app.store_name, known_capabilities(app.transport))
+        except BaseException as error:
+            app.middleware.on_submit_error(calls, error)
+            raise
+        app.middleware.after_submit(calls, [job.envelope.id for job in self.sealed])
+
+    def store(self) -> Sequence[Enqueued]:
+        """Store the jobs, outside of any transaction."""
+        return store_jobs(self._app, self.sealed, self._app.clock.now(), None)

@@ -1,0 +1,82 @@
+"""The methods through which a subclass of `App` adapts steps and signals to its front end."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, cast
+
+from taskmq.call import Call
+from taskmq.errors import StepError
+from taskmq.result import Result
+
+if TYPE_CHECKING:
+    from taskmq.app import App
+    from taskmq.context import TaskContext
+    from taskmq.records import Loss
+    from taskmq.steps.journal import Journal
+
+__all__ = ["AfterCommit", "StepHooks"]
+
+AfterCommit = Callable[[Callable[[], object]], None]
+"""Has its argument called once the caller's transaction has committed."""
+
+
+class StepHooks:
+    """A base class of `App`."""
+
+    @property
+    def _app(self) -> App:
+        return cast("App", self)
+
+    def open_journal(self, context: TaskContext) -> Journal:
+        """The steps of a running job, when its task first uses one. It must not block."""
+        from taskmq.batching import batch_policy_of  # imported lazily: most tasks have no steps
+        from taskmq.steps.journal import Journal
+
+        task = self._app.tasks.find(context.task)
+        if task is not None and batch_policy_of(task) is not None:
+            raise StepError(
+                f"{task.name}: a batch task cannot use steps, since they belong to one job. "
+                "Submit a task without @batch for this work"
+            )
+        return Journal(context)
+
+    def handle_state(self, value: object) -> list[Any] | None:
+        """Plain data for `handle_from`, if a step's value is the handle of a job in this store."""
+        if isinstance(value, Result) and value.app.config.transport == self._app.config.transport:
+            return ["job", value.id, value.created]
+        return None
+
+    def handle_from(self, state: list[Any]) -> object:
+        """The reverse of `handle_state`."""
+        return Result(self._app, state[1], created=state[2])
+
+    def child_call(self, given: object) -> Call[Any] | None:
+        """The call that an argument of `TaskContext.run` stands for, if it is one."""
+        return given if isinstance(given, Call) else None
+
+    def child_result_type(self, task: str) -> object:
+        """The type that the result of a child with this task is converted to, if any."""
+        found = self._app.tasks.find(task)
+        return found and found.result_type
+
+    def child_error(self, child_id: str, loss: Loss) -> BaseException | None:
+        """What `TaskContext.run` raises for a child that did not succeed, unless it is the usual
+        error."""
+        return None
+
+    def prepare_children(self, calls: Sequence[Call[Any]]) -> Callable[[], object]:
+        """Encode the jobs of `TaskContext.run`, and return the function that stores them."""
+        from .prepared_submit import PreparedSubmit
+
+        return PreparedSubmit(self._app, calls).store
+
+    def add_signal(self, job_id: str, document: str, data: bytes) -> bool:
+        """Store an encoded signal and wake its job. False if the job is finished or unknown."""
+        from taskmq.steps.continuations import wake_continuation
+
+        return wake_continuation(self._app.transport, job_id, {document: data})
+
+    def signal_transaction(self) -> AfterCommit | None:
+        """The open transaction that a signal follows without ``connection=``, if any."""
+        return None

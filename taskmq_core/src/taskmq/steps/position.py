@@ -1,0 +1,347 @@
+"""How far an iteration has got, and whether its source still has the item at which it resumes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from typing import Any, NamedTuple, NoReturn
+
+from msgspec.structs import replace
+
+from taskmq.codec import Payload
+from taskmq.errors import EncodeError, StepError
+from taskmq.model.step_records import Item, Step
+from taskmq.transactions.base import CommitState, PendingCommit
+from taskmq.transactions.watch import Snapshot, written_between
+
+from .commits import Held
+from .cursors import plain_cursor, restore_cursor
+from .identity import Scope, active_scope, label_of
+from .inputs import describe, digest
+from .journal import Journal
+from .queries import Query, Row, query_of
+from .values import encode_value
+
+__all__ = ["SAVE_INTERVAL", "Entry", "Options", "Position"]
+
+SAVE_INTERVAL = 3.0
+"""Seconds between two saves of a cursor."""
+
+
+class Options(NamedTuple):
+    """The keyword arguments of ``iterate``."""
+
+    cursor: Callable[[Any], object] | None
+    session: object | None
+    chunks: int | None
+
+
+class Entry(NamedTuple):
+    """One item or chunk. Its marks are taken first, since the loop may change or delete it."""
+
+    value: Any
+    marks: list[Any]
+    """For each item: its cursor, its row's key, or else its description."""
+
+
+@dataclass(eq=False)
+class _Progress:
+    """The finished items, and the one after them."""
+
+    count: int
+    mark: object
+    """That of the last finished item."""
+    is_done: bool = False
+    entry: Entry | None = None
+    has_steps: bool = False
+    is_committed: bool = False
+    finished_steps: list[str] = field(default_factory=list)
+
+
+class Position:
+    """An item is finished when the loop asks for the next one, and counts once its writes have
+    committed."""
+
+    def __init__(self, journal: Journal, name: str, options: Options) -> None:
+        chunks: object = options.chunks
+        if chunks is not None and (type(chunks) is not int or chunks < 1):
+            raise StepError(f"iterate({name!r}): chunks must be a positive integer, got {chunks!r}")
+        self.key = journal.key("iterate", name)
+        self.query: Query | None = None
+        self._journal, self._name, self._options = journal, name, options
+        self._outer = journal.keys.scope
+        self._hint = options.cursor and journal.result_type(options.cursor)
+        self._what = f"the cursor of {name!r}"
+        self._step = Step(kind="iterate", name=name, number=0, at=0.0)
+        self._progress = _Progress(0, None, is_committed=True)
+        self._scope: Scope | None = None
+        self._to_skip = 0
+        self._is_verified = True
+        self._chunk: list[Row] = []
+        self._snapshot: Snapshot = {}
+        self._held: Held | None = None
+        self._has_advanced = False
+        self._saved_at = journal.context.clock.monotonic()
+
+    # -- the source --------------------------------------------------------------------------
+
+    def start(self, source: object) -> object:
+        """The source of the remaining items, which may be awaitable. Pass it to `open`."""
+        journal, cursor = self._journal, self._options.cursor
+        step = journal.records.steps.get(self.key)
+        self._step = step or journal.begin("iterate", self._name)
+        self._progress = _Progress(self._step.count, None, self._step.is_done, is_committed=True)
+        if self._step.is_done:
+            return ()
+        if cursor is None:
+            return source() if callable(source) else source
+        if not callable(source):
+            raise StepError(
+                f"iterate({self._name!r}, ..., cursor=...) needs a function that takes the last "
+                f"cursor, or None, and returns the items after it; got a {type(source).__name__}"
+            )
+        if self._step.by_key:
+            self._reject("was recorded without cursor=")
+        return source(self._decode(self._step.value, self._step.types, self._hint))
+
+    def open(self, items: object) -> None:
+        """Choose how to resume: by the function's cursor, by a query's key, or by position."""
+        if self._step.is_done:
+            return
+        step, query = self._step, query_of(items, self._options.session)
+        self.query = query
+        if self._options.cursor is not None:
+            return
+        order = self._digest([] if query is None else list(map(tuple, query.columns)))
+        if step.by_key and step.inputs != order:
+            self._reject("has another order or source than when it was recorded")
+        if query is not None and query.columns and (step.by_key or not self._has_started()):
+            self._step = replace(step, by_key=True, inputs=order)
+            self._progress.mark = self._decode(step.value, step.types)
+        else:
+            self._to_skip, self._is_verified = step.count, False
+
+    def _has_started(self) -> bool:
+        """Version 0.2.0 recorded the steps of the first item before the iteration itself."""
+        steps, label = self._journal.records.steps, self._label_of(0)
+        return self.key in steps or any(key.split(":", 2)[1] == label for key in steps)
+
+    def unfinished_rows(self) -> Entry | None:
+        """Position the query, and return the item whose steps an earlier run has begun. Those steps
+        may have changed its rows, so that the query no longer finds them."""
+        query, step = self.query, self._step
+        if query is None or not step.by_key:
+            return None
+        if step.item is None or not step.item.has_steps:
+            query.resume(self._progress.mark, step.count)  # type: ignore[arg-type]  # a key
+            return None
+        keys = self._decode(step.item.keys, step.item.types)
+        query.resume(keys[-1], step.count + len(keys))
+        rows = query.reload([key[-query.id_size :] for key in keys])
+        if len(rows) < len(keys):
+            self._put(_Progress(step.count + len(keys), keys[-1]))
+            self._journal.save()
+            raise self._journal.reject(
+                "sequence_changed",
+                StepError(
+                    f"iterate({self._name!r}) cannot finish the steps of a row that was deleted. "
+                    "Replay the job to continue after it. To delete rows in a loop with steps, "
+                    "iterate over a list of their keys that a step has returned"
+                ),
+            )
+        self._progress.has_steps = True
+        return Entry([row.item for row in rows] if self._options.chunks else rows[0].item, keys)
+
+    def push(self, item: object, key: object = None) -> Entry | None:
+        """Take the source's next item. Returns the entry that it completes, if any."""
+        if self._to_skip:
+            self._to_skip -= 1
+            if not self._to_skip:
+                self._progress.mark = describe(item)
+            return None
+        cursor = self._options.cursor
+        mark = cursor(item) if cursor else key if self._step.by_key else describe(item)
+        if not self._is_verified:
+            self._verify([mark])
+        if self._options.chunks is None:
+            return Entry(item, [mark])
+        self._chunk.append(Row(item, mark))  # type: ignore[arg-type]  # any mark
+        return self.flush() if len(self._chunk) == self._options.chunks else None
+
+    def flush(self) -> Entry | None:
+        """The items that were pushed since the last entry, at the end of a chunk or the source."""
+        if not self._is_verified:
+            self._verify([])
+        rows, self._chunk = self._chunk, []
+        return Entry([row.item for row in rows], [row.key for row in rows]) if rows else None
+
+    def _verify(self, following: Sequence[object]) -> None:
+        """The loop may have changed a finished item, so the one after it is proof too."""
+        self._is_verified, step = True, self._step
+        if step.item is not None and following and self._digest(following[0]) == step.item.inputs:
+            self._progress.has_steps = step.item.has_steps
+            return
+        is_same = not self._to_skip and step.inputs == self._digest(self._progress.mark)
+        if (step.inputs and not is_same) or (step.item is not None and step.item.has_steps):
+            self._reject(f"has other items than when it was interrupted after {step.count:,}")
+
+    def _reject(self, problem: str) -> NoReturn:
+        error = StepError(
+            f"iterate({self._name!r}) {problem}, so it cannot resume. Iterate over a queryset or a "
+            "select, pass cursor=, or get the list from a step. To start the loop again, replay "
+            f"the job with from_step={self._name!r}"
+        )
+        raise self._journal.reject("sequence_changed", error)
+
+    # -- items -------------------------------------------------------------------------------
+
+    def adopt_branch(self) -> None:
+        """The caller may have opened a branch since this object was made."""
+        self._outer = self._journal.keys.scope
+
+    def enter(self, entry: Entry) -> None:
+        """Begin an item."""
+        progress = self._progress
+        progress.entry = entry
+        label = partial(self._label, progress.count, entry)
+        self._scope = Scope(self._journal.keys, label, self._outer, self._before_first_step)
+        if not self._has_advanced:
+            self._snapshot = self._journal.commits.watch.snapshot()
+        active_scope.set(self._scope)
+
+    def _label(self, count: int, entry: Entry) -> str:
+        marks = entry.marks
+        if self._step.by_key and self.query is not None:
+            marks = [plain_cursor(key[-self.query.id_size :])[0] for key in marks]
+        elif self._options.cursor is None:
+            marks = [count, count + len(marks)] if self._options.chunks else [count]
+        return self._label_of([marks[0], marks[-1]] if self._options.chunks else marks[0])
+
+    def _label_of(self, value: object) -> str:
+        encode = partial(encode_value, self._journal.app, self._what, hint=self._hint)
+        try:
+            payload = encode(value)
+        except EncodeError:
+            payload = encode(plain_cursor(value)[0])
+        return label_of(self.key.encode() + payload.data)
+
+    def _before_first_step(self) -> bool:
+        """Record the item. Returns whether that has to be saved before the step runs: the step may
+        take the item out of its source, and then be interrupted."""
+        progress, journal = self._progress, self._journal
+        progress.has_steps = True
+        if self._options.cursor is not None or not progress.is_committed:
+            return False
+        journal.advance(self.key, partial(self._put, progress), ())
+        return self._step.by_key or self.key not in journal.records.steps
+
+    def leave(self) -> None:
+        """Leave an unfinished item. Its steps then end with the enclosing item."""
+        if self._scope is not None:
+            scope, self._scope = self._scope, None
+            scope.is_open = False
+            if self._outer is not None:
+                self._outer.keys += scope.keys
+
+    @property
+    def may_block(self) -> bool:
+        """Whether `advance` has to take the journal's lock."""
+        has_steps = self._scope is not None and bool(self._scope.keys)
+        return has_steps or self._journal.commits.has_ended()
+
+    def advance(self) -> None:
+        """Finish the current item, if there is one."""
+        scope, done = self._scope, self._progress
+        if scope is None or done.entry is None:
+            return
+        scope.is_open, self._scope, self._has_advanced = False, None, True
+        marks = done.entry.marks
+        self._set_progress(_Progress(done.count + len(marks), marks[-1], finished_steps=scope.keys))
+
+    def finish(self) -> None:
+        """Record that there are no more items."""
+        if not self._progress.is_done:
+            self._set_progress(_Progress(self._progress.count, self._progress.mark, is_done=True))
+            self._journal.save()
+
+    def _set_progress(self, progress: _Progress) -> None:
+        commits = self._journal.commits
+        before, self._snapshot = self._snapshot, commits.watch.snapshot()
+        if commits.has_ended():
+            self._journal.release()
+        earlier, self._progress = self._progress, progress
+        waiting: list[PendingCommit] = []
+        if self._held is not None:
+            waiting = [each for each in self._held.commits if each.state is CommitState.OPEN]
+        written = written_between(before, self._snapshot)
+        written += [each for each in self._snapshot if each.needs_confirmation]
+        waiting = list(dict.fromkeys([*waiting, *commits.pending(written)]))
+        if not waiting:
+            self._held = None
+            self._commit(progress)
+        elif (
+            self._held is not None and commits.is_last(self._held) and self._held.commits == waiting
+        ):
+            earlier.finished_steps += progress.finished_steps
+            progress.finished_steps = earlier.finished_steps
+            self._held.action = partial(self._commit, progress)
+        else:
+            self._held = Held(waiting, partial(self._commit, progress))
+            commits.held.append(self._held)
+
+    def _commit(self, progress: _Progress) -> None:
+        progress.is_committed = True
+        is_outdated = progress is not self._progress and self._progress.is_committed
+        latest = self._progress if is_outdated else progress
+        self._journal.advance(self.key, partial(self._put, latest), progress.finished_steps)
+
+    # -- saving ------------------------------------------------------------------------------
+
+    @property
+    def saves_after_reading(self) -> bool:
+        """Whether the next item is read before a save, so that a resumption can check it."""
+        return self._options.cursor is None and not self._step.by_key
+
+    @property
+    def is_save_due(self) -> bool:
+        if not self._has_advanced:
+            return False
+        context = self._journal.context
+        if context.is_stopping or context.app.config.restart_after_steps or self._options.chunks:
+            return True
+        return context.clock.monotonic() - self._saved_at >= SAVE_INTERVAL
+
+    def save(self) -> None:
+        """Save the position, and suspend the job at shutdown."""
+        journal = self._journal
+        journal.save()
+        self._saved_at = journal.context.clock.monotonic()
+        if journal.context.is_stopping or journal.restarts_now:
+            journal.restart()
+
+    def _put(self, progress: _Progress) -> None:
+        step, entry = self._step, progress.entry
+        step = replace(step, count=progress.count, is_done=progress.is_done, item=None)
+        if self.saves_after_reading:
+            step = replace(step, inputs=self._digest(progress.mark) if progress.count else b"")
+            if entry is not None:
+                item = Item(has_steps=progress.has_steps, inputs=self._digest(entry.marks[0]))
+                step = replace(step, item=item)
+        elif progress.mark is not None or progress.count > self._step.count:
+            value, types = self._encode(progress.mark, self._hint)
+            step = replace(step, value=value, types=types)
+        if step.by_key and entry is not None and progress.has_steps:
+            keys, types = self._encode(entry.marks)
+            step = replace(step, item=Item(has_steps=True, keys=keys, types=types))
+        self._journal.put(self.key, step)
+
+    def _encode(self, cursor: object, hint: object = None) -> tuple[Payload, object]:
+        value, types = plain_cursor(cursor) if hint is None else (cursor, None)
+        return self._journal.encode(self._what, value, hint), types
+
+    def _decode(self, payload: Payload | None, types: object, hint: object = None) -> Any:
+        return restore_cursor(self._journal.decode(payload, None if types else hint), types)
+
+    def _digest(self, description: object) -> bytes:
+        return digest(self._journal.context.id, description)

@@ -1,0 +1,27 @@
+"""Iterate over a database query by its sort key, so that rows may come and go between runs."""
+
+from __future__ import annotations
+
+import sys
+
+from taskmq.errors import StepError
+
+from .base import Query, Row
+
+__all__ = ["Query", "Row", "query_of"]
+
+
+def query_of(source: object, session: object | None) -> Query | None:
+    """The query, if the source is Django's or SQLAlchemy's. Raises `StepError`."""
+    query: Query | None = None
+    if "sqlalchemy.orm" in sys.modules or (session is not None and "sqlalchemy" in sys.modules):
+        from .sqlalchemy import select_query
+
+        query = select_query(source, session)
+    if query is None and session is not None:
+        raise StepError(f"session= is for a SQLAlchemy select, got a {type(source).__name__}")
+    if query is None and "django.db.models" in sys.modules:
+        from .django import queryset_query
+
+        query = queryset_query(source)
+    return query

@@ -1,0 +1,149 @@
+"""Keyset pagination, apart from the library that builds the statements."""
+
+from __future__ import annotations
+
+import enum
+import operator
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Sequence
+from functools import reduce
+from typing import Any, Literal, NamedTuple, TypeVar
+
+from taskmq.steps.cursors import is_storable
+from taskmq.support.job_threads import in_job_thread
+
+__all__ = ["PAGE_SIZE", "Comparison", "Key", "Query", "Row", "SortColumn"]
+
+T = TypeVar("T")
+Key = tuple[object, ...]
+Comparison = Literal["gt", "lt", "exact", "isnull"]
+PAGE_SIZE = 1000
+
+
+class SortColumn(NamedTuple):
+    name: str
+    """Tells whether a deployment has changed the order."""
+    is_descending: bool
+    has_nulls_last: bool
+
+
+class Row(NamedTuple):
+    """An item, and its values of the sort columns."""
+
+    item: Any
+    key: Key
+
+
+class Query(ABC):
+    """Reads the rows after a key. Its methods block.
+
+    A query that is sorted by its primary key alone is read in pages. Any other is read at once,
+    because the loop may change the columns that it is sorted by.
+    """
+
+    columns: Sequence[SortColumn] = ()
+    """The query's order and then the primary key. Empty if the rows have no key."""
+    id_size = 1
+    """How many of the last columns are the primary key."""
+    is_async = False
+    """Whether its methods work only through `run`."""
+    offset = 0
+    limit: int | None = None
+
+    _is_exhausted = False
+    _is_by_key = False
+    _after: Key | None = None
+    _last: Key | None = None
+
+    def resume(self, after: Key | None, count: int) -> None:
+        """Read by key: the rows after this one, of which ``count`` came before."""
+        self._is_by_key, self._after = True, after
+        if self.limit is not None:
+            self.limit = max(0, self.limit - count)
+
+    def next_page(self) -> list[Row]:
+        """The next rows; none at the end."""
+        if self._is_exhausted or self.limit == 0:
+            return []
+        self._is_exhausted = True
+        if not self._is_by_key:
+            return [Row(item, ()) for item in self.fetch_all()]
+        condition = None if self._after is None else self._beyond(self._after)
+        if self._last is not None:
+            condition &= ~self._beyond(self._last)
+        size = self.limit
+        if len(self.columns) == self.id_size:
+            size = PAGE_SIZE if size is None else min(size, PAGE_SIZE)
+        rows = self.fetch(condition, self.offset if self._after is None else 0, size)
+        if len(rows) == size != self.limit:
+            self._is_exhausted = False
+            self.resume(rows[-1].key, len(rows))
+            self._last = self._last or self.last_key()  # the loop may insert rows that match
+        return rows
+
+    def reload(self, ids: Sequence[Key]) -> list[Row]:
+        """The rows with these primary keys that still exist, whether or not they match."""
+        first = len(self.columns) - self.id_size
+        found: dict[Key, Row] = {}
+        for start in range(0, len(ids), 100):  # SQLite limits the depth of an expression
+            matches = (
+                reduce(operator.and_, (self._equal(first + n, part) for n, part in enumerate(each)))
+                for each in ids[start : start + 100]
+            )
+            rows = self.fetch_unfiltered(reduce(operator.or_, matches))
+            found.update((self.id_of(row), row) for row in rows)
+        return [found[each] for each in ids if each in found]
+
+    def id_of(self, row: Row) -> Key:
+        return row.key[-self.id_size :]
+
+    def _beyond(self, key: Key) -> Any:
+        """The condition for the rows that sort after a key."""
+        condition = None
+        for index in reversed(range(len(key))):
+            column, value = self.columns[index], key[index]
+            cases = [] if condition is None else [self._equal(index, value) & condition]
+            if value is not None:
+                cases.append(self.compare(index, "lt" if column.is_descending else "gt", value))
+            is_id = index >= len(key) - self.id_size
+            if not is_id and column.has_nulls_last == (value is not None):
+                cases.append(self.compare(index, "isnull", column.has_nulls_last))
+            condition = reduce(operator.or_, cases)
+        return condition
+
+    def _equal(self, index: int, value: object) -> Any:
+        if value is None:
+            return self.compare(index, "isnull", True)
+        return self.compare(index, "exact", value)
+
+    def key_of(self, values: Sequence[object]) -> Key:
+        """A key that can be stored. A value of a custom column type is compared as its text."""
+        plain = (self.enum_value(v) if isinstance(v, enum.Enum) else v for v in values)
+        return tuple(value if is_storable(value) else str(value) for value in plain)
+
+    def enum_value(self, member: enum.Enum) -> object:
+        return member.value
+
+    async def run(self, method: Callable[[], T]) -> T:
+        """Call a blocking method from a coroutine."""
+        return await in_job_thread(method)
+
+    @abstractmethod
+    def compare(self, index: int, comparison: Comparison, value: object) -> Any:
+        """A condition on a sort column, which supports ``&``, ``|`` and ``~``."""
+
+    @abstractmethod
+    def fetch(self, condition: Any, offset: int, limit: int | None) -> list[Row]:
+        """The rows that also meet the condition, if there is one."""
+
+    @abstractmethod
+    def fetch_unfiltered(self, condition: Any) -> list[Row]:
+        """The rows that meet the condition instead of the query's own."""
+
+    @abstractmethod
+    def fetch_all(self) -> list[Any]:
+        """The items of the query as it was given."""
+
+    @abstractmethod
+    def last_key(self) -> Key | None:
+        """The key of the last row."""

@@ -1,0 +1,179 @@
+"""A SQLAlchemy ``select`` or ``Query`` as a `Query`.
+
+SQLAlchemy has no public way to read a statement's order, limit or grouping, so this module reads
+the attributes that it has had since version 1.4.
+"""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from sqlalchemy import literal, orm
+from sqlalchemy.sql import Executable, Select, operators, visitors
+from sqlalchemy.sql.elements import Label, Over, UnaryExpression
+
+from taskmq.errors import StepError
+
+from .base import Comparison, Key, Query, Row, SortColumn
+
+__all__ = ["select_query"]
+
+T = TypeVar("T")
+MODIFIERS = (operators.asc_op, operators.desc_op, operators.nulls_first_op, operators.nulls_last_op)
+NULLS_LARGEST = ("oracle", "postgresql")
+
+
+def select_query(source: Any, session: Any) -> Query | None:
+    """Raises `StepError` if a statement has no session."""
+    if issubclass(type(source), orm.Query):
+        return _Select(source.statement, session or source.session, source.is_single_entity)
+    if not issubclass(type(source), Executable):
+        return None
+    if session is None:
+        raise StepError("iterate needs the session for a select: pass session=")
+    descriptions = (
+        source.column_descriptions if isinstance(source, Select) else source.exported_columns
+    )
+    return _Select(source, session, len(descriptions) == 1)
+
+
+def _sort_term(clause: Any) -> tuple[Any, set[object]]:
+    """The expression of an ``ORDER BY`` term, and its modifiers."""
+    modifiers: set[object] = set()
+    while True:
+        if isinstance(clause, UnaryExpression) and clause.modifier in MODIFIERS:
+            modifiers.add(clause.modifier)
+        elif not isinstance(clause, Label) and clause.__visit_name__ != "label_reference":
+            return clause, modifiers
+        clause = clause.element
+
+
+def _has_keys(statement: Any) -> bool:
+    """Whether each row has a primary key, and stays the same under one more filter."""
+    if not isinstance(statement, Select) or statement._group_by_clauses or statement._distinct_on:
+        return False
+    tables = statement.columns_clause_froms
+    if not tables or not all(list(table.primary_key) for table in tables):
+        return False
+    is_entities = all(each["expr"] is each.get("entity") for each in statement.column_descriptions)
+    if statement._distinct and not is_entities:
+        return False
+    is_outer = any(flags["isouter"] or flags["full"] for *_, flags in statement._setup_joins)
+    if len(tables) > 1 and is_outer:  # part of the key could be NULL
+        return False
+    for clause in (*statement.selected_columns, *statement._order_by_clauses):
+        for element in visitors.iterate(clause):
+            kind = element.__visit_name__
+            if isinstance(element, Over) or kind in ("textclause", "textual_label_reference"):
+                return False
+            if kind == "function" and element.name.lower() in UNSTABLE:  # type: ignore[attr-defined]  # a function
+                return False
+    return True
+
+
+UNSTABLE = frozenset({"avg", "count", "max", "min", "rand", "random", "sum"})
+"""Functions that combine rows, or differ between calls."""
+
+
+class _Select(Query):
+    """The sort columns are added to the statement, and removed from its rows."""
+
+    def __init__(self, statement: Any, session: Any, is_scalar: bool) -> None:
+        self._given, self._is_scalar = statement, is_scalar
+        session = (
+            session() if callable(session) and hasattr(session, "registry") else session
+        )  # scoped
+        self.is_async, self._given_session = hasattr(session, "run_sync"), session
+        self._session = getattr(
+            session, "sync_session", getattr(session, "sync_connection", session)
+        )
+        if not _has_keys(statement):
+            return
+        self.offset, self.limit = statement._offset or 0, statement._limit
+        terms = [_sort_term(clause) for clause in statement._order_by_clauses]
+        ids = [column for table in statement.columns_clause_froms for column in table.primary_key]
+        self.id_size = len(ids)
+        statement = statement.limit(None).offset(None)
+        if len(terms) < len(ids) or not all(
+            column.shares_lineage(term[0]) and column.table is getattr(term[0], "table", None)
+            for column, term in zip(ids, terms[-len(ids) :], strict=True)
+        ):
+            statement = statement.order_by(*ids)
+            terms += [(column, set()) for column in ids]
+        self._expressions = [expression for expression, _ in terms]
+        labels = (each.label(f"taskmq_key_{n}") for n, each in enumerate(self._expressions))
+        self._statement = statement.add_columns(*labels)
+        is_session = isinstance(self._session, orm.Session)
+        bind = self._session.get_bind(clause=statement) if is_session else self._session
+        self.columns = [_column(*term, bind.dialect.name in NULLS_LARGEST) for term in terms]
+
+    async def run(self, method: Callable[[], T]) -> T:
+        if not self.is_async:
+            return await super().run(method)
+        result: T = await self._given_session.run_sync(lambda _: method())
+        return result
+
+    def enum_value(self, member: enum.Enum) -> object:
+        return member.name
+
+    def compare(self, index: int, comparison: Comparison, value: object) -> Any:
+        column = self._expressions[index]
+        if comparison == "isnull":
+            return column.is_(None) if value else column.is_not(None)
+        if (members := getattr(column.type, "enum_class", None)) is not None:
+            value = members[value]
+        bound = literal(value, column.type)  # `column > True` is refused
+        if comparison == "exact":
+            return column == bound
+        return column > bound if comparison == "gt" else column < bound
+
+    def fetch(self, condition: Any, offset: int, limit: int | None) -> list[Row]:
+        statement = self._statement if condition is None else self._statement.where(condition)
+        return self._rows(statement.offset(offset or None).limit(limit))
+
+    def fetch_unfiltered(self, condition: Any) -> list[Row]:
+        statement = self._statement.where(condition)
+        statement._where_criteria = statement._where_criteria[-1:]
+        return self._rows(statement)
+
+    def fetch_all(self) -> list[Any]:
+        result = self._session.execute(self._given)
+        if result._unique_filter_state is not None:  # a joined eager load repeats its rows
+            result = result.unique()
+        return list(result.scalars() if self._is_scalar and self._has_entities else result)
+
+    @property
+    def _has_entities(self) -> bool:
+        return isinstance(self._session, orm.Session) or len(self._given.exported_columns) == 1
+
+    def last_key(self) -> Key | None:
+        terms = zip(self._expressions, self.columns, strict=True)
+        reverse = [each.asc() if column.is_descending else each.desc() for each, column in terms]
+        rows = self._rows(self._statement.order_by(None).order_by(*reverse).limit(1))
+        return rows[0].key if rows else None
+
+    def _rows(self, statement: Any) -> list[Row]:
+        result, size = self._session.execute(statement), len(self._expressions)
+        if result._unique_filter_state is not None:
+            result = result.unique(lambda row: tuple(row[-size:]))
+        width, frozen = len(result.keys()) - size, result.freeze()
+        items = (
+            frozen().scalars()
+            if self._is_scalar and width == 1
+            else frozen().columns(*range(width))
+        )
+        return [
+            Row(item, self.key_of(row[width:])) for item, row in zip(items, frozen(), strict=True)
+        ]
+
+
+def _column(expression: Any, modifiers: set[object], are_nulls_largest: bool) -> SortColumn:
+    is_descending = operators.desc_op in modifiers
+    is_default_last = (
+        operators.nulls_first_op not in modifiers and are_nulls_largest != is_descending
+    )
+    return SortColumn(
+        str(expression), is_descending, operators.nulls_last_op in modifiers or is_default_last
+    )

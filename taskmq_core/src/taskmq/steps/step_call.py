@@ -1,0 +1,158 @@
+"""One call of ``step``: find its record, or run its function and record the value."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+from msgspec.structs import replace
+
+from taskmq.errors import EncodeError, MessageError, StepError
+from taskmq.model.step_records import Step
+from taskmq.transactions.base import Transaction
+from taskmq.transactions.watch import Snapshot, split_atomic, written_between
+
+from .handles import with_handles, without_handles
+from .inputs import bound_values, describe, digest
+from .journal import Journal, active_step
+from .methods import Invocation
+
+__all__ = ["StepCall"]
+
+
+class StepCall:
+    """Call `start`, and then `recorded_value` or `run`. A coroutine does what `run` does in parts.
+
+    ``caller`` identifies the thread or the asyncio task, and ``branch`` that task across runs.
+    """
+
+    def __init__(
+        self,
+        journal: Journal,
+        name: str,
+        function: Callable[..., object],
+        args: Sequence[object],
+        kwargs: Mapping[str, object],
+        caller: int,
+        branch: str = "",
+    ) -> None:
+        given: object = function
+        if not callable(given):
+            raise StepError(
+                f"step {name!r} needs a function and its arguments, as in "
+                f"step({name!r}, charge, order), got {function!r}"
+            )
+        self.key = journal.key("step", name)
+        self._journal, self._name = journal, name
+        self._function, self._args, self._kwargs = function, args, kwargs
+        self._hint = journal.result_type(function)
+        self._inputs = [*args, *kwargs.values(), *bound_values(function)]
+        inputs = digest(journal.context.id, (branch, list(map(describe, self._inputs))))
+        self._invocation = Invocation(inputs, caller)
+        self._atomic = split_atomic(function)
+        self._step: Step | None = None
+        self._given: list[Transaction] = []
+        self._before: Snapshot = {}
+        self._written: list[Transaction] = []
+
+    @property
+    def is_atomic(self) -> bool:
+        """Whether the function has Django's ``atomic`` as its decorator."""
+        return self._atomic is not None
+
+    @property
+    def uses_given_connection(self) -> bool:
+        """After `find_writes`: whether the function was passed a connection that it wrote on."""
+        return any(
+            each.database is given.database for each in self._written for given in self._given
+        )
+
+    def start(self) -> bool:
+        """Whether the function has to run."""
+        journal = self._journal
+        self.key = journal.find(self.key, self._invocation)
+        if self.key in journal.records.steps:
+            return False
+        self._step = journal.begin("step", self._name, self._invocation)
+        return True
+
+    def recorded_value(self) -> Any:
+        """The value of an earlier run."""
+        return self._value_of(self._journal.records.steps[self.key])
+
+    def run(self) -> Any:
+        """Call the function in this thread, and `finish`. Its ``atomic`` decorator is applied to
+        both, so that the record commits with the function's writes."""
+        if self._atomic is None:
+            return self._run(self._function)
+        block, function = self._atomic
+        with block:
+            value = self._run(function)
+        if not self._journal.is_recorded(self.key) and self._step is not None:
+            self._journal.record(self.key, self._step)  # the function has asked for a rollback
+        return value
+
+    def _run(self, function: Callable[..., object]) -> Any:
+        self.watch()
+        with self.running():
+            value = function(*self._args, **self._kwargs)
+        return self.finish(value, connection=self.find_writes())
+
+    def watch(self) -> None:
+        """Note the state of the open transactions before the function runs."""
+        watch = self._journal.commits.watch
+        self._given = watch.add(self._inputs)
+        self._before = watch.snapshot()
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """Mark the caller as inside this step."""
+        token = active_step.set((self._journal, self.key))
+        try:
+            yield
+        finally:
+            active_step.reset(token)
+
+    def find_writes(self) -> object | None:
+        """Note the open transactions in which the function has written. Returns the connection to
+        pass to `finish`."""
+        commits = self._journal.commits
+        self._given = commits.watch.add(self._inputs)
+        for transaction in self._given:
+            if transaction.needs_confirmation:
+                transaction.note_write()
+        self._written = written_between(self._before, commits.watch.snapshot())
+        return commits.connection_for(self._written)
+
+    def finish(self, value: object, connection: object | None = None) -> Any:
+        """Record the function's value, and return it as a replay would."""
+        journal, written = self._journal, self._written
+        if inspect.iscoroutine(value):
+            value.close()
+            raise StepError(f"step {self._name!r} is async: write await ctx.astep(...)")
+        try:
+            step = self._step = self._with_value(value)
+            decoded = self._value_of(step)
+        except MessageError as error:  # a retry would repeat the effect, and fail in the same way
+            raise journal.reject("unencodable_step", error) from error
+        if written and (connection is None or written[0].confirm_writes(connection)):
+            journal.record_with_commit(self.key, step, written, connection)
+        else:
+            journal.record(self.key, step)
+        return decoded
+
+    def _with_value(self, value: object) -> Step:
+        journal, what = self._journal, f"the value of step {self._name!r}"
+        assert self._step is not None  # noqa: S101  # `start` has set it
+        try:
+            return replace(self._step, is_done=True, value=journal.encode(what, value, self._hint))
+        except EncodeError:
+            payload = journal.encode(what, without_handles(journal.app, value))
+            return replace(self._step, is_done=True, value=payload, has_handles=True)
+
+    def _value_of(self, step: Step) -> Any:
+        if step.has_handles:
+            return with_handles(self._journal.app, self._journal.decode(step.value))
+        return self._journal.decode(step.value, self._hint)

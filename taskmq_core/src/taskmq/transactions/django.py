@@ -1,0 +1,198 @@
+"""Django's ``atomic()`` blocks."""
+
+from __future__ import annotations
+
+import inspect
+import weakref
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, suppress
+from functools import partial
+from types import MethodType
+from typing import Any
+
+from asgiref.sync import SyncToAsync
+from django.db import connections
+from django.db.transaction import Atomic
+
+from .base import CommitState, PendingCommit, Transaction
+from .dbapi import has_transaction_id
+from .statements import may_write
+
+__all__ = [
+    "after_commit",
+    "atomic_blocks",
+    "manual_connections",
+    "open_transactions",
+    "split_atomic",
+]
+
+
+def open_transactions() -> list[Any]:
+    """This thread's connections that are inside ``atomic()``.
+
+    The blocks that ``django.test.TestCase`` opens around a test never commit, and do not count.
+    """
+    return [
+        connection
+        for connection in connections.all(initialized_only=True)
+        if not all(map(_is_from_test_case, connection.atomic_blocks))
+    ]
+
+
+def _is_from_test_case(block: object) -> bool:
+    return getattr(block, "_from_testcase", False)
+
+
+def after_commit(transactions: Sequence[Any], callback: Callable[[], object]) -> None:
+    """Call ``callback`` once all of ``transactions`` have committed; at once if there are none."""
+    pending = len(transactions)
+    if not pending:
+        callback()
+
+    def committed() -> None:
+        nonlocal pending
+        pending -= 1
+        if not pending:
+            callback()
+
+    for connection in transactions:
+        connection.on_commit(committed)
+
+
+def atomic_blocks() -> list[Transaction]:
+    """This thread's transactions that end with an ``atomic()`` block."""
+    return [_Atomic.of(each) for each in open_transactions() if each.commit_on_exit]
+
+
+def manual_connections() -> list[object]:
+    """The driver's connections on which this thread has switched autocommit off."""
+    return [
+        each.connection
+        for each in connections.all(initialized_only=True)
+        if not each.autocommit and not (each.in_atomic_block and each.commit_on_exit)
+    ]
+
+
+def split_atomic(
+    function: Callable[..., Any],
+) -> tuple[AbstractContextManager[None], Callable[..., Any]] | None:
+    """The block and the plain function, if the outermost decorator is ``transaction.atomic``."""
+    if isinstance(function, SyncToAsync):
+        return split_atomic(function.func)
+    if isinstance(function, partial) and (inner := split_atomic(function.func)):
+        return inner[0], partial(inner[1], *function.args, **function.keywords)
+    if isinstance(function, MethodType) and (inner := split_atomic(function.__func__)):
+        return inner[0], MethodType(inner[1], function.__self__)
+    if not inspect.isfunction(function) or "__wrapped__" not in vars(function):
+        return None
+    if function.__code__ is not _DECORATED.__code__:
+        return None
+    for cell in function.__closure__ or ():
+        with suppress(ValueError):  # an empty cell
+            if type(cell.cell_contents) is Atomic:
+                return cell.cell_contents, vars(function)["__wrapped__"]
+    return None
+
+
+_DECORATED = Atomic(None, True, False)(print)
+"""All functions that a block decorates have the code of this one."""
+
+
+class _Commit(PendingCommit):
+    """Watches an ``on_commit`` callback, which Django discards with any rollback that covers it."""
+
+    def __init__(self, connection: Any, on_commit: Callable[[], None]) -> None:
+        self.savepoints = list(connection.savepoint_ids)
+        self.on_commit = on_commit
+        self._connection = connection
+        self._is_committed = False
+        callback = self._committed  # a new object, which only Django keeps alive
+        self._callback = weakref.ref(callback)
+        connection.on_commit(callback)
+
+    def _committed(self) -> None:
+        self._is_committed = True
+        self.on_commit()
+
+    @property
+    def outlasts_run(self) -> bool:
+        return bool(self._connection.in_atomic_block)
+
+    @property
+    def state(self) -> CommitState:
+        if self._is_committed:
+            return CommitState.COMMITTED
+        return CommitState.ROLLED_BACK if self._callback() is None else CommitState.OPEN
+
+
+class _Atomic(Transaction):
+    """Counts the writes of one connection. It stays among the connection's ``execute_wrappers``."""
+
+    def __init__(self, connection: Any) -> None:
+        self._connection = connection
+        self._writes = 0
+        self._own_callbacks = 0
+        self._unused_cursor: int | None = None
+        self._commit: _Commit | None = None
+        self._open_cursor = connection.cursor
+        connection.cursor = self._cursor
+        connection.execute_wrappers.insert(0, self)  # the others are removed from the end
+
+    @classmethod
+    def of(cls, connection: Any) -> _Atomic:
+        known = (each for each in connection.execute_wrappers if isinstance(each, cls))
+        return next(known, None) or cls(connection)
+
+    def _cursor(self) -> Any:
+        """``copy`` and ``callproc`` pass no wrapper, so a cursor is a write until it executes."""
+        cursor = self._open_cursor()
+        self._writes += 1
+        self._unused_cursor = id(getattr(cursor, "cursor", None))
+        return cursor
+
+    def __call__(
+        self, execute: Callable[..., Any], sql: object, params: object, many: bool, context: Any
+    ) -> Any:
+        if id(context["cursor"].cursor) == self._unused_cursor:
+            self._writes, self._unused_cursor = self._writes - 1, None
+        self._writes += self._connection.in_atomic_block and may_write(sql)
+        return execute(sql, params, many, context)
+
+    @property
+    def database(self) -> object:
+        return self
+
+    @property
+    def connection(self) -> object | None:
+        connection: object = self._connection
+        is_in_test = any(map(_is_from_test_case, self._connection.atomic_blocks))
+        return None if is_in_test or self._connection.needs_rollback else connection
+
+    @property
+    def locked_file(self) -> str | None:
+        is_sqlite = self._connection.vendor == "sqlite"
+        return str(self._connection.settings_dict["NAME"]) if is_sqlite else None
+
+    def changes(self) -> object:
+        """A callback for the commit is a write: a rollback discards it too."""
+        return self._writes, len(self._connection.run_on_commit) - self._own_callbacks
+
+    def note_write(self) -> None:
+        self._writes += 1
+
+    def may_have_written(self) -> bool:
+        connection = self._connection
+        if connection.vendor != "postgresql":
+            return True
+        return bool(connection.run_on_commit) or has_transaction_id(connection.connection)
+
+    def pending_commit(self, on_commit: Callable[[], None]) -> PendingCommit:
+        known = self._commit
+        if (
+            known is None
+            or known.state is not CommitState.OPEN
+            or (known.savepoints, known.on_commit) != (self._connection.savepoint_ids, on_commit)
+        ):
+            known = self._commit = _Commit(self._connection, on_commit)
+            self._own_callbacks += 1
+        return known

@@ -1,0 +1,345 @@
+"""The transactions of SQLAlchemy's sessions and connections, sync or async.
+
+Sessions and connections are referenced weakly: a program may rely on the garbage collector to
+return their connections to the pool.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import weakref
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from functools import cache
+from typing import Any, TypeVar
+
+from sqlalchemy import event
+from sqlalchemy.engine import Connection, Engine
+from sqlalchemy.exc import InvalidRequestError
+from sqlalchemy.orm import Session, SessionTransaction
+
+from taskmq.support.active_job import active_context
+
+from .base import CommitState, PendingCommit, Transaction
+from .dbapi import is_in_transaction, is_sqlite
+from .statements import may_write
+
+__all__ = ["open_in_job", "track_sessions", "track_statements", "transaction_of"]
+
+DIALECTS = ("postgresql", "sqlite")
+"""Those that a store can share."""
+MAX_COMPARED = 1000
+"""With more unflushed objects, a session counts as changed without a comparison."""
+MAX_ENDED = 64
+
+
+class _Commit(PendingCommit):
+    def __init__(self, transaction: _Tracked, on_commit: Callable[[], None]) -> None:
+        self.on_commit = on_commit
+        self.depth = transaction.depth
+        self.is_rolled_back = False
+        self._transaction = transaction
+
+    @property
+    def state(self) -> CommitState:
+        if not self.is_rolled_back and self._transaction.is_open:
+            return CommitState.OPEN
+        is_committed = self._transaction.is_committing and not self.is_rolled_back
+        return CommitState.COMMITTED if is_committed else CommitState.ROLLED_BACK
+
+
+class _Tracked(Transaction):
+    """One outermost transaction. ``depth`` counts the savepoints since it was first seen."""
+
+    def __init__(self) -> None:
+        self.depth = 0
+        self.writes = 0
+        self.is_committing = False
+        self.commits: list[_Commit] = []
+
+    @property
+    def is_open(self) -> bool:
+        raise NotImplementedError
+
+    def note_write(self) -> None:
+        self.writes += 1
+
+    def end_savepoint(self, *, is_released: bool) -> None:
+        for commit in reversed(self.commits):
+            if commit.depth < self.depth:
+                break
+            commit.depth -= 1
+            commit.is_rolled_back = commit.is_rolled_back or not is_released
+        self.depth -= 1
+
+    def pending_commit(self, on_commit: Callable[[], None]) -> PendingCommit:
+        last = self.commits[-1] if self.commits else None
+        if (
+            last is None
+            or last.is_rolled_back
+            or (last.depth, last.on_commit) != (self.depth, on_commit)
+        ):
+            last = _Commit(self, on_commit)
+            self.commits.append(last)
+        return last
+
+
+class _OfConnection(_Tracked):
+    def __init__(self, connection: Connection) -> None:
+        super().__init__()
+        self._engine = connection.engine
+        self._connection = weakref.ref(connection)
+        self._root = weakref.ref(connection.get_transaction())
+
+    @property
+    def is_open(self) -> bool:
+        root = self._root()
+        return root is not None and root.is_active
+
+    @property
+    def database(self) -> object:
+        return self._engine
+
+    @property
+    def connection(self) -> object | None:
+        connection = self._connection()
+        if connection is None or connection.dialect.name not in DIALECTS:
+            return None
+        if not connection.dialect.is_async:
+            return connection
+        from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine  # needs greenlet
+
+        return AsyncConnection(AsyncEngine(self._engine), connection)
+
+    @property
+    def locked_file(self) -> str | None:
+        driver = _driver_of(self._connection())
+        return (
+            self._engine.url.database if is_sqlite(driver) and is_in_transaction(driver) else None
+        )
+
+    def changes(self) -> object:
+        return self.writes or None
+
+
+@dataclass(frozen=True)
+class _Unflushed:
+    """The identities of changed objects and their values. ``values`` keeps those in use."""
+
+    writes: int
+    identities: list[int]
+    values: list[object] = field(compare=False)
+
+
+class _OfSession(_Tracked):
+    def __init__(self, session: Session) -> None:
+        super().__init__()
+        self._session = weakref.ref(session)
+        self._too_large_at: int | None = None
+        self.has_ended = False
+        self.is_releasing = False
+
+    @property
+    def is_open(self) -> bool:
+        return not self.has_ended and self._session() is not None
+
+    @property
+    def database(self) -> object:
+        session = self._session()
+        try:
+            return self if session is None else session.get_bind().engine
+        except InvalidRequestError:  # each model has its own bind
+            return self
+
+    @property
+    def connection(self) -> object | None:
+        session, engine = self._session(), self.database
+        if session is None or not isinstance(engine, Engine) or engine.name not in DIALECTS:
+            return None
+        if not engine.dialect.is_async:
+            return session
+        from sqlalchemy.ext.asyncio import async_session  # needs greenlet
+
+        return async_session(session)
+
+    def changes(self) -> object:
+        session = self._session()
+        if self._too_large_at == self.writes:
+            return object()
+        objects = [] if session is None else [*session.new, *session.dirty, *session.deleted]
+        if not objects:
+            return self.writes or None
+        if len(objects) > MAX_COMPARED:
+            self._too_large_at = self.writes
+            return object()
+        values = [
+            part for each in objects for value in vars(each).values() for part in _parts(value)
+        ]
+        return _Unflushed(self.writes, list(map(id, values)), values)
+
+
+def _parts(value: object) -> Iterable[object]:
+    if isinstance(value, dict):
+        return value, *value, *value.values()
+    return (value, *value) if isinstance(value, list | set) else (value,)
+
+
+def _driver_of(connection: Connection | None) -> object:
+    if connection is None or connection.closed or connection.invalidated:
+        return None
+    return connection.connection.driver_connection
+
+
+_known: weakref.WeakKeyDictionary[Session | Connection, _Tracked] = weakref.WeakKeyDictionary()
+T = TypeVar("T", Session, Connection)
+
+
+def _track(owner: T, kind: Callable[[T], _Tracked]) -> _Tracked | None:
+    """The owner's open transaction, which is added to those of the running job."""
+    context = active_context.get()
+    if context is None or not owner.in_transaction():
+        return None
+    transaction = _known.get(owner)
+    if transaction is None or not transaction.is_open:
+        transaction = _known[owner] = kind(owner)
+    in_job = context.transactions = {} if context.transactions is None else context.transactions
+    if len(in_job) > MAX_ENDED:
+        open_in_job(in_job)
+    in_job[transaction] = None
+    return transaction
+
+
+def open_in_job(transactions: dict[Transaction, None]) -> list[Transaction]:
+    """The open ones among a job's transactions. The others are removed."""
+    for each in list(transactions):
+        if isinstance(each, _Tracked) and not each.is_open:
+            transactions.pop(each, None)
+    return list(transactions)
+
+
+def transaction_of(value: Any) -> Transaction | None:
+    """Track the transaction of a session, a connection or a mapped object, if it has one."""
+    if not hasattr(type(value), "_sa_class_manager") and not _is_from_sqlalchemy(type(value)):
+        return None
+    fields = getattr(value, "__dict__", {})
+    state = fields.get("_sa_instance_state")
+    value = fields.get("sync_session", value) if state is None else state.session
+    if isinstance(value, Session):
+        return _track(value, _OfSession)
+    value = getattr(value, "sync_connection", value)
+    return _track(value, _OfConnection) if isinstance(value, Connection) else None
+
+
+def _is_from_sqlalchemy(kind: type) -> bool:
+    return any(str(base.__module__).startswith("sqlalchemy.") for base in kind.__mro__)
+
+
+# -- sessions --------------------------------------------------------------------------------
+
+
+@cache
+def track_sessions() -> None:
+    """Note the sessions that jobs use. A job may begin one before its first step."""
+    event.listen(Session, "after_transaction_create", _session_began)
+    event.listen(Session, "after_begin", _session_connected)
+    event.listen(Session, "after_flush", _session_flushed)
+    event.listen(Session, "after_commit", _session_committed)
+    event.listen(Session, "after_transaction_end", _session_ended)
+
+
+def _session_began(session: Session, transaction: SessionTransaction) -> None:
+    tracked = _track(session, _OfSession)
+    if tracked is not None and transaction.nested:
+        tracked.depth += 1
+
+
+def _session_connected(session: Session, _: object, connection: Connection) -> None:
+    _track(connection, _OfConnection)
+
+
+def _session_flushed(session: Session, _: object) -> None:
+    if (tracked := _known.get(session)) is not None:
+        tracked.note_write()
+
+
+def _session_committed(session: Session) -> None:
+    if isinstance(tracked := _known.get(session), _OfSession):
+        tracked.is_releasing = session.in_nested_transaction()
+        tracked.is_committing = not tracked.is_releasing
+
+
+def _session_ended(session: Session, transaction: SessionTransaction) -> None:
+    tracked = _known.get(session)
+    if not isinstance(tracked, _OfSession):
+        return
+    if transaction.nested:
+        tracked.end_savepoint(is_released=tracked.is_releasing)
+        tracked.is_releasing = False
+    elif transaction.parent is None:
+        tracked.has_ended = True
+        del _known[session]
+        if tracked.is_committing and not _is_on_event_loop():
+            for on_commit in {commit.on_commit for commit in tracked.commits}:
+                on_commit()
+
+
+def _is_on_event_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
+
+
+# -- connections -----------------------------------------------------------------------------
+
+
+@cache
+def track_statements() -> None:
+    """Count the writes of jobs with steps. Listeners slow down every engine of the process a
+    little, so they are added with the first step."""
+    track_sessions()
+    event.listen(Session, "after_attach", lambda session, _: _track(session, _OfSession))
+    event.listen(Engine, "after_cursor_execute", _executed)
+    event.listen(Engine, "savepoint", _savepoint_began)
+    event.listen(Engine, "release_savepoint", _savepoint_released)
+    event.listen(Engine, "rollback_savepoint", _savepoint_rolled_back)
+    event.listen(Engine, "commit", _committing)
+    event.listen(Engine, "commit_twophase", _committing)
+    event.listen(Engine, "handle_error", _failed)
+
+
+def _executed(connection: Connection, _: object, statement: str, *rest: object) -> None:
+    context = active_context.get()
+    if context is None or context.journal is None or not may_write(statement):
+        return
+    is_autocommit = is_in_transaction(_driver_of(connection)) is False
+    if not is_autocommit and (tracked := _track(connection, _OfConnection)) is not None:
+        tracked.note_write()
+
+
+def _savepoint_began(connection: Connection, *_: object) -> None:
+    if (tracked := _known.get(connection)) is not None:
+        tracked.depth += 1
+
+
+def _savepoint_released(connection: Connection, *_: object) -> None:
+    if (tracked := _known.get(connection)) is not None:
+        tracked.end_savepoint(is_released=True)
+
+
+def _savepoint_rolled_back(connection: Connection, *_: object) -> None:
+    if (tracked := _known.get(connection)) is not None:
+        tracked.end_savepoint(is_released=False)
+
+
+def _committing(connection: Connection, *_: object) -> None:
+    """The event comes before the commit, and `_failed` follows if that fails."""
+    if (tracked := _known.get(connection)) is not None and tracked.is_open:
+        tracked.is_committing = True
+
+
+def _failed(error: Any) -> None:
+    tracked = None if error.connection is None else _known.get(error.connection)
+    if tracked is not None and tracked.is_open:
+        tracked.is_committing = False
