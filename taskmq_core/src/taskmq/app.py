@@ -278,7 +278,7 @@ class App(QueueOperations, PoolSettings, StepHooks):
                 self
             )
         if "sqlalchemy.orm" in sys.modules:
-            from .transactions.sqlalchemy import track_sessions
+            from .transactions.watch import track_sessions
 
             track_sessions()
         for task in self.tasks:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from taskmq import App, Config
+from taskmq import App, Config, Retry
 from taskmq.testing import FakeClock, worker_for
 
 
@@ -32,6 +32,14 @@ def async_worker(app):
 @pytest.fixture
 def effects():
     return Effects()
+
+
+@pytest.fixture
+def retried(app):
+    """Submits a function as a task that is retried at once."""
+    return lambda function: app.task(retry=Retry(max_attempts=3, backoff="fixed", base=0))(
+        function
+    ).delay()
 
 
 class Effects(list):

@@ -55,6 +55,7 @@ def test_a_failed_child_raises_in_the_parent_after_its_siblings(app, async_worke
 
 
 @pytest.mark.parametrize("through", ["handle", "store"])
+@pytest.mark.cell("steps", "revocation")
 def test_revoking_ends_the_parent_its_children_and_theirs(app, worker, through):
     @app.task(name="nest")
     def nest(depth):
@@ -85,15 +86,30 @@ def test_a_revoked_child_ends_the_wait(app, worker, day):
 
 
 def test_children_are_started_again_if_the_first_submit_failed(app, worker, day, monkeypatch):
-    submit = app.submit_many
-
-    def fail_once(calls):
-        monkeypatch.setattr(app, "submit_many", submit)
+    def fail_once(sealed):
+        monkeypatch.undo()
         raise OSError
 
     job = app.task(name="parent", retry="default")(
         lambda: current_task().run("one", day.call(1)).day
     ).delay()
-    monkeypatch.setattr(app, "submit_many", fail_once)
+    monkeypatch.setattr(app.transport, "enqueue", fail_once)
     worker.advance(3600)
     assert (job.get(0), job.record.attempt) == (1, 2)
+
+
+@pytest.mark.parametrize("config", [{}])
+@pytest.mark.parametrize(("first", "later"), [([1, 2], []), ([1], [2, 3]), ([], [1])])
+def test_the_record_decides_and_not_the_later_arguments(app, worker, day, effects, first, later):
+    def pending():
+        yield from first if current_task().deliveries == 1 else later
+
+    @app.task
+    def parent():
+        days = current_task().run("days", (day.call(number) for number in pending()))
+        current_task().sleep("then", 1)
+        return [each.day for each in days]
+
+    job = parent.delay()
+    worker.advance(1)
+    assert (job.get(0), sorted(effects)) == (first, first)

@@ -82,6 +82,7 @@ def test_a_finished_or_unknown_job_refuses_a_new_signal(app, worker):
         app.result("nothing").signal("value")
 
 
+@pytest.mark.cell("signals", "eager mode")
 def test_eager_mode_waits_for_a_signal_without_a_timeout():
     job = collector(App(Config(eager=True))).delay()
     assert job.state == "QUEUED"
@@ -90,6 +91,7 @@ def test_eager_mode_waits_for_a_signal_without_a_timeout():
 
 
 @pytest.mark.parametrize("database", ["sqlite", "postgres"])
+@pytest.mark.cell("signals", "transactions")
 def test_a_signal_is_part_of_the_callers_transaction(request, tmp_path, database):
     if database == "sqlite":
         url, connection = f"sqlite:///{tmp_path}/app.db", sqlite3.connect(tmp_path / "app.db")

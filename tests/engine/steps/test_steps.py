@@ -19,6 +19,7 @@ class Receipt:
     cents: int
 
 
+@pytest.mark.cell("steps", "retries")
 def test_a_retry_skips_finished_steps_and_repeats_the_failed_one_with_its_key(app, worker, effects):
     def flaky():
         effects.add(current_task().step_key)
@@ -54,6 +55,7 @@ def test_a_value_has_the_same_type_in_every_run(app, worker, effects):
 
 
 @pytest.mark.parametrize("duration", [90, "1m 30s", datetime.timedelta(seconds=90)])
+@pytest.mark.cell("steps", "expiry")
 def test_a_sleep_costs_no_attempt_and_outlasts_the_expiry(app, worker, duration):
     @app.task(expires=10, timeout=5, retry=Retry(max_attempts=1))
     def task():
@@ -111,6 +113,7 @@ def test_a_new_version_may_add_remove_and_reorder_steps(app, worker, effects):
     assert (job.get(0), effects) == (names, ["a", "removed", "b", "added"])
 
 
+@pytest.mark.cell("steps", "replay")
 def test_a_replay_keeps_steps_or_drops_them_from_a_named_one(app, worker, effects):
     @app.task
     def task():
@@ -239,3 +242,40 @@ def test_concurrent_async_steps_finish_before_a_sleep_suspends(app, effects):
         assert effects == [1, 2]
         worker.advance(60)
     assert (job.get(0), effects) == ([1, 2], [1, 2])
+
+
+@pytest.mark.parametrize("config", [{"max_message_bytes": 2000}])
+@pytest.mark.parametrize(
+    ("value", "error"),
+    [(object(), "cannot store"), ("x" * 3000, "over the limit")],
+    ids=["type", "size"],
+)
+def test_a_value_that_cannot_be_stored_is_not_retried(worker, retried, effects, value, error):
+    job = retried(lambda: current_task().step("charge", effects.add, value))
+    worker.run_until_idle()
+    with pytest.raises(RemoteError, match=error):
+        job.get(0)
+    assert (len(effects), job.record.dead_reason) == (1, "unencodable_step")
+
+
+def test_a_step_may_return_job_handles(app, worker, effects):
+    mail = app.task(name="mail")(lambda number: effects.add(number))
+
+    @app.task
+    def task():
+        ctx = current_task()
+        one = ctx.step("one", mail.delay, 1)
+        many = ctx.step("many", lambda: {"jobs": mail.submit_many([(2,), (3,)]), "size": 2})
+        ctx.sleep("then", 60)
+        return [job.get(0) for job in (one, *many["jobs"])], many["size"]
+
+    job = task.delay()
+    worker.advance(60)
+    assert (job.get(0), sorted(effects)) == ([[1, 2, 3], 2], [1, 2, 3])
+
+
+def test_the_handle_of_another_store_is_refused(app, worker, tmp_path):
+    with App(Config(transport=f"sqlite:///{tmp_path}/other.db")) as other:
+        job = app.task(name="task")(lambda: current_task().step("far", other.result, "7")).delay()
+        worker.run_until_idle()
+    assert job.record.dead_reason == "unencodable_step"

@@ -33,6 +33,7 @@ def double(app):
     return double
 
 
+@pytest.mark.cell("steps", "canvases")
 def test_a_workflow_waits_for_its_suspended_nodes(app, worker, double):
     @app.task
     def total(numbers: list[int]) -> int:
@@ -43,6 +44,7 @@ def test_a_workflow_waits_for_its_suspended_nodes(app, worker, double):
     assert result.get(0) == 12
 
 
+@pytest.mark.cell("steps", "replace")
 def test_a_job_with_children_can_be_replaced(app, worker, double):
     @app.task
     def task():

@@ -103,6 +103,29 @@ def make_app(settings):
             raise self.retry(args=("again",), countdown=0)
         return current_task().wait_for("approval")
 
+    @task(bind=True)
+    def outlives_its_expiry(self, change):
+        current_task().step("charge", note, "charged", change)
+        current_task().wait_for("approval")
+        if self.request.retries == 0:
+            raise self.retry(countdown=0, **({"args": (change,)} if change == "args" else {}))
+        current_task().wait_for("delivery")
+        return "shipped"
+
+    @task(bind=True)
+    def renews(self, years):
+        answer = current_task().wait_for("approval")
+        return self.replace(renews.s(years - 1)) if years else answer
+
+    @task()
+    def notifies():
+        ctx = current_task()
+        one = ctx.step("one", total.delay, [1, 2])
+        many = ctx.step("many", group(total.s([3]), total.s([4])).delay)
+        native = ctx.step("native", native_receipt.delay, 5)
+        ctx.sleep("pause", 0.05)
+        return [one.id, *(each.id for each in many.results), native.id]
+
     @task()
     def parent():
         ctx = current_task()

@@ -38,6 +38,7 @@ def test_a_signal_continues_a_waiting_task(app, notes, name, expected):
         result.signal("approval", 2)
 
 
+@pytest.mark.cell("steps", "eager mode")
 def test_retries_keep_the_steps_and_calls_do_not_share_them(app, notes):
     for _ in range(2):
         assert app.tasks["flaky"].apply((7,), task_id="same").get() == [3, "twice"]
@@ -83,3 +84,13 @@ def test_too_many_steps_is_an_ordinary_failure(app, monkeypatch):
     result = app.tasks["brief"].delay(0)
     assert result.state == "FAILURE"
     assert "over the limit" in str(result.result)
+
+
+def test_a_step_returns_an_eager_result_in_every_run(app):
+    @app.task
+    def task():
+        result = current_task().step("send", app.tasks["total"].delay, [1, 2])
+        current_task().sleep("pause", 60)
+        return result.result
+
+    assert task.delay().get() == 3

@@ -9,6 +9,7 @@ from tests.waiting import PATIENCE, wait_for
 import taskmq
 from celery import chord, signals
 from celery.exceptions import TaskRevokedError
+from taskmq.envelope import load
 from taskmq.errors import JobFinished, UnknownJob
 from taskmq.records import JobFilter
 
@@ -73,6 +74,19 @@ def signals_follow_a_task_to_its_next_job(shop):
         assert result.get(PATIENCE) == how
 
 
+def unconsumed_signals_pass_through_replacements(shop):
+    result = shop.tasks["renews"].delay(2)
+    for year in range(3):
+        result.signal("approval", year)
+    assert result.get(PATIENCE) == 2
+
+
+def steps_return_results(shop):
+    *ids, native = shop.tasks["notifies"].delay().get(PATIENCE)
+    assert [shop.app.AsyncResult(each).get(PATIENCE) for each in ids] == [3, 3, 4]
+    assert shop.app.engine.result(native).get(PATIENCE) == {"order": 5}
+
+
 def children_are_signatures(shop):
     assert shop.tasks["parent"].delay().get(PATIENCE) == [2, 4, [6, 8], 8, "no stock", "no stock"]
     assert not [words for words in shop.notes() if words[-1].startswith("taskmq.")]
@@ -133,6 +147,8 @@ def test_tasks_suspend_and_resume(request, deploy, broker, pool, hooked):
         canvases_wait(shop)
         retries_keep_the_steps(shop)
         signals_follow_a_task_to_its_next_job(shop)
+        unconsumed_signals_pass_through_replacements(shop)
+        steps_return_results(shop)
         children_are_signatures(shop)
         revoking_reaches_the_children(shop)
         async_and_native_tasks(shop)
@@ -233,3 +249,26 @@ def test_a_broker_without_a_store_names_the_setting(deploy):
         result.signal("approval")
     with pytest.raises(Exception, match=r"'brief' uses steps.*broker_transport_options"):
         result.get(PATIENCE)
+
+
+@pytest.mark.cell("steps", "publish hooks")
+@pytest.mark.cell("steps", "expiry")
+@pytest.mark.parametrize(
+    ("broker", "hooked"),
+    [("redis", "worker"), extended("sqlite", "worker"), extended("rabbitmq", "worker")],
+)
+def test_a_retry_does_not_bring_back_the_expiry(deploy, broker, hooked):
+    shop = deploy(broker)
+    shop.start("threads", STEPS_HOOKED=hooked)
+    task = shop.tasks["outlives_its_expiry"]
+    results = [task.apply_async((change,), expires=3600) for change in ("nothing", "args")]
+    for result in results:
+        shop.wait_until_waiting(result)
+        result.signal("approval")
+        wait_for(lambda r=result: shop.notes("task_retry", r.id))
+        shop.wait_until_waiting(result)
+        (job,) = shop.app.engine.transport.get([result.id])
+        assert load(job.envelope).expires_at is None
+        result.signal("delivery")
+        assert result.get(PATIENCE) == "shipped"
+    assert len(shop.notes("charged")) == 2

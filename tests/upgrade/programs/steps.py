@@ -1,11 +1,15 @@
 """``steps.py write URL`` leaves jobs in each kind of wait, unique keys, history and job logs."""
 
+import asyncio
 import io
 import json
 import logging
 import sys
 from contextlib import redirect_stdout
 from decimal import Decimal
+
+from sqlalchemy import Column, Integer, MetaData, Table, create_engine
+from sqlalchemy.orm import Session
 
 from taskmq import App, Config, current_task
 from taskmq.cli.main import main
@@ -51,6 +55,42 @@ def importer() -> None:
         items.append(item)
 
 
+def once(value):
+    assert PHASE == "write", "a recorded step has run again"
+    return value
+
+
+@app.task(name="concurrent")
+def concurrent() -> list:
+    async def one(customer):
+        await current_task().asleep("start", 0)
+        await turns[customer].wait()
+        receipt = await current_task().astep("charge", once, customer)
+        turns[customer + 1].set()
+        return receipt
+
+    async def both():
+        turns[0].set()
+        return await asyncio.gather(one(0), one(1))
+
+    turns = [asyncio.Event() for _ in range(3)]
+    return [*asyncio.run(both()), current_task().wait_for("go")]
+
+
+@app.task(name="query")
+def query() -> list:
+    """Its first row has a step, and no cursor is recorded yet."""
+    table = Table("rows", MetaData(), Column("id", Integer, primary_key=True))
+    with Session(create_engine("sqlite://")) as session:
+        table.create(session.connection())
+        session.execute(table.insert().values(id=5))
+        rows = current_task().iterate("rows", session.query(table))
+        return [
+            [current_task().step("charge", once, row.id), current_task().wait_for("go")]
+            for row in rows
+        ]
+
+
 @app.task(name="index", queue="later", unique="{shop}")
 def index(shop: int) -> int:
     return shop
@@ -72,8 +112,8 @@ def command(*words):
 
 
 def write():
-    for call in (parent.call(), sleeper.call(), listener.call(), importer.call()):
-        call.options(id=call.task.name).submit()
+    for task in (parent, sleeper, listener, importer, concurrent, query):
+        task.call().options(id=task.name).submit()
     index.call(7).options(id="index").submit()
     save.call("old").options(id="save").submit()
     counted.submit_many([(), ()])
@@ -87,6 +127,8 @@ def drain():
     app.result("listener").signal("early", "a repeat", key="form")
     app.result("listener").signal("early", 4)
     app.result("listener").signal("late", 2)
+    app.result("concurrent").signal("go", 2)
+    app.result("query").signal("go", 6)
     app.dead_letters.replay("importer")
     counted.delay()
     for job_id in ("sleeper", "save"):
@@ -98,6 +140,8 @@ def drain():
         "parent": ["Decimal('1.50')", 2],
         "sleeper": "drain",
         "listener": [1, 2, 3, 4],
+        "concurrent": [0, 1, 2],
+        "query": [[5, 6]],
         "index": 7,
         "save": "new",
     }

@@ -30,7 +30,7 @@ from taskmq.records import Loss
 from taskmq.states import TERMINAL, JobState
 
 from .commits import Held
-from .inputs import describe, digest
+from .inputs import digests
 from .internal_jobs import DELIVER_OUTCOME, cleanup_call, internal_call
 from .journal import Journal
 from .methods import Invocation, Waiting
@@ -53,8 +53,8 @@ class Children:
         self.inputs = b""
         """A hash of a single call's arguments."""
         if self._only is not None:
-            arguments = describe([*self._only.args, *self._only.kwargs.values()], depth=5)
-            self.inputs = digest(journal.context.id, arguments)
+            arguments = [*self._only.args, *self._only.kwargs.values()]
+            self.inputs = digests(journal.context.id, arguments, depth=5)
 
     def results(self, key: str, invocation: Invocation) -> object:
         """The children's results once all have ended, or `Waiting`. Raises the error of the first

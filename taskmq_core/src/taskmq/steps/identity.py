@@ -1,23 +1,20 @@
 """Give each operation of a run the key under which an earlier run has recorded it.
 
 A key is the operation's kind, its scope, its occurrence in that scope and its name. Concurrent
-callers reach a name in a different order each time, so two things keep their records apart: a
-coroutine that shares its first name with another gets a scope of its own, and a step that finds
-the record of other arguments takes the record that has its own.
+callers reach a name in a different order each time, so a coroutine that shares its first name
+with another gets a scope of its own. `taskmq.steps.matching` covers the first steps themselves.
 """
 
 from __future__ import annotations
 
 import hashlib
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 
 from taskmq.errors import StepError
 from taskmq.model.step_records import Kind, Step
-
-from .methods import Invocation
 
 __all__ = ["Keys", "Scope", "active_scope", "check_name", "label_of"]
 
@@ -50,11 +47,6 @@ class Keys:
     def __init__(self) -> None:
         self._counts: dict[tuple[Kind, str], int] = {}
         self._lock = threading.Lock()
-        self._first_caller: int | None = None
-        self._by_inputs: dict[tuple[str, bytes], list[str]] = {}
-        self._taken: dict[str, Invocation] = {}
-        self._moved: dict[str, str] = {}
-        """For a key whose record another call has taken: the key that this call has left."""
 
     def next(self, kind: Kind, name: str) -> str:
         """The key of the next occurrence of an operation."""
@@ -95,62 +87,6 @@ class Keys:
         if outer is not None:
             branch.item, branch.keys = outer.item or outer, outer.keys
         active_scope.set(branch)
-
-    def is_concurrent(self, call: Invocation) -> bool:
-        """Whether another thread or asyncio task has made the first call of this run."""
-        if self._first_caller is None:
-            self._first_caller = call.caller
-        return call.caller != self._first_caller
-
-    def index(self, steps: Mapping[str, Step]) -> None:
-        """Note the records of earlier runs."""
-        for key, step in steps.items():
-            if step.inputs:
-                self._by_inputs.setdefault((_group_of(key), step.inputs), []).append(key)
-
-    def match(self, key: str, call: Invocation, steps: Mapping[str, Step]) -> str:
-        """The key that this call had in earlier runs, or else a free one. Raises `StepError` if a
-        concurrent call was given its record."""
-        if not self._by_inputs:
-            return key
-        with self._lock:
-            while key in self._moved:
-                key = self._moved[key]
-            own, found = steps.get(key), key
-            if own is None or own.inputs != call.inputs:
-                found = self._find(key, own, call, steps) or key
-            if found != key:
-                self._moved[found] = key
-            if found in steps:
-                self._taken[found] = call
-            return found
-
-    def _find(
-        self, key: str, own: Step | None, call: Invocation, steps: Mapping[str, Step]
-    ) -> str | None:
-        alike = [
-            each for each in self._by_inputs.get((_group_of(key), call.inputs), ()) if each in steps
-        ]
-        for other in alike:
-            # Without concurrency, a missing record belongs to a step that has raised.
-            is_in_order = own is None and not (
-                steps[other].is_concurrent or self.is_concurrent(call)
-            )
-            if other not in self._taken and not is_in_order:
-                return other
-        for taker in filter(None, map(self._taken.get, alike)):
-            if taker.inputs != call.inputs and taker.caller != call.caller:
-                name = key.split(":", 3)[3]
-                raise StepError(
-                    f"concurrent steps are named {name!r}, and one was given the recorded value of "
-                    f'another. Give each its own name, as in f"{name} {{customer_id}}"'
-                )
-        return None
-
-
-def _group_of(key: str) -> str:
-    kind, label, _, name = key.split(":", 3)
-    return f"{kind}:{label}:{name}"
 
 
 def label_of(data: bytes) -> str:

@@ -11,7 +11,7 @@ import dataclasses
 import datetime
 import enum
 import hashlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
 from functools import partial
 from itertools import islice
@@ -22,12 +22,13 @@ from uuid import UUID
 
 import msgspec
 
-__all__ = ["bound_values", "describe", "digest"]
+__all__ = ["bound_values", "describe", "digest", "digests", "split_digests"]
 
 SCALARS = frozenset({str, int, float, bool, bytes, type(None)})
 WITH_TEXT = (UUID, Decimal, datetime.date, datetime.time, datetime.timedelta, PurePath, enum.Enum)
 ID_NAMES = ("pk", "id")
 MAX_DEPTH, MAX_PARTS = 3, 20
+DIGEST_SIZE = 6
 
 
 def bound_values(function: Callable[..., object]) -> Iterator[object]:
@@ -38,7 +39,9 @@ def bound_values(function: Callable[..., object]) -> Iterator[object]:
         yield from function.__defaults__ or ()
         for cell in function.__closure__ or ():
             with contextlib.suppress(ValueError):  # an empty cell
-                if type(cell.cell_contents) not in (list, dict, set):  # steps often fill them
+                if not issubclass(
+                    type(cell.cell_contents), list | dict | set
+                ):  # steps often fill them
                     yield cell.cell_contents
     elif isinstance(function, MethodType | BuiltinMethodType):
         yield function.__self__
@@ -82,4 +85,17 @@ def _fields_of(value: Any) -> dict[str, object]:
 
 def digest(job_id: str, description: object) -> bytes:
     """A short hash. The job's id keeps equal secrets from showing as equal hashes."""
-    return hashlib.blake2b(repr((job_id, description)).encode(), digest_size=8).digest()
+    return hashlib.blake2b(repr((job_id, description)).encode(), digest_size=DIGEST_SIZE).digest()
+
+
+def digests(job_id: str, values: Iterable[object], depth: int = MAX_DEPTH) -> bytes:
+    """The hash of each value, since some arguments differ between runs and others do not."""
+    return b"".join(digest(job_id, describe(each, depth)) for each in islice(values, MAX_PARTS))
+
+
+def split_digests(data: bytes | None) -> set[tuple[int, bytes]]:
+    """The hashes in a result of `digests`, with their positions."""
+    data = data or b""
+    return {
+        (start, data[start : start + DIGEST_SIZE]) for start in range(0, len(data), DIGEST_SIZE)
+    }

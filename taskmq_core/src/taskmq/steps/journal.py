@@ -40,6 +40,7 @@ from .commits import Commits, Held
 from .continuations import inherited_signals
 from .identity import Keys, check_name
 from .internal_jobs import cleanup_call
+from .matching import Matcher
 from .methods import Invocation
 from .values import decode_value, encode_value, within_limit
 
@@ -85,6 +86,7 @@ class Journal:
         self.suspension: JobSuspended | None = None
         """Set once a wait has left the function, which may have caught it."""
         self.keys = Keys()
+        self._matcher = Matcher({})
         self.commits = Commits(context, self._save_after_commit)
         self.before_suspension: list[Callable[[], None]] = []
         """Called if the job is suspended, once the run's transactions have ended."""
@@ -119,9 +121,10 @@ class Journal:
         return self.keys.next(kind, name)
 
     def find(self, key: str, invocation: Invocation) -> str:
-        """See `Keys.match`. Raises `RejectJob`."""
+        """See `Matcher.match`. Raises `RejectJob`."""
+        _ = self.records
         try:
-            return self.keys.match(key, invocation, self.records.steps)
+            return self._matcher.match(key, invocation)
         except StepError as error:
             raise self.reject("ambiguous_steps", error) from error
 
@@ -149,7 +152,7 @@ class Journal:
                     known = self._read()
                     numbers = [step.number for step in known.steps.values()]
                     self._next_number = max(numbers, default=-1) + 1
-                    self.keys.index(known.steps)
+                    self._matcher = Matcher(known.steps)
                     self._records = known
         return self._records
 
@@ -225,7 +228,7 @@ class Journal:
                 number=self._next_number - 1,
                 at=self.context.clock.now(),
                 inputs=b"" if invocation is None else invocation.inputs,
-                is_concurrent=invocation is not None and self.keys.is_concurrent(invocation),
+                is_concurrent=invocation is not None and self._matcher.is_concurrent(invocation),
             )
 
     def _verify_lease(self) -> None:

@@ -15,7 +15,7 @@ from taskmq.transactions.base import Transaction
 from taskmq.transactions.watch import Snapshot, split_atomic, written_between
 
 from .handles import with_handles, without_handles
-from .inputs import bound_values, describe, digest
+from .inputs import bound_values, digests
 from .journal import Journal, active_step
 from .methods import Invocation
 
@@ -49,7 +49,7 @@ class StepCall:
         self._function, self._args, self._kwargs = function, args, kwargs
         self._hint = journal.result_type(function)
         self._inputs = [*args, *kwargs.values(), *bound_values(function)]
-        inputs = digest(journal.context.id, (branch, list(map(describe, self._inputs))))
+        inputs = digests(journal.context.id, [branch, *self._inputs])
         self._invocation = Invocation(inputs, caller)
         self._atomic = split_atomic(function)
         self._step: Step | None = None

@@ -7,6 +7,7 @@ from typing import TypeVar
 
 from taskmq.envelope import Sealed
 from taskmq.model.documents import Document, DocumentChange
+from taskmq.model.forwarding import ForwardingTransport
 from taskmq.records import (
     JobFilter,
     JobRecord,
@@ -174,6 +175,18 @@ class TransportWrapper:
     def checkpoint(self, delivery: Delivery, changes: Mapping[str, bytes | None]) -> LeaseStatus:
         store = checkpoints_of(self.inner)
         return self.around("checkpoint", lambda: store.checkpoint(delivery, changes))
+
+    def enqueue_within(self, sealed: Sequence[Sealed], connection: object) -> list[Enqueued]:
+        store = ForwardingTransport(self.inner)
+        return self.around("enqueue_within", lambda: store.enqueue_within(sealed, connection))
+
+    def create_within(self, changes: Sequence[DocumentChange], connection: object) -> None:
+        store = ForwardingTransport(self.inner)
+        self.around("create_within", lambda: store.create_within(changes, connection))
+
+    def checkpoint_within(self, job_id: str, name: str, data: bytes, connection: object) -> bool:
+        write = ForwardingTransport(self.inner).checkpoint_within
+        return self.around("checkpoint_within", lambda: write(job_id, name, data, connection))
 
     def wake(self, job_id: str, added: Mapping[str, bytes], *, any_delay: bool = False) -> bool:
         store = checkpoints_of(self.inner)

@@ -136,6 +136,7 @@ class _OfSession(_Tracked):
         super().__init__()
         self._session = weakref.ref(session)
         self._too_large_at: int | None = None
+        self.connections: set[_Tracked] = set()
         self.has_ended = False
         self.is_releasing = False
 
@@ -254,7 +255,9 @@ def _session_began(session: Session, transaction: SessionTransaction) -> None:
 
 
 def _session_connected(session: Session, _: object, connection: Connection) -> None:
-    _track(connection, _OfConnection)
+    tracked, of_session = _track(connection, _OfConnection), _known.get(session)
+    if tracked is not None and isinstance(of_session, _OfSession):
+        of_session.connections.add(tracked)
 
 
 def _session_flushed(session: Session, _: object) -> None:
@@ -279,7 +282,10 @@ def _session_ended(session: Session, transaction: SessionTransaction) -> None:
         tracked.has_ended = True
         del _known[session]
         if tracked.is_committing and not _is_on_event_loop():
-            for on_commit in {commit.on_commit for commit in tracked.commits}:
+            commits = (
+                commit for each in (tracked, *tracked.connections) for commit in each.commits
+            )
+            for on_commit in {commit.on_commit for commit in commits}:
                 on_commit()
 
 

@@ -13,23 +13,48 @@ from .dbapi import DriverTransaction, is_in_transaction
 if TYPE_CHECKING:
     from taskmq.context import TaskContext
 
-__all__ = ["Snapshot", "TransactionWatch", "atomic_block", "split_atomic", "written_between"]
+__all__ = [
+    "Snapshot",
+    "TransactionWatch",
+    "atomic_block",
+    "split_atomic",
+    "track_sessions",
+    "uses_django",
+    "uses_sqlalchemy",
+    "written_between",
+]
 
 Snapshot = dict[Transaction, object]
 """The open transactions, each with its `Transaction.changes`."""
+MIN_DJANGO = (4, 1)
 PLAIN = frozenset({str, int, float, bool, bytes, list, tuple, dict, type(None)})
 
 
-def _uses_django() -> bool:
-    conf = sys.modules.get("django.conf")
-    return "django.db" in sys.modules and conf is not None and bool(conf.settings.configured)
+def uses_django() -> bool:
+    """Whether the program has set up the ORM of Django 4.1 or later."""
+    if "django.db" not in sys.modules or sys.modules["django"].VERSION < MIN_DJANGO:
+        return False
+    return bool(sys.modules["django.conf"].settings.configured)
+
+
+def uses_sqlalchemy() -> bool:
+    """Whether the program has imported SQLAlchemy 1.4 or later."""
+    return hasattr(sys.modules.get("sqlalchemy.engine"), "Result")
+
+
+def track_sessions() -> None:
+    """Call this before jobs run. See `taskmq.transactions.sqlalchemy.track_sessions`."""
+    if uses_sqlalchemy():
+        from . import sqlalchemy
+
+        sqlalchemy.track_sessions()
 
 
 def split_atomic(
     function: Callable[..., Any],
 ) -> tuple[AbstractContextManager[None], Callable[..., Any]] | None:
     """See `taskmq.transactions.django.split_atomic`."""
-    if not _uses_django():
+    if not uses_django():
         return None
     from . import django
 
@@ -38,7 +63,7 @@ def split_atomic(
 
 def atomic_block() -> Callable[[Callable[[], object]], None] | None:
     """Inside Django's ``atomic()``: a function that has its argument called after the commit."""
-    if not _uses_django():
+    if not uses_django():
         return None
     from . import django
 
@@ -69,7 +94,7 @@ class TransactionWatch:
             if id(value) not in self._drivers:
                 self._drivers[id(value)] = value, DriverTransaction(value)
             return self._drivers[id(value)][1]
-        if "sqlalchemy" not in sys.modules:
+        if not uses_sqlalchemy():
             return None
         from . import sqlalchemy
 
@@ -78,7 +103,7 @@ class TransactionWatch:
     def note_write(self, connection: object) -> None:
         """Count a write that taskmq has made in the transaction of a ``connection=``."""
         found = self.add([connection])
-        if not found and _uses_django():  # it may be the proxy of any of Django's connections
+        if not found and uses_django():  # it may be the proxy of any of Django's connections
             from . import django
 
             found = django.atomic_blocks()
@@ -87,13 +112,13 @@ class TransactionWatch:
 
     def open_transactions(self) -> list[Transaction]:
         found: list[Transaction] = []
-        if _uses_django():
+        if uses_django():
             from . import django
 
             found += django.atomic_blocks()
             for manual in self.add(django.manual_connections()):
                 manual.note_write()  # its statements are not seen
-        if "sqlalchemy" in sys.modules:
+        if uses_sqlalchemy():
             from . import sqlalchemy
 
             sqlalchemy.track_statements()

@@ -33,8 +33,8 @@ class Project:
         assert done.returncode == 0, done.stderr
         return done.stdout
 
-    def pass_cases(self, module):
-        done = self.run("-m", "pytest", "-q", "--tb=short", "-p", "bootstrap", module)
+    def pass_cases(self, *modules):
+        done = self.run("-m", "pytest", "-q", "--tb=short", "-p", "bootstrap", *modules)
         assert done.returncode == 0, done.stdout + done.stderr
 
 

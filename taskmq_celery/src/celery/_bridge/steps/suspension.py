@@ -12,6 +12,7 @@ from taskmq.context import active_context
 from taskmq.envelope import Envelope, Sealed
 from taskmq.errors import JobSuspended, RejectJob, TransportError
 from taskmq.model.documents import job_kind
+from taskmq.model.step_records import OUTCOME, SIGNAL
 from taskmq.transport import known_capabilities
 from taskmq_celery.message import MESSAGE, STORED
 from taskmq_celery.wire.mode import broker_kind
@@ -70,19 +71,21 @@ def has_steps(conf: object, context: TaskContext | None = None) -> bool:
         return not is_message or context.journal.suspension is not None
     if context is None or is_broker_message(conf, context.envelope):
         return False
-    return _has_documents(context)
+    return _has_documents(context, ignored=())
 
 
 def without_ended_expiry(context: TaskContext, retry: Sealed) -> Sealed:
     """A retry's new envelope repeats the task's expiry, which its first step has ended."""
-    if retry.envelope.expires_at is None or not _has_documents(context):
+    if retry.envelope.expires_at is None or not _has_documents(context, ignored=(SIGNAL, OUTCOME)):
         return retry
     return context.app.seal_envelope(replace(retry.envelope, expires_at=None))
 
 
-def _has_documents(context: TaskContext) -> bool:
+def _has_documents(context: TaskContext, *, ignored: tuple[str, ...]) -> bool:
+    """``ignored`` are prefixes of their names."""
     store = context.app.transport
     try:
-        return known_capabilities(store).steps and bool(store.documents(job_kind(context.id)))
+        found = store.documents(job_kind(context.id)) if known_capabilities(store).steps else []
     except TransportError:
         return True
+    return any(not document.name.startswith(ignored) for document in found)

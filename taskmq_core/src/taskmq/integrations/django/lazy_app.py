@@ -174,6 +174,21 @@ class DjangoApp(App):
     def signal_transaction(self) -> AfterCommit | None:
         return atomic_block() if self.is_atomic else None
 
+    def handle_state(self, value: object) -> list[Any] | None:
+        if not self._task_backends():
+            return super().handle_state(value)
+        from .task_results import result_state  # needs Django 6
+
+        return result_state(value) or super().handle_state(value)
+
+    def handle_from(self, state: list[Any]) -> object:
+        if state[0] == "job":
+            return super().handle_from(state)
+        from .task_results import result_from  # needs Django 6
+
+        adapter: Any = self.tasks[state[1]]
+        return result_from(adapter.definition, state)
+
     def submit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
         if self.is_atomic and connection is None and open_transactions():
             return self.submit_many([call])[0]

@@ -21,6 +21,7 @@ from taskmq.errors import JobExpired, JobRevoked, ResultError, TransportError, W
 from taskmq.model.failures import describe
 from taskmq.records import Failure, JobRecord
 from taskmq.states import TERMINAL, Event, JobState
+from taskmq.tasks import task_name
 
 __all__ = [
     "HEADER",
@@ -29,6 +30,8 @@ __all__ = [
     "mark_failed",
     "mark_successful",
     "new_result",
+    "result_from",
+    "result_state",
     "running_result",
     "stored_result",
 ]
@@ -102,6 +105,36 @@ def new_result(task: Any, request: Request, job_id: str, enqueued_at: float) -> 
         errors=[],
         worker_ids=[],
     )
+
+
+def result_state(value: Any) -> list[Any] | None:
+    """Plain data for `result_from`, if a step's value is the result of ``enqueue()``."""
+    if not isinstance(value, TaskResult) or value.status != TaskResultStatus.READY:
+        return None
+    task = value.task
+    request = Request(
+        args=value.args,
+        kwargs=value.kwargs,
+        backend=value.backend,
+        priority=int(task.priority),
+        run_after=task.run_after.timestamp() if isinstance(task.run_after, datetime) else None,
+    )
+    fields = msgspec.structs.asdict(request)
+    return [
+        "django",
+        task_name(task.func),
+        value.id,
+        task.queue_name,
+        value.enqueued_at.timestamp(),
+        fields,
+    ]
+
+
+def result_from(definition: Any, state: list[Any]) -> Any:
+    """The result as ``enqueue()`` has returned it. Its job may be gone, so it is not read."""
+    *_, job_id, queue, enqueued_at, fields = state
+    request = msgspec.convert(fields, Request)
+    return new_result(_as_enqueued(definition, request, queue), request, job_id, enqueued_at)
 
 
 def running_result(

@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import sys
-
 from taskmq.errors import StepError
+from taskmq.transactions.watch import uses_django, uses_sqlalchemy
 
 from .base import Query, Row
 
@@ -14,13 +13,13 @@ __all__ = ["Query", "Row", "query_of"]
 def query_of(source: object, session: object | None) -> Query | None:
     """The query, if the source is Django's or SQLAlchemy's. Raises `StepError`."""
     query: Query | None = None
-    if "sqlalchemy.orm" in sys.modules or (session is not None and "sqlalchemy" in sys.modules):
+    if uses_sqlalchemy():
         from .sqlalchemy import select_query
 
         query = select_query(source, session)
     if query is None and session is not None:
         raise StepError(f"session= is for a SQLAlchemy select, got a {type(source).__name__}")
-    if query is None and "django.db.models" in sys.modules:
+    if query is None and uses_django():
         from .django import queryset_query
 
         query = queryset_query(source)

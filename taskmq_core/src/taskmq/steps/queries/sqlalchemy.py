@@ -158,15 +158,14 @@ class _Select(Query):
         result, size = self._session.execute(statement), len(self._expressions)
         if result._unique_filter_state is not None:
             result = result.unique(lambda row: tuple(row[-size:]))
-        width, frozen = len(result.keys()) - size, result.freeze()
-        items = (
-            frozen().scalars()
-            if self._is_scalar and width == 1
-            else frozen().columns(*range(width))
-        )
-        return [
-            Row(item, self.key_of(row[width:])) for item, row in zip(items, frozen(), strict=True)
-        ]
+        frozen = result.freeze()
+        rows = frozen().all()
+        if not rows:
+            return []
+        width = len(rows[0]) - size
+        is_scalar = self._is_scalar and width == 1
+        items = frozen().scalars() if is_scalar else frozen().columns(*range(width))
+        return [Row(item, self.key_of(row[width:])) for item, row in zip(items, rows, strict=True)]
 
 
 def _column(expression: Any, modifiers: set[object], are_nulls_largest: bool) -> SortColumn:

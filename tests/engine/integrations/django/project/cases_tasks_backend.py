@@ -210,3 +210,9 @@ def test_bad_queues_and_options_are_refused():
     with override_settings(TASKS={"default": backend}):  # noqa: SIM117
         with pytest.raises(InvalidTaskBackend, match="did you mean 'TIMEOUT'"):
             task_backends["default"]
+
+
+def test_a_step_returns_the_result_of_an_enqueue_in_every_run():
+    result_id, args, priority = finish(tasks.enqueue_once.enqueue("step")).return_value
+    finish(tasks.record.get_result(result_id))
+    assert (args, priority, tasks.ran.count("step")) == (["step"], 5, 1)

@@ -5,6 +5,8 @@ import os
 
 from django.tasks import task
 
+from taskmq import current_task
+
 from .models import Order
 
 ran = []
@@ -13,6 +15,14 @@ ran = []
 @task
 def add(a, b):
     return a + b
+
+
+@task
+def enqueue_once(label):
+    ctx = current_task()
+    result = ctx.step("enqueue", record.using(priority=5).enqueue, label)
+    ctx.sleep("pause", 0.01)
+    return [result.id, result.args, result.task.priority]
 
 
 @task
