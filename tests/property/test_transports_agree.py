@@ -16,7 +16,7 @@ from tests import services
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportError
 from taskmq.model.ids import new_id
-from taskmq.model.limits import Capacity, Fair, Limit
+from taskmq.model.limits import Capacity, Fair, Limit, Unique
 from taskmq.plugins import open_transport
 from taskmq.records import (
     Dropped,
@@ -136,6 +136,19 @@ class Agreement(RuleBasedStateMachine):
     @rule(batch=st.lists(JOBS, min_size=1, max_size=4))
     def enqueue(self, batch: list[dict[str, Any]]) -> None:
         sealed = [self._job(fields) for fields in batch]
+        self._alike(lambda store: store.enqueue(sealed))
+
+    @rule(
+        batch=st.lists(JOBS, min_size=1, max_size=3),
+        unique=st.sampled_from([Unique("u"), Unique("u", "finished"), Unique("d", debounce=True)]),
+        excluded=INDEXES,
+    )
+    def enqueue_unique(
+        self, batch: list[dict[str, Any]], unique: Unique, excluded: list[int]
+    ) -> None:
+        unique = msgspec.structs.replace(unique, excluded=tuple(self._pick(self.ids, excluded[:1])))
+        fixed = {"task": "demo.x", "after": [], "key": None, "unique": unique}
+        sealed = [self._job(fields | fixed) for fields in batch]
         self._alike(lambda store: store.enqueue(sealed))
 
     @rule(count=st.integers(1, 5), queue=st.sampled_from(QUEUES))

@@ -188,6 +188,10 @@ class Executor:
             return Outcome(DeadLetter(delivery, "malformed", describe(error)))
         except UnsupportedVersion:
             return self._park(delivery, "unsupported_version")
+        if envelope.unique is not None:
+            from .merged_expiry import with_stored_expiry  # most workers have no unique tasks
+
+            envelope = with_stored_expiry(self._app, envelope)
         if envelope.expires_at is not None and self._has_expired(delivery, envelope.expires_at):
             self._drop(delivery, "expired", envelope)
             return Outcome(Expire(delivery))

@@ -21,6 +21,7 @@ __all__ = [
     "MAX_TEXT",
     "MAX_YIELDS",
     "MOST_READIED",
+    "ON_HOLD",
     "Ack",
     "BatchDelivery",
     "DeadLetter",
@@ -58,6 +59,9 @@ DEDUP_PREFIX = "dedup:"
 
 INDEFINITELY = 100 * 365 * 86_400.0
 """The delay of a suspension without a deadline."""
+
+ON_HOLD = 7_258_118_400.0
+"""The year 2200: the due time or lease end of a job that ``taskmq move`` has not released yet."""
 
 MAX_TEXT = 1000
 """Characters of a settlement's reason or detail that are stored."""

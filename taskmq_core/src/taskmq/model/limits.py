@@ -97,6 +97,11 @@ class Unique(msgspec.Struct, frozen=True, omit_defaults=True):
     until: UniqueUntil = "started"
     debounce: bool = False
     deadline: float | None = None
+    excluded: tuple[str, ...] = ()
+    """The ids of jobs that the call must not be merged into, such as its own caller."""
+    result_ttl: float | None = None
+    """Set if the call keeps its result for another time than its task does; 0 if it keeps none. The
+    call is then merged only with calls that have the same value."""
 
 
 def concurrency_gate(limits: Iterable[Limit]) -> str | None:

@@ -14,6 +14,7 @@ import msgspec
 
 from taskmq.codec import Payload
 from taskmq.envelope import RunIf
+from taskmq.model.deliveries import ON_HOLD
 from taskmq.model.documents import Document
 from taskmq.model.limits import Limit
 from taskmq.records import JobRecord, Loss
@@ -36,9 +37,6 @@ __all__ = [
     "importer_of",
     "without_eviction",
 ]
-
-ON_HOLD = 7_258_118_400.0
-"""The year 2200: the due time or lease end of an imported job until `Importer.release_jobs`."""
 
 
 class EdgeSnapshot(msgspec.Struct, frozen=True, kw_only=True):

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 
+from taskmq.model.deliveries import ON_HOLD
 from taskmq.model.documents import JOB_KIND_PREFIX, JOB_REVISION
 from taskmq.transport import MAX_BATCH_BYTES
 
@@ -58,6 +59,7 @@ CONSTANTS = {
     # keys
     "UNIQUE_KEY_PREFIX": KEY_PREFIX,
     "UNIQUE_CHECK_INTERVAL": CHECK_INTERVAL,
+    "ON_HOLD": ON_HOLD,
     # PostgreSQL: the outcome of a settlement
     "SETTLED": 0,
     "REPEATED": 1,

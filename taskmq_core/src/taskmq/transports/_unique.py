@@ -14,6 +14,7 @@ import msgspec
 
 from taskmq.envelope import VERSION, Envelope, Sealed
 from taskmq.errors import UnsupportedJob
+from taskmq.model.deliveries import ON_HOLD
 from taskmq.model.limits import Unique
 from taskmq.states import TERMINAL, JobState
 
@@ -24,6 +25,7 @@ __all__ = [
     "Holder",
     "Replacement",
     "UniquePlan",
+    "Window",
     "after_id",
     "deadline_text",
     "entry_name",
@@ -49,9 +51,16 @@ class Holder(NamedTuple):
     expires_at: float | None = None
     cancel_requested: bool = False
 
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the job waits for its first start."""
+        return self.state is JobState.QUEUED and self.deliveries == 0
+
     def absorbs(self, unique: Unique, now: float) -> bool:
         """Whether a call with this key is merged into the job."""
-        if self.state is JobState.QUEUED and self.deliveries == 0:
+        if self.job_id in unique.excluded:
+            return False
+        if self.is_waiting:
             return self.expires_at is None or now < self.expires_at
         is_live = self.state not in TERMINAL and not self.cancel_requested
         return unique.until == "finished" and is_live
@@ -64,6 +73,24 @@ class Replacement(NamedTuple):
     visible_at: float
 
 
+class Window(NamedTuple):
+    """The time in which a job may start. ``expires_at`` is ``None`` if it has no end."""
+
+    due_at: float
+    expires_at: float | None
+
+    def union(self, other: Window) -> Window:
+        """The window that starts with the earlier one and ends with the later one."""
+        due_at = min(self.due_at, other.due_at)
+        if self.expires_at is None or other.expires_at is None:
+            return Window(due_at, None)
+        return Window(due_at, max(self.expires_at, other.expires_at))
+
+    def advances(self, visible_at: float, gate: str | None) -> bool:
+        """Whether a waiting job becomes due earlier: not if a limit or a move delays it."""
+        return gate is None and self.due_at < visible_at < ON_HOLD
+
+
 class UniquePlan:
     """The effect of a batch on unique keys. The store applies it after it has stored the new
     jobs."""
@@ -71,6 +98,8 @@ class UniquePlan:
     def __init__(self, holder_of: Callable[[str], Holder | None], now: float) -> None:
         self.entries: dict[str, Holder] = {}
         """The entries to write, by name."""
+        self.windows: dict[str, Window] = {}
+        """By the id of a waiting job: the union of the calls that are merged into it."""
         self._holder_of, self._now = holder_of, now
         self._last_calls: dict[str, tuple[Envelope, bytes, bytes]] = {}
 
@@ -86,6 +115,9 @@ class UniquePlan:
             holder = Holder(envelope.id, deadline_text(unique))
         elif rest is not None:
             self._last_calls[holder.job_id] = envelope, rest, holder.deadline
+        elif holder.is_waiting:
+            window = Window(max(self._now, envelope.eta or 0.0), envelope.expires_at)
+            self.windows[holder.job_id] = window.union(self.windows.get(holder.job_id, window))
         self.entries[name] = holder
         return holder.job_id
 
@@ -101,7 +133,8 @@ class UniquePlan:
 
 def entry_name(task: str, unique: Unique) -> str:
     """The name of a key's entry. Each task has its own keys."""
-    return f"{KEY_PREFIX}{len(task)}:{task}:{unique.key}"
+    variant = "" if unique.result_ttl is None else f"/{float(unique.result_ttl)}"
+    return f"{KEY_PREFIX}{len(task)}:{task}{variant}:{unique.key}"
 
 
 def deadline_text(unique: Unique) -> bytes:

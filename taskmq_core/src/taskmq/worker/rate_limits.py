@@ -285,6 +285,8 @@ class Throttle:
         if entry is None:
             # Order by a timestamp that all workers agree on. A retry goes to the back of the line.
             queued_at = max(envelope.enqueued_at, envelope.eta or 0.0)
+            if envelope.unique is not None:  # a merge may have made it due before its eta
+                queued_at = min(queued_at, self._clock.now())
             is_late = delivery.attempt > 1 or bool(envelope.after)
             queued_at = self._clock.now() if is_late else queued_at
             order = order or (-delivery.priority, queued_at, next(self._arrivals))

@@ -7,6 +7,8 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import cache
 
+from msgspec.structs import replace
+
 from celery._bridge.engine import OWN_TASKS, CeleryEngine, translated
 from celery._bridge.steps.suspension import is_broker_message
 from taskmq import JobState
@@ -170,6 +172,8 @@ class Inspection:
             return None
         if envelope.task in OWN_TASKS:
             return None
-        if envelope.eta is not None and envelope.eta > self._engine.clock.now():
+        if envelope.unique is not None:  # a merge changes the due time only in the store
+            envelope = replace(envelope, eta=None)
+        elif envelope.eta is not None and envelope.eta > self._engine.clock.now():
             eta = envelope.eta  # the store's due time can be a round trip later
         return ReceivedJob(self._engine, delivery, envelope, self._worker.name, eta=eta)

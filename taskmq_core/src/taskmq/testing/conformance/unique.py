@@ -43,15 +43,90 @@ def call_is_merged_into_the_waiting_job(subject: Subject) -> None:
 
 
 @case("unique")
+def merged_job_takes_the_earlier_due_time(subject: Subject) -> None:
+    """A later call delays nothing, and a call for now makes the job ready."""
+    now = subject.clock.now()
+    first = subject.add(unique=KEY, eta=now + DAY)
+    equal(subject.add(unique=KEY, eta=now + DELAY), first, "the job of an earlier call")
+    equal(subject.add(unique=KEY, eta=now + 2 * DAY), first, "the job of a later call")
+    subject.idle()
+    subject.clock.advance(DELAY)
+    subject.done(Ack(subject.take(first)))
+    batch = [subject.job(unique=KEY, eta=eta) for eta in (now + DAY, None, now + DAY)]
+    _send(subject, *batch)
+    subject.done(Ack(subject.take(batch[0].envelope.id)))
+    subject.clock.advance(2 * DAY)
+    subject.idle()
+
+
+@case("unique")
+def merged_call_does_not_shorten_a_retry_delay(subject: Subject) -> None:
+    """Only a job that has not started becomes due earlier."""
+    first = subject.add(unique=UNTIL_FINISHED)
+    subject.done(RetryLater(subject.take(first), delay=DELAY, failure=FAILURE))
+    equal(subject.add(unique=UNTIL_FINISHED), first, "the job of the call")
+    subject.idle()
+
+
+@case("unique", "limits")
+def job_that_a_merge_makes_due_keeps_its_limits(subject: Subject) -> None:
+    """It waits for a concurrency limit, and further calls do not hasten it past a rate limit."""
+    limits = (Limit("concurrency", "k"),)
+    running = subject.take(subject.add(limits=limits))
+    first = subject.add(unique=KEY, limits=limits, eta=subject.clock.now() + DAY)
+    subject.add(unique=KEY, limits=limits)
+    subject.idle()
+    subject.done(Ack(running))
+    subject.done(Ack(subject.take(first)))
+    limits = (Limit("rate", "k", 1, DELAY),)
+    subject.done(Ack(subject.take(subject.add(limits=limits))))
+    held = subject.add(unique=KEY, limits=limits, expires_at=subject.clock.now() + 1)
+    subject.idle()
+    equal(subject.add(unique=KEY, limits=limits), held, "the job of the call")
+    subject.idle()
+    subject.clock.advance(DELAY)
+    subject.take(held)
+
+
+@case("unique")
+def merged_job_takes_the_later_expiry(subject: Subject) -> None:
+    """A call is not lost because an earlier call expires."""
+    now = subject.clock.now()
+    first = subject.add(unique=KEY, expires_at=now + DELAY)
+    for expires_at, expected in [(now + 1, now + DELAY), (now + DAY, now + DAY), (None, None)]:
+        equal(subject.add(unique=KEY, expires_at=expires_at), first, "the job of the call")
+        (record,) = subject.transport.get([first])
+        equal(record and record.expires_at, expected, "the job's expiry")
+    subject.add(unique=KEY, expires_at=now + 1)
+    subject.clock.advance(2 * DAY)
+    subject.transport.maintain()
+    subject.take(first)
+
+
+@case("unique")
+def call_is_not_merged_into_an_excluded_job(subject: Subject) -> None:
+    """The new job takes the key. Other jobs absorb the call as usual."""
+    first = subject.add(unique=UNTIL_FINISHED)
+    subject.take(first)
+    unique = Unique("shop-1", until="finished", excluded=("other", first))
+    second = subject.add(unique=unique)
+    holds(second != first, "a call that excludes the running job makes a job")
+    equal(subject.add(unique=UNTIL_FINISHED), second, "the job of a plain call")
+    subject.take(second)
+    equal(subject.add(unique=unique), second, "the job of a call that excludes another")
+
+
+@case("unique")
 def keys_are_separate_by_task_and_from_idempotency_keys(subject: Subject) -> None:
-    """Another key, another task and an idempotency key of the same text make other jobs."""
+    """Another key, task or result lifetime, and an equal idempotency key, make other jobs."""
     ids = {
         subject.add(unique=KEY),
         subject.add(unique=Unique("shop-2")),
         subject.add("demo.other", unique=KEY),
         subject.add(key=KEY.key),
+        subject.add(unique=Unique(KEY.key, result_ttl=0.0)),
     }
-    equal(len(ids), 4, "stored jobs")
+    equal(len(ids), 5, "stored jobs")
 
 
 @case("unique")

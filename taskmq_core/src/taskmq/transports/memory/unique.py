@@ -7,7 +7,7 @@ from collections.abc import Iterable
 import msgspec
 
 from taskmq.states import TERMINAL
-from taskmq.transports._unique import CHECK_INTERVAL, KEY_PREFIX, Holder, UniquePlan
+from taskmq.transports._unique import CHECK_INTERVAL, KEY_PREFIX, Holder, UniquePlan, Window
 
 from .gates import Departure
 from .store import Key, Store
@@ -27,7 +27,7 @@ def holder_of(store: Store, name: str) -> Holder | None:
 
 
 def apply(store: Store, plan: UniquePlan, now: float) -> None:
-    """Write a batch's entries, and change its debounced jobs."""
+    """Write a batch's entries, and change the jobs that its calls are merged into."""
     for name, holder in plan.entries.items():
         store.put_key(name, Key(holder.job_id, holder.deadline, now + CHECK_INTERVAL))
     for sealed, visible_at in plan.replacements():
@@ -36,6 +36,14 @@ def apply(store: Store, plan: UniquePlan, now: float) -> None:
             store.departures.append(Departure(job.limits, job.queue, job.priority))
         store.replace(job, sealed, now)
         store.reschedule(job, now, visible_at=visible_at)
+    for job_id, calls in plan.windows.items():
+        job = store.jobs[job_id]
+        own = Window(job.visible_at, job.expires_at)
+        merged = own.union(calls)
+        visible_at = merged.due_at if merged.advances(job.visible_at, job.gate) else job.visible_at
+        if (visible_at, merged.expires_at) != own:
+            job.expires_at = merged.expires_at
+            store.reschedule(job, now, visible_at=visible_at)
 
 
 def retire_keys(store: Store, names: Iterable[str], now: float) -> int:

@@ -163,10 +163,15 @@ def _links(one: Sealed) -> dict[str, Any]:
     if (unique := envelope.unique) is not None:
         links["unique"] = entry_name(envelope.task, unique)
         links["deadline"] = deadline_text(unique).decode()
-        links["until_finished"] = unique.until == "finished"
+        # Functions before version 4 ignore `excluded`, and read only `until_finished`.
+        links["until_finished"] = unique.until == "finished" and not unique.excluded
+        if unique.excluded:
+            links["until"], links["excluded"] = unique.until, unique.excluded
         if unique.debounce:
             links["id_prefix"], links["after_id"] = ID_PREFIX, after_id(one)
             links["eta"], links["replacement"] = envelope.eta or 0.0, replacement(one)
+        else:
+            links["due_at"], links["expires_at"] = envelope.eta or 0.0, envelope.expires_at
     if envelope.fair is not None:
         links["fair_key"], links["fair_weight"] = envelope.fair.key, envelope.fair.weight
     if one.capacity is not None:

@@ -10,6 +10,7 @@ import hashlib
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from taskmq.model.deliveries import ON_HOLD
 from taskmq.states import TERMINAL, TRANSITIONS, JobState
 from taskmq.transport import MOST_READIED
 from taskmq.transports._files import read_text
@@ -195,8 +196,8 @@ def _terminal() -> str:
 
 
 def _unique_constants() -> str:
-    values = f"'{KEY_PREFIX}', '{ID_PREFIX}', {CHECK_INTERVAL}"
-    return f"local KEY_PREFIX, ID_PREFIX, CHECK_INTERVAL = {values}"
+    values = f"'{KEY_PREFIX}', '{ID_PREFIX}', {CHECK_INTERVAL}, {ON_HOLD}"
+    return f"local KEY_PREFIX, ID_PREFIX, CHECK_INTERVAL, ON_HOLD = {values}"
 
 
 MODULES: dict[str, Callable[[], str] | None] = {

@@ -142,6 +142,7 @@ def entry_of(sealed: Sealed) -> Arguments:
             "name": entry_name(envelope.task, unique),
             "deadline": raw_bytes(deadline_text(unique)),
             "until_finished": unique.until == "finished",
+            "excluded": dict.fromkeys(unique.excluded, True),
             "after_id": unique.debounce and after_id(sealed),
         }
     if envelope.fair is not None:

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import sqlite3
+from collections.abc import Mapping
 
 from taskmq.states import JobState
-from taskmq.transports._unique import CHECK_INTERVAL, Holder, UniquePlan
+from taskmq.transports._unique import CHECK_INTERVAL, Holder, UniquePlan, Window
 
 from .gates import refill
 from .rows import load, save
@@ -25,7 +26,7 @@ def holder_of(connection: sqlite3.Connection, name: str) -> Holder | None:
 
 
 def apply(connection: sqlite3.Connection, plan: UniquePlan, now: float) -> None:
-    """Write a batch's entries, and change its debounced jobs.
+    """Write a batch's entries, and change the jobs that its calls are merged into.
 
     A merged call writes its entry too. In a caller's transaction that takes the write lock, so the
     job cannot start before the caller's changes are committed.
@@ -36,6 +37,27 @@ def apply(connection: sqlite3.Connection, plan: UniquePlan, now: float) -> None:
         SQL["insert_key"],
         [(name, h.job_id, h.deadline, now + CHECK_INTERVAL) for name, h in plan.entries.items()],
     )
+    _replace_jobs(connection, plan, now)
+    _widen_jobs(connection, plan.windows, now)
+
+
+def _widen_jobs(connection: sqlite3.Connection, windows: Mapping[str, Window], now: float) -> None:
+    if not windows:
+        return
+    places = places_of(connection, list(windows)).values()
+    changed = []
+    for row in load(connection, [place.seq for place in places]).values():
+        merged = windows[row.id].union(Window(row.visible_at, row.expires_at))
+        advances = merged.advances(row.visible_at, row.gate)
+        if advances:
+            row.reschedule(merged.due_at, now)
+        if advances or merged.expires_at != row.expires_at:
+            row.expires_at = merged.expires_at
+            changed.append(row)
+    save(connection, changed)
+
+
+def _replace_jobs(connection: sqlite3.Connection, plan: UniquePlan, now: float) -> None:
     changes = {change.sealed.envelope.id: change for change in plan.replacements()}
     if not changes:
         return

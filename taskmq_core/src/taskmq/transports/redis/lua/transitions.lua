@@ -66,6 +66,14 @@ function Transitions.postpone(job, visible_at)
   Indexes.add(job)
 end
 
+-- Change or remove the expiry of a job that has not started.
+function Transitions.set_expiry(job, expires_at)
+  Indexes.remove(job)
+  job.expires_at = expires_at
+  Jobs.save(job)
+  Indexes.add(job)
+end
+
 local REPLACED = {
   'task', 'priority', 'queue', 'expires_at', 'on_receipt', 'max_deliveries', 'drops_result',
   'result_ttl', 'limits',

@@ -1,11 +1,12 @@
 -- Merge calls that have the same unique key. See taskmq.transports._unique for the design.
 --
--- An entry's "unique" has the key's "name", "deadline" and "until_finished". A debounced call also
--- has "after_id", the offset of the rest of its envelope. KEY_PREFIX, ID_PREFIX and CHECK_INTERVAL
--- come from that module.
+-- An entry's "unique" has the key's "name", "deadline", "until_finished" and "excluded" (a set of
+-- ids). A debounced call also has "after_id", the offset of the rest of its envelope. KEY_PREFIX,
+-- ID_PREFIX, CHECK_INTERVAL and ON_HOLD come from that module.
 
 local holders = {}  -- by name: the job id and deadline that this call will write
 local last_calls, debounced = {}, {}  -- by job id; and those ids, in order
+local merged = {}  -- the other merged calls: pairs of a job id and the call's record
 
 local function stored_entry(name)
   local data = Store.call('HGET', 'keys', name)
@@ -17,32 +18,46 @@ local function put_entry(name, id, deadline)
   Store.write('ZADD', 'key_ends', NOW + CHECK_INTERVAL, name)
 end
 
-local function absorbs(job, unique)
-  if job.state == 'QUEUED' and job.deliveries == 0 then
-    return not job.expires_at or NOW < job.expires_at
+local function is_waiting(job)
+  return job.state == 'QUEUED' and job.deliveries == 0
+end
+
+-- Give a waiting job the earlier due time and the later expiry of a merged call.
+local function widen(job, call)
+  local due_at = math.max(NOW, call.eta or NOW)
+  if job.expires_at and job.expires_at < (call.expires_at or math.huge) then
+    Transitions.set_expiry(job, call.expires_at)
   end
+  if not job.gate and due_at < job.visible_at and job.visible_at < ON_HOLD then
+    Transitions.postpone(job, due_at)
+  end
+end
+
+local function absorbs(job, unique)
+  if is_waiting(job) then return not job.expires_at or NOW < job.expires_at end
   return unique.until_finished and not Indexes.is_finished(job) and not job.cancel_requested
 end
 
 -- The id of the job that runs this call: its own, unless it is merged into another.
 function Unique.resolve(entry)
   local unique = entry.unique
-  local holder = holders[unique.name]
-  if not holder then
-    holder = stored_entry(unique.name)
-    local job = holder and Jobs.get(holder[1])
-    if not (job and absorbs(job, unique)) then holder = {entry.job.id, unique.deadline} end
-    holders[unique.name] = holder
-  end
+  local holder = holders[unique.name] or stored_entry(unique.name)
+  local job = holder and Jobs.get(holder[1])
+  -- A holder without a record is either new in this batch, or deleted.
+  local is_taken = job and absorbs(job, unique) or not job and holders[unique.name]
+  if not is_taken or unique.excluded[holder[1]] then holder = {entry.job.id, unique.deadline} end
+  holders[unique.name] = holder
   local id = holder[1]
   if id ~= entry.job.id and unique.after_id then
     if not last_calls[id] then debounced[#debounced + 1] = id end
     last_calls[id] = {entry, tonumber(holder[2])}
+  elseif id ~= entry.job.id then
+    merged[#merged + 1] = {id, entry.job}
   end
   return id
 end
 
--- Write the entries and change the debounced jobs. Call it after the new jobs are stored.
+-- Write the entries and change the jobs of merged calls. Call it after the new jobs are stored.
 function Unique.apply()
   for name, holder in pairs(holders) do put_entry(name, holder[1], holder[2]) end
   for _, id in ipairs(debounced) do
@@ -52,7 +67,11 @@ function Unique.apply()
     Transitions.postpone(job, math.max(NOW, visible_at))
     Transitions.replace(job, entry.job, envelope)
   end
-  holders, last_calls, debounced = {}, {}, {}
+  for _, call in ipairs(merged) do
+    local job = Jobs.get(call[1])
+    if is_waiting(job) then widen(job, call[2]) end
+  end
+  holders, last_calls, debounced, merged = {}, {}, {}, {}
 end
 
 -- Renew the expired entries that are unique keys of unfinished jobs. Returns the other names.

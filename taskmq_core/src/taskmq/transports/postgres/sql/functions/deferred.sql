@@ -86,11 +86,13 @@ BEGIN
         -- A job that started after that does this call's work, even if it retries or sleeps first. One
         -- that has only resumed does not: its earlier steps are not repeated.
         v_target := (SELECT id FROM taskmq.jobs WHERE id = v_holder AND NOT v_has_last_arguments
+            AND NOT taskmq.is_excluded(id, p_link)
             AND started_at >= p_seen_at AND (finished_at IS NULL OR state = 'SUCCEEDED') AND cancel_requested = 0
             AND (deliveries = 1 OR deliveries <= attempt
                 AND NOT EXISTS (SELECT 1 FROM taskmq.documents WHERE kind = '{JOB_KIND_PREFIX}' || v_holder)));
         IF v_target IS NULL THEN
             v_target := nullif((taskmq.merge_calls(p_now, ARRAY[p_id], ARRAY[p_link], false))[1], p_id);
+            queues := queues || taskmq.widen_targets(p_now, ARRAY[v_target], ARRAY[p_link]);
         END IF;
         IF v_target IS NOT NULL AND v_has_last_arguments THEN
             queues := queues || taskmq.debounce_job(p_now, v_target, p_link, r.envelope);

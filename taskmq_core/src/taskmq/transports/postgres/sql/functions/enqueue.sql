@@ -182,7 +182,7 @@ BEGIN
     ELSIF NOT taskmq.await_unique_keys(p_now, v_new, v_links, p_key_wait, v_can_postpone) THEN
         v_postponed := '{unique}';
     ELSE
-        IF v_any_debounce AND NOT v_must_not_block THEN
+        IF (v_any_debounce OR v_any_limit AND NOT v_is_large) AND NOT v_must_not_block THEN
             p_alone := taskmq.lock_store(p_alone);
             p_has_lock := true;
         END IF;
@@ -251,6 +251,9 @@ BEGIN
 
     IF v_any_debounce AND v_targets IS NOT NULL THEN
         v_queues := v_queues || taskmq.debounce_targets(p_now, v_targets, v_links, p_ends, p_data);
+    END IF;
+    IF v_targets IS NOT NULL THEN
+        v_queues := v_queues || taskmq.widen_targets(p_now, v_targets, v_links);
     END IF;
     IF v_in_transaction OR array_remove(v_new, NULL) <> '{}' THEN  -- a merged job is locked until the commit
         v_queues := v_queues || ARRAY(SELECT DISTINCT value->>'queue' FROM json_array_elements(p_shapes));

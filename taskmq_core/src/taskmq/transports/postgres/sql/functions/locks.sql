@@ -12,7 +12,7 @@
 --      - the rows of its idempotency and unique keys;
 --      - a job that it is merged into, and succeeded jobs that it depends on (FOR KEY SHARE). Such a
 --        job can be changed, but not reserved or deleted;
---      - a job that it debounces, if no limit is holding or admitting that job;
+--      - a job that its merged call changes, if no limit is holding or admitting that job;
 --      - the ready jobs that it drops from a full queue, which are never of a fail-fast workflow.
 --    It leaves every other change to the store (deferred.sql), and never locks a running job.
 -- 3. Nothing waits for a caller's transaction while it holds the store lock. Keys are locked before

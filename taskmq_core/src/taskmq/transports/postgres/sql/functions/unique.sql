@@ -3,7 +3,25 @@
 --
 -- A job's link has the key's name in `unique`, and `deadline` and `until_finished`. A debounced call
 -- also has `replacement` (see `replace_envelope`), `eta`, and `after_id`, the offset of the rest of
--- its envelope.
+-- its envelope. Any other call has `due_at` and `expires_at`, unless its client is older than version 4.
+-- A call with `excluded` (job ids) has `until` too, which overrides `until_finished`.
+
+CREATE OR REPLACE FUNCTION taskmq.is_excluded(p_id text, p_link json) RETURNS boolean LANGUAGE sql AS $$
+    SELECT coalesce((p_link->'excluded')::jsonb ? p_id, false)
+$$;
+
+-- Whether a merged call makes a waiting job due earlier. A job that a limit or a move delays stays delayed.
+CREATE OR REPLACE FUNCTION taskmq.advances(r taskmq.jobs, p_link json, p_now double precision)
+RETURNS boolean LANGUAGE sql AS $$
+    SELECT p_link->>'due_at' IS NOT NULL AND r.gate IS NULL AND r.visible_at < {ON_HOLD}
+        AND greatest(p_now, (p_link->>'due_at')::double precision) < r.visible_at
+$$;
+
+-- Whether a merged call expires later than a waiting job.
+CREATE OR REPLACE FUNCTION taskmq.outlasts(r taskmq.jobs, p_link json) RETURNS boolean LANGUAGE sql AS $$
+    SELECT p_link->>'due_at' IS NOT NULL AND r.expires_at IS NOT NULL
+        AND r.expires_at < coalesce((p_link->>'expires_at')::double precision, 'infinity')
+$$;
 
 -- Lock the unique keys of a batch, and create those that are missing. A key's expiry follows its
 -- latest call, and so tells when that was.
@@ -39,19 +57,20 @@ END $$;
 -- For each call, the job that it is merged into, or NULL. The keys must be locked, and are given to the
 -- jobs that are not merged.
 --
--- A stored job must not start before a call that is merged into it has committed, if the call is
--- debounced or `p_keeps_waiting`. So it is locked, which raises lock_not_available if that fails.
+-- A stored job must not start before a call that is merged into it has committed, if the call
+-- changes it or `p_keeps_waiting`. So it is locked, which raises lock_not_available if that fails.
 CREATE OR REPLACE FUNCTION taskmq.merge_calls(
     p_now double precision, p_ids text[], p_links json[], p_keeps_waiting boolean
 ) RETURNS text[] LANGUAGE plpgsql AS $$
 DECLARE
     v_targets text[];
-    v_debounced text[];
+    v_changed text[];
     v_kept text[];
 BEGIN
     WITH calls AS (
-        SELECT n, job.id, link, entry.key, stored.id AS stored_id, stored.is_waiting,
-            coalesce(stored.is_waiting OR stored.is_started AND (link->>'until_finished')::boolean, false) AS is_absorbed
+        SELECT n, job.id, link, entry.key, stored.id AS stored_id, stored.is_waiting, stored.is_changed,
+            coalesce(stored.is_waiting OR stored.is_started AND coalesce(
+                link->>'until' = 'finished', (link->>'until_finished')::boolean), false) AS is_absorbed
         FROM unnest(p_ids, p_links) WITH ORDINALITY AS job (id, link, n)
         LEFT JOIN LATERAL (
             SELECT key, job_id FROM taskmq.keys WHERE key = link->>'unique' AND job.id IS NOT NULL OFFSET 0
@@ -59,8 +78,9 @@ BEGIN
         LEFT JOIN LATERAL (
             SELECT jobs.id,
                 state = 'QUEUED' AND deliveries = 0 AND coalesce(p_now < expires_at, true) AS is_waiting,
-                finished_at IS NULL AND cancel_requested = 0 AND NOT (state = 'QUEUED' AND deliveries = 0) AS is_started
-            FROM taskmq.jobs WHERE jobs.id = entry.job_id OFFSET 0
+                finished_at IS NULL AND cancel_requested = 0 AND NOT (state = 'QUEUED' AND deliveries = 0) AS is_started,
+                link->>'after_id' IS NOT NULL OR taskmq.advances(jobs, link, p_now) OR taskmq.outlasts(jobs, link) AS is_changed
+            FROM taskmq.jobs WHERE jobs.id = entry.job_id AND NOT taskmq.is_excluded(entry.job_id, link) OFFSET 0
         ) AS stored ON true
     ), decided AS (
         -- The first call that the stored job does not absorb is stored, and absorbs all later ones.
@@ -72,21 +92,21 @@ BEGIN
         UPDATE taskmq.keys SET job_id = decided.id, fingerprint = decided.link->>'deadline'
         FROM decided WHERE keys.key = ANY (ARRAY[decided.key]) AND n = first_new
     ), merged AS (
-        SELECT n, link, is_waiting AND coalesce(n < first_new, true) AS is_waiting,
+        SELECT n, is_changed, is_waiting AND coalesce(n < first_new, true) AS is_waiting,
             CASE WHEN key IS NULL OR n = first_new THEN NULL WHEN n > first_new THEN first_new_id ELSE stored_id END AS target
         FROM decided
     )
     SELECT array_agg(target ORDER BY n),
-        array_agg(target) FILTER (WHERE is_waiting AND link->>'after_id' IS NOT NULL),
+        array_agg(target) FILTER (WHERE is_waiting AND is_changed),
         array_agg(target) FILTER (WHERE is_waiting AND p_keeps_waiting)
-    INTO v_targets, v_debounced, v_kept FROM merged;
-    IF v_debounced IS NULL AND v_kept IS NULL THEN
+    INTO v_targets, v_changed, v_kept FROM merged;
+    IF v_changed IS NULL AND v_kept IS NULL THEN
         RETURN v_targets;
     END IF;
-    PERFORM taskmq.lock_jobs(v_debounced, 'NO KEY UPDATE');
+    PERFORM taskmq.lock_jobs(v_changed, 'NO KEY UPDATE');
     PERFORM taskmq.lock_jobs(v_kept, 'KEY SHARE');
     IF EXISTS (
-        SELECT 1 FROM unnest(v_debounced || v_kept) AS target WHERE NOT EXISTS (
+        SELECT 1 FROM unnest(v_changed || v_kept) AS target WHERE NOT EXISTS (
             SELECT 1 FROM taskmq.jobs WHERE id = target AND state = 'QUEUED' AND deliveries = 0 OFFSET 0)
     ) THEN
         RAISE EXCEPTION 'taskmq: the job of a unique key has just started' USING ERRCODE = 'lock_not_available';
@@ -106,13 +126,47 @@ BEGIN
     v_targets := taskmq.merge_calls(p_now, p_ids, p_links, true);
     IF EXISTS (
         SELECT 1 FROM unnest(v_targets, p_links) AS merged (target, link)
-        WHERE link->>'after_id' IS NOT NULL AND (SELECT gate FROM taskmq.jobs WHERE id = target) IS NOT NULL
+        WHERE (
+            SELECT gate IS NOT NULL AND (link->>'after_id' IS NOT NULL OR taskmq.outlasts(jobs, link))
+            FROM taskmq.jobs WHERE id = target)
     ) THEN
         RAISE EXCEPTION 'taskmq: other jobs may wait behind this one' USING ERRCODE = 'lock_not_available';
     END IF;
     RETURN v_targets;
 EXCEPTION WHEN lock_not_available OR deadlock_detected OR serialization_failure THEN
     RETURN NULL;
+END $$;
+
+-- Give each waiting job in `p_targets` the earlier due time and the later expiry of the calls that are
+-- merged into it. `merge_calls` has locked the jobs that change. Returns the changed queues.
+CREATE OR REPLACE FUNCTION taskmq.widen_targets(p_now double precision, p_targets text[], p_links json[])
+RETURNS text[] LANGUAGE plpgsql AS $$
+DECLARE
+    r taskmq.jobs;
+    v_target text;
+    v_link json;
+    v_queues text[] := '{}';
+BEGIN
+    FOR v_target, v_link IN
+        SELECT target, link FROM unnest(p_targets, p_links) AS call (target, link) WHERE target IS NOT NULL
+    LOOP
+        -- A job that a worker has given back since then is not locked yet.
+        SELECT * INTO r FROM taskmq.jobs
+        WHERE id = v_target AND state = 'QUEUED' AND deliveries = 0
+            AND (taskmq.outlasts(jobs, v_link) OR taskmq.advances(jobs, v_link, p_now))
+        FOR NO KEY UPDATE SKIP LOCKED;
+        CONTINUE WHEN NOT FOUND;
+        IF taskmq.outlasts(r, v_link) THEN
+            r.expires_at := v_link->>'expires_at';
+            PERFORM taskmq.save(r);
+        END IF;
+        IF taskmq.advances(r, v_link, p_now) THEN
+            PERFORM taskmq.save(taskmq.requeue_job(
+                r, 'QUEUED', greatest(p_now, (v_link->>'due_at')::double precision), p_now));
+            v_queues := v_queues || r.queue;
+        END IF;
+    END LOOP;
+    RETURN v_queues;
 END $$;
 
 -- Give a locked job the envelope and the due time of a debounced call. Returns the changed queues.
