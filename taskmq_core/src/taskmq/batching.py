@@ -19,7 +19,15 @@ from .support.validation import count, not_negative
 if TYPE_CHECKING:
     from .tasks import Task
 
-__all__ = ["BatchCall", "BatchPolicy", "active_batch", "batch", "batch_policy_of", "current_batch"]
+__all__ = [
+    "BatchCall",
+    "BatchPolicy",
+    "active_batch",
+    "batch",
+    "batch_policy_of",
+    "current_batch",
+    "current_jobs",
+]
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -44,6 +52,8 @@ class BatchCall:
     context: TaskContext
     jobs: Sequence[TaskContext]
     items: list[Any]
+    duplicates: Sequence[TaskContext] = ()
+    """Jobs without an item: each shares the item of an earlier job with its unique key."""
     has_started: bool = False
     results: Sequence[Any] | None = None
     """One value or exception for each item, once the function has returned."""
@@ -111,6 +121,12 @@ def current_batch() -> Sequence[TaskContext]:
     outside a task."""
     call = _current_call()
     return [current_task()] if call is None else call.jobs
+
+
+def current_jobs(context: TaskContext) -> Sequence[TaskContext]:
+    """All jobs that run together with ``context``, including duplicates."""
+    call = active_batch.get()
+    return [context] if call is None else [*call.jobs, *call.duplicates]
 
 
 def batch_policy_of(task: Task[..., Any]) -> BatchPolicy | None:

@@ -89,6 +89,8 @@ class Call(msgspec.Struct, Generic[R], frozen=True):
     """The job's id, if it must be known before submission."""
     pattern: Pattern | None = None
     """Precomputed envelope fields; see `taskmq.App.prepared`."""
+    excluded: tuple[str, ...] = ()
+    """The ids of jobs that a unique call must not be merged into."""
 
     def options(self, **options: Any) -> Call[R]:
         """A copy with these options changed. Raises `ConfigError` for an unknown one."""

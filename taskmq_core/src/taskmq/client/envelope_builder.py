@@ -27,7 +27,7 @@ from taskmq.model.ids import new_id, new_ids, new_uuid, new_uuids
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.model.task_limits import depends_on_arguments
 
-from .job_limits import dedup_of, limits_of_call, unique_of
+from .job_limits import dedup_of, limits_of_call
 
 if TYPE_CHECKING:
     from taskmq.payloads import Offload
@@ -180,8 +180,11 @@ class EnvelopeBuilder:
         if policy.dedup is not None or options.dedup is not None:
             dedup = dedup_of(call)
         unique, eta = None, None if options.eta is None else instant("eta", options.eta, now)
+        expires_at = None if expires is None else instant("expires", expires, now)
         if policy.unique is not None or options.unique is not None:
-            unique, eta = unique_of(call, eta, now)
+            from .unique_calls import unique_of  # most programs have no unique tasks
+
+            unique, eta = unique_of(call, config, eta, expires_at, now)
         pattern = Envelope(
             v=VERSION,
             id="",
@@ -189,7 +192,7 @@ class EnvelopeBuilder:
             queue=queue,
             priority=_or(options.priority, policy.priority),
             eta=eta,
-            expires_at=None if expires is None else instant("expires", expires, now),
+            expires_at=expires_at,
             timeout=_or(options.timeout, _or(policy.timeout, config.task_timeout)),
             hard_timeout=_or(
                 options.hard_timeout, _or(policy.hard_timeout, config.task_hard_timeout)

@@ -8,10 +8,9 @@ from typing import Any
 from taskmq.call import NO_OPTIONS, Call
 from taskmq.config import QueueConfig
 from taskmq.errors import ConfigError
-from taskmq.model.limits import Fair, Limit, Unique, rate_of, render
-from taskmq.support.validation import identifier
+from taskmq.model.limits import Fair, Limit, rate_of, render
 
-__all__ = ["dedup_of", "key_of", "limits_of_call", "unique_of"]
+__all__ = ["dedup_of", "key_of", "limits_of_call"]
 
 NO_LIMITS: tuple[tuple[Limit, ...], Fair | None] = ((), None)
 
@@ -60,25 +59,6 @@ def dedup_of(call: Call[Any]) -> str | None:
     """The call's own dedup key, or the task's template rendered with the arguments. Raises
     `ConfigError`."""
     return key_of("dedup", call, call.task.policy.dedup)
-
-
-def unique_of(call: Call[Any], eta: float | None, now: float) -> tuple[Unique | None, float | None]:
-    """A job's unique key, and its ``eta`` with the debounce delay. Raises `ConfigError`.
-
-    A job of a workflow has no key: other jobs refer to its id and may need its own result.
-    """
-    policy = call.task.policy
-    if call.with_.unique is False or call.workflow is not None or call.after or call.feeds:
-        return None, eta
-    key = key_of("unique", call, policy.unique)
-    if key is None:
-        return None, eta
-    identifier(f"{call.task.name}: the unique key", key)
-    if policy.debounce is None:
-        return Unique(key, policy.unique_until), eta
-    eta, longest = max(eta or now, now + policy.debounce), policy.debounce_max_wait
-    deadline = None if longest is None else max(eta, now + longest)
-    return Unique(key, debounce=True, deadline=deadline), eta
 
 
 def key_of(option: str, call: Call[Any], template: str | None) -> str | None:

@@ -198,7 +198,8 @@ class BatchExecutor(Executor):
     ) -> list[Settlement]:
         """Choose each job's settlement. `Release` means that it must run alone."""
         if error is None and call.results is not None:
-            return list(map(self._settle, jobs, call.results))
+            results = dict(zip(_distinct(jobs), call.results, strict=True))
+            return [self._settle(job, results[_item_key(job)]) for job in jobs]
         if error is not None and (len(jobs) == 1 or isinstance(error, RetryJob | ReleaseJob)):
             return [self._settle(job, error) for job in jobs]
         _log_split(jobs[0].attempt.task.name, len(jobs), error)
@@ -254,9 +255,27 @@ def _has_one_item(attempt: Attempt) -> bool:
 
 
 def _call_of(context: TaskContext, jobs: Sequence[_Job]) -> BatchCall:
-    runs = [job.run for job in jobs]
+    distinct = _distinct(jobs)
+    runs = [job.run for job in distinct.values()]
+    duplicates = [job.run.context for job in jobs if distinct[_item_key(job)] is not job]
     items = [run.args[0] if run.args else run.kwargs["item"] for run in runs]
-    return BatchCall(context, [run.context for run in runs], items)
+    return BatchCall(context, [run.context for run in runs], items, duplicates)
+
+
+def _distinct(jobs: Sequence[_Job]) -> dict[object, _Job]:
+    """The first job of each `_item_key`. The store does not merge a call into a job that a worker
+    is collecting, so a batch can have several jobs with one unique key."""
+    first: dict[object, _Job] = {}
+    for job in jobs:
+        first.setdefault(_item_key(job), job)
+    return first
+
+
+def _item_key(job: _Job) -> object:
+    """Debounced jobs keep their own items, because the later arguments must not be dropped."""
+    envelope = job.attempt.envelope
+    unique = envelope.unique
+    return envelope.id if unique is None or unique.debounce else (unique.key,)
 
 
 @contextmanager

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from celery._bridge.app import native_schedules
 from celery._bridge.engine import engine_for
+from celery._bridge.publishing.merged_calls import call_to_repeat
 from celery._state import connect_on_app_finalize
 from celery.local import PromiseProxy
 from taskmq import App, Call, Config, ConfigError, Result, Task, Transport
@@ -201,7 +202,12 @@ class EngineApp(App):
                 'beside this broker. Set broker_transport_options={"state": "postgresql://..."}'
             )
         prepared = [self._for_store(call) for call in calls]
-        stored = engine_for(self.celery_app).submit_many(prepared, connection=connection)
+        engine = engine_for(self.celery_app)
+        stored = engine.submit_many(prepared, connection=connection)
+        for index, (call, known) in enumerate(zip(prepared, stored, strict=True)):
+            is_merged = not known.created and known.id != (call.id or call.with_.id)
+            if is_merged and (again := call_to_repeat(self.celery_app, call, known.id)):
+                stored[index] = engine.submit(again, connection=connection)
         return [
             Result(self, each.id, call.task, each.created)
             for each, call in zip(stored, calls, strict=True)

@@ -22,6 +22,7 @@ from taskmq_celery.message import Message, are_listed
 from .backend_outages import wait_for_backend, wait_for_cluster
 from .id_reuse import free_ids
 from .job_messages import job_message, published
+from .merged_calls import call_to_repeat
 from .patched_producer import is_patched, publish_patched
 from .republishing import policy_with
 from .route import Form
@@ -81,8 +82,11 @@ def publish_job(app: Celery, name: str, args: Any, kwargs: Any, options: dict[st
 
 def _store_independent(app: Celery, message: Message, options: Mapping[str, Any]) -> str | None:
     """Store a call that may be merged, and return as `submit_call` does."""
-    engine = engine_for(app)
-    merged_into = submit_call(engine, call_for(app, engine, message), _policy_of(app, options))
+    engine, policy = engine_for(app), _policy_of(app, options)
+    call = call_for(app, engine, message)
+    merged_into = submit_call(engine, call, policy)
+    if merged_into is not None and (again := call_to_repeat(app, call, merged_into)):
+        merged_into = submit_call(engine, again, policy)
     if app.conf.task_send_sent_event and merged_into is None:
         send_sent_events(app, [message], options.get("producer"))
     return merged_into
