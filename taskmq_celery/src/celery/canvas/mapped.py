@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
+from celery._bridge.app.option_checks import check_mappable
 from celery.utils.functional import chunks as _chunks
 from celery.utils.sequences import regen
 
@@ -15,6 +16,14 @@ if TYPE_CHECKING:
     from celery.app.base import Celery
 
 __all__ = ("chunks", "xmap", "xstarmap")
+
+
+def _mapped(task: Any, app: Celery | None) -> Any:
+    """The signature of the task to map. Raises ``TypeError`` if the task has keys or limits."""
+    mapped = signature(task, app=app)
+    if mapped is not None:
+        check_mappable(mapped._type or mapped.app._tasks.get(mapped["task"]))
+    return mapped
 
 
 class _basemap(Signature):  # noqa: N801  # Celery's name
@@ -33,7 +42,7 @@ class _basemap(Signature):  # noqa: N801  # Celery's name
         super().__init__(
             self._task_name,
             (),
-            {"task": signature(task, app=app), "it": regen(it)},
+            {"task": _mapped(task, app), "it": regen(it)},
             options,
             immutable=True,
             app=app,
@@ -88,7 +97,7 @@ class chunks(Signature):  # noqa: N801  # Celery's name
         super().__init__(
             "celery.chunks",
             (),
-            {"task": signature(task, app=app), "it": regen(it), "n": n},
+            {"task": _mapped(task, app), "it": regen(it), "n": n},
             options,
             immutable=True,
             app=app,

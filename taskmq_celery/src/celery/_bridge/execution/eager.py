@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from celery._bridge.app.option_checks import check_call
 from celery.utils.functional import maybe_list
 from celery.utils.nodenames import gethostname
 
@@ -16,6 +17,7 @@ def eager_request(
 ) -> dict[str, Any]:
     """The fields of ``task.request`` for an eager run. ``caller`` is the running task, if any,
     which becomes its parent."""
+    check_call(task.name, options)
     within = {} if caller is None else {"parent_id": caller.request.id}
     if caller is not None and caller.request.root_id:
         within["root_id"] = caller.request.root_id

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple
 
+from celery._bridge.app.option_checks import check_call
 from celery.utils.functional import maybe_list
 
 if TYPE_CHECKING:
@@ -57,6 +58,7 @@ def build_message(
     create: Callable[..., task_message],
 ) -> BuiltMessage:
     """Route a call. ``create`` makes the message of one protocol, such as ``AMQP.as_task_v2``."""
+    check_call(name, options)
     routing = dict(options)
     task_id, task = routing.pop("task_id"), routing.pop("task_type", None)
     routing.pop("producer", None)
