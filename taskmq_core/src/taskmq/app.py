@@ -27,7 +27,7 @@ from .client.decorators import (
 )
 from .client.enqueue import store_jobs
 from .client.envelope_builder import EnvelopeBuilder
-from .client.optional_stores import make_offload, make_outbox, make_spool, with_outbox
+from .client.optional_stores import make_offload, make_outbox, make_spool, view_for_handles
 from .client.pool_settings import PoolSettings
 from .client.registry import Registry
 from .client.result_watcher import ResultWatcher
@@ -535,8 +535,8 @@ class App(QueueOperations, PoolSettings, StepHooks):
 
     @property
     def job_store(self) -> Transport:
-        """`transport` for reading and revoking jobs by id: it also sees those in the outbox."""
-        return with_outbox(self.transport, None if self.is_eager else self.outbox)
+        """`transport` for reading and revoking jobs by id or alias, also in the outbox."""
+        return view_for_handles(self.transport, None if self.is_eager else self.outbox)
 
     @property
     def capabilities(self) -> Capabilities | None:

@@ -113,9 +113,16 @@ class Result(Generic[R]):
         it ten minutes or more after the job has finished."""
         load_report = partial(progress.load, self.app.transport, self.app.codecs)
         report = load_report(self.id)
-        if report is None and (record := self.record) is not None and record.id != self.id:
-            return load_report(record.id)
+        if report is None and (job_id := self._job_id()) != self.id:
+            return load_report(job_id)
         return report
+
+    def _job_id(self) -> str:
+        """The id of the job that runs this call, which differs if the call was merged later."""
+        record = self.record
+        if record is None:
+            return self.id
+        return record.id if record.deliveries else record.delegated_to or record.id
 
     def ready(self) -> bool:
         """Whether the job has finished, with any outcome. False for an unknown id."""
@@ -225,13 +232,13 @@ class Result(Generic[R]):
         """The job's recorded steps, and what it waits for."""
         from .admin.steps import steps_of
 
-        return steps_of(self.app.transport, self.id, self.app.clock.now())
+        return steps_of(self.app.transport, self._job_id(), self.app.clock.now())
 
     def run_now(self) -> bool:
         """Make a delayed, retrying or sleeping job run now. False if it is finished or unknown."""
         from .admin.steps import run_now
 
-        return run_now(self.app.transport, self.id)
+        return run_now(self.app.transport, self._job_id())
 
     def forget(self) -> bool:
         """Delete the finished job and its value from the store; false if there was none."""
@@ -319,14 +326,19 @@ class _Wait:
         return age < JUST_SUBMITTED
 
     def _listen(self) -> JobRecord:
-        store, ids = self._result.app.job_store, [self._result.id]
-        listener = self._retried(lambda: store.listen(jobs=ids))
+        store, job_id = self._result.app.job_store, self._result.id
+        listener = self._retried(partial(store.listen, jobs=[job_id]))
         try:
             while True:
                 listener.clear()
                 record = self._read()
                 if record.state in TERMINAL:
                     return record
+                if record.id != job_id:  # the call was merged: wake-ups name the other job
+                    listener.close()
+                    job_id = record.id
+                    listener = self._retried(partial(store.listen, jobs=[job_id]))
+                    continue
                 left = self._time_left()
                 if left is not None and left <= 0:
                     raise timed_out(record, self._timeout)

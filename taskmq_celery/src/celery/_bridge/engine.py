@@ -295,6 +295,11 @@ class CeleryEngine(taskmq.App):
 
         return BeatEntries(self._celery_app)
 
+    @property
+    def job_store(self) -> taskmq.Transport:
+        """Without an outbox a Celery app has no aliases, so an unknown id costs no further read."""
+        return self.transport if self.config.outbox is None else super().job_store
+
     def backend_state(self, job: JobRecord) -> Mapping[str, Any] | None:
         """See `taskmq.admin.progress.ResultBackend`."""
         from celery._bridge.results.backend_states import backend_state

@@ -261,7 +261,13 @@ def _running(job: JobRecord, situation: Situation) -> list[Finding]:
 
 
 def _waiting(job: JobRecord, situation: Situation) -> list[Finding]:
-    findings = [Finding("waiting", f"it waits for {job.pending} of the jobs that it depends on")]
+    if job.delegated_to is not None and job.deliveries == 0:
+        text = f"it was merged into job {job.delegated_to}, which has its key, and gets its result"
+    elif not job.pending and not situation.dependencies:
+        text = "a transaction held its key; a worker queues or merges it once that has ended"
+    else:
+        text = f"it waits for {job.pending} of the jobs that it depends on"
+    findings = [Finding("waiting", text)]
     for job_id, dependency in situation.dependencies.items():
         if dependency is None:
             findings.append(Finding("dependency_gone", f"{job_id} is not in the store"))

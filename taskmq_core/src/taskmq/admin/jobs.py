@@ -121,6 +121,8 @@ def _reversed_page(oldest_first: list[JobRecord], matches: Accept, limit: int) -
 
 def dependencies_of(job: JobRecord) -> list[str]:
     """The ids that a job waits for. Empty after it succeeded, since its envelope is not kept."""
+    if job.delegated_to is not None and job.deliveries == 0:  # a merged call
+        return [job.delegated_to]
     try:
         return [dependency.job for dependency in load(job.envelope).after]
     except MessageError:

@@ -13,7 +13,7 @@ from taskmq.admin.job_logs import log_of
 from taskmq.admin.jobs import look_up, situation_of
 from taskmq.admin.redaction import load_hook
 from taskmq.admin.step_display import shown_steps
-from taskmq.model import progress, workflow_plans
+from taskmq.model import aliases, progress, workflow_plans
 from taskmq.model.storage import DISPOSABLE
 from taskmq.records import JobRecord, QueueStats
 from taskmq.states import JobState
@@ -35,8 +35,8 @@ def inspect(arguments: argparse.Namespace) -> int:
     readable = job and redaction_of(app, job).with_errors()
     situation = situation_of(app.transport, job, app.clock.now())
     findings = diagnose(readable, situation)
-    if job is None and app.outbox is not None:
-        job, findings = _in_outbox(app, arguments.job) or (job, findings)
+    if job is None:
+        job, findings = _alias_or_in_outbox(app, arguments.job) or (job, findings)
     if job is None:
         raise UnknownJob(f"no job {arguments.job}: {findings[0].text}")
     printer = Printer(timezone=app.display_timezone)
@@ -66,12 +66,12 @@ def inspect(arguments: argparse.Namespace) -> int:
     return Exit.OK
 
 
-def _in_outbox(app: App, job_id: str) -> tuple[JobRecord, list[Finding]] | None:
+def _alias_or_in_outbox(app: App, job_id: str) -> tuple[JobRecord, list[Finding]] | None:
     (job,) = app.job_store.get([job_id])
     if job is None:
         return None
     if job.id != job_id:
-        text = f"job {job_id} was a duplicate: its idempotency key belongs to this job"
+        text = f"job {job_id} was a duplicate: its key belongs to this job"
     elif job.failure is not None:
         text = job.failure.message
     else:
@@ -106,6 +106,7 @@ def _purge_finished(arguments: argparse.Namespace) -> int:
     count = purge_finished(app.transport, before, states, arguments.queue)
     workflow_plans.prune(app.transport, now)
     progress.prune(app.transport, now)
+    aliases.prune(app.transport)
     Printer().line(f"{counted(count, 'finished job')} deleted")
     return Exit.OK
 

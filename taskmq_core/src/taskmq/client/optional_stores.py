@@ -11,14 +11,14 @@ from taskmq.errors import ConfigError
 from taskmq.plugins import Plugins
 from taskmq.support.deadlines import within
 from taskmq.support.urls import normalized
-from taskmq.transport import Producer, Transport
+from taskmq.transport import Transport
 
 if TYPE_CHECKING:
     from taskmq.outbox import Outbox
     from taskmq.payloads import Offload, PayloadStore
     from taskmq.spool import Spool
 
-__all__ = ["make_offload", "make_outbox", "make_spool", "with_outbox"]
+__all__ = ["make_offload", "make_outbox", "make_spool", "view_for_handles"]
 
 
 def make_offload(config: Config, plugins: Plugins, given: PayloadStore | None) -> Offload | None:
@@ -33,15 +33,16 @@ def make_offload(config: Config, plugins: Plugins, given: PayloadStore | None) -
     return Offload(lambda: given or open_payload_store(str(url), plugins), above)
 
 
-def make_spool(config: Config, producer: Callable[[], Producer]) -> Spool | None:
-    """The spool that forwards to ``producer()``; ``None`` without one, and in eager mode."""
+def make_spool(config: Config, store: Callable[[], Transport]) -> Spool | None:
+    """The spool that forwards to ``store()``; ``None`` without one, and in eager mode."""
     if config.spool is None or config.eager:
         return None
+    from taskmq.model import aliases
     from taskmq.spool import Spool
 
     def send(sealed: Sequence[Sealed]) -> None:
         with within(config.publish_timeout):
-            producer().enqueue(sealed)
+            aliases.save(store(), sealed, store().enqueue(sealed))
 
     return Spool(config.spool, send)
 
@@ -58,10 +59,12 @@ def make_outbox(config: Config, store: Callable[[], Transport], channel: str = "
     return Outbox(config, store, channel)
 
 
-def with_outbox(store: Transport, outbox: Outbox | None) -> Transport:
-    """The store, or a view of it that also has the jobs in ``outbox``."""
-    if outbox is None:
-        return store
-    from taskmq.outbox import StoreWithOutbox
+def view_for_handles(store: Transport, outbox: Outbox | None) -> Transport:
+    """A view of the store that accepts aliases, and also has the jobs in ``outbox``."""
+    from .alias_view import StoreWithAliases  # most workers read no results
 
-    return StoreWithOutbox(store, outbox)
+    if outbox is not None:
+        from taskmq.outbox import StoreWithOutbox
+
+        store = StoreWithOutbox(store, outbox)
+    return StoreWithAliases(store)

@@ -178,6 +178,7 @@ class ResultWatcher:
                 elif now >= waiter.deadline:
                     answers.append((waiter, timed_out(record, waiter.timeout)))
                 else:
+                    waiter.job_id = record.id  # wake-ups name the job, not an alias
                     waiting.append(waiter)
             self._answer(answers)
         return waiting

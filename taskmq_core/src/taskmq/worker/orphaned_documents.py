@@ -1,4 +1,4 @@
-"""Delete the workflow plans, progress reports and logs of jobs that are gone.
+"""Delete the workflow plans, progress reports, aliases and logs of jobs that are gone.
 
 Finding them reads every plan and report. So one worker of the fleet does it in each interval, and
 a worker that has seen no job run or go away does not try.
@@ -23,7 +23,8 @@ class OrphanedDocuments:
 
     def prune(self, activity: int, interval: float) -> None:
         """``activity`` changes whenever the worker has work. Raises `TransportError`."""
-        from taskmq.model import job_log_pruning, progress, workflow_plans  # late, to save memory
+        # Imported late, to save memory.
+        from taskmq.model import aliases, job_log_pruning, progress, workflow_plans
 
         store, now = self._app.transport, self._app.clock.now()
         if not self._app.config.job_logs:  # logs must also go after the setting was switched off
@@ -33,4 +34,5 @@ class OrphanedDocuments:
         if store.acquire(LEASE, new_id(), 0.9 * interval):
             workflow_plans.prune(store, now)
             progress.prune(store, now)
+            aliases.prune(store)
         self.may_be_orphaned, self._activity = False, activity

@@ -51,7 +51,7 @@ def revoke(
     for job_id in job_ids if terminate and signum != SIGTERM else ():
         custom_states.write(app, SIGNALS, job_id, str(int(signum)))
     with translated():
-        store = engine_for(app).transport
+        store = engine_for(app).job_store
         done = through_pauses(app.conf, lambda: store.revoke(job_ids, terminate=terminate))
     ended = _ended_records(app, list(compress(job_ids, done)))
     _report(app, ended, terminate=terminate)

@@ -98,7 +98,7 @@ def ended_among(app: Celery, task_ids: Sequence[Any]) -> dict[str, dict[str, Any
 def _ended(app: Celery, ids: list[str], engine: CeleryEngine) -> dict[str, dict[str, Any]]:
     metas = {
         task_id: meta_of(app, engine, task_id, record)
-        for task_id, record in zip(ids, engine.transport.get(ids), strict=True)
+        for task_id, record in zip(ids, engine.job_store.get(ids), strict=True)
         if record is not None and record.state in TERMINAL
     }
     return {task_id: meta for task_id, meta in metas.items() if meta["status"] != PENDING}

@@ -28,7 +28,7 @@ def meta(app: Celery, task_id: str) -> dict[str, Any]:
     """The result record of a task, as it is now."""
     with translated():
         engine = engine_for(app)
-        return meta_of(app, engine, task_id, engine.transport.get([task_id])[0])
+        return meta_of(app, engine, task_id, engine.job_store.get([task_id])[0])
 
 
 def ended_among(app: Celery, task_ids: Sequence[str]) -> dict[str, dict[str, Any]]:
@@ -76,7 +76,7 @@ def records_of(app: Celery, task_ids: Sequence[Any]) -> Sequence[JobRecord | Non
         return nothing
     try:
         with translated():
-            return engine_for(app).transport.get(task_ids)
+            return engine_for(app).job_store.get(task_ids)
     except (ConfigError, OperationalError, TransportError) as error:
         logger.debug("Cannot look up tasks %s in the engine: %r", task_ids, error)
         return nothing

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import sys
 import threading
@@ -22,6 +23,8 @@ from taskmq.client.decorators import TaskBase
 from taskmq.client.enqueue import store_jobs
 from taskmq.client.routing import Router, Routing
 from taskmq.client.step_hooks import AfterCommit
+from taskmq.errors import TransportError
+from taskmq.model import aliases
 from taskmq.result import Result
 from taskmq.schedule import Schedule
 from taskmq.transactions.watch import atomic_block
@@ -33,6 +36,8 @@ from .transactions import after_commit, can_store_jobs, open_transactions
 __all__ = ["DjangoApp"]
 
 R = TypeVar("R")
+
+logger = logging.getLogger("taskmq.django")
 
 CONFIGURED = (
     "config",
@@ -223,6 +228,10 @@ class DjangoApp(App):
             stored = store_jobs(self, sealed, self.clock.now(), None)
             for result, job in zip(results, stored, strict=True):
                 result.id, result.created = job.job_id, job.created  # A key may match an older job.
+            try:
+                aliases.save(self.transport, sealed, stored)
+            except TransportError as error:  # The jobs are stored, so the request must not fail.
+                logger.warning("the ids of merged calls will not lead to their jobs: %s", error)
             if self._eager is not None:
                 self._eager.run(self.transport)
 

@@ -10,7 +10,7 @@ from shop.models import Order
 from shop.tasks import echo, ship
 
 from taskmq import Config
-from taskmq.errors import EncodeError
+from taskmq.errors import EncodeError, TransportUnavailable
 from taskmq.integrations.django import DjangoApp, app
 from taskmq.records import JobFilter
 from taskmq.testing import eager, isolated, worker_for
@@ -42,6 +42,28 @@ def test_a_rollback_discards_single_jobs_and_batches():
     with rolled_back():
         jobs = [echo.delay(1), *echo.submit_many([(2,), (3,)]), echo.call(4).submit()]
     assert states(*jobs) == ["UNKNOWN"] * 4
+
+
+@pytest.mark.parametrize("options", [{"unique": "one"}, {"key": "one"}])
+def test_the_id_of_a_merged_call_can_be_saved_in_the_transaction(options):
+    first = echo.call(1).options(**options).submit()
+    with transaction.atomic():
+        saved = echo.call(1).options(**options).submit().id
+    assert states(first, app.result(saved)) == ["SUCCEEDED"] * 2
+    assert app.result(saved).get(0) == 1
+
+
+def test_a_commit_succeeds_although_an_alias_cannot_be_stored(monkeypatch, caplog):
+    def refuse(changes):
+        raise TransportUnavailable("the store is down")
+
+    with isolated(app):
+        first = echo.call(1).options(unique="one").submit()
+        monkeypatch.setattr(app.transport, "write", refuse)
+        with transaction.atomic("other"):  # not the outbox's database
+            second = echo.call(1).options(unique="one").submit()
+    assert second.id == first.id
+    assert "will not lead to their jobs: the store is down" in caplog.text
 
 
 def test_a_savepoint_discards_only_its_own_jobs():
