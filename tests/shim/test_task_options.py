@@ -65,6 +65,7 @@ def test_debounced_calls_share_the_result_of_the_last_one(app):
         assert other.get(PATIENCE) == ["b", "retry", other.id]
 
 
+@pytest.mark.cell("unique", "canvases")
 def test_calls_with_an_id_or_in_a_canvas_are_not_merged(app):
     reindex = define(app, unique="one key")
     waiting, named = reindex.delay("a"), reindex.apply_async(("b",), task_id="named")
@@ -119,6 +120,8 @@ def test_a_worker_warns_of_a_job_whose_sender_did_not_know_its_limits(make_app, 
     assert "runs without the limits" in caplog.text
 
 
+@pytest.mark.cell("unique", "eager mode")
+@pytest.mark.cell("debounce", "eager mode")
 def test_eager_mode_runs_every_call(make_app):
     reindex = define(make_app(task_always_eager=True), unique="{shop}", debounce=60)
     assert [reindex.delay("a", version).get()[1] for version in (1, 2)] == [1, 2]

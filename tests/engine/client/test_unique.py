@@ -54,6 +54,8 @@ def test_submit_many_merges_each_call_by_its_own_key():
     assert results[2].id == results[0].id
 
 
+@pytest.mark.cell("unique", "canvases")
+@pytest.mark.cell("debounce", "canvases")
 def test_jobs_of_a_workflow_are_never_merged():
     app = App(Config())
     reindex = define(app, debounce=60)
@@ -137,6 +139,7 @@ def test_a_merged_job_waits_for_the_callers_transaction_on_postgres(postgres_url
         assert reserve(app) == [waiting.id]
 
 
+@pytest.mark.cell("debounce", "transactions")
 def test_a_rollback_undoes_a_debounced_call_on_sqlite(tmp_path):
     app = App(Config(transport=f"sqlite:///{tmp_path}/jobs.db"), clock=FakeClock())
     with app, closing(sqlite3.connect(tmp_path / "jobs.db")) as connection:

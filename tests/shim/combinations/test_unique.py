@@ -1,0 +1,291 @@
+"""Unique and debounced Celery tasks together with other features."""
+
+import sqlite3
+import threading
+from contextlib import closing
+from datetime import datetime, timedelta, timezone
+
+import psycopg
+import pytest
+from tests.waiting import PATIENCE, wait_for
+
+import taskmq
+from celery import Celery, chain, signals, xmap
+from celery._bridge.engine import engine_for
+from celery.contrib.testing.worker import start_worker
+from celery.exceptions import ImproperlyConfigured, TaskRevokedError
+from taskmq.records import JobFilter
+
+HOUR = 3600
+UNTIL_FINISHED = {"unique": "one", "unique_until": "finished"}
+DEBOUNCED = {"unique": "one", "debounce": 0.01}
+BOTH = pytest.mark.parametrize("options", [UNTIL_FINISHED, DEBOUNCED], ids=["unique", "debounce"])
+
+
+@pytest.fixture
+def app(request, redis_url, tmp_path):
+    """The result backend is separate from the job store, so it is written first."""
+    kind, store = getattr(request, "param", "sqlite"), f"sqlite:///{tmp_path}/jobs.db"
+    broker = store if kind == "sqlite" else request.getfixturevalue(f"{kind}_url")
+    with Celery("unique", broker=broker, backend=redis_url, set_as_current=False) as app:
+        if kind == "rabbitmq":
+            app.conf.broker_transport_options = {"state": store}
+        yield app
+
+
+@pytest.fixture
+def connect(request):
+    def connect(signal, receiver):
+        signal.connect(receiver, weak=False)
+        request.addfinalizer(lambda: signal.disconnect(receiver))
+
+    return connect
+
+
+def define(app, options, body=lambda self, version: version, **more):
+    return app.task(name="sync", shared=False, bind=True, taskmq=options, **more)(body)
+
+
+def running(app):
+    return start_worker(app, perform_ping_check=False, shutdown_timeout=PATIENCE)
+
+
+def jobs(app):
+    return engine_for(app).transport.find(JobFilter(task="sync"))
+
+
+@pytest.mark.parametrize(
+    "app", ["redis", "redis_without_lua", "postgres", "rabbitmq"], indirect=True
+)
+def test_a_call_for_now_wakes_a_worker_for_a_job_with_a_countdown(app):
+    sync = define(app, {"unique": "one"})
+    with running(app):
+        later = sync.apply_async((1,), countdown=HOUR)
+        now = sync.delay(2)
+        assert (now.id, now.get(PATIENCE)) == (later.id, 1)
+
+
+@pytest.mark.parametrize("is_native", [False, True], ids=["celery task", "native task"])
+@pytest.mark.parametrize("first", [1, 0], ids=["success", "failure"])
+def test_a_call_is_not_merged_into_a_task_whose_result_is_visible(app, connect, first, is_native):
+    may_settle = threading.Event()
+    connect(signals.task_postrun, lambda **_: may_settle.wait(PATIENCE))
+    if is_native:
+        sync = app.engine.task(name="sync", **UNTIL_FINISHED)(lambda version: 2 // version)
+    else:
+        sync = define(app, UNTIL_FINISHED, lambda self, version: 2 // version)
+    with running(app):
+        try:
+            done = sync.delay(first)
+            done.get(PATIENCE, propagate=False)
+            second, third = sync.delay(2), sync.delay(2)
+        finally:
+            may_settle.set()
+        assert done.id != second.id == third.id
+        assert second.get(PATIENCE) == 1
+
+
+def test_a_call_gets_its_own_task_if_the_backend_cannot_be_read(app, monkeypatch, caplog):
+    def refuse(task_id):
+        raise ConnectionError("the backend is down")
+
+    sync = define(app, UNTIL_FINISHED)
+    first = sync.delay(1)
+    monkeypatch.setattr(app.backend, "get_task_meta", refuse)
+    assert sync.delay(2).id != first.id
+    assert f"Cannot tell whether task {first.id} has finished" in caplog.text
+
+
+@pytest.mark.cell("unique", "retries")
+@pytest.mark.cell("debounce", "retries")
+@pytest.mark.cell("unique", "replace")
+@pytest.mark.cell("debounce", "replace")
+@BOTH
+@pytest.mark.parametrize("is_observed", [False, True], ids=["plain", "with a publish signal"])
+def test_a_task_can_retry_replace_and_call_itself(app, connect, options, is_observed):
+    ran = []
+
+    def body(self, step):
+        ran.append(step)
+        if step == "retry":
+            raise self.retry(("call",), countdown=0)
+        if step == "call":
+            return self.delay("replace").id
+        if step == "replace":
+            return self.replace(self.s("call again"))
+        return self.delay("end").id if step == "call again" else step
+
+    if is_observed:
+        connect(signals.before_task_publish, lambda **_: None)
+    sync = define(app, options, body)
+    with running(app):
+        result = sync.delay("retry")
+        for _ in range(2):
+            result = app.AsyncResult(result.get(PATIENCE))
+        assert result.get(PATIENCE) == "end"
+    assert ran == ["retry", "call", "replace", "call again", "end"]
+
+
+@pytest.mark.cell("unique", "replay")
+@pytest.mark.cell("debounce", "replay")
+@BOTH
+def test_a_call_does_not_get_the_old_failure_of_a_replayed_task(app, options):
+    sync = define(app, options, lambda self, version: 2 // version)
+    with running(app):
+        dead = sync.delay(0)
+        dead.get(PATIENCE, propagate=False)
+        wait_for(lambda: jobs(app)[0].state == "FAILED")
+    engine_for(app).dead_letters.replay(dead.id)
+    result = sync.delay(1)
+    with running(app):
+        assert result.get(PATIENCE) == 2
+
+
+@pytest.mark.cell("unique", "expiry")
+def test_a_task_and_its_retry_have_the_later_expiry_of_its_calls(app):
+    def body(self):
+        if not self.request.retries:
+            raise self.retry(countdown=0)
+        return self.request.expires
+
+    sync = define(app, {"unique": "one"}, body)
+    first = sync.apply_async(expires=HOUR)
+    assert sync.delay().id == first.id
+    with running(app):
+        assert first.get(PATIENCE) is None
+
+
+@pytest.mark.cell("debounce", "expiry")
+def test_an_expiry_within_the_debounce_delay_is_refused(app):
+    sync = define(app, {"unique": "one", "debounce": 60}, expires=30)
+    with pytest.raises((ImproperlyConfigured, taskmq.ConfigError), match="would never run"):
+        sync.delay(1)
+    assert jobs(app) == []
+
+
+@pytest.mark.cell("unique", "revocation")
+@pytest.mark.cell("debounce", "revocation")
+@BOTH
+def test_revoking_a_merged_call_revokes_the_task_and_frees_its_key(app, options):
+    sync = define(app, options)
+    first, second = sync.delay(1), sync.delay(2)
+    second.revoke()
+    third = sync.delay(3)
+    with running(app):
+        assert third.get(PATIENCE) == 3
+        with pytest.raises(TaskRevokedError):
+            first.get(PATIENCE)
+
+
+@pytest.mark.cell("unique", "publish hooks")
+@pytest.mark.cell("debounce", "publish hooks")
+@BOTH
+def test_publish_signals_see_each_call_and_their_headers_reach_the_task(app, connect, options):
+    before, after = [], []
+
+    def stamp(headers, body, **_):
+        headers["request"] = body[0][0]
+        before.append(headers["id"])
+
+    connect(signals.before_task_publish, stamp)
+    connect(signals.after_task_publish, lambda headers, **_: after.append(headers["id"]))
+    sync = define(app, options, lambda self, version: [version, self.request.get("request")])
+    first, second = sync.delay(1), sync.delay(2)
+    assert (len(set(before)), after, second.id) == (2, before, first.id)
+    with running(app):
+        assert second.get(PATIENCE) == ([2, 2] if options is DEBOUNCED else [1, 1])
+
+
+@BOTH
+@pytest.mark.parametrize("order", [(True, False), (False, True)])
+def test_a_call_that_ignores_its_result_takes_none_from_another(app, options, order):
+    sync = define(app, options)
+    results = {ignores: sync.apply_async((7,), ignore_result=ignores) for ignores in order}
+    with running(app):
+        assert results[False].get(PATIENCE) == 7
+
+
+@pytest.mark.cell("unique", "canvases")
+@pytest.mark.cell("debounce", "canvases")
+@BOTH
+def test_chunks_and_maps_are_refused(app, options):
+    sync = define(app, options)
+    native = app.engine.task(name="native", **options)(lambda version: version)
+    for build in (sync.map, sync.starmap, native.map, lambda items: sync.chunks(items, 2)):
+        with pytest.raises(TypeError, match="has keys or limits, which chunks, map and starmap"):
+            build([(1,)])
+    with pytest.raises(TypeError, match="has keys or limits"):
+        xmap(app.signature("sync"), [1])
+
+
+@pytest.mark.parametrize("is_eager", [False, True])
+def test_options_on_a_call_are_refused(app, is_eager):
+    app.conf.task_always_eager = is_eager
+    plain, options = define(app, None), {"taskmq": {"unique": "one"}}
+    plain.delay(1)
+    with pytest.raises(TypeError, match="is not an option of a call"):
+        plain.apply_async((1,), **options)
+    with pytest.raises(TypeError, match="is not an option of a call"):
+        chain(plain.s(1), plain.s().set(**options)).delay()
+
+
+@pytest.mark.cell("unique", "transactions")
+@pytest.mark.parametrize("app", ["postgres"], indirect=True)
+def test_a_call_that_meets_a_transaction_gets_the_result_of_its_task(app, postgres_url):
+    sync = app.engine.task(name="sync", unique="one")(lambda version: version)
+    with psycopg.connect(postgres_url) as connection:
+        first = sync.submit(1, connection=connection)
+        second = sync.delay(2)
+    assert first.id != second.id
+    with running(app):
+        assert second.get(PATIENCE) == 1
+
+
+@pytest.mark.cell("debounce", "transactions")
+@pytest.mark.parametrize("is_revoked", [False, True])
+def test_the_id_of_a_call_in_the_outbox_leads_to_its_task(app, tmp_path, monkeypatch, is_revoked):
+    monkeypatch.setenv("TASKMQ_OUTBOX", f"sqlite:///{tmp_path}/shop.db")
+    sync = app.engine.task(name="sync", **DEBOUNCED)(lambda version: version)
+    with closing(sqlite3.connect(tmp_path / "shop.db")) as connection, connection:
+        ids = [sync.submit(version, connection=connection).id for version in (1, 2)]
+    engine_for(app).outbox.flush()
+    merged = app.AsyncResult(ids[1])
+    if is_revoked:
+        merged.revoke()
+    with running(app):
+        outcome = merged.get(PATIENCE, propagate=False)
+    assert isinstance(outcome, TaskRevokedError) if is_revoked else outcome == 2
+
+
+@pytest.mark.cell("unique", "replay")
+def test_a_task_that_waits_for_a_signal_keeps_its_key_and_its_steps(app):
+    read = []
+
+    def body(self, version):
+        taskmq.current_task().step("read", read.append, version)
+        return taskmq.current_task().wait_for("go")
+
+    sync = define(app, UNTIL_FINISHED, body)
+    with running(app):
+        first = sync.delay(1)
+        wait_for(lambda: jobs(app)[0].has_suspended)
+        second = sync.delay(2)
+        second.signal("go", "done")
+        assert (second.id, second.get(PATIENCE), read) == (first.id, "done", [1])
+
+
+@pytest.mark.cell("unique", "health")
+@pytest.mark.cell("debounce", "health")
+@pytest.mark.parametrize(
+    ("options", "countdowns"),
+    [({}, [9 * HOUR, HOUR]), ({"debounce": 60, "debounce_max_wait": HOUR}, [None, 9 * HOUR])],
+    ids=["unique", "debounce"],
+)
+def test_inspect_shows_one_scheduled_task_with_its_real_due_time(app, options, countdowns):
+    sync = define(app, {"unique": "one", **options})
+    for countdown in countdowns:
+        sync.apply_async((1,), countdown=countdown)
+    with running(app):
+        replies = wait_for(app.control.inspect(limit=1, timeout=PATIENCE).scheduled)
+    ((entry,),) = replies.values()
+    assert datetime.fromisoformat(entry["eta"]) < datetime.now(timezone.utc) + timedelta(hours=2)
