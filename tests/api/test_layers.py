@@ -122,7 +122,6 @@ WITH_EXTRAS = (
     "celery.contrib.pytest",
     "celery.contrib.sphinx",
     "celery.fixups.django",
-    "celery.fixups.django_async",
     "celery.security",
 )
 """Modules for those who have another package, which they import."""

@@ -28,8 +28,8 @@ from .model.ids import timestamp_of
 from .model.progress import Progress
 from .records import JobRecord
 from .states import TERMINAL, JobState
-from .support.active_job import without_retries
-from .support.bounded_waits import wait_interruptibly
+from .support.active_job import active_context, without_retries
+from .support.bounded_waits import long_wait, wait_interruptibly
 from .support.to_thread import in_thread, submit_in_thread
 from .support.validation import positive
 
@@ -307,10 +307,14 @@ class _Wait:
             if record.state in TERMINAL:
                 return record
         if not self._result.app.run_eagerly(self._result.id):
-            return self._listen()
+            with long_wait():
+                return self._listen()
         record = self._read()
+        if record.held is not None and active_context.get() is None:
+            return self._listen()  # the thread that holds its key runs it next
         if record.state not in TERMINAL and record.state is not JobState.RUNNING:
-            why = f" ({record.parked_reason})" if record.parked_reason else ""
+            reason = record.parked_reason or (record.held and HELD_IN_EAGER_MODE)
+            why = f" ({reason})" if reason else ""
             raise ResultTimeout(
                 f"job {record.id} is {record.state}{why}, and eager mode cannot run it"
             )

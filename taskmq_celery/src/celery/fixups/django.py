@@ -20,13 +20,10 @@ from kombu.utils.imports import symbol_by_name
 from kombu.utils.objects import cached_property
 
 from celery import _state, signals
-from celery._bridge.execution.coroutines import current_run
 from celery.app.base import Celery
 from celery.exceptions import FixupWarning
 from celery.local import maybe_evaluate
 from celery.utils.log import get_logger
-
-from .django_async import AsyncConnections
 
 __all__ = ("DjangoFixup", "fixup")
 
@@ -150,7 +147,6 @@ class DjangoWorkerFixup:
         self._settings = symbol_by_name("django.conf:settings")
         self.interface_errors = (symbol_by_name("django.db.utils.InterfaceError"),)
         self.DatabaseError = symbol_by_name("django.db:DatabaseError")
-        self._async_connections = AsyncConnections(self._connections, self.close_database)
 
     def django_setup(self) -> None:
         import django  # optional dependency
@@ -192,13 +188,9 @@ class DjangoWorkerFixup:
     def on_task_prerun(self, sender: Any, **kwargs: Any) -> None:
         if not getattr(sender.request, "is_eager", False):
             self.close_database()
-            if current_run.get() is not None:
-                self._async_connections.task_started()
 
     def on_task_postrun(self, sender: Any, **kwargs: Any) -> None:
         if not getattr(sender.request, "is_eager", False):
-            if (run := current_run.get()) is not None:
-                self._async_connections.task_ended(run.loop)
             self.close_database()
             self.close_cache()
 

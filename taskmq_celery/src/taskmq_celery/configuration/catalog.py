@@ -292,6 +292,7 @@ WITHOUT_DEFAULT = frozenset(
         "taskmq_history",
         "taskmq_job_log_bytes",
         "taskmq_job_logs",
+        "taskmq_job_threads",
         "taskmq_lifespan",
         "taskmq_metrics",
         "taskmq_recent_successes",

@@ -90,7 +90,7 @@ def native_config(conf: Any) -> Config:
         result_ttl=result_ttl(conf.result_expires),
         max_message_bytes=MAX_MESSAGE_BYTES,
         max_result_bytes=MAX_RESULT_BYTES,
-        **_job_log_settings(conf),
+        **_job_settings(conf),
         restart_after_steps=restarts_after_steps(conf),
         timezone=_zone_name(conf.timezone),
     )
@@ -105,17 +105,21 @@ def _zone_name(setting: object) -> str:
         return "UTC"
 
 
-def _job_log_settings(conf: Any) -> dict[str, Any]:
-    """``taskmq_job_logs`` and ``taskmq_job_log_bytes``. Their environment variables come first."""
+def _job_settings(conf: Any) -> dict[str, Any]:
+    """The ``taskmq_job_…`` settings. Their environment variables come first."""
     variables = {}
-    for name in ("taskmq_job_logs", "taskmq_job_log_bytes"):
+    for name in ("taskmq_job_logs", "taskmq_job_log_bytes", "taskmq_job_threads"):
         value = variable_value(os.environ, name.upper()) or conf.get(name)
         if value is not None:
             variables[name.upper()] = str(value)
     if not variables:
         return {}
     parsed = Config.from_env(variables)
-    return {"job_logs": parsed.job_logs, "job_log_bytes": parsed.job_log_bytes}
+    return {
+        "job_logs": parsed.job_logs,
+        "job_log_bytes": parsed.job_log_bytes,
+        "job_threads": parsed.job_threads,
+    }
 
 
 def restarts_after_steps(conf: Any) -> bool:

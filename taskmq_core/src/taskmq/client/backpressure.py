@@ -9,6 +9,7 @@ from collections.abc import Callable, Mapping, Sequence
 from taskmq.config import QueueConfig
 from taskmq.envelope import Sealed
 from taskmq.errors import QueueFull
+from taskmq.support.bounded_waits import long_wait
 from taskmq.support.deadlines import within
 from taskmq.transport import Enqueued, Transport
 
@@ -51,7 +52,8 @@ def enqueue_or_wait(
                 remaining = deadline - monotonic()
                 if remaining <= 0 or not _may_wait(full, sealed, queues):
                     raise
-            listener.wait(min(remaining, MAX_WAIT))
+            with long_wait():
+                listener.wait(min(remaining, MAX_WAIT))
     finally:
         listener.close()
 

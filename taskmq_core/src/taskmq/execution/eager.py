@@ -14,6 +14,7 @@ from taskmq.middleware import Middleware, Run
 from taskmq.model.deliveries import INDEFINITELY
 from taskmq.plugins import open_transport
 from taskmq.states import TERMINAL, JobState
+from taskmq.support.bounded_waits import long_wait
 from taskmq.transport import Reservation, Transport
 
 from .executor import Executor
@@ -88,8 +89,9 @@ class EagerRunner:
         outer, failures.first = failures.first, None
         try:
             self._app.load()
-            while self._step(transport):
-                pass
+            with long_wait():
+                while self._step(transport):
+                    pass
         finally:
             self._thread.busy = is_nested
             error, failures.first = failures.first, outer

@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, TypeVar
 
 from taskmq.errors import TransportBusy
 
+from .bounded_waits import long_wait
+
 if TYPE_CHECKING:
     from taskmq.context import TaskContext
 
@@ -43,7 +45,8 @@ def retry_in_job(call: Callable[[], R], error: TransportBusy) -> R:
             break
         context.log.warning("waiting for the store", error=str(error))
         try:
-            return call()
+            with long_wait():
+                return call()
         except TransportBusy as again:
             error = again
     raise error

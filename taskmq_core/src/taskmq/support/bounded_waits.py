@@ -1,4 +1,4 @@
-"""Time limits for waits that have none of their own. A shutdown uses them."""
+"""Keep long waits from blocking a shutdown, Ctrl-C or a bounded thread pool."""
 
 from __future__ import annotations
 
@@ -9,8 +9,9 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 
-__all__ = ["call_or_abandon", "reap", "wait_interruptibly"]
+__all__ = ["call_or_abandon", "long_wait", "reap", "this_thread", "wait_interruptibly"]
 
 logger = logging.getLogger("taskmq.worker")
 
@@ -73,3 +74,17 @@ def reap(pid: int, timeout: float) -> int | None:
             return None
         time.sleep(pause)
         pause = min(2 * pause, MAX_POLL)
+
+
+class _ThisThread(threading.local):
+    uncounted: Callable[[], AbstractContextManager[None]] = nullcontext
+    """A pool of `taskmq.support.shared_threads` sets it in each of its threads."""
+
+
+this_thread = _ThisThread()
+
+
+def long_wait() -> AbstractContextManager[None]:
+    """In this block the thread does not count towards its pool's limit, because the work that it
+    waits for may need a thread too."""
+    return this_thread.uncounted()

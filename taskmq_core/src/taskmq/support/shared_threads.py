@@ -22,7 +22,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, TypeVar
 
-from .long_waits import this_thread
+from .bounded_waits import this_thread
 from .thread_resources import Pin, current_resources
 
 __all__ = ["JOB_THREADS", "STORE_THREADS", "Borrower", "SharedThreads", "current_borrower"]
@@ -84,6 +84,8 @@ class _Thread:
     owner: Borrower | None = None
     last_job: Borrower | None = None
     is_busy: bool = False
+    is_releasing: bool = False
+    is_retiring: bool = False
     long_waits: int = 0
     stopped: Future[None] = field(default_factory=Future)
 
@@ -155,10 +157,17 @@ class SharedThreads:
                         thread.pinned_calls.append(call)
         return releases
 
-    def stop_unused(self) -> list[Future[None]]:
-        """Stop the threads that no job uses. The futures finish once their resources are closed."""
+    def retire(self) -> list[Future[None]]:
+        """Stop each thread once no job uses it. Returns the ends that wait for no job's call."""
+        ends = []
         with self._lock:
-            return [self._stop(thread) for thread in list(self._threads) if thread.is_unused]
+            for thread in list(self._threads):
+                thread.is_retiring = True
+                if thread.is_unused or (thread.is_busy and thread.is_releasing):
+                    ends.append(thread.stopped)
+                if thread.is_unused:
+                    self._stop(thread)
+        return ends
 
     # -- with the lock -----------------------------------------------------------------------
 
@@ -228,14 +237,13 @@ class SharedThreads:
         return thread
 
     def _start(self, call: _Call, thread: _Thread) -> None:
-        thread.is_busy, thread.last_job = True, call.job
+        thread.is_busy, thread.is_releasing, thread.last_job = True, call.is_last, call.job
         call.job.running += 1
         thread.inbox.put(call)
 
-    def _stop(self, thread: _Thread) -> Future[None]:
+    def _stop(self, thread: _Thread) -> None:
         self._threads.remove(thread)
         thread.inbox.put(None)
-        return thread.stopped
 
     def _finish(self, call: _Call, thread: _Thread, pin: Pin) -> None:
         job = call.job
@@ -251,7 +259,7 @@ class SharedThreads:
             job.ordered.popleft()
             if job.ordered:
                 self._enqueue(job.ordered[0])
-        if thread.is_unused and self._is_surplus():
+        if thread.is_unused and (thread.is_retiring or self._is_surplus()):
             self._stop(thread)
         self._dispatch()
 

@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 from .active_job import retries_while
-from .long_waits import long_wait
+from .bounded_waits import long_wait
 
 if TYPE_CHECKING:
     from concurrent.futures import Future

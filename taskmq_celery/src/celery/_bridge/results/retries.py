@@ -20,6 +20,7 @@ from kombu.utils.functional import retry_over_time
 from celery import exceptions
 from taskmq.errors import TransportUnavailable
 from taskmq.support.active_job import without_retries
+from taskmq.support.bounded_waits import long_wait
 
 __all__ = ["is_outage", "is_waiting", "limited_pause", "retried", "waiting"]
 
@@ -47,7 +48,8 @@ def waiting(backend: Any, timeout: float | None) -> Iterator[Callable[[], float 
     outer = _wait.get()
     token = _wait.set(_Wait(backend, min(deadline, outer.deadline) if outer else deadline))
     try:
-        yield lambda: None if deadline == math.inf else max(0.0, deadline - time.monotonic())
+        with long_wait():
+            yield lambda: None if deadline == math.inf else max(0.0, deadline - time.monotonic())
     finally:
         _wait.reset(token)
 
