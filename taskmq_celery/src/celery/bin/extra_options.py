@@ -40,7 +40,7 @@ def probe_options(command: F) -> F:
         PROBES,
         type=click.FloatRange(min=0, min_open=True),
         metavar="SECONDS",
-        help="Fail liveness if one step of the main loop takes longer (default: 30).",
+        help="Fail liveness if the main loop or event loop is blocked for longer (default: 30).",
     )(command)
     command = _extra(
         "--health-port",

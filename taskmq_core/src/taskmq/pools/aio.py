@@ -19,6 +19,7 @@ import asyncio
 import logging
 import sys
 import threading
+import time
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator, Sequence
 from contextvars import Context
@@ -27,6 +28,7 @@ from typing import Any, cast
 
 from taskmq.errors import ReleaseJob
 from taskmq.execution.executor import Attempt, Executor, Outcome
+from taskmq.support.thread_resources import RenewingExecutor
 from taskmq.transport import Delivery
 
 from .base import Done, Execute, InProcess, internal_error_outcome
@@ -78,6 +80,7 @@ class AsyncioPool(InProcess):
         self._loop: asyncio.AbstractEventLoop | None = None
         self._drained = threading.Event()
         self._pending: deque[Delivery] = deque()
+        self._pinged_at: float | None = None
         # Only the event loop's thread uses the following attributes.
         self._busy_slots = 0  # occupied slots
         self._unsuspended_runners = (
@@ -102,6 +105,7 @@ class AsyncioPool(InProcess):
             self._loop = self._host_loop
             return
         self._loop = loop = self._new_event_loop()
+        loop.set_default_executor(RenewingExecutor(thread_name_prefix="asyncio"))
         self._thread = threading.Thread(
             target=self._run_thread, args=(loop,), name="taskmq-asyncio", daemon=True
         )
@@ -122,6 +126,14 @@ class AsyncioPool(InProcess):
 
     def turn(self) -> None:
         """Do nothing: the event loop has its own thread."""
+
+    def blocked_for(self) -> float:
+        """See `taskmq.pools.base.CanBlock`."""
+        pinged_at = self._pinged_at
+        if pinged_at is None:
+            self._pinged_at = time.monotonic()
+            self._call_soon(self._answer_ping)
+        return 0.0 if pinged_at is None or self._stopping else time.monotonic() - pinged_at
 
     def abort(self) -> list[Delivery]:
         """Cancel every coroutine, wait briefly, and return the deliveries that stopped.
@@ -164,6 +176,9 @@ class AsyncioPool(InProcess):
     def _call_soon(self, call: Callable[[], None]) -> None:
         if self._loop is not None:
             call_soon(self._loop, call)
+
+    def _answer_ping(self) -> None:
+        self._pinged_at = None
 
     def _stop(self) -> None:
         self._stopping = True

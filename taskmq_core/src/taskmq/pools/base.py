@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "AnnouncesShutdown",
+    "CanBlock",
     "Done",
     "Execute",
     "InProcess",
@@ -160,6 +161,15 @@ class AnnouncesShutdown(Protocol):
 
     def announce_shutdown(self) -> None:
         """Make `taskmq.TaskContext.is_stopping` true for running jobs."""
+
+
+@runtime_checkable
+class CanBlock(Protocol):
+    """A pool whose jobs share an event loop, so that one job can block all of them."""
+
+    def blocked_for(self) -> float:
+        """Seconds since a ping that the loop has not answered. Sends one if there is none, so call
+        it regularly, from any thread, once the pool has started."""
 
 
 @runtime_checkable

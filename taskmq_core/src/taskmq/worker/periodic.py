@@ -20,9 +20,9 @@ class PeriodicRunner:
     def __init__(self) -> None:
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._run, name="taskmq-ticker", daemon=True)
-        self._callbacks: list[tuple[float, Callable[[], None]]] = []
+        self._callbacks: list[tuple[float, Callable[[], object]]] = []
 
-    def every(self, interval: float, callback: Callable[[], None]) -> None:
+    def every(self, interval: float, callback: Callable[[], object]) -> None:
         """Schedule ``callback`` every ``interval`` seconds, first after one interval. Call this
         before `start`.
         """
@@ -46,7 +46,7 @@ class PeriodicRunner:
                     due[number] = time.monotonic() + interval
 
 
-def _call_logging_errors(callback: Callable[[], None]) -> None:
+def _call_logging_errors(callback: Callable[[], object]) -> None:
     try:
         callback()
     except Exception:

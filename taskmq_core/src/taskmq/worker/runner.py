@@ -252,7 +252,7 @@ class Worker:
         """Return liveness and readiness without calling the store. Thread-safe.
 
         The worker is not live if one step of its loop takes more than ``stuck_after`` seconds.
-        Time spent in a task or in the store does not count.
+        Time spent in the store does not count, nor time in a task unless it blocks the event loop.
         """
         session = self._session
         if session is None:

@@ -20,6 +20,7 @@ from taskmq.model import lease_grace
 from taskmq.model.deliveries import BatchDelivery
 from taskmq.model.limits import Rate
 from taskmq.pools import Done, Pool, RunningJob, Setting, make_pool
+from taskmq.pools.base import CanBlock
 from taskmq.pools.forking import reset_signals_in_forks
 from taskmq.pools.green import GreenPool
 from taskmq.pools.lifespans import Lifespans
@@ -213,6 +214,8 @@ class Session:
         self._periodic.every(config.lease * RENEW_EVERY, self.keeper.renew)
         self._periodic.every(config.lease * RENEW_EVERY, self._lease_helper.beat)
         self._periodic.every(CHECK_INTERVAL, self.keeper.check)
+        if isinstance(self.pool, CanBlock):
+            self._periodic.every(CHECK_INTERVAL, self.pool.blocked_for)
         pauses = Pauses(transport, self.pool, self.keeper, self._batches)
         self._periodic.every(CHECK_INTERVAL, pauses.check)
         self._periodic.every(CHECK_INTERVAL, self._local_workers.check)
@@ -404,7 +407,7 @@ class Session:
 
     def health(self, stuck_after: float) -> Health:
         """See `Worker.health`."""
-        stuck = self.loop.stall_detector.stuck(stuck_after)
+        stuck = self.loop.stall_detector.stuck(stuck_after) or self._blocked(stuck_after)
         if stuck:
             return Health(live=False, ready=False, status=f"stuck: {stuck}")
         if (refusal := self.fetcher.refusal) is not None:
@@ -422,6 +425,13 @@ class Session:
         return Health(
             live=True, ready=True, status=f"{running} jobs running, {processed} processed"
         )
+
+    def _blocked(self, after: float) -> str:
+        """Describe a blocked event loop. The application's startup may block it without a limit."""
+        if not (self.heartbeat.registered and isinstance(self.pool, CanBlock)):
+            return ""
+        seconds = self.pool.blocked_for()
+        return f"the event loop has been blocked for {seconds:.0f} s" if seconds > after else ""
 
     def crash(self) -> None:
         """Stop the threads after an error in the loop, without calling the store."""

@@ -134,7 +134,7 @@ def _worker_arguments(parser: argparse.ArgumentParser, *, log_level: str) -> Non
         type=seconds,
         default=STUCK_AFTER,
         metavar="SECONDS",
-        help="fail the liveness check if one step of the worker loop takes longer",
+        help="fail the liveness check if the worker loop or the event loop is blocked for longer",
     )
     parser.add_argument(
         "--lease",
