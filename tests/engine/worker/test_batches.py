@@ -90,6 +90,7 @@ def check_outcomes_are_separate(app):
     assert [(each.id, each.attempt) for each in app.dead_letters.list()] == [(jobs[3].id, 2)]
 
 
+@pytest.mark.cell("batch", "retries")
 @pytest.mark.parametrize("pool", POOLS)
 def test_each_job_has_its_own_result_retry_and_dead_letter(make_app, pool):
     check_outcomes_are_separate(make_app(pool))
@@ -252,6 +253,7 @@ def test_shutdown_releases_a_partial_batch(make_app, run_worker):
     assert {job.state for job in jobs} == {JobState.QUEUED}
 
 
+@pytest.mark.cell("batch", "revocation")
 def test_a_revoked_job_leaves_its_waiting_batch(make_app, run_worker):
     app = make_app()
     sizes = sizes_task(app, 3)
@@ -263,6 +265,7 @@ def test_a_revoked_job_leaves_its_waiting_batch(make_app, run_worker):
     assert [job.get(PATIENCE) for job in (*submit(sizes, range(2)), kept)] == [3] * 3
 
 
+@pytest.mark.cell("batch", "revocation")
 @pytest.mark.parametrize("terminate", [False, True])
 def test_revoking_a_job_of_a_running_batch_spares_the_others(make_app, tmp_path, terminate):
     app, started = make_app("processes"), tmp_path / "started"
@@ -307,6 +310,7 @@ def test_a_configured_prefetch_limits_the_batch_without_waiting(make_app, run_wo
     assert {job.get(PATIENCE) for job in jobs} == {4}
 
 
+@pytest.mark.cell("batch", "canvases")
 def test_batch_jobs_feed_a_workflow(make_app):
     app = make_app()
     sizes, total = sizes_task(app), app.task(name="total")(lambda values: sum(values))
@@ -402,6 +406,7 @@ def test_pausing_a_queue_releases_its_collected_jobs(make_app, run_worker):
     wait_for(lambda: {job.state for job in jobs} == {JobState.QUEUED})
 
 
+@pytest.mark.cell("batch", "eager mode")
 def test_eager_mode_and_direct_calls_pass_one_item():
     with App(Config(eager=True)) as app:
         sizes = sizes_task(app)

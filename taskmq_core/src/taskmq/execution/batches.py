@@ -12,12 +12,12 @@ from contextlib import contextmanager
 from contextvars import copy_context
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from taskmq.batching import BatchCall, active_batch, batch_policy_of
 from taskmq.context import CoroutineContext, TaskContext, active_context
 from taskmq.envelope import load
-from taskmq.errors import Interrupted, JobCancelled, MessageError, ReleaseJob, RetryJob
+from taskmq.errors import Interrupted, JobCancelled, MessageError, ReleaseJob, RetryJob, TaskmqError
 from taskmq.middleware import Run
 from taskmq.model.deliveries import BatchDelivery
 from taskmq.model.failures import text_of
@@ -34,6 +34,8 @@ __all__ = ["BatchExecutor", "BatchOutcome", "executor_class"]
 T = TypeVar("T")
 
 logger = logging.getLogger("taskmq.executor")
+
+_ONE_JOB_ONLY = "{0}() applies to one job: use current_batch()[index].{0}() in a batch"
 
 
 class BatchOutcome(Outcome, frozen=True, gc=False):
@@ -52,6 +54,22 @@ class _Job:
     attempt: Attempt
     run: Run
     """Has the job's context and arguments, with or without middleware."""
+
+
+class _CallContext(TaskContext):
+    """The context of a call for several jobs. New jobs would join the first job's workflow."""
+
+    __slots__ = ()
+
+    def replace(self, work: object) -> NoReturn:
+        raise TaskmqError(_ONE_JOB_ONLY.format("replace"))
+
+    def extend(self, *calls: object, result: object = None) -> NoReturn:
+        raise TaskmqError(_ONE_JOB_ONLY.format("extend"))
+
+
+class _CoroutineCallContext(_CallContext, CoroutineContext):
+    __slots__ = ()
 
 
 class BatchExecutor(Executor):
@@ -97,7 +115,8 @@ class BatchExecutor(Executor):
         jobs = self._begin_jobs(await in_thread(self._admit_jobs, batch, ended), ended)
         if not jobs:
             return _outcome_of(batch, ended, 0.0)
-        context = self._context_of_call(CoroutineContext, jobs[0].attempt)
+        kind = _CoroutineCallContext if len(jobs) > 1 else CoroutineContext
+        context = self._context_of_call(kind, jobs[0].attempt)
         call = _call_of(context, jobs)
         started, error = self._clock.monotonic(), None
         try:
@@ -121,7 +140,8 @@ class BatchExecutor(Executor):
         if not jobs:
             return _outcome_of(batch, ended, 0.0)
         first = jobs[0].attempt
-        call = _call_of(self._context_of_call(TaskContext, first), jobs)
+        kind = _CallContext if len(jobs) > 1 else TaskContext
+        call = _call_of(self._context_of_call(kind, first), jobs)
         started, error = self._clock.monotonic(), None
         try:
             with _active(call):

@@ -36,7 +36,12 @@ class _Key(msgspec.Struct, frozen=True):
     ack: str = "on_success"
 
 
+class _Expiry(msgspec.Struct):
+    expires_at: float | None = None
+
+
 _decode_key = msgspec.json.Decoder(_Key).decode
+_decode_expiry = msgspec.json.Decoder(_Expiry).decode
 
 
 @dataclass(slots=True)
@@ -82,12 +87,14 @@ class BatchCollector:
         held: Callable[[], int],
         unless_recalled: Callable[[Delivery], Outcome | None],
         monotonic: Callable[[], float],
+        now: Callable[[], float],
     ) -> None:
         self._policies = _policies_of(tasks)
         self._prefetch = prefetch
         self._held = held
         self._unless_recalled = unless_recalled
         self._monotonic = monotonic
+        self._now = now
         self._open: dict[_Key, _OpenBatch] = {}
         self._alone: deque[Delivery] = deque()  # the jobs of failed batches
         self._submitted: dict[int, BatchDelivery] = {}  # by identity
@@ -131,6 +138,9 @@ class BatchCollector:
             batch = self._open.get(key)
             if batch is None:
                 batch = self._open[key] = _OpenBatch(self._monotonic() + policy.wait)
+            if (left := self._time_to_expiry(delivery)) is not None:
+                # Half of the time remains to find a slot.
+                batch.due_at = min(batch.due_at, self._monotonic() + left / 2)
             batch.jobs.append(delivery)
             batch.bytes += len(delivery.envelope)
             self._arrived, self._size = self._arrived + 1, policy.size
@@ -217,6 +227,13 @@ class BatchCollector:
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
             return None
         return key if key.task in self._policies and key.ack == "on_success" else None
+
+    def _time_to_expiry(self, delivery: Delivery) -> float | None:
+        try:
+            expires_at = _decode_expiry(delivery.envelope).expires_at
+        except msgspec.DecodeError:  # the executor reports a malformed envelope
+            return None
+        return None if expires_at is None else expires_at - self._now()
 
     def _close(self, key: _Key) -> Delivery:
         return self._batch_of(self._open.pop(key).jobs)

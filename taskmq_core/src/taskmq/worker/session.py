@@ -268,6 +268,7 @@ class Session:
             held=lambda: len(self.keeper) - len(self.fetcher.unsent),
             unless_recalled=self._outcome_if_recalled,
             monotonic=timing.monotonic,
+            now=self._setting.app.clock.now,
         )
 
     def _idle_gate(self) -> IdleGate | None:
