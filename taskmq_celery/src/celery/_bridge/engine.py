@@ -21,6 +21,7 @@ from kombu.exceptions import EncodeError, OperationalError
 from kombu.serialization import registry
 
 import taskmq
+from celery._bridge.app.task_decorators import check_decorators
 from celery._bridge.execution.coroutines import Steps, is_async_task, run_steps
 from celery._bridge.steps.suspension import has_steps
 from celery.local import Proxy
@@ -424,6 +425,9 @@ class CeleryEngine(taskmq.App):
         self._register_all()
         for task in filter(has_options, self._celery_app._tasks.values()):
             check_store(self._celery_app, task)
+        if self.child_index is None:
+            for name, each in list(self._celery_app._tasks.items()):
+                check_decorators(name, each.run)
 
     @cached_property
     def runs_in_parallel(self) -> bool:
