@@ -18,6 +18,7 @@ from kombu.utils.json import dumps, loads
 import taskmq
 from taskmq import Dependency, TaskContext
 from taskmq.call import Options
+from taskmq.client.job_limits import with_current_limits
 from taskmq.envelope import Envelope, Sealed, embed
 from taskmq.errors import DecodeError
 
@@ -434,7 +435,10 @@ def requeued_envelope(ctx: TaskContext) -> Sealed:
 
 def _reseal(engine: taskmq.App, envelope: Envelope, **fields: Any) -> Sealed:
     known = {name: getattr(envelope, name) for name in envelope.__struct_fields__}
-    return engine.seal_envelope(type(envelope)(**{**known, **fields}))
+    changed = type(envelope)(**{**known, **fields})
+    if "args" in fields:
+        changed = with_current_limits(engine, envelope, changed)
+    return engine.seal_envelope(changed)
 
 
 def _argument_fields(engine: taskmq.App, arguments: tuple[Any, Any], codec: str) -> dict[str, Any]:

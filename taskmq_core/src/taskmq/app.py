@@ -8,7 +8,7 @@ import pkgutil
 import sys
 import threading
 from collections.abc import Callable, Coroutine, Iterable, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
@@ -27,6 +27,7 @@ from .client.decorators import (
 )
 from .client.enqueue import store_jobs
 from .client.envelope_builder import EnvelopeBuilder
+from .client.job_limits import with_current_limits
 from .client.optional_stores import make_offload, make_outbox, make_spool, view_for_handles
 from .client.pool_settings import PoolSettings
 from .client.registry import Registry
@@ -119,7 +120,7 @@ class App(QueueOperations, PoolSettings, StepHooks):
         """Schedules that are kept elsewhere, such as in Django's database."""
         self.hooks: list[WorkerHook] = []
         """Hooks for every worker of this app. They are called before the worker's own hook."""
-        self.dead_letters = DeadLetterBox(self)
+        self.dead_letters = DeadLetterBox(self, partial(with_current_limits, self))
         self.result_watcher = ResultWatcher(lambda: self.job_store)
         """Waits for results on behalf of coroutines."""
         self.foreign: ForeignJobs[Task[..., Any]] | None = None

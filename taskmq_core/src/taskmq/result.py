@@ -42,6 +42,7 @@ __all__ = ["Result"]
 
 R = TypeVar("R")
 T = TypeVar("T")
+HELD_IN_EAGER_MODE = "held by a concurrency limit: a task must not wait for a job with its own key"
 JUST_SUBMITTED = 0.003
 """Seconds after submission during which a job is assumed to be unfinished."""
 MAX_SKIP_CHAIN = 1000

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol
 
@@ -48,8 +48,11 @@ class DeadLetterBox:
     ...     print(letter.id, letter.dead_reason, letter.failure.message)
     """
 
-    def __init__(self, app: JobAccess) -> None:
+    def __init__(
+        self, app: JobAccess, with_current_limits: Callable[[Envelope, Envelope], Envelope]
+    ) -> None:
         self._app = app
+        self._with_current_limits = with_current_limits
 
     def list(
         self, *, queue: str | None = None, task: str | None = None, limit: int | None = None
@@ -178,7 +181,10 @@ class DeadLetterBox:
                 "args": embed(a, is_json=is_json),
                 "kwargs": embed(k, is_json=is_json),
             }
-        return self._app.seal_envelope(msgspec.structs.replace(envelope, **changes))
+        edited = msgspec.structs.replace(envelope, **changes)
+        if edit != NO_EDIT:
+            edited = self._with_current_limits(envelope, edited)
+        return self._app.seal_envelope(edited)
 
 
 @dataclass(frozen=True)

@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
-from typing import Any
+from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from msgspec.structs import replace
 
 from taskmq.call import NO_OPTIONS, Call
 from taskmq.config import QueueConfig
-from taskmq.errors import ConfigError
+from taskmq.errors import ConfigError, DecodeError
 from taskmq.model.limits import Fair, Limit, rate_of, render
 
-__all__ = ["dedup_of", "key_of", "limits_of_call"]
+if TYPE_CHECKING:
+    from taskmq.app import App
+    from taskmq.envelope import Envelope
+    from taskmq.tasks import Task
+
+__all__ = ["dedup_of", "key_of", "limits_of_call", "with_current_limits"]
 
 NO_LIMITS: tuple[tuple[Limit, ...], Fair | None] = ((), None)
 
@@ -67,6 +74,31 @@ def key_of(option: str, call: Call[Any], template: str | None) -> str | None:
     if given is not None or template is None:
         return given
     return render(f"{call.task.name}: {option}", template, _arguments(call))
+
+
+def with_current_limits(app: App, before: Envelope, after: Envelope) -> Envelope:
+    """``after``, as a retry or a replay has changed it, with the limits that a new call would get.
+
+    The job keeps its limits if the task is unknown here, or if they do not come from the task's
+    templates, as with a literal key. Raises `ConfigError` if a template does not fit the arguments.
+    """
+    task = app.tasks.find(after.task)
+    if task is None or (task.flow is None and before.queue == after.queue):
+        return after
+    try:
+        is_derived = _stored_limits(app, task, before) == tuple(before.limits)
+    except (ConfigError, DecodeError):  # the old arguments may be the reason for the change
+        is_derived = True
+    return replace(after, limits=_stored_limits(app, task, after)) if is_derived else after
+
+
+def _stored_limits(app: App, task: Task[..., Any], envelope: Envelope) -> tuple[Limit, ...]:
+    args: Sequence[Any]
+    args, kwargs = ([], {}) if task.flow is None else app.arguments_of(app.fetch(envelope))
+    if task.flow is not None and task.converter is not None and not envelope.after:
+        args, kwargs = task.converter(args, kwargs)  # a template may name an attribute
+    call = Call(task, tuple(args), kwargs, after=envelope.after)
+    return limits_of_call(call, envelope.queue, app.config.queues.get(envelope.queue))[0]
 
 
 class _PendingResult:
