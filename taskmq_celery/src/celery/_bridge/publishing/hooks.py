@@ -14,6 +14,7 @@ from taskmq_celery.graph.compiler import SLOW
 from taskmq_celery.graph.signatures import CHAIN, CHORD, GROUP, Signature, listed
 
 from .patched_producer import is_patched
+from .result_keys import key_from_result
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -49,7 +50,7 @@ def publish_hook(app: Celery, signatures: Iterable[Signature]) -> str | None:
 
     With such a hook it matters when, and in which task's context, each step is published.
     """
-    if hook := app_hook(app):
+    if hook := app_hook(app) or key_from_result(app, signatures):
         return hook
     hooks = task_hooks(app)
     if not hooks and not _has_receivers():
