@@ -31,6 +31,7 @@ from celery.utils.functional import maybe_list
 from celery.utils.log import get_logger
 from celery.utils.saferepr import saferepr
 from celery.utils.serialization import jsonify, strtobool
+from taskmq_celery.configuration.worker_rates import has_fleet_rate, set_worker_rate
 from taskmq_celery.execution.rate_limits import rate_for
 
 from . import state as worker_state
@@ -444,7 +445,12 @@ def rate_limit(state: Any, task_name: str, rate_limit: Any, **_: Any) -> dict[st
         return nok(f"Invalid rate limit string: {error!r}")
     if task_name not in state.app.tasks:
         return nok("unknown task")
-    state.app.tasks[task_name].rate_limit = rate_limit
+    if has_fleet_rate(state.app.tasks[task_name]):
+        return nok(
+            f"task {task_name} has a fleet-wide rate limit, which its senders apply and a worker "
+            "cannot change. Change the task's definition and restart the senders"
+        )
+    set_worker_rate(state.app.tasks[task_name], rate_limit)
     state.consumer.reset_rate_limits()
     if not rate_limit:
         return ok("rate limit disabled successfully")

@@ -22,7 +22,7 @@ from celery.utils.nodenames import default_nodename, node_format
 from celery.utils.shutdown_requests import listening
 from celery.utils.text import str_to_list
 from taskmq_celery.configuration.broker_urls import carries_control
-from taskmq_celery.execution.rate_limits import rate_of_task
+from taskmq_celery.configuration.worker_rates import worker_rate
 from taskmq_celery.wire.mode import is_plain_broker, is_redis
 from taskmq_celery.wire.scripting import detect
 
@@ -213,7 +213,7 @@ class WorkController(StartupOptions):
         """Apply every task's current ``rate_limit``. Raises `taskmq.ConfigError`."""
         if self._engine is not None:
             for name in list(self.app._tasks):
-                self._engine.limit(name, rate_of_task(self.app, name))
+                self._engine.limit(name, worker_rate(self.app, name))
 
     def limit_times(self) -> None:
         """Apply every task's current time limits to calls without limits, such as those from
