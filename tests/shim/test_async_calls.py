@@ -94,6 +94,7 @@ def test_aget_without_a_backend_raises():
         asyncio.run(app.AsyncResult("a").aget(PATIENCE))
 
 
+@pytest.mark.cell("asyncio", "eager mode")
 def test_eager_tasks_run_on_the_callers_loop(app):
     app.conf.task_always_eager = True
 

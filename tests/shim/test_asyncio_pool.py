@@ -241,6 +241,8 @@ def test_interleaved_tasks_share_the_loop_and_keep_their_own_requests(site):
     site.running.wait_for(rf"proj.meet\[{ids[7]}\]: met {ids[7]}")
 
 
+@pytest.mark.cell("asyncio", "canvases")
+@pytest.mark.cell("asyncio", "replace")
 def test_canvases_replacement_and_subtasks(site):
     assert ask(
         site,
@@ -258,6 +260,7 @@ def test_canvases_replacement_and_subtasks(site):
     ) == [5, 10, [2, 8], [2, 4], [False, 4], True, {"x": 2}]
 
 
+@pytest.mark.cell("asyncio", "retries")
 def test_retries_hooks_and_failures(site):
     assert ask(
         site,
@@ -292,6 +295,7 @@ def test_a_base_class_call_wraps_the_body(site):
     assert values == [["wrapped", 3], "handled", ["awaited", 2], False]
 
 
+@pytest.mark.cell("asyncio", "revocation")
 def test_only_terminate_cancels_a_running_task(site):
     assert ask(
         site,
@@ -350,6 +354,7 @@ def test_a_lifespan_that_is_no_context_manager_stops_the_worker(program):
     assert "must return an async context manager" in worker.output
 
 
+@pytest.mark.cell("asyncio", "publish hooks")
 def test_a_patched_tracer_and_publish_hooks_see_the_whole_run(program):
     program.add_to_tasks(
         TASKS

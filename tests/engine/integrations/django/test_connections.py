@@ -3,6 +3,9 @@
 import subprocess
 import sys
 
+import pytest
+from tests.engine.integrations.django.test_atomic import database_at
+
 PROGRAM = """
 import django
 from django.conf import settings
@@ -45,7 +48,7 @@ from taskmq.worker import Worker
 database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "db", "CONN_MAX_AGE": None}
 settings.configure(DATABASES={"default": database})
 app = App(Config(concurrency=2), setup=django.setup)
-seen, both = [], asyncio.Event()
+seen = []
 
 def connect():
     connection.ensure_connection()
@@ -54,13 +57,13 @@ def connect():
 @app.task
 async def ask():
     seen.append(await sync_to_async(connect)())
-    if len(seen) == 2:
-        both.set()
-    await both.wait()
 
-ask.delay(), ask.delay()
+@app.task
+def ask_in_own_loop():
+    seen.append(asyncio.run(sync_to_async(connect)()))
+
+ask.delay(), ask_in_own_loop.delay()
 Worker(app).run_until_idle(30)
-print(seen[0] is seen[1])
 for each in seen:
     try:
         each.cursor()
@@ -69,10 +72,19 @@ for each in seen:
 """
 
 
-def test_each_async_job_has_a_connection_of_its_own_that_ends_with_it(tmp_path):
+def test_the_persistent_connections_of_async_code_end_with_the_worker(tmp_path):
     command = [sys.executable, "-c", ASYNC_PROGRAM]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
-    assert done.stdout.split() == ["False", "True", "True"], done.stderr
+    assert done.stdout.split() == ["True", "True"], done.stderr
+
+
+@pytest.mark.cell("asyncio", "transactions")
+def test_async_tasks_share_a_bounded_number_of_connections(project, postgres_url):
+    project.configure(
+        INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes", "shop"],
+        DATABASE=database_at(postgres_url),
+    )
+    project.pass_cases("cases_async.py")
 
 
 def test_the_query_log_of_debug_mode_is_cleared_between_jobs(tmp_path):

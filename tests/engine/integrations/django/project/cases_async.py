@@ -1,0 +1,306 @@
+"""Django's connections under async tasks, on PostgreSQL. See test_connections.py."""
+
+import asyncio
+import threading
+from contextlib import closing
+
+import pytest
+from asgiref.sync import async_to_sync, sync_to_async
+from django.contrib.auth.models import Group
+from django.db import OperationalError, connection, connections, transaction
+
+from taskmq import Config, ConfigError, current_task
+from taskmq.integrations.django import DjangoApp
+from taskmq.support import shared_threads
+from taskmq.worker import Worker
+
+PATIENCE, THREADS, JOBS = 60, 3, 12
+OTHERS = "FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()"
+
+
+def sql(text):
+    with connection.cursor() as cursor:
+        cursor.execute(text)
+        return cursor.fetchone()[0] if cursor.description else None
+
+
+asql = sync_to_async(sql)
+
+
+class Meeting:
+    """Each coroutine waits until ``count`` have arrived."""
+
+    def __init__(self, count):
+        self._missing, self._complete = count, asyncio.Event()
+
+    async def join(self):
+        self._missing -= 1
+        if self._missing <= 0:
+            self._complete.set()
+        await asyncio.wait_for(self._complete.wait(), PATIENCE)
+
+
+class Native:
+    def __init__(self):
+        config = Config(transport="memory://", concurrency=JOBS, job_threads=THREADS)
+        self.app = DjangoApp(lambda: config, discover=False, atomic=True)
+        self.task, self.close = self.app.task, self.app.close
+
+    def run(self, task, count=1):
+        jobs = [task.delay(number) for number in range(count)]
+        Worker(self.app).run_until_idle(PATIENCE)
+        return [job.get(0) for job in jobs]
+
+
+class Shim:
+    def __init__(self, pool="asyncio"):
+        from celery import Celery
+
+        self.app = Celery(broker="memory://", backend="rpc://", set_as_current=False)
+        self.app.conf.taskmq_job_threads = THREADS
+        self.task, self.close, self._pool = self.app.task(shared=False), self.app.close, pool
+
+    def run(self, task, count=1):
+        from celery.contrib.testing.worker import start_worker
+
+        jobs = [task.delay(number) for number in range(count)]
+        options = {"pool": self._pool, "concurrency": JOBS, "shutdown_timeout": PATIENCE}
+        with start_worker(self.app, perform_ping_check=False, **options):
+            return [job.get(PATIENCE, interval=0.01) for job in jobs]
+
+
+@pytest.fixture(autouse=True)
+def _no_groups():
+    connection.close()
+    Group.objects.all().delete()
+
+
+@pytest.fixture(params=["native", "celery"])
+def api(request):
+    with closing(Shim() if request.param == "celery" else Native()) as made:
+        yield made
+
+
+@pytest.fixture
+def database(monkeypatch):
+    return lambda name, value: monkeypatch.setitem(connections.settings["default"], name, value)
+
+
+def drop_other_clients():
+    sql(f"SELECT count(pg_terminate_backend(pid, {PATIENCE * 1000})) {OTHERS}")
+
+
+def test_waiting_jobs_share_a_few_persistent_connections(api, database):
+    database("CONN_MAX_AGE", None)
+    meeting = Meeting(JOBS)
+
+    @api.task
+    async def wait(_):
+        await Group.objects.acount()
+        await meeting.join()
+        query = "SELECT pg_backend_pid()"
+        return [await asql(query), await current_task().astep("query", sql, query)]
+
+    assert len({pid for pids in api.run(wait, JOBS) for pid in pids}) <= THREADS
+
+
+def test_without_conn_max_age_each_job_reconnects(api):
+    @api.task
+    async def ask(_):
+        return await asql("SELECT pg_backend_pid()")
+
+    assert len(set(api.run(ask, JOBS))) == JOBS
+
+
+def test_health_checks_replace_connections_that_the_server_has_dropped(api, database):
+    database("CONN_MAX_AGE", None)
+    database("CONN_HEALTH_CHECKS", True)
+    dropped = asyncio.Event()
+
+    @api.task
+    async def ask(number):
+        if number == 0:
+            await asql("SELECT 1")
+            await asyncio.to_thread(drop_other_clients)
+            dropped.set()
+            return 1
+        await dropped.wait()
+        return await asql("SELECT 1")
+
+    assert api.run(ask, JOBS) == [1] * JOBS
+
+
+@pytest.mark.parametrize("kind", ["sync_to_async", "astep", "to_thread"])
+def test_a_broken_connection_fails_one_query(api, database, kind):
+    database("CONN_MAX_AGE", None)
+
+    @api.task
+    async def ask(_):
+        def query(text):
+            if kind == "astep":
+                return current_task().astep(text, sql, text)
+            return asql(text) if kind == "sync_to_async" else asyncio.to_thread(sql, text)
+
+        with pytest.raises(OperationalError):
+            await query("SELECT pg_terminate_backend(pg_backend_pid())")
+        return await query("SELECT 1")
+
+    assert api.run(ask) == [1]
+
+
+def test_atomic_functions_commit_or_roll_back_alone(api):
+    @transaction.atomic
+    def create(number):
+        Group.objects.create(name=number)
+        transaction.set_rollback(number % 2 == 1)
+
+    @api.task
+    async def write(number):
+        await sync_to_async(create)(number)
+
+    api.run(write, JOBS)
+    assert sorted(int(group.name) for group in Group.objects.all()) == list(range(0, JOBS, 2))
+
+
+def test_transactions_across_awaits_are_separate_even_beyond_the_bound(api, monkeypatch):
+    for name in ("IDLE_AFTER", "STALLED_AFTER"):
+        monkeypatch.setattr(shared_threads, name, 0.01)
+    meeting = Meeting(THREADS + 2)
+
+    @api.task
+    async def write(number):
+        block = transaction.atomic()
+        await sync_to_async(block.__enter__)()
+        await Group.objects.acreate(name=number)
+        await meeting.join()
+        own = await current_task().astep("count", Group.objects.filter(name=number).count)
+        if number == 0:  # the others leave theirs open
+            await sync_to_async(block.__exit__)(None, None, None)
+        return [own, await asql("SELECT 1")]
+
+    assert api.run(write, THREADS + 2) == [[1, 1]] * (THREADS + 2)
+    with transaction.atomic():
+        sql(f"SET LOCAL lock_timeout = '{PATIENCE}s'; LOCK TABLE auth_group")  # none is still open
+        assert [group.name for group in Group.objects.all()] == ["0"]
+
+
+def test_open_cursors_survive_other_jobs_and_hold_no_connection_each(api):
+    Group.objects.bulk_create([Group(name=name) for name in "abc"])
+    meeting = Meeting(JOBS)
+
+    @api.task
+    async def read(_):
+        names = ""
+        async for group in Group.objects.order_by("name").aiterator(chunk_size=1):
+            names += group.name
+            await meeting.join()
+            pid = await asql("SELECT pg_backend_pid()")
+        return [names, pid]
+
+    names, pids = zip(*api.run(read, JOBS), strict=True)
+    assert (set(names), len(set(pids)) <= THREADS) == ({"abc"}, True)
+
+
+def test_session_state_stays_with_its_job(api, database):
+    database("CONN_MAX_AGE", None)
+    meeting = Meeting(JOBS)
+    locks = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()"
+
+    @api.task
+    async def work(number):
+        setup = {0: "SET application_name = 'own'", 1: "SELECT pg_advisory_lock(1)"}
+        await asql(setup.get(number, "SELECT 1"))
+        await meeting.join()
+        return [await asql("SHOW application_name"), await asql(locks)]
+
+    assert api.run(work, JOBS) == [["own", 0], ["", 1]] + [["", 0]] * (JOBS - 2)
+
+
+def test_a_pool_smaller_than_the_bound_serves_all_jobs(api, database):
+    connection.close()
+    database("OPTIONS", {"pool": {"min_size": 1, "max_size": 1, "timeout": PATIENCE}})
+    meeting = Meeting(JOBS)
+
+    @api.task
+    async def wait(_):
+        await Group.objects.acount()
+        await meeting.join()
+        return await asql("SELECT pg_backend_pid()")
+
+    try:
+        assert len(set(api.run(wait, JOBS))) == 1
+    finally:
+        connection.close_pool()
+
+
+def test_a_step_under_async_to_sync_runs_in_the_waiting_thread(api):
+    async def step():
+        return await current_task().astep("thread", threading.get_ident)
+
+    @api.task
+    async def nested(_):
+        return await sync_to_async(lambda: async_to_sync(step)() == threading.get_ident())()
+
+    assert api.run(nested) == [True]
+
+
+def test_a_background_task_can_query_after_its_job(api):
+    background, ended = [], asyncio.Event()
+
+    async def query_later():
+        await ended.wait()
+        return await asql("SELECT 7")
+
+    @api.task
+    async def work(number):
+        if number == 0:
+            background.append(asyncio.create_task(query_later()))
+            asyncio.current_task().add_done_callback(lambda _: ended.set())
+            return await asql("SELECT 0")
+        await ended.wait()
+        return await background[0]
+
+    assert api.run(work, 2) == [0, 7]
+
+
+def test_native_adelay_follows_the_jobs_open_transaction():
+    with closing(Native()) as api:
+        sent = []
+        note = api.task(name="note")(lambda number: sent.append(number))
+
+        @api.task
+        async def send(number):
+            block = transaction.atomic()
+            await sync_to_async(block.__enter__)()
+            await note.adelay(number)
+            await sync_to_async(transaction.set_rollback)(number == 0)
+            await sync_to_async(block.__exit__)(None, None, None)
+
+        api.run(send, 2)
+    assert sent == [1]
+
+
+@pytest.mark.parametrize("pool", ["threads", "solo"])
+def test_celery_pools_without_a_shared_loop_renew_connections(pool):
+    with closing(Shim(pool)) as api:
+
+        @api.task
+        async def ask(_):
+            with pytest.raises(OperationalError):
+                await asql("SELECT pg_terminate_backend(pg_backend_pid())")
+            return await asql("SELECT 1")
+
+        assert api.run(ask, 2) == [1, 1]
+
+
+def test_celery_refuses_atomic_on_an_async_task():
+    from celery._bridge.engine import engine_for
+
+    with closing(Shim()) as api:
+
+        @api.task
+        @transaction.atomic
+        async def write(_): ...
+
+        with pytest.raises(ConfigError, match="await it with sync_to_async"):
+            engine_for(api.app).load()
