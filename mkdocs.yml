@@ -96,6 +96,7 @@ nav:
       - reference/errors.md
       - reference/stores.md
       - reference/storage.md
+      - reference/combinations.md
       - reference/amqp.md
       - reference/envelope.md
       - reference/postgres.md
@@ -159,3 +160,6 @@ nav:
       - adr/0042-one-idle-worker-listens.md
       - adr/0044-moved-jobs-stay-on-hold.md
       - adr/0045-postgres-beside-an-application.md
+      - adr/0046-steps-follow-transactions.md
+      - adr/0047-async-jobs-borrow-threads.md
+      - adr/0048-a-merge-loses-no-call.md

@@ -2,13 +2,15 @@
 
 import io
 import json
-from contextlib import redirect_stdout
+import sqlite3
+from contextlib import closing, redirect_stdout
 
 import pytest
 
-from taskmq import Middleware, current_task
+from taskmq import App, Config, Middleware, current_task
 from taskmq.cli.main import main
 from taskmq.errors import JobFinished
+from taskmq.testing import FakeClock, worker_for
 from taskmq.workflow import chain
 
 STORES = pytest.mark.parametrize(
@@ -159,3 +161,24 @@ def test_a_waiting_job_is_no_backlog(app, worker, waits):
         main(["status", "--json", "--transport", app.config.transport])
     (queue,) = json.loads(output.getvalue())["queues"]
     assert (queue["ready"], queue["running"], queue["delayed"]) == (0, 0, 1)
+
+
+def test_a_signal_reaches_a_job_in_the_outbox_and_a_call_that_is_merged_there(tmp_path):
+    config = Config(transport="memory://", outbox=f"sqlite:///{tmp_path}/shop.db")
+    with (
+        App(config, clock=FakeClock()) as app,
+        closing(sqlite3.connect(tmp_path / "shop.db")) as db,
+    ):
+
+        @app.task(unique="one", unique_until="finished")
+        def task():
+            return [current_task().wait_for("go") for _ in range(2)]
+
+        with db:
+            first, merged = (task.call().submit(connection=db) for _ in range(2))
+        first.signal("go", 1)
+        with worker_for(app) as worker:
+            worker.advance(1)
+            merged.signal("go", 2)
+            worker.run_until_idle()
+        assert first.get(0) == merged.get(0) == [1, 2]

@@ -319,6 +319,11 @@ class CeleryEngine(taskmq.App):
 
         return add_signal(self._celery_app, job_id, document, data)
 
+    def has_finished(self, job_id: str, job: JobRecord | None) -> bool:
+        from .steps.signals import is_over
+
+        return is_over(self._celery_app, job_id, job)
+
     def signal_transaction(self) -> AfterCommit | None:
         from taskmq.transactions.watch import atomic_block
 

@@ -8,11 +8,12 @@ from typing import TYPE_CHECKING, Any, cast
 from taskmq.call import Call
 from taskmq.errors import StepError
 from taskmq.result import Result
+from taskmq.states import TERMINAL
 
 if TYPE_CHECKING:
     from taskmq.app import App
     from taskmq.context import TaskContext
-    from taskmq.records import Loss
+    from taskmq.records import JobRecord, Loss
     from taskmq.steps.journal import Journal
 
 __all__ = ["AfterCommit", "StepHooks"]
@@ -75,7 +76,11 @@ class StepHooks:
         """Store an encoded signal and wake its job. False if the job is finished or unknown."""
         from taskmq.steps.continuations import wake_continuation
 
-        return wake_continuation(self._app.transport, job_id, {document: data})
+        return wake_continuation(self._app.job_store, job_id, {document: data})
+
+    def has_finished(self, job_id: str, job: JobRecord | None) -> bool:
+        """Whether it is too late for a signal. ``job`` is the record, if the store has one."""
+        return job is not None and job.state in TERMINAL
 
     def signal_transaction(self) -> AfterCommit | None:
         """The open transaction that a signal follows without ``connection=``, if any."""

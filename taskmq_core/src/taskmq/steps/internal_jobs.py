@@ -26,6 +26,7 @@ from taskmq.records import Loss
 from taskmq.states import JobState
 from taskmq.transport import checkpoints_of
 
+from .continuations import latest_job
 from .methods import DELIVER_OUTCOME, DELIVER_SIGNAL, REVOKE_CHILDREN
 
 if TYPE_CHECKING:
@@ -44,6 +45,7 @@ __all__ = [
 
 TOP_PRIORITY = 9
 OUTAGE_DELAY = 5.0
+RELAY_DELAY = 0.5
 
 
 def internal_call(app: App, task: str, queue: str, *args: str) -> Call[Any]:
@@ -72,8 +74,7 @@ def run_internal_job(context: TaskContext, job_id: str, *args: str) -> None:
         if context.task == DELIVER_OUTCOME:
             _deliver_outcome(context, job_id)
         elif context.task == DELIVER_SIGNAL:
-            name, data = args
-            context.app.add_signal(job_id, name, base64.b64decode(data))
+            _deliver_signal(context.app, job_id, *args)
         elif (context.delivery.losses or {})[job_id].state != JobState.FAILED:
             revoke_children(context.app, job_id)  # a dead letter may be replayed, and need them
             for key in args:
@@ -87,6 +88,13 @@ def revoke_children(app: App, job_id: str, *, terminate: bool = False) -> None:
     children = records.read(app.transport, job_id).awaited_children()
     if children:
         app.transport.revoke(children, terminate=terminate, by=f"job {job_id}")
+
+
+def _deliver_signal(app: App, job_id: str, document: str, data: str) -> None:
+    if not app.add_signal(job_id, document, base64.b64decode(data)):
+        job = latest_job(app.job_store, job_id)
+        if job is not None and not app.has_finished(job_id, job):
+            raise ReleaseJob("its job is still in the outbox", delay=RELAY_DELAY)
 
 
 def _deliver_outcome(context: TaskContext, parent: str) -> None:

@@ -14,7 +14,6 @@ from taskmq.model import step_records as records
 from taskmq.model.documents import job_kind
 from taskmq.model.ids import new_id
 from taskmq.records import JobRecord
-from taskmq.states import TERMINAL
 from taskmq.transport import checkpoints_of, known_capabilities, require_steps
 
 from .continuations import latest_job
@@ -70,13 +69,13 @@ def send_signal(
         return
     job = latest_job(app.job_store, job_id)
     # An unknown job may have been submitted in the same transaction.
-    if not is_transactional or (job is not None and job.state in TERMINAL):
+    if app.has_finished(job_id, job) or (job is None and not is_transactional):
         if key is None or not app.transport.documents(job_kind(job_id), [document]):
             raise _refusal(job_id, name, job)
         return
     require_steps(app.transport)
     connection = app.implicit_connection() if connection is None else connection
-    if connection is not None:
+    if connection is not None or after_commit is None:  # the latter: the job is in the outbox
         queue = app.config.default_queue if job is None else job.queue
         _submit_delivery(app, queue, job_id, document, data, connection)
     if after_commit is not None:
@@ -84,7 +83,7 @@ def send_signal(
 
 
 def _submit_delivery(
-    app: App, queue: str, job_id: str, document: str, data: bytes, connection: object
+    app: App, queue: str, job_id: str, document: str, data: bytes, connection: object | None
 ) -> None:
     """A job delivers the signal: a lock on the target's row would stall its worker."""
     arguments = job_id, document, base64.b64encode(data).decode()

@@ -32,6 +32,7 @@ from .values import encode_arguments
 if TYPE_CHECKING:
     from celery.app.base import Celery
     from taskmq.client.step_hooks import AfterCommit
+    from taskmq.records import JobRecord
 
 __all__ = ["EngineApp"]
 
@@ -172,6 +173,9 @@ class EngineApp(App):
 
     def add_signal(self, job_id: str, document: str, data: bytes) -> bool:
         return engine_for(self.celery_app).add_signal(job_id, document, data)
+
+    def has_finished(self, job_id: str, job: JobRecord | None) -> bool:
+        return engine_for(self.celery_app).has_finished(job_id, job)
 
     def signal_transaction(self) -> AfterCommit | None:
         return engine_for(self.celery_app).signal_transaction()

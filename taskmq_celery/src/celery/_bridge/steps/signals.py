@@ -30,7 +30,7 @@ from taskmq_celery.wire.mode import wire_of
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ["add_signal", "collect_signals", "continuing_jobs", "has_finished"]
+__all__ = ["add_signal", "collect_signals", "continuing_jobs", "has_finished", "is_over"]
 
 QUEUED = (JobState.QUEUED, JobState.RETRYING, JobState.WAITING)
 
@@ -57,13 +57,11 @@ def _add_signal(app: Celery, task_id: str, document: str, data: bytes) -> bool:
     store = engine_for(app).transport
     (record,) = store.get([task_id])
     is_continued = bool(continuing_jobs(app, [task_id]))
-    if record is None:
-        if not (is_continued or wire_of(app).tasks or is_observed() or app_hook(app)):
-            return False  # every task is stored when it is sent
-    elif record.state in TERMINAL and not _may_be_published_again(record):
-        return False
-    # A worker writes the result before it settles the job.
-    if (record is None or record.state not in QUEUED) and has_finished(app, task_id):
+    if record is None and not (
+        is_continued or wire_of(app).tasks or is_observed() or app_hook(app)
+    ):
+        return False  # every task is stored when it is sent
+    if is_over(app, task_id, record):
         return False
     # A waiting job was replaced, or its predecessor may publish it again.
     is_final = record is not None and record.state is not JobState.WAITING and not is_continued
@@ -72,6 +70,14 @@ def _add_signal(app: Celery, task_id: str, document: str, data: bytes) -> bool:
     mailbox = _update(app, task_id, lambda box: box.signals.setdefault(document, data))
     checkpoints_of(store).wake(mailbox.job or task_id, {document: data})
     return True
+
+
+def is_over(app: Celery, task_id: str, record: JobRecord | None) -> bool:
+    """See `taskmq.App.has_finished`."""
+    if record is not None and record.state in TERMINAL and not _may_be_published_again(record):
+        return True
+    # A worker writes the result before it settles the job.
+    return (record is None or record.state not in QUEUED) and has_finished(app, task_id)
 
 
 def _may_be_published_again(record: JobRecord) -> bool:

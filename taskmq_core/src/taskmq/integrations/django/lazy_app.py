@@ -18,9 +18,8 @@ from django.utils.module_loading import autodiscover_modules
 
 from taskmq import App, Config
 from taskmq.call import Call
-from taskmq.client.capability_checks import check_jobs
 from taskmq.client.decorators import TaskBase
-from taskmq.client.enqueue import store_jobs
+from taskmq.client.prepared_submit import PreparedSubmit
 from taskmq.client.routing import Router, Routing
 from taskmq.client.step_hooks import AfterCommit
 from taskmq.errors import TransportError
@@ -28,7 +27,6 @@ from taskmq.model import aliases
 from taskmq.result import Result
 from taskmq.schedule import Schedule
 from taskmq.transactions.watch import atomic_block
-from taskmq.transport import known_capabilities
 
 from .extension import ExtensionConfig
 from .transactions import after_commit, can_store_jobs, open_transactions
@@ -211,21 +209,12 @@ class DjangoApp(App):
     def _submit_after_commit(
         self, calls: Sequence[Call[R]], transactions: Sequence[Any]
     ) -> list[Result[R]]:
-        """Encode the jobs now, so that a bad call fails the transaction and later changes to its
-        arguments have no effect."""
-        calls = self.before_submit(calls)
-        try:
-            sealed = self.seal_many(calls, self.clock.now())
-            check_jobs(sealed, self.store_name, known_capabilities(self.transport))
-        except BaseException as error:
-            self.middleware.on_submit_error(calls, error)
-            raise
-        pairs = zip(sealed, calls, strict=True)
+        prepared = PreparedSubmit(self, calls)
+        sealed, pairs = prepared.sealed, zip(prepared.sealed, prepared.calls, strict=True)
         results = [Result(self, job.envelope.id, call.task) for job, call in pairs]
-        self.middleware.after_submit(calls, [result.id for result in results])
 
         def store() -> None:
-            stored = store_jobs(self, sealed, self.clock.now(), None)
+            stored = prepared.store()
             for result, job in zip(results, stored, strict=True):
                 result.id, result.created = job.job_id, job.created  # A key may match an older job.
             try:
