@@ -161,7 +161,7 @@ def test_a_corrected_item_lets_the_job_go_on(worker, retried, effects):
     def task():
         rows = ["1", "two" if current_task().attempt == 1 else "2", "3"]
         for row in current_task().iterate("rows", rows):
-            effects.add(int(row))
+            effects.add(current_task().step("parse", int, row))
 
     retried(task)
     worker.run_until_idle()

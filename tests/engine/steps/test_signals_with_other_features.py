@@ -62,7 +62,7 @@ def test_a_signal_that_races_with_the_replacement_is_not_lost(
 ):
     job, wake = subscription.delay(2, []), app.transport.wake
 
-    def wake_late(job_id, added):
+    def wake_late(job_id, added, **_):
         monkeypatch.undo()
         worker.run_until_idle()  # the continuation is suspended now
         return wake(job_id, added)

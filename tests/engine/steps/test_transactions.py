@@ -454,3 +454,48 @@ def test_a_submit_in_the_transaction_is_a_write(app, worker, retried, effects, t
     worker.run_until_idle()
     engine.dispose()
     assert effects == ["mail"]
+
+
+@SHARED
+def test_items_with_equal_cursors_each_run_their_steps(worker, retried, database, effects):
+    def task(session=INJECTED):
+        ctx = current_task()
+        for number in ctx.iterate("rows", lambda _: range(3), cursor=lambda _: "today"):
+            ctx.step("invoice", WRITES["text"], session)
+            ctx.step("mail", effects.add, number)
+
+    retried(task)
+    worker.run_until_idle()
+    assert (database.statuses(), effects) == (["invoice"] * 3, [0, 1, 2])
+
+
+@on("sqlite")
+def test_children_wait_for_a_write_lock_on_the_stores_file(app, worker, database):
+    child = app.task(name="child")(lambda: 1)
+
+    @app.task
+    def task():
+        with Session(database.engine) as session:
+            session.connection().connection.driver_connection.execute("BEGIN IMMEDIATE")
+            return current_task().run("child", child.call())
+
+    job = task.delay()
+    worker.run_until_idle()
+    assert job.get(0) == 1
+
+
+def test_a_runs_context_does_not_keep_its_connections(worker, retried, database, effects):
+    class Connection(sqlite3.Connection):
+        """A subclass has weak references."""
+
+    def task():
+        path = database.url.removeprefix("sqlite:///")
+        with contextlib.closing(sqlite3.connect(path, factory=Connection)) as connection:
+            ctx, _ = effects.add((current_task(), weakref.ref(connection)))
+            ctx.step("invoice", lambda: connection.execute(INSERT).rowcount)
+            fail_once()
+
+    retried(task)
+    worker.run_until_idle()
+    gc.collect()
+    assert [reference() for _, reference in effects] == [None, None]

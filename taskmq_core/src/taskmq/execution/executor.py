@@ -356,7 +356,7 @@ class Executor:
             if task.is_async:
                 result = run_to_completion(result, self._app)
             if context.journal is not None:
-                context.journal.check_not_suspended()
+                context.journal.finish()
             settlement = self._outcomes.on_result(result, delivery, envelope, task, context)
             if self._offload is not None:
                 settlement = self._offload_result(settlement, envelope)
@@ -464,7 +464,7 @@ class Executor:
                 finally:
                     interrupter.release()
             if context.journal is not None:
-                context.journal.check_not_suspended()
+                context.journal.finish()
             settlement = self._outcomes.on_result(result, delivery, envelope, task, context)
             if self._offload is not None:
                 settlement = await in_thread(self._offload_result, settlement, envelope)

@@ -22,7 +22,6 @@ from taskmq.errors import (
     RemoteError,
     ResultError,
     StepError,
-    TaskmqError,
 )
 from taskmq.model.ids import new_id
 from taskmq.model.step_records import ChildOutcome, Step
@@ -129,12 +128,15 @@ class Children:
         store = journal.through_outage(
             lambda: journal.app.prepare_children(self._jobs(step, calls))
         )
-        open_now = journal.commits.watch.open_transactions()
-        if written := [each for each in open_now if each.may_have_written()]:
+        commits = journal.commits
+        written = [each for each in commits.watch.open_transactions() if each.may_have_written()]
+        if awaited := written or commits.store_locks():
             later = journal.before_suspension.append
             start = partial(later, partial(self._store_after_run, key, step, store))
             refuse = partial(later, partial(self._fail_next_run, key, step, ROLLED_BACK))
-            journal.commits.held.append(Held(journal.commits.pending(written), start, None, refuse))
+            commits.held.append(
+                Held(commits.pending(awaited), start, None, refuse if written else start)
+            )
         else:
             journal.record(key, step)
             journal.through_outage(store)
@@ -158,7 +160,7 @@ class Children:
         self._journal.record(key, step)
         try:
             self._journal.through_outage(store)
-        except TaskmqError as error:
+        except Exception as error:  # the next run raises it
             self._fail_next_run(key, step, str(error))
 
     def _fail_next_run(self, key: str, step: Step, error: str) -> None:

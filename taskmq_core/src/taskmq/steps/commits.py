@@ -8,6 +8,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
+from weakref import WeakSet
 
 from taskmq.errors import ConfigError
 from taskmq.support.active_job import injected_values
@@ -41,15 +42,14 @@ class Commits:
     """
 
     def __init__(self, context: TaskContext, on_commit: Callable[[], None]) -> None:
-        self.watch = TransactionWatch(context)
-        self.watch.add(injected_values.get())
+        self.watch = TransactionWatch(context, injected_values.get())
         self.held: deque[Held] = deque()
         self.rolled_back: str | None = None
         """The key of the last step that a rollback has discarded."""
         self._app = context.app
         self._job_id = context.id
         self._on_commit = on_commit
-        self._other_databases: list[object] = []
+        self._other_databases: WeakSet[object] = WeakSet()
 
     def pending(self, transactions: Sequence[Transaction]) -> list[PendingCommit]:
         """Follow the writes that these transactions have so far."""
@@ -104,7 +104,7 @@ class Commits:
             held.on_rollback()
 
     def connection_for(self, written: Sequence[Transaction]) -> object | None:
-        """The connection that `confirmed` and `write_within` need, if any."""
+        """The connection that `Transaction.confirm_writes` and `write_within` need, if any."""
         if len({id(each.database) for each in written}) != 1:
             return None
         if not written[0].needs_confirmation and not self._may_join(written[0]):
@@ -112,7 +112,7 @@ class Commits:
         return next(filter(None, (each.connection for each in written)), None)
 
     def _may_join(self, transaction: Transaction) -> bool:
-        is_other = any(transaction.database is each for each in self._other_databases)
+        is_other = transaction.database in self._other_databases
         return not is_other and known_capabilities(self._app.transport).transactional
 
     def write_within(
@@ -124,19 +124,15 @@ class Commits:
         if self._may_join(transaction) and isinstance(store, TransactionalCheckpoints):
             with suppress(ConfigError):
                 return store.checkpoint_within(self._job_id, key, data, connection)
-        self._other_databases.append(transaction.database)
+        self._other_databases.add(transaction.database)
         return None
 
-    def wait_for_store_lock(self) -> bool:
-        """Whether the task has a transaction open on the store's own SQLite file, where no other
-        connection can write. If so, ``on_commit`` is called after it."""
+    def store_locks(self) -> list[Transaction]:
+        """The task's open transactions on the store's own SQLite file, where no other connection
+        can write meanwhile."""
         url = self._app.config.transport
-        if not url.startswith("sqlite:"):
-            return False
-        found = self.watch.open_transactions()
-        return bool(
-            self.pending([t for t in found if (file := t.locked_file) and _is_file_of(url, file)])
-        )
+        found = self.watch.open_transactions() if url.startswith("sqlite:") else []
+        return [each for each in found if (file := each.locked_file) and _is_file_of(url, file)]
 
 
 def _is_file_of(url: str, file: str) -> bool:

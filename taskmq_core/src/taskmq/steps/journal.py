@@ -350,7 +350,8 @@ class Journal:
         `JobCancelled` if the lease is lost."""
         with self._lock:
             self.commits.release()
-            if not self._is_closed and self.commits.wait_for_store_lock():
+            if not self._is_closed and (locks := self.commits.store_locks()):
+                self.commits.pending(locks)  # saves after the commit
                 self._is_save_due = True
                 return
             self._is_save_due = False
@@ -432,6 +433,16 @@ class Journal:
         if self.suspension is not None:
             raise self.suspension
 
+    def finish(self) -> None:
+        """End a run whose function has returned. Raises as `check_not_suspended` does."""
+        self.check_not_suspended()
+        self._drop_references()
+
+    def _drop_references(self) -> None:
+        """The journal is in a reference cycle, and would keep the task's connections open."""
+        self.commits.watch.close()
+        self._result_types.clear()
+
     def is_suspension(self, error: BaseException) -> bool:
         """Whether an error is the run's suspension, alone or from a task group."""
         members: Sequence[BaseException] = getattr(error, "exceptions", ())
@@ -468,6 +479,7 @@ class Journal:
             self.resume_by(self.context.clock.now() + OUTAGE_DELAY)
             if not self.context.lease_lost:
                 logger.warning("the progress of job %s is not saved: %s", self.context.id, error)
+        self._drop_references()
         if self.suspension is not None:
             if self.commits.rolled_back is not None:
                 logger.warning(

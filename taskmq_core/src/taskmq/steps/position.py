@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from functools import partial
+from functools import cache, partial
 from typing import Any, NamedTuple, NoReturn
 
 from msgspec.structs import replace
@@ -81,6 +82,7 @@ class Position:
         self._chunk: list[Row] = []
         self._snapshot: Snapshot = {}
         self._held: Held | None = None
+        self._labels: Counter[str] = Counter()
         self._has_advanced = False
         self._saved_at = journal.context.clock.monotonic()
 
@@ -124,8 +126,12 @@ class Position:
 
     def _has_started(self) -> bool:
         """Version 0.2.0 recorded the steps of the first item before the iteration itself."""
-        steps, label = self._journal.records.steps, self._label_of(0)
-        return self.key in steps or any(key.split(":", 2)[1] == label for key in steps)
+        return self.key in self._journal.records.steps or self._has_records_at(0)
+
+    def _has_records_at(self, count: int) -> bool:
+        """Whether the item at this position has a recorded step."""
+        label = self._label(count, ())
+        return any(key.split(":", 2)[1] == label for key in self._journal.records.steps)
 
     def unfinished_rows(self) -> Entry | None:
         """Position the query, and return the item whose steps an earlier run has begun. Those steps
@@ -183,7 +189,9 @@ class Position:
             self._progress.has_steps = step.item.has_steps
             return
         is_same = not self._to_skip and step.inputs == self._digest(self._progress.mark)
-        if (step.inputs and not is_same) or (step.item is not None and step.item.has_steps):
+        has_steps = step.item is not None and step.item.has_steps
+        is_begun = has_steps and (not step.count or self._has_records_at(step.count))
+        if (step.inputs and not is_same) or is_begun:
             self._reject(f"has other items than when it was interrupted after {step.count:,}")
 
     def _reject(self, problem: str) -> NoReturn:
@@ -204,18 +212,26 @@ class Position:
         """Begin an item."""
         progress = self._progress
         progress.entry = entry
-        label = partial(self._label, progress.count, entry)
+        label = cache(partial(self._distinct_label, progress.count, entry))
         self._scope = Scope(self._journal.keys, label, self._outer, self._before_first_step)
         if not self._has_advanced:
             self._snapshot = self._journal.commits.watch.snapshot()
         active_scope.set(self._scope)
 
-    def _label(self, count: int, entry: Entry) -> str:
-        marks = entry.marks
+    def _distinct_label(self, count: int, entry: Entry) -> str:
+        """Items may have equal cursors, and the steps of one stay until its writes commit."""
+        label = self._label(count, entry.marks)
+        if self._held is None:
+            self._labels.clear()
+        self._labels[label] += 1
+        repeats = self._labels[label] - 1
+        return label_of(f"{label}{repeats}".encode()) if repeats else label
+
+    def _label(self, count: int, marks: Sequence[Any]) -> str:
         if self._step.by_key and self.query is not None:
             marks = [plain_cursor(key[-self.query.id_size :])[0] for key in marks]
         elif self._options.cursor is None:
-            marks = [count, count + len(marks)] if self._options.chunks else [count]
+            marks = [count, count + (self._options.chunks or 1)]
         return self._label_of([marks[0], marks[-1]] if self._options.chunks else marks[0])
 
     def _label_of(self, value: object) -> str:

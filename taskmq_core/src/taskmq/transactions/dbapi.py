@@ -6,8 +6,8 @@ counts as committed, and one that ends while an exception leaves the task as rol
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Callable
+from contextlib import closing, suppress
 from typing import Any
 
 from taskmq.support.async_drivers import is_async_connection
@@ -55,7 +55,7 @@ def has_transaction_id(connection: Any) -> bool:
     try:
         if not hasattr(connection, "cursor"):  # the blocking wrapper of an async connection
             return bool(connection.execute(HAS_TRANSACTION_ID).fetchall())
-        with contextlib.closing(connection.cursor()) as cursor:
+        with closing(connection.cursor()) as cursor:
             cursor.execute(HAS_TRANSACTION_ID)
             return bool(cursor.fetchall())
     except Exception:  # the application gets the driver's error with its next statement
@@ -80,16 +80,6 @@ class DriverTransaction(Transaction):
         self.needs_confirmation = not self._is_sqlite
         self._writes = 0
         self._commit: _Commit | None = None
-        self._file = self._read_file() if _library_of(driver) == "sqlite3" else None
-
-    def _read_file(self) -> str | None:
-        with (
-            contextlib.suppress(self._driver.Error),
-            contextlib.closing(self._driver.cursor()) as rows,
-        ):
-            rows.row_factory = None
-            return str(rows.execute("PRAGMA database_list").fetchone()[2])
-        return None
 
     @property
     def is_open(self) -> bool:
@@ -105,7 +95,12 @@ class DriverTransaction(Transaction):
 
     @property
     def locked_file(self) -> str | None:
-        return self._file
+        if _library_of(self._driver) != "sqlite3":
+            return None
+        with suppress(self._driver.Error), closing(self._driver.cursor()) as rows:
+            rows.row_factory = None
+            return str(rows.execute("PRAGMA database_list").fetchone()[2])
+        return None  # the connection belongs to another thread
 
     def changes(self) -> object:
         if self._is_sqlite:

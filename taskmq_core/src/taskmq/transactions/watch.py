@@ -80,9 +80,10 @@ class TransactionWatch:
     """Sees Django's transactions of the calling thread, SQLAlchemy's of the whole run, and those of
     the plain connections that it is shown."""
 
-    def __init__(self, context: TaskContext) -> None:
+    def __init__(self, context: TaskContext, injected: Iterable[object]) -> None:
         self._context = context
-        self._drivers: dict[int, tuple[object, DriverTransaction]] = {}
+        self._drivers: dict[int, DriverTransaction] = {}
+        self._injected = self.add(injected)
 
     def add(self, values: Iterable[object]) -> list[Transaction]:
         """Watch the connections and sessions among the values, and return their transactions."""
@@ -92,8 +93,8 @@ class TransactionWatch:
     def _transaction_of(self, value: Any) -> Transaction | None:
         if is_in_transaction(value) is not None:
             if id(value) not in self._drivers:
-                self._drivers[id(value)] = value, DriverTransaction(value)
-            return self._drivers[id(value)][1]
+                self._drivers[id(value)] = DriverTransaction(value)
+            return self._drivers[id(value)]
         if not uses_sqlalchemy():
             return None
         from . import sqlalchemy
@@ -123,7 +124,7 @@ class TransactionWatch:
 
             sqlalchemy.track_statements()
             found += sqlalchemy.open_in_job(self._context.transactions or {})
-        return found + [each for _, each in list(self._drivers.values()) if each.is_open]
+        return found + [each for each in list(self._drivers.values()) if each.is_open]
 
     def snapshot(self) -> Snapshot:
         """Also checks the plain connections, since the task is going on."""
@@ -131,6 +132,13 @@ class TransactionWatch:
         return {each: each.changes() for each in self.open_transactions()}
 
     def check_ended(self, outcome: CommitState) -> None:
-        """Assume this outcome for the transactions of plain connections that have ended."""
-        for _, transaction in list(self._drivers.values()):
+        """Assume this outcome for the transactions of plain connections that have ended, and drop
+        those connections unless they are injected."""
+        for key, transaction in list(self._drivers.items()):
             transaction.check_ended(outcome)
+            if not transaction.is_open and transaction not in self._injected:
+                self._drivers.pop(key, None)
+
+    def close(self) -> None:
+        """Drop the plain connections, which a program may leave to reference counting to close."""
+        self._drivers, self._injected = {}, []

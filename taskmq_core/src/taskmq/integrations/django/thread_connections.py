@@ -16,6 +16,7 @@ from asgiref.sync import AsyncToSync
 from django.db import connections, reset_queries
 
 from taskmq.support.thread_resources import Pin, ThreadResources
+from taskmq.transactions.dbapi import is_in_transaction
 
 __all__ = ["ThreadConnections"]
 
@@ -28,8 +29,6 @@ SETS_SESSION_STATE = re.compile(
 )
 TAKES_LOCK = re.compile(r"\b(pg_(try_)?advisory_lock(_shared)?|get_lock)\s*\(", re.IGNORECASE)
 RELEASES_LOCK = re.compile(r"\b(pg_advisory_unlock(_shared)?|release_lock)\s*\(", re.IGNORECASE)
-IN_TRANSACTION = (2, 3)
-"""libpq's statuses of an open and of a failed transaction."""
 
 
 @dataclass(eq=False)
@@ -109,9 +108,8 @@ class ThreadConnections(ThreadResources, threading.local):
 
 
 def _session_of(connection: Any) -> _Session | None:
-    first = next(iter(connection.execute_wrappers), None)
-    is_current = isinstance(first, _Session) and first.connection is connection.connection
-    return first if is_current else None
+    sessions = (each for each in connection.execute_wrappers if isinstance(each, _Session))
+    return next((each for each in sessions if each.connection is connection.connection), None)
 
 
 def _pin_of(connection: Any, job: object = None) -> Pin:
@@ -130,9 +128,7 @@ def _is_in_transaction(connection: Any) -> bool:
     driver = connection.connection
     if connection.in_atomic_block or driver is None:
         return bool(connection.in_atomic_block)
-    if connection.vendor == "postgresql" and driver.info.transaction_status in IN_TRANSACTION:
-        return True  # also after a plain BEGIN
-    return not connection.autocommit or (connection.vendor == "sqlite" and driver.in_transaction)
+    return not connection.autocommit or bool(is_in_transaction(driver))  # also after a plain BEGIN
 
 
 def _close_if_broken_or_pooled(connection: Any) -> None:
