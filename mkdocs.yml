@@ -161,5 +161,5 @@ nav:
       - adr/0044-moved-jobs-stay-on-hold.md
       - adr/0045-postgres-beside-an-application.md
       - adr/0046-steps-follow-transactions.md
-      - adr/0047-async-jobs-borrow-threads.md
+      - adr/0047-async-jobs-borrow-connections.md
       - adr/0048-a-merge-loses-no-call.md

@@ -38,7 +38,7 @@ def test_every_setting_is_documented_with_its_default_and_variable() -> None:
     rows = {row[0]: (row[1], row[2]) for row in table("config.md", "field")}
     fields = {field.name: getattr(Config(), field.name) for field in dataclasses.fields(Config)}
     assert list(rows) == list(fields)
-    adaptive = ("job_threads", "prefetch", "start_method")
+    adaptive = ("async_connections", "prefetch", "start_method")
     words = {True: "yes", False: "no", None: "none"}
     variables = {name: variable for variable, name in Config.environment_variables().items()}
     for name, (default, variable) in rows.items():

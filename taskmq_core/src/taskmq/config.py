@@ -291,9 +291,9 @@ class Config:
     reads the registry. ``None``: as often as a busy one, with maintenance every 10 seconds."""
     redact: str | None = None
     """``module:function`` that filters job data before the dashboard or a command shows it."""
-    job_threads: int | None = None
-    """Threads of a worker process for the Django queries and plain steps of async jobs. ``None``:
-    four more than the CPUs, from 10 to 32."""
+    async_connections: int | None = None
+    """Connections to each Django database that a process's async jobs share. ``None``: 10, and more
+    while all are held for long."""
 
     def __post_init__(self) -> None:
         if self.eager and not self.transport:  # Test settings often name no store.
@@ -566,7 +566,7 @@ _CHECKS: dict[str, Check] = {
     "max_memory_per_child": optional(count),
     "autoscale": optional(_autoscale),
     "prefetch": optional(count),
-    "job_threads": optional(count),
+    "async_connections": optional(count),
     "poll_interval": optional(positive),
     "max_poll_interval": optional(positive),
     "idle_interval": optional(positive),

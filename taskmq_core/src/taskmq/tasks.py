@@ -458,6 +458,11 @@ class Task(Generic[P, R]):
                 return None
         return minimum, maximum
 
+    @property
+    def runs_coroutine(self) -> bool:
+        """Whether the user's function is ``async def``, even if a plain ``run`` calls it."""
+        return self.is_async
+
     def check(self, args: Sequence[Any], kwargs: dict[str, Any]) -> None:
         """Raises ``TypeError`` if the body cannot be called like this."""
         if not kwargs and self._arity and self._arity[0] <= len(args) <= self._arity[1]:

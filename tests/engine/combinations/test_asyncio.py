@@ -9,7 +9,7 @@ import pytest
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config, JobState, Middleware, QueueConfig, Retry, current_task
-from taskmq.support.shared_threads import EXECUTOR_SIZE, JOB_THREADS
+from taskmq.support.store_threads import EXECUTOR_SIZE
 from taskmq.testing import FakeClock, worker_for
 from taskmq.workflow import chain, chord
 
@@ -126,20 +126,6 @@ def test_the_plain_steps_of_one_job_run_in_parallel(app):
     job = fan_out.delay()
     advance(app)
     assert job.get(0) == [0, 1, 2]
-
-
-def test_steps_that_wait_for_other_jobs_leave_them_a_thread(app, run_worker):
-    @app.task
-    async def child():
-        return await current_task().astep("work", int, "7")
-
-    @app.task
-    async def parent():
-        return await current_task().astep("wait", lambda: child.delay().get(PATIENCE))
-
-    jobs = parent.submit_many([()] * (JOB_THREADS.limit + 1))
-    run_worker(app)
-    assert {job.get(PATIENCE) for job in jobs} == {7}
 
 
 def test_submits_that_wait_for_a_full_queue_block_no_other_call():

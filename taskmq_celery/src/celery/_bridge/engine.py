@@ -107,6 +107,10 @@ class CeleryJob(taskmq.Task[..., Any]):
         self._late: set[str] = set()
         self._losses: dict[str, Exception] = {}
 
+    @cached_property
+    def runs_coroutine(self) -> bool:
+        return is_async_task(self._celery_app._tasks[self.name])
+
     def run(self, /, *args: Any, **kwargs: Any) -> Any:
         return run_steps(self._celery_app, self.steps(current_task(), args, kwargs))
 

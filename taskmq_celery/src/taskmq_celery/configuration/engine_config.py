@@ -108,7 +108,7 @@ def _zone_name(setting: object) -> str:
 def _job_settings(conf: Any) -> dict[str, Any]:
     """The ``taskmq_job_…`` settings. Their environment variables come first."""
     variables = {}
-    for name in ("taskmq_job_logs", "taskmq_job_log_bytes", "taskmq_job_threads"):
+    for name in ("taskmq_job_logs", "taskmq_job_log_bytes", "taskmq_async_connections"):
         value = variable_value(os.environ, name.upper()) or conf.get(name)
         if value is not None:
             variables[name.upper()] = str(value)
@@ -118,7 +118,7 @@ def _job_settings(conf: Any) -> dict[str, Any]:
     return {
         "job_logs": parsed.job_logs,
         "job_log_bytes": parsed.job_log_bytes,
-        "job_threads": parsed.job_threads,
+        "async_connections": parsed.async_connections,
     }
 
 

@@ -159,10 +159,6 @@ class Executor:
         self._offload = app.offload
         self._dedup = dedup or Dedup(app, lease=app.config.lease)
         self._park_ttl = app.config.park_ttl
-        if app.config.job_threads is not None:
-            from taskmq.support.shared_threads import JOB_THREADS  # imported only if configured
-
-            JOB_THREADS.limit = app.config.job_threads
 
     def execute(self, delivery: Delivery) -> Outcome:
         """Run one delivery to completion.

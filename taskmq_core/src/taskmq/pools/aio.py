@@ -28,7 +28,7 @@ from typing import Any, cast
 
 from taskmq.errors import ReleaseJob
 from taskmq.execution.executor import Attempt, Executor, Outcome
-from taskmq.support.thread_resources import RenewingExecutor
+from taskmq.support.renewing_executor import RenewingExecutor
 from taskmq.transport import Delivery
 
 from .base import Done, Execute, InProcess, internal_error_outcome

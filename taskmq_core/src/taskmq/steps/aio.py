@@ -9,9 +9,7 @@ from contextlib import contextmanager
 from typing import Any, NoReturn, TypeVar
 from weakref import WeakKeyDictionary
 
-from taskmq.support.job_threads import in_job_thread
-from taskmq.support.shared_threads import current_borrower
-from taskmq.support.to_thread import submit_in_thread
+from taskmq.support.to_thread import has_transaction_thread, in_job_thread, submit_in_thread
 
 from .journal import Journal
 from .methods import Wait, Waiting
@@ -88,11 +86,6 @@ def _current_task() -> asyncio.Task[Any]:
     return task
 
 
-def _has_django_transaction() -> bool:
-    job = current_borrower.get()
-    return job is not None and job.is_in_transaction
-
-
 async def blocking(function: Callable[[], T]) -> T:
     """Call a journal's method in a thread: that of the job's Django transaction, if one is open."""
     return await submit_in_thread(function)
@@ -100,7 +93,7 @@ async def blocking(function: Callable[[], T]) -> T:
 
 async def beside_transactions(function: Callable[[], T]) -> T:
     """Call a function that does not block where it sees all of the job's transactions."""
-    return await blocking(function) if _has_django_transaction() else function()
+    return await blocking(function) if has_transaction_thread() else function()
 
 
 async def run_step(
@@ -145,7 +138,7 @@ async def _run(
         if inspect.isawaitable(value):
             value = await value
     connection = await beside_transactions(call.find_writes)
-    if _has_django_transaction():
+    if has_transaction_thread():
         return await blocking(lambda: call.finish(value, connection=connection))
     if callers.in_flight > 1 and not call.uses_given_connection:
         connection = None  # the writes may be those of another step, which is still using it

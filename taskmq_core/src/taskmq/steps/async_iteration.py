@@ -6,7 +6,7 @@ import inspect
 from collections.abc import AsyncIterable, AsyncIterator
 from typing import Any
 
-from taskmq.support.job_threads import in_job_thread
+from taskmq.support.to_thread import in_job_thread
 
 from .aio import beside_transactions, blocking, callers_of
 from .iteration import Iteration, iterable

@@ -78,7 +78,7 @@ def reap(pid: int, timeout: float) -> int | None:
 
 class _ThisThread(threading.local):
     uncounted: Callable[[], AbstractContextManager[None]] = nullcontext
-    """A pool of `taskmq.support.shared_threads` sets it in each of its threads."""
+    """`taskmq.support.store_threads` sets it in each of its threads."""
 
 
 this_thread = _ThisThread()

@@ -1,33 +1,127 @@
-"""The threads in which async jobs run the application's blocking code. See ADR 47."""
+"""The threads in which an async job runs the application's blocking code. See ADR 47."""
 
 from __future__ import annotations
 
+import threading
+from collections import deque
 from collections.abc import Callable
-from concurrent.futures import Future
+from concurrent.futures import Executor, Future
+from contextvars import ContextVar
 from functools import partial
-from typing import ParamSpec, TypeVar
+from typing import Any, ParamSpec, Protocol, TypeVar
 
-from .shared_threads import JOB_THREADS, current_borrower
-from .thread_resources import current_resources
-from .to_thread import await_call
+from .store_threads import EXECUTOR_SIZE, run_call
 
-__all__ = ["in_job_thread"]
+__all__ = ["JobThreads", "ThreadResources", "job_threads"]
 
 P = ParamSpec("P")
 R = TypeVar("R")
 
 
-async def in_job_thread(function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
-    """Await ``function`` in a job thread, with a copy of the caller's context variables.
+class ThreadResources(Protocol):
+    """Manages what the calling thread has open, such as database connections."""
 
-    Calls of one job run in parallel. While the job has a transaction open in a thread, they run
-    there instead, one at a time. A call that has started is not stopped by a cancellation.
-    """
-    return await await_call(_submit, partial(function, *args, **kwargs))
+    def start(self) -> None:
+        """The calling thread has started, and belongs to one job."""
+
+    def after_call(self) -> bool:
+        """Release what the next call does not need. Returns whether a transaction is open."""
+
+    def close(self) -> None:
+        """The thread ends."""
+
+    def waiting_caller(self) -> Executor | None:
+        """The executor of a thread that is blocked until the running coroutine ends, if any."""
 
 
-def _submit(call: Callable[[], R]) -> Future[R]:
-    job = current_borrower.get()
-    if job is not None and job.running and (caller := current_resources().waiting_caller()):
-        return caller.submit(call)  # the job's own thread waits for this coroutine
-    return JOB_THREADS.submit(call, job)
+class _Thread(Executor):
+    """Runs calls in order. The thread starts with the first, and stops once its job has ended."""
+
+    def __init__(self, resources: ThreadResources, has_job_ended: bool) -> None:
+        self.unfinished = 0
+        self.is_in_transaction = False
+        self._resources = resources
+        self._has_job_ended = has_job_ended
+        self._changed = threading.Condition()
+        self._calls: deque[tuple[Callable[[], Any], Future[Any]]] = deque()
+        self._stopped: Future[None] | None = None
+
+    def submit(self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Future[R]:
+        future: Future[R] = Future()
+        with self._changed:
+            if self._stopped is None:  # also for a background task that has outlived the job
+                threading.Thread(target=self._run, name="taskmq-job-thread", daemon=True).start()
+                self._stopped = Future()
+                self._stopped.set_running_or_notify_cancel()
+            self.unfinished += 1
+            self._calls.append((partial(fn, *args, **kwargs), future))
+            self._changed.notify()
+        return future
+
+    def end(self) -> Future[None] | None:
+        with self._changed:
+            self._has_job_ended = True
+            self._changed.notify()
+            return self._stopped
+
+    def _run(self) -> None:
+        self._resources.start()
+        while True:
+            with self._changed:
+                self._changed.wait_for(lambda: self._calls or self._has_job_ended)
+                if not self._calls:
+                    stopped, self._stopped, self.is_in_transaction = self._stopped, None, False
+                    break
+                call = self._calls.popleft()
+            report = run_call(*call)
+            self.is_in_transaction = self._resources.after_call()
+            with self._changed:
+                self.unfinished -= 1
+            report()
+            del call, report  # do not keep the result while idle
+        self._resources.close()
+        if stopped is not None:
+            stopped.set_result(None)
+
+
+class JobThreads:
+    """One job's threads. No other job uses them, so thread-local state is the job's own."""
+
+    def __init__(self, resources: ThreadResources) -> None:
+        self._resources = resources
+        self._threads: list[_Thread] = []
+        self._has_ended = False
+
+    @property
+    def main(self) -> Executor:
+        """The thread for calls that rely on each other's state."""
+        return self._threads[0] if self._threads else self._add()
+
+    def _add(self) -> _Thread:
+        self._threads.append(thread := _Thread(self._resources, self._has_ended))
+        return thread
+
+    def with_transaction(self) -> Executor | None:
+        """The thread in which the running coroutine may have a transaction open, if any."""
+        found = (thread for thread in self._threads if thread.is_in_transaction)
+        return self._resources.waiting_caller() or next(found, None)
+
+    def for_step(self) -> Executor:
+        """The main thread, or another while that is busy and has no transaction open."""
+        if (thread := self.with_transaction()) is not None:
+            return thread
+        least_busy = min(self._threads, key=lambda each: each.unfinished, default=None)
+        if least_busy is None or (least_busy.unfinished and len(self._threads) < EXECUTOR_SIZE):
+            return self._add()
+        return least_busy
+
+    def end(self) -> list[Future[None]]:
+        """Stop the threads after their calls. Returns the ends of the main thread and idle ones,
+        so that a step that is still running does not delay the job's outcome."""
+        self._has_ended = True
+        ends = [(thread.end(), thread.unfinished) for thread in self._threads]
+        return [end for index, (end, busy) in enumerate(ends) if end and not (index and busy)]
+
+
+job_threads: ContextVar[JobThreads | None] = ContextVar("taskmq_job_threads", default=None)
+"""Those of the running job. An integration sets it if the job's calls can leave something open."""

@@ -11,9 +11,10 @@ from .active_job import retries_while
 from .bounded_waits import long_wait
 
 if TYPE_CHECKING:
-    from concurrent.futures import Future
+    import asyncio
+    from concurrent.futures import Executor, Future
 
-__all__ = ["await_call", "in_thread", "submit_in_thread"]
+__all__ = ["has_transaction_thread", "in_job_thread", "in_thread", "submit_in_thread"]
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -22,12 +23,39 @@ R = TypeVar("R")
 async def in_thread(function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
     """Await one of taskmq's own blocking calls. Their threads are separate from the job threads
     and from the loop's default executor, so a slow store delays neither."""
-    from .shared_threads import STORE_THREADS  # imported lazily: sync programs do not need it
+    from .store_threads import STORE_THREADS  # imported lazily: sync programs do not need it
 
-    return await await_call(STORE_THREADS.submit, partial(function, *args, **kwargs))
+    return await _await_call(STORE_THREADS.submit, partial(function, *args, **kwargs))
 
 
-async def await_call(submit: Callable[[Callable[[], R]], Future[R]], call: Callable[[], R]) -> R:
+async def in_job_thread(function: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> R:
+    """Await the application's blocking code in one of the job's own threads, or without those in
+    the loop's default executor. A call that has started is not stopped by a cancellation."""
+    import asyncio
+
+    from .job_threads import job_threads
+
+    threads, call = job_threads.get(), partial(function, *args, **kwargs)
+    if threads is None:
+        return await _await_call(partial(asyncio.get_running_loop().run_in_executor, None), call)
+    return await _await_call(threads.for_step().submit, call)
+
+
+def has_transaction_thread() -> bool:
+    """Whether `submit_in_thread` would use a thread that may have a transaction open."""
+    return _transaction_thread() is not None
+
+
+def _transaction_thread() -> Executor | None:
+    from .job_threads import job_threads
+
+    threads = job_threads.get()
+    return None if threads is None else threads.with_transaction()
+
+
+async def _await_call(
+    submit: Callable[[Callable[[], R]], Future[R] | asyncio.Future[R]], call: Callable[[], R]
+) -> R:
     """Await ``call`` in the thread that ``submit`` gives it, with the caller's context variables.
     Once the caller is cancelled, the thread stops waiting for a busy store."""
     import asyncio  # imported lazily: it costs four MiB, and sync programs do not need it
@@ -39,7 +67,7 @@ async def await_call(submit: Callable[[Callable[[], R]], Future[R]], call: Calla
             return call()
 
     try:
-        with long_wait():  # this loop may itself run in a shared thread
+        with long_wait():  # this loop may itself run in a store thread
             return await asyncio.wrap_future(submit(partial(copy_context().run, run)))
     finally:
         is_awaited = False
@@ -54,11 +82,8 @@ async def submit_in_thread(
     After this returns or is cancelled, no more statements are sent on an async connection.
     """
     if connection is None:
-        from .shared_threads import JOB_THREADS, current_borrower
-
-        if (job := current_borrower.get()) is not None and job.is_in_transaction:
-            call = partial(submit, *args, **kwargs)
-            return await await_call(partial(JOB_THREADS.submit, job=job), call)
+        if (thread := _transaction_thread()) is not None:
+            return await _await_call(thread.submit, partial(submit, *args, **kwargs))
         return await in_thread(submit, *args, **kwargs)
     from .async_bridge import BridgedConnection
     from .async_drivers import async_driver, is_async_connection

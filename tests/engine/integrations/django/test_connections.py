@@ -42,7 +42,7 @@ import asyncio, django
 from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.db import connection
-from taskmq import App, Config
+from taskmq import App, Config, current_task
 from taskmq.worker import Worker
 
 database = {"ENGINE": "django.db.backends.sqlite3", "NAME": "db", "CONN_MAX_AGE": None}
@@ -60,7 +60,7 @@ async def ask():
 
 @app.task
 def ask_in_own_loop():
-    seen.append(asyncio.run(sync_to_async(connect)()))
+    asyncio.run(current_task().astep("connect", lambda: seen.append(connect())))
 
 ask.delay(), ask_in_own_loop.delay()
 Worker(app).run_until_idle(30)
@@ -72,7 +72,7 @@ for each in seen:
 """
 
 
-def test_the_persistent_connections_of_async_code_end_with_the_worker(tmp_path):
+def test_the_sqlite_connections_of_async_code_end_with_their_jobs(tmp_path):
     command = [sys.executable, "-c", ASYNC_PROGRAM]
     done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
     assert done.stdout.split() == ["True", "True"], done.stderr

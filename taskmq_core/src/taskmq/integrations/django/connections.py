@@ -4,32 +4,24 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import AsyncIterator, Callable, Iterator
-from concurrent.futures import Executor, Future, wait
-from contextlib import asynccontextmanager, contextmanager
-from functools import partial
-from typing import Any, ParamSpec, TypeVar
+from collections.abc import AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager, nullcontext
+from functools import cache
+from typing import Any
 
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext
 from django.conf import settings
 from django.db import connections, reset_queries
-from django.db.backends.signals import connection_created
 
 from taskmq import App, Middleware
 from taskmq.hooks import WorkerHook
 from taskmq.middleware import Run
-from taskmq.support.shared_threads import JOB_THREADS, Borrower, current_borrower
-from taskmq.support.thread_resources import current_resources, use_resources
+from taskmq.support.job_threads import JobThreads, job_threads
+from taskmq.support.renewing_executor import renewals
 
-from .thread_connections import ThreadConnections
+from .borrowed_connections import DEFAULT_LIMIT, BorrowedConnections
 
 __all__ = ["manage_connections"]
-
-P = ParamSpec("P")
-R = TypeVar("R")
-
-CLOSE_TIMEOUT = 5.0
-"""Seconds for which a stopping worker waits for the job threads to close their connections."""
 
 
 def manage_connections(app: App) -> None:
@@ -43,38 +35,40 @@ def manage_connections(app: App) -> None:
         upkeep = _Connections()
         app.add_middleware(upkeep)
         app.add_hook(upkeep)
-    if has_database and not isinstance(current_resources(), ThreadConnections):
-        resources = ThreadConnections()
-        connection_created.connect(resources.on_connect)
-        use_resources(resources)
+        renewals.add(_close_old)
 
 
-class _JobExecutor(Executor):
-    """Runs one job's thread-sensitive calls in the job threads, one at a time."""
-
-    def __init__(self, job: Borrower) -> None:
-        self._job = job
-
-    def submit(self, fn: Callable[P, R], /, *args: P.args, **kwargs: P.kwargs) -> Future[R]:
-        return JOB_THREADS.submit_in_order(partial(fn, *args, **kwargs), self._job)
+@cache
+def _borrowed() -> BorrowedConnections:
+    return BorrowedConnections()
 
 
 @contextmanager
-def _borrowing_threads(job: Borrower) -> Iterator[None]:
-    """Send ``sync_to_async``, and so the async ORM, to the job threads.
+def _with_job_threads(app: App) -> Iterator[JobThreads]:
+    resources = _borrowed()
+    resources.limit = app.config.async_connections or DEFAULT_LIMIT
+    threads = JobThreads(resources)
+    token = job_threads.set(threads)
+    try:
+        yield threads
+    finally:
+        job_threads.reset(token)
+
+
+@contextmanager
+def _thread_sensitive(threads: JobThreads) -> Iterator[None]:
+    """Send ``sync_to_async``, and so the async ORM, to the job's main thread.
 
     ``ThreadSensitiveContext(executor=...)`` does the same, but older asgiref releases lack it, sync
     code cannot enter it, and it refuses the calls of a background task that outlives the job.
     """
     context = ThreadSensitiveContext()
-    SyncToAsync.context_to_thread_executor[context] = _JobExecutor(job)
-    context_token = SyncToAsync.thread_sensitive_context.set(context)
-    job_token = current_borrower.set(job)
+    SyncToAsync.context_to_thread_executor[context] = threads.main
+    token = SyncToAsync.thread_sensitive_context.set(context)
     try:
         yield
     finally:
-        current_borrower.reset(job_token)
-        SyncToAsync.thread_sensitive_context.reset(context_token)
+        SyncToAsync.thread_sensitive_context.reset(token)
 
 
 class _Connections(Middleware, WorkerHook):
@@ -84,31 +78,31 @@ class _Connections(Middleware, WorkerHook):
 
     @contextmanager
     def around_run(self, run: Run) -> Iterator[None]:
-        """A sync task borrows job threads too, if it runs an event loop."""
+        """A plain task that starts an event loop keeps asgiref's own thread, as under Celery."""
         if run.context.app.is_eager:  # An eager job uses its caller's connections.
             yield
             return
-        job = Borrower()
         _close_old()
-        try:
-            with _borrowing_threads(job):
-                yield
-        finally:
-            for release in JOB_THREADS.end(job):
-                release.result()
-            _close_old()
+        with _with_job_threads(run.context.app) as threads:
+            try:
+                with _thread_sensitive(threads) if run.task.runs_coroutine else nullcontext():
+                    yield
+            finally:
+                for end in threads.end():
+                    end.result()
+                _close_old()
 
     @asynccontextmanager
     async def around_async_run(self, run: Run) -> AsyncIterator[None]:
         if run.context.app.is_eager:
             yield
             return
-        job = Borrower()
-        try:
-            with _borrowing_threads(job):
+        with _with_job_threads(run.context.app) as threads, _thread_sensitive(threads):
+            try:
                 yield
-        finally:
-            await _end(job)
+            finally:
+                for end in threads.end():  # the next attempt must not overlap a cancelled query
+                    await asyncio.wrap_future(end)
 
     def on_start(self, worker: object) -> None:
         """Close what importing the tasks has opened, before children are forked."""
@@ -118,7 +112,7 @@ class _Connections(Middleware, WorkerHook):
                 connection.close_pool()
 
     def on_stop(self, worker: object, report: object) -> None:
-        wait(JOB_THREADS.retire(), CLOSE_TIMEOUT)
+        _borrowed().close_idle()
 
     def on_child_start(self, app: App) -> None:
         """Forget inherited connections. Closing one would end the parent's session too."""
@@ -126,17 +120,6 @@ class _Connections(Middleware, WorkerHook):
             for connection in connections.all(initialized_only=True):
                 self._inherited.append(connection.connection)
                 connection.connection = None
-
-
-async def _end(job: Borrower) -> None:
-    """Wait for the query of a cancelled job, so that the next attempt does not overlap it."""
-    try:
-        if job.ordered:
-            await asyncio.wrap_future(JOB_THREADS.submit_in_order(lambda: None, job))
-    finally:
-        releases = JOB_THREADS.end(job)
-    for release in releases:
-        await asyncio.wrap_future(release)
 
 
 def _close_old() -> None:

@@ -9,12 +9,11 @@ from asgiref.sync import async_to_sync, sync_to_async
 from django.contrib.auth.models import Group
 from django.db import OperationalError, connection, connections, transaction
 
-from taskmq import Config, ConfigError, current_task
-from taskmq.integrations.django import DjangoApp
-from taskmq.support import shared_threads
+from taskmq import Config, ConfigError, Retry, current_task
+from taskmq.integrations.django import DjangoApp, connection_pool
 from taskmq.worker import Worker
 
-PATIENCE, THREADS, JOBS = 60, 3, 12
+PATIENCE, LIMIT, JOBS = 60, 3, 12
 OTHERS = "FROM pg_stat_activity WHERE datname = current_database() AND pid <> pg_backend_pid()"
 
 
@@ -42,7 +41,7 @@ class Meeting:
 
 class Native:
     def __init__(self):
-        config = Config(transport="memory://", concurrency=JOBS, job_threads=THREADS)
+        config = Config(transport="memory://", concurrency=JOBS, async_connections=LIMIT)
         self.app = DjangoApp(lambda: config, discover=False, atomic=True)
         self.task, self.close = self.app.task, self.app.close
 
@@ -57,7 +56,7 @@ class Shim:
         from celery import Celery
 
         self.app = Celery(broker="memory://", backend="rpc://", set_as_current=False)
-        self.app.conf.taskmq_job_threads = THREADS
+        self.app.conf.taskmq_async_connections = LIMIT
         self.task, self.close, self._pool = self.app.task(shared=False), self.app.close, pool
 
     def run(self, task, count=1):
@@ -70,7 +69,8 @@ class Shim:
 
 
 @pytest.fixture(autouse=True)
-def _no_groups():
+def _no_groups(monkeypatch):
+    monkeypatch.setattr(connection_pool, "STALLED_AFTER", PATIENCE)
     connection.close()
     Group.objects.all().delete()
 
@@ -101,15 +101,67 @@ def test_waiting_jobs_share_a_few_persistent_connections(api, database):
         query = "SELECT pg_backend_pid()"
         return [await asql(query), await current_task().astep("query", sql, query)]
 
-    assert len({pid for pids in api.run(wait, JOBS) for pid in pids}) <= THREADS
+    assert len({pid for pids in api.run(wait, JOBS) for pid in pids}) <= LIMIT
 
 
-def test_without_conn_max_age_each_job_reconnects(api):
+@pytest.mark.parametrize(("max_age", "is_kept"), [(0, False), (None, True)])
+def test_conn_max_age_decides_whether_a_connection_outlasts_its_job(database, max_age, is_kept):
+    database("CONN_MAX_AGE", max_age)
+    with closing(Native()) as api:
+        api.app.config = api.app.config.replace(concurrency=1)
+
+        @api.task
+        async def ask(_):
+            return [await asql("SELECT pg_backend_pid()") for _ in range(2)]
+
+        first, second = api.run(ask, 2)
+    assert (first[0] == first[1], first == second) == (True, is_kept)
+
+
+def test_a_job_keeps_its_thread_and_what_is_set_on_its_connection(api):
+    meeting = Meeting(JOBS)
+
+    def set_up(number):
+        connection.tenant = number
+        sql(f"SET application_name = 'tenant {number}'")
+        return threading.get_ident()
+
+    def look():
+        return [connection.tenant, sql("SHOW application_name"), threading.get_ident()]
+
+    @api.task
+    async def work(number):
+        thread = await sync_to_async(set_up)(number)
+        await meeting.join()
+        assert (
+            await asql(f"SELECT count(*) {OTHERS} AND application_name LIKE 'tenant%'") < JOBS - 1
+        )
+        found = await sync_to_async(look)(), await current_task().astep("look", look)
+        return found == ([number, f"tenant {number}", thread],) * 2
+
+    assert api.run(work, JOBS) == [True] * JOBS
+
+
+def test_blocking_calls_without_a_query_are_not_bounded(api):
+    barrier = threading.Barrier(JOBS, timeout=PATIENCE)
+
+    @api.task
+    async def work(_):
+        await Group.objects.acount()
+        return await sync_to_async(barrier.wait)()
+
+    assert sorted(api.run(work, JOBS)) == list(range(JOBS))
+
+
+def test_a_refused_connection_frees_its_place(api, database):
+    database("NAME", "missing")
+
     @api.task
     async def ask(_):
-        return await asql("SELECT pg_backend_pid()")
+        with pytest.raises(OperationalError, match="missing"):
+            await asql("SELECT 1")
 
-    assert len(set(api.run(ask, JOBS))) == JOBS
+    api.run(ask, JOBS)
 
 
 def test_health_checks_replace_connections_that_the_server_has_dropped(api, database):
@@ -163,9 +215,8 @@ def test_atomic_functions_commit_or_roll_back_alone(api):
 
 
 def test_transactions_across_awaits_are_separate_even_beyond_the_bound(api, monkeypatch):
-    for name in ("IDLE_AFTER", "STALLED_AFTER"):
-        monkeypatch.setattr(shared_threads, name, 0.01)
-    meeting = Meeting(THREADS + 2)
+    monkeypatch.setattr(connection_pool, "STALLED_AFTER", 0.01)
+    meeting = Meeting(LIMIT + 2)
 
     @api.task
     async def write(number):
@@ -178,27 +229,24 @@ def test_transactions_across_awaits_are_separate_even_beyond_the_bound(api, monk
             await sync_to_async(block.__exit__)(None, None, None)
         return [own, await asql("SELECT 1")]
 
-    assert api.run(write, THREADS + 2) == [[1, 1]] * (THREADS + 2)
+    assert api.run(write, LIMIT + 2) == [[1, 1]] * (LIMIT + 2)
     with transaction.atomic():
         sql(f"SET LOCAL lock_timeout = '{PATIENCE}s'; LOCK TABLE auth_group")  # none is still open
         assert [group.name for group in Group.objects.all()] == ["0"]
 
 
-def test_open_cursors_survive_other_jobs_and_hold_no_connection_each(api):
+def test_an_open_cursor_keeps_its_connection(api):
     Group.objects.bulk_create([Group(name=name) for name in "abc"])
-    meeting = Meeting(JOBS)
 
     @api.task
     async def read(_):
-        names = ""
+        names, pids = "", set()
         async for group in Group.objects.order_by("name").aiterator(chunk_size=1):
             names += group.name
-            await meeting.join()
-            pid = await asql("SELECT pg_backend_pid()")
-        return [names, pid]
+            pids.add(await asql("SELECT pg_backend_pid()"))
+        return [names, len(pids)]
 
-    names, pids = zip(*api.run(read, JOBS), strict=True)
-    assert (set(names), len(set(pids)) <= THREADS) == ({"abc"}, True)
+    assert api.run(read, JOBS) == [["abc", 1]] * JOBS
 
 
 def test_session_state_stays_with_its_job(api, database):
@@ -242,6 +290,32 @@ def test_a_step_under_async_to_sync_runs_in_the_waiting_thread(api):
         return await sync_to_async(lambda: async_to_sync(step)() == threading.get_ident())()
 
     assert api.run(nested) == [True]
+
+
+def test_a_step_under_async_to_sync_follows_the_callers_transaction():
+    with closing(Native()) as api:
+
+        async def step():
+            await current_task().astep("create", lambda: Group.objects.create(name="once").pk)
+
+        @api.task(retry=Retry(max_attempts=2, base=0))
+        @transaction.atomic
+        def work(_):
+            async_to_sync(step)()
+            return 1 / (current_task().attempt - 1)
+
+        api.run(work)
+    assert Group.objects.count() == 1
+
+
+def test_a_plain_celery_task_keeps_asgirefs_own_thread():
+    with closing(Shim("threads")) as api:
+
+        @api.task
+        def work(_):
+            return asyncio.run(sync_to_async(threading.get_ident)())
+
+        assert set(api.run(work, 3)) == {asyncio.run(sync_to_async(threading.get_ident)())}
 
 
 def test_a_background_task_can_query_after_its_job(api):

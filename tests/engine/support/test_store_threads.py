@@ -1,26 +1,22 @@
-"""The bounded pool of threads that async jobs borrow."""
+"""The bounded pool of threads for taskmq's own blocking calls."""
 
 import threading
-from concurrent.futures import wait
 
 import pytest
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq.support.bounded_waits import long_wait
-from taskmq.support.shared_threads import Borrower, SharedThreads
+from taskmq.support.store_threads import BoundedThreads
 
 pytestmark = pytest.mark.unit
 
 
 @pytest.fixture
 def pool():
-    made = SharedThreads("test-shared", 2)
+    made = BoundedThreads(2)
     yield made
-    wait(made.retire(), PATIENCE)
-
-
-def live_threads():
-    return sum(thread.name == "test-shared" for thread in threading.enumerate())
+    made.limit = 0  # each thread ends, and wakes the next
+    made.submit(int)
 
 
 def refuse_threads(monkeypatch):
@@ -39,34 +35,17 @@ def test_calls_beyond_the_limit_wait_and_can_be_cancelled(pool):
     assert (len({each.result(PATIENCE) for each in [*busy, last]}), ran) == (2, [])
 
 
-def test_ordered_calls_of_a_job_use_one_thread_at_a_time(pool):
-    job, finish, order = Borrower(), threading.Event(), []
-    pool.submit_in_order(lambda: order.append(finish.wait(PATIENCE) and 1), job)
-    second = pool.submit_in_order(lambda: order.append(2), job)
-    pool.submit(finish.set, job)
-    second.result(PATIENCE)
-    assert order == [1, 2]
-
-
 def test_threads_in_a_long_wait_are_replaced_until_it_ends(pool):
     meeting = threading.Barrier(5, timeout=PATIENCE)
 
     def meet():
-        with long_wait():
-            return meeting.wait()
+        with long_wait(), long_wait():
+            meeting.wait()
+            return threading.current_thread()
 
     calls = [pool.submit(meet) for _ in range(5)]
-    assert sorted(each.result(PATIENCE) for each in calls) == [0, 1, 2, 3, 4]
-    wait_for(lambda: live_threads() <= 2)
-
-
-def test_a_busy_thread_retires_after_its_call(pool):
-    finish = threading.Event()
-    call = pool.submit(lambda: finish.wait(PATIENCE), Borrower())
-    assert pool.retire() == []
-    finish.set()
-    assert call.result(PATIENCE)
-    wait_for(lambda: not live_threads())
+    threads = [each.result(PATIENCE) for each in calls]
+    wait_for(lambda: sum(thread.is_alive() for thread in threads) == 2)
 
 
 def test_calls_wait_for_the_existing_threads_if_no_thread_can_start(pool, monkeypatch):
@@ -79,9 +58,8 @@ def test_calls_wait_for_the_existing_threads_if_no_thread_can_start(pool, monkey
 
 
 def test_a_call_fails_if_the_first_thread_cannot_start(pool, monkeypatch):
-    job = Borrower()
     with monkeypatch.context() as patch:
         refuse_threads(patch)
         with pytest.raises(RuntimeError, match="can't start new thread"):
-            pool.submit_in_order(int, job)
-    assert pool.submit_in_order(int, job).result(PATIENCE) == 0
+            pool.submit(int)
+    assert pool.submit(int).result(PATIENCE) == 0
