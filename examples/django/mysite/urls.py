@@ -1,7 +1,10 @@
 from django.urls import path
-from reports import views
+from shop import views
 
 urlpatterns = [
-    path("reports/<int:pages>", views.create_report),
-    path("jobs/<slug:job_id>", views.job_status),
+    path("products", views.create_product),
+    path("orders", views.place_order),
+    path("orders/<int:order_id>", views.show_order),
+    path("orders/<int:order_id>/parcel", views.pack_order),
+    path("mailings", views.start_mailing),
 ]

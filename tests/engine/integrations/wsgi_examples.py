@@ -24,9 +24,6 @@ class WsgiExample:
         packages = ["--refresh-package=taskmq-py", f"{ROOT / 'taskmq_core'}[redis]"]
         subprocess.run([*install, *packages, "-r", "requirements.txt"], cwd=self.folder, check=True)
 
-    def run(self, *arguments):
-        subprocess.run([self.python, *arguments], cwd=self.folder, check=True)
-
     @contextmanager
     def running(self, *arguments, pass_fds=()):
         process = subprocess.Popen([self.python, *arguments], cwd=self.folder, pass_fds=pass_fds)

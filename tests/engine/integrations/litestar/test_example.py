@@ -1,4 +1,4 @@
-"""Each ASGI example, installed outside the checkout, under uvicorn with a real worker."""
+"""examples/litestar, installed outside the checkout, under uvicorn with a real worker."""
 
 import shutil
 import socket
@@ -14,10 +14,7 @@ from tests.waiting import PATIENCE, wait_for
 pytestmark = pytest.mark.integration
 
 TOP = Path(__file__).parents[4]
-EXAMPLES = {
-    "fastapi": ("main:app", "taskmq worker --app main:queue"),
-    "litestar": ("app:app", "litestar workers run --queue high --concurrency 20"),
-}
+WORKER = "litestar workers run --queue high --concurrency 20"
 
 
 @contextmanager
@@ -33,16 +30,14 @@ def running(sandbox, command, **options):
         process.wait(PATIENCE)
 
 
-@pytest.mark.parametrize("name", EXAMPLES)
-def test_an_installed_example_runs_a_job(tmp_path, redis_url, name):
-    asgi_app, worker_command = EXAMPLES[name]
-    sandbox = Sandbox(shutil.copytree(TOP / "examples" / name, tmp_path / name))
+def test_the_installed_example_runs_a_job(tmp_path, redis_url):
+    sandbox = Sandbox(shutil.copytree(TOP / "examples" / "litestar", tmp_path / "litestar"))
     core = f"{TOP / 'taskmq_core'}[redis]"
     sandbox.install("uv", "--refresh-package=taskmq-py", core, "-r", "requirements.txt")
     sandbox.variables["TASKMQ_TRANSPORT"] = redis_url
     with socket.create_server(("127.0.0.1", 0)) as listener:
         url, descriptor = f"http://127.0.0.1:{listener.getsockname()[1]}", listener.fileno()
-        server = running(sandbox, f"uvicorn --fd {descriptor} {asgi_app}", pass_fds=[descriptor])
+        server = running(sandbox, f"uvicorn --fd {descriptor} app:app", pass_fds=[descriptor])
         with server, httpx.Client(base_url=url, timeout=PATIENCE, trust_env=False) as client:
             job_id = client.post("/reports/3").json()["job"]
 
@@ -50,11 +45,10 @@ def test_an_installed_example_runs_a_job(tmp_path, redis_url, name):
                 return client.get(f"/jobs/{job_id}").json()
 
             assert job() == {"state": "QUEUED", "progress": None, "result": None}
-            with running(sandbox, worker_command) as worker:
+            with running(sandbox, WORKER) as worker:
                 assert wait_for(lambda: job()["progress"])["pages"] == 3
                 assert wait_for(lambda: job()["result"]) == "3 pages"
-                if name == "litestar":
-                    assert client.get("/health").json()["queues"]["high"]["workers"] == 1
+                assert client.get("/health").json()["queues"]["high"]["workers"] == 1
             assert worker.returncode == 0
             assert client.get("/jobs/unknown").status_code == 404
     report = sandbox.folder / "reports" / f"{job_id}.txt"
