@@ -98,12 +98,12 @@ def test_async_tasks_form_a_workflow_and_replace_themselves(app):
 
 @pytest.mark.cell("asyncio", "replay")
 def test_plain_steps_run_once_across_a_sleep_and_a_replay(app):
-    threads, errors = [], [ConnectionError()]
+    charges, errors = [], [ConnectionError()]
 
     @app.task
     async def order():
         ctx = current_task()
-        await ctx.astep("charge", lambda: threads.append(threading.current_thread().name))
+        await ctx.astep("charge", charges.append, "once")
         await ctx.asleep("pause", 60)
         if errors:
             raise errors.pop()
@@ -112,7 +112,7 @@ def test_plain_steps_run_once_across_a_sleep_and_a_replay(app):
     advance(app, 60)
     app.dead_letters.replay(job.id)
     advance(app)
-    assert (job.state, threads) == (JobState.SUCCEEDED, ["taskmq-job-thread"])
+    assert (job.state, charges) == (JobState.SUCCEEDED, ["once"])
 
 
 def test_the_plain_steps_of_one_job_run_in_parallel(app):

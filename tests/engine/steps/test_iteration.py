@@ -103,14 +103,16 @@ def test_a_step_after_a_break_does_not_belong_to_the_last_item(app, async_worker
 
 
 @dataclasses.dataclass
-class Mail:
+class Row:
+    """Named as the row classes of database libraries are."""
+
     id: int
     is_sent: bool = False
 
 
 @pytest.mark.parametrize("sent_first", [1, 3])
 def test_a_list_that_has_lost_its_finished_items_fails_the_job(worker, retried, sent_first):
-    mails = [Mail(number) for number in range(5)]
+    mails = [Row(number) for number in range(5)]
 
     def task():
         for mail in current_task().iterate("mails", [m for m in mails if not m.is_sent]):
@@ -141,7 +143,7 @@ def test_the_first_item_does_not_leave_its_steps_to_another(worker, retried, eff
 
 
 @pytest.mark.parametrize(
-    "row", [tuple, lambda pair: Mail(*pair), lambda pair: {"id": pair[0], "sent": pair[1]}]
+    "row", [tuple, lambda pair: Row(*pair), lambda pair: {"id": pair[0], "sent": pair[1]}]
 )
 @pytest.mark.parametrize("config", [{}, {"restart_after_steps": True}])
 def test_items_that_the_loop_has_changed_are_the_same_items(worker, retried, effects, row):

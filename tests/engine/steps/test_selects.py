@@ -1,7 +1,7 @@
 """``iterate`` over a SQLAlchemy select resumes by key."""
 
 import pytest
-from sqlalchemy import desc, func, select, text
+from sqlalchemy import delete, desc, func, select, text
 from sqlalchemy.ext.asyncio import AsyncSession
 from sqlalchemy.orm import Session, aliased, joinedload
 from tests.engine.steps.shop_database import Kind, Line, Order, database_in, fail_once, on
@@ -138,3 +138,46 @@ def test_a_missing_or_async_session_is_named(app, worker, database, is_async, er
     worker.run_until_idle()
     with pytest.raises(RemoteError, match=error):
         job.get(0)
+
+
+@pytest.mark.parametrize(
+    "build",
+    [
+        lambda session: session.query(Order).join(Line).order_by(Order.id),
+        lambda session: session.query(Order).join(Line).order_by(Order.id).limit(5),
+        lambda session: session.query(Order).join(Line).order_by(Order.rank, Order.id),
+        lambda session: session.query(Order.rank).order_by(Order.id),
+    ],
+)
+def test_a_legacy_query_gives_the_items_of_a_plain_loop(app, worker, database, effects, build):
+    @app.task
+    def task():
+        with Session(database.engine) as session:
+            for count, item in enumerate(current_task().iterate("rows", build(session))):
+                if count > 2:
+                    raise ReleaseJob
+                effects.add(plain(item))
+
+    task.delay()
+    worker.run_until_idle()
+    with Session(database.engine) as session:
+        assert effects == list(map(plain, build(session)))
+
+
+@pytest.mark.parametrize("column", [Line, Order.id], ids=["rows", "ids"])
+def test_a_purge_with_pauses_finishes(app, worker, database, effects, column):
+    @app.task
+    def task():
+        ctx = current_task()
+        with Session(database.engine) as session:
+            for rows in ctx.iterate("old", select(column), session=session, chunks=4):
+                ids = [row.order_id for row in rows] if column is Line else rows
+                table, key = (Line, Line.order_id) if column is Line else (Order, Order.id)
+                session.execute(delete(table).where(key.in_(ids)))
+                session.commit()
+                ctx.sleep("pause", 1)
+                effects.extend(ids)
+
+    job = task.delay()
+    worker.advance(60)
+    assert (job.get(0), sorted(set(effects))) == (None, [1, 2, 3, 4, 5, 6, 7])

@@ -89,6 +89,8 @@ def count(session):
 WRITES = {
     "add": lambda session: session.add(Order(status="invoice")),
     "flush": lambda session: (session.add(Order(status="invoice")), session.flush())[1],
+    "autoflush": lambda session: (session.add(Order(status="invoice")), count(session))[1],
+    "bulk": lambda session: session.bulk_save_objects([Order(status="invoice")]),
     "core": lambda session: session.execute(insert(Order).values(status="invoice")).rowcount,
     "text": lambda session: session.execute(text(INSERT)).rowcount,
 }
@@ -120,7 +122,7 @@ def test_a_changed_attribute_is_a_write_of_the_step_that_changed_it(
     def task(session=INJECTED):
         ctx, order = current_task(), session.get(Order, 1)
         order.rank = 1
-        ctx.step("charge", effects.add, "charge")
+        ctx.step("charge", lambda: effects.add(count(session) and "charge"))  # it autoflushes
         ctx.step("mark", lambda: setattr(order, "status", effects.add("paid")))
         fail_once()
 

@@ -63,7 +63,7 @@ class Step(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     tasks: tuple[str, ...] = ()
     """The task of each child, or the one that all have."""
     outcome: str | None = None
-    """The id of the outcome that ends a run, or skips a sleep."""
+    """The id of the outcome that ends a run, skips a sleep, or lists an iteration's rows."""
     inputs: bytes | None = None
     """A hash of the arguments, or of an iteration's last finished item. Empty if there is nothing
     to compare, and ``None`` in records of version 0.2.0."""

@@ -53,7 +53,7 @@ def plain_cursor(value: Any) -> tuple[object, object]:
     return value, None
 
 
-def restore_cursor(value: Any, types: Any) -> object:
+def restore_cursor(value: Any, types: Any) -> Any:
     """The reverse of `plain_cursor`."""
     if isinstance(types, str):
         return msgspec.convert(value, TYPES[types])

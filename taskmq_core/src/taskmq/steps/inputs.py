@@ -26,6 +26,7 @@ __all__ = ["bound_values", "describe", "digest", "digests", "split_digests"]
 
 SCALARS = frozenset({str, int, float, bool, bytes, type(None)})
 WITH_TEXT = (UUID, Decimal, datetime.date, datetime.time, datetime.timedelta, PurePath, enum.Enum)
+ROWS = (("sqlite3", "Row"), ("sqlalchemy.engine.row", "Row"))
 ID_NAMES = ("pk", "id")
 MAX_DEPTH, MAX_PARTS = 3, 20
 DIGEST_SIZE = 6
@@ -56,7 +57,7 @@ def describe(value: Any, depth: int = MAX_DEPTH) -> object:
         return str(value)
     if not depth:
         return None
-    if issubclass(kind, list | tuple) or kind.__name__ == "Row":  # of sqlite3 or SQLAlchemy
+    if issubclass(kind, list | tuple) or (kind.__module__, kind.__name__) in ROWS:
         parts = value
     else:
         fields = value if issubclass(kind, dict) else _fields_of(value)

@@ -30,7 +30,7 @@ from taskmq.errors import (
 from taskmq.model import step_records as records
 from taskmq.model.argument_conversion import result_type
 from taskmq.model.deliveries import INDEFINITELY, ReleaseInPlace
-from taskmq.model.step_records import Kind, Records, SentSignal, Step
+from taskmq.model.step_records import ChildOutcome, Kind, Records, SentSignal, Step
 from taskmq.states import JobState
 from taskmq.support.active_job import without_retries
 from taskmq.transactions.base import CommitState
@@ -161,7 +161,7 @@ class Journal:
         with self._lock:
             known, latest = self.records, self._read()
             known.signals = {key: known.signals.get(key, s) for key, s in latest.signals.items()}
-            known.outcomes, self._unconsumed = latest.outcomes, None
+            known.outcomes, self._unconsumed = known.outcomes | latest.outcomes, None
 
     def take_signal(self, key: str, wait: Step) -> Step | None:
         """End a wait with the oldest signal that it accepts, if there is one."""
@@ -265,6 +265,14 @@ class Journal:
         with self._lock:
             self.records.steps[key] = step
             self._changes[key] = records.encode(step)
+
+    def put_outcome(self, step: Step, outcome: list[ChildOutcome] | None) -> None:
+        """Add to the next write a document that is deleted with its step. ``None`` deletes it."""
+        if step.outcome is not None:
+            name = records.outcome_name(step.outcome)
+            with self._lock:
+                self.records.outcomes[name] = outcome or []
+                self._changes[name] = None if outcome is None else records.encode(outcome)
 
     def record(self, key: str, step: Step) -> Step:
         """Store a record now. Raises as `save` does."""

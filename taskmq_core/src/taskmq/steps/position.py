@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import Any, NamedTuple, NoReturn
@@ -11,8 +12,9 @@ from typing import Any, NamedTuple, NoReturn
 from msgspec.structs import replace
 
 from taskmq.codec import Payload
-from taskmq.errors import EncodeError, StepError
-from taskmq.model.step_records import Item, Step
+from taskmq.errors import EncodeError, MessageTooLarge, StepError
+from taskmq.model.ids import new_id
+from taskmq.model.step_records import ChildOutcome, Item, Step
 from taskmq.transactions.base import CommitState, PendingCommit
 from taskmq.transactions.watch import Snapshot, written_between
 
@@ -21,7 +23,7 @@ from .cursors import plain_cursor, restore_cursor
 from .identity import Scope, active_scope, label_of
 from .inputs import describe, digest
 from .journal import Journal
-from .queries import Query, Row, query_of
+from .queries import Key, Query, Row, query_of
 from .values import encode_value
 
 __all__ = ["SAVE_INTERVAL", "Entry", "Options", "Position"]
@@ -51,7 +53,7 @@ class _Progress:
     """The finished items, and the one after them."""
 
     count: int
-    mark: object
+    mark: Any
     """That of the last finished item."""
     is_done: bool = False
     entry: Entry | None = None
@@ -139,25 +141,46 @@ class Position:
         query, step = self.query, self._step
         if query is None or not step.by_key:
             return None
+        ids = self._recorded_ids()
         if step.item is None or not step.item.has_steps:
-            query.resume(self._progress.mark, step.count)  # type: ignore[arg-type]  # a key
+            query.resume(self._progress.mark, step.count, ids)
             return None
         keys = self._decode(step.item.keys, step.item.types)
-        query.resume(keys[-1], step.count + len(keys))
-        rows = query.reload([key[-query.id_size :] for key in keys])
-        if len(rows) < len(keys):
-            self._put(_Progress(step.count + len(keys), keys[-1]))
-            self._journal.save()
-            raise self._journal.reject(
-                "sequence_changed",
-                StepError(
-                    f"iterate({self._name!r}) cannot finish the steps of a row that was deleted. "
-                    "Replay the job to continue after it. To delete rows in a loop with steps, "
-                    "iterate over a list of their keys that a step has returned"
-                ),
-            )
+        query.resume(keys[-1], step.count + len(keys), ids)
+        wanted = [key[-query.id_size :] for key in keys]
+        found = {query.id_of(row): row.item for row in query.reload(wanted)}
+        fail = partial(self._skip_and_fail, keys)
+        items = [
+            found[each] if each in found else query.deleted_item(each, fail) for each in wanted
+        ]
         self._progress.has_steps = True
-        return Entry([row.item for row in rows] if self._options.chunks else rows[0].item, keys)
+        return Entry(items if self._options.chunks else items[0], keys)
+
+    def _skip_and_fail(self, keys: Sequence[object]) -> NoReturn:
+        self._progress = _Progress(self._step.count + len(keys), keys[-1], is_committed=True)
+        self._journal.advance(self.key, partial(self._put, self._progress), ())
+        error = StepError(
+            f"iterate({self._name!r}) cannot finish the steps of a row that was deleted: only its "
+            "primary key is left. Replay the job to continue after it"
+        )
+        raise self._journal.reject("sequence_changed", error)
+
+    def _recorded_ids(self) -> list[Key] | None:
+        outcomes = self._journal.records.outcome_of(self._step)
+        if outcomes is None:
+            return None
+        types, ids = self._journal.decode(outcomes[0].result)
+        return [restore_cursor(each, types) for each in ids]
+
+    def _record_ids(self) -> None:
+        """Store the primary keys of a query's rows once, unless there are too many."""
+        query = self.query
+        if query is not None and query.ids:
+            ids, query.ids = [plain_cursor(each) for each in query.ids], None
+            with suppress(MessageTooLarge):
+                payload = self._journal.encode(self._what, [ids[0][1], [each for each, _ in ids]])
+                self._step = replace(self._step, outcome=self._step.outcome or new_id())
+                self._journal.put_outcome(self._step, [ChildOutcome(payload)])
 
     def push(self, item: object, key: object = None) -> Entry | None:
         """Take the source's next item. Returns the entry that it completes, if any."""
@@ -337,6 +360,10 @@ class Position:
             journal.restart()
 
     def _put(self, progress: _Progress) -> None:
+        if progress.is_done:
+            self._journal.put_outcome(self._step, None)
+        else:
+            self._record_ids()
         step, entry = self._step, progress.entry
         step = replace(step, count=progress.count, is_done=progress.is_done, item=None)
         if self.saves_after_reading:

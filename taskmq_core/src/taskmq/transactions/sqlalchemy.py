@@ -7,9 +7,9 @@ return their connections to the pool.
 from __future__ import annotations
 
 import asyncio
+import operator
 import weakref
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
 from functools import cache
 from typing import Any, TypeVar
 
@@ -87,6 +87,7 @@ class _Tracked(Transaction):
 class _OfConnection(_Tracked):
     def __init__(self, connection: Connection) -> None:
         super().__init__()
+        self.session: _OfSession | None = None
         self._engine = connection.engine
         self._connection = weakref.ref(connection)
         self._root = weakref.ref(connection.get_transaction())
@@ -122,20 +123,13 @@ class _OfConnection(_Tracked):
         return self.writes or None
 
 
-@dataclass(frozen=True)
-class _Unflushed:
-    """The identities of changed objects and their values. ``values`` keeps those in use."""
-
-    writes: int
-    identities: list[int]
-    values: list[object] = field(compare=False)
-
-
 class _OfSession(_Tracked):
     def __init__(self, session: Session) -> None:
         super().__init__()
         self._session = weakref.ref(session)
-        self._too_large_at: int | None = None
+        self._seen: list[object] = []
+        """The attributes of the unflushed objects."""
+        self._has_too_many = self.is_flush_next = self.is_flushing = False
         self.connections: set[_Tracked] = set()
         self.has_ended = False
         self.is_releasing = False
@@ -164,19 +158,29 @@ class _OfSession(_Tracked):
         return async_session(session)
 
     def changes(self) -> object:
-        session = self._session()
-        if self._too_large_at == self.writes:
-            return object()
-        objects = [] if session is None else [*session.new, *session.dirty, *session.deleted]
-        if not objects:
-            return self.writes or None
-        if len(objects) > MAX_COMPARED:
-            self._too_large_at = self.writes
-            return object()
-        values = [
-            part for each in objects for value in vars(each).values() for part in _parts(value)
-        ]
-        return _Unflushed(self.writes, list(map(id, values)), values)
+        """A changed object counts when it is first seen, and not again when it is flushed: a step
+        that only reads may flush what the task has changed before."""
+        session, self.is_flush_next = self._session(), False
+        objects = []
+        if session is not None and not self._has_too_many:
+            objects = [*session.new, *session.dirty, *session.deleted]
+        self._has_too_many = self._has_too_many or len(objects) > MAX_COMPARED
+        values = (
+            []
+            if self._has_too_many
+            else [p for o in objects for v in vars(o).values() for p in _parts(v)]
+        )
+        if self._has_too_many or (values and not _are_same(values, self._seen)):
+            self.writes += 1
+        self._seen = values
+        return self.writes or None
+
+    def end_flush(self) -> None:
+        self.is_flushing, self._has_too_many, self._seen = False, False, []
+
+
+def _are_same(one: list[object], other: list[object]) -> bool:
+    return len(one) == len(other) and all(map(operator.is_, one, other))
 
 
 def _parts(value: object) -> Iterable[object]:
@@ -243,7 +247,7 @@ def track_sessions() -> None:
     """Note the sessions that jobs use. A job may begin one before its first step."""
     event.listen(Session, "after_transaction_create", _session_began)
     event.listen(Session, "after_begin", _session_connected)
-    event.listen(Session, "after_flush", _session_flushed)
+    event.listen(Session, "before_flush", _session_flushing)
     event.listen(Session, "after_commit", _session_committed)
     event.listen(Session, "after_transaction_end", _session_ended)
 
@@ -252,17 +256,25 @@ def _session_began(session: Session, transaction: SessionTransaction) -> None:
     tracked = _track(session, _OfSession)
     if tracked is not None and transaction.nested:
         tracked.depth += 1
+    elif isinstance(tracked, _OfSession):  # a flush has an inner transaction, as a bulk insert has
+        tracked.is_flushing, tracked.is_flush_next = tracked.is_flush_next, False
 
 
 def _session_connected(session: Session, _: object, connection: Connection) -> None:
     tracked, of_session = _track(connection, _OfConnection), _known.get(session)
-    if tracked is not None and isinstance(of_session, _OfSession):
+    if isinstance(tracked, _OfConnection) and isinstance(of_session, _OfSession):
+        tracked.session = of_session
         of_session.connections.add(tracked)
 
 
-def _session_flushed(session: Session, _: object) -> None:
-    if (tracked := _known.get(session)) is not None:
-        tracked.note_write()
+def _session_flushing(session: Session, *_: object) -> None:
+    if isinstance(tracked := _known.get(session), _OfSession):
+        context = active_context.get()
+        if context is None or context.journal is None:
+            tracked.note_write()
+        else:
+            tracked.changes()
+        tracked.is_flush_next = True
 
 
 def _session_committed(session: Session) -> None:
@@ -278,7 +290,9 @@ def _session_ended(session: Session, transaction: SessionTransaction) -> None:
     if transaction.nested:
         tracked.end_savepoint(is_released=tracked.is_releasing)
         tracked.is_releasing = False
-    elif transaction.parent is None:
+    elif transaction.parent is not None:
+        tracked.end_flush()
+    else:
         tracked.has_ended = True
         del _known[session]
         if tracked.is_committing and not _is_on_event_loop():
@@ -320,7 +334,8 @@ def _executed(connection: Connection, _: object, statement: str, *rest: object) 
     if context is None or context.journal is None or not may_write(statement):
         return
     is_autocommit = is_in_transaction(_driver_of(connection)) is False
-    if not is_autocommit and (tracked := _track(connection, _OfConnection)) is not None:
+    tracked = None if is_autocommit else _track(connection, _OfConnection)
+    if isinstance(tracked, _OfConnection) and not (tracked.session and tracked.session.is_flushing):
         tracked.note_write()
 
 

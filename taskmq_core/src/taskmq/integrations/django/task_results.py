@@ -148,7 +148,7 @@ def running_result(
     if context.deliveries > 1:
         with suppress(TransportError):  # The job can run without its history.
             record = context.app.result(context.id).record
-    _set_attempts(result, context.deliveries, context.worker, context.started_at, record)
+    _set_attempts(result, _attempts(context), context.worker, context.started_at, record)
     _set(result, status=TaskResultStatus.RUNNING)
     return request, result
 
@@ -167,7 +167,7 @@ def stored_result(app: App, definition: Any, record: JobRecord) -> Any:
     task = _as_enqueued(definition, request, record.queue)
     result = new_result(task, request, record.id, record.enqueued_at)
     if record.deliveries:
-        _set_attempts(result, record.deliveries, record.worker or "", record.started_at, record)
+        _set_attempts(result, _attempts(record), record.worker or "", record.started_at, record)
     if record.state is JobState.SUCCEEDED:
         mark_successful(result, value, record.finished_at)
     elif record.state in TERMINAL:
@@ -201,6 +201,11 @@ def _as_enqueued(definition: Any, request: Request, queue: str) -> Any:
         queue_name=queue,
         run_after=_datetime(request.run_after),
     )
+
+
+def _attempts(job: TaskContext | JobRecord) -> int:
+    """The deliveries, apart from those after a suspension."""
+    return min(job.deliveries, job.attempt + job.reclaims)
 
 
 def _set_attempts(

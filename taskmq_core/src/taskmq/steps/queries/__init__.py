@@ -5,9 +5,9 @@ from __future__ import annotations
 from taskmq.errors import StepError
 from taskmq.transactions.watch import uses_django, uses_sqlalchemy
 
-from .base import Query, Row
+from .base import Key, Query, Row
 
-__all__ = ["Query", "Row", "query_of"]
+__all__ = ["Key", "Query", "Row", "query_of"]
 
 
 def query_of(source: object, session: object | None) -> Query | None:

@@ -7,7 +7,7 @@ import operator
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from functools import reduce
-from typing import Any, Literal, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple, NoReturn, TypeVar
 
 from taskmq.steps.cursors import is_storable
 from taskmq.support.to_thread import in_job_thread
@@ -18,6 +18,8 @@ T = TypeVar("T")
 Key = tuple[object, ...]
 Comparison = Literal["gt", "lt", "exact", "isnull"]
 PAGE_SIZE = 1000
+ID_BATCH = 100
+"""Primary keys in one condition. SQLite limits the depth of an expression."""
 
 
 class SortColumn(NamedTuple):
@@ -50,19 +52,28 @@ class Query(ABC):
     offset = 0
     limit: int | None = None
 
+    ids: Sequence[Key] | None = None
+    """The primary keys of all rows, after they were read at once."""
+
     _is_exhausted = False
     _is_by_key = False
     _after: Key | None = None
     _last: Key | None = None
+    _remaining: Sequence[Key] | None = None
 
-    def resume(self, after: Key | None, count: int) -> None:
-        """Read by key: the rows after this one, of which ``count`` came before."""
+    def resume(self, after: Key | None, count: int, ids: Sequence[Key] | None = None) -> None:
+        """Read by key: the rows after this one, of which ``count`` came before. ``ids`` are those
+        of the first run, and keep its order even if the loop has changed the sort columns."""
         self._is_by_key, self._after = True, after
-        if self.limit is not None:
+        if ids is not None:
+            self._remaining = ids if after is None else ids[ids.index(after[-self.id_size :]) + 1 :]
+        elif self.limit is not None:
             self.limit = max(0, self.limit - count)
 
     def next_page(self) -> list[Row]:
         """The next rows; none at the end."""
+        if self._remaining is not None:
+            return self._next_remaining(self._remaining)
         if self._is_exhausted or self.limit == 0:
             return []
         self._is_exhausted = True
@@ -71,27 +82,41 @@ class Query(ABC):
         condition = None if self._after is None else self._beyond(self._after)
         if self._last is not None:
             condition &= ~self._beyond(self._last)
-        size = self.limit
-        if len(self.columns) == self.id_size:
+        size, is_paged = self.limit, len(self.columns) == self.id_size
+        if is_paged:
             size = PAGE_SIZE if size is None else min(size, PAGE_SIZE)
         rows = self.fetch(condition, self.offset if self._after is None else 0, size)
         if len(rows) == size != self.limit:
             self._is_exhausted = False
             self.resume(rows[-1].key, len(rows))
             self._last = self._last or self.last_key()  # the loop may insert rows that match
-        return rows
+        distinct: dict[Key, Row] = {}  # a join may repeat a row
+        for row in rows:
+            distinct.setdefault(self.id_of(row), row)
+        if not is_paged and self._after is None:
+            self.ids = list(distinct)
+        return list(distinct.values())
+
+    def _next_remaining(self, ids: Sequence[Key]) -> list[Row]:
+        for start in range(0, len(ids), ID_BATCH):
+            end = start + ID_BATCH
+            if rows := self._with_ids(ids[start:end], lambda where: self.fetch(where, 0, None)):
+                self._remaining = ids[end:]
+                return rows
+        return []
 
     def reload(self, ids: Sequence[Key]) -> list[Row]:
         """The rows with these primary keys that still exist, whether or not they match."""
+        batches = (ids[start : start + ID_BATCH] for start in range(0, len(ids), ID_BATCH))
+        return [row for each in batches for row in self._with_ids(each, self.fetch_unfiltered)]
+
+    def _with_ids(self, ids: Sequence[Key], fetch: Callable[[Any], list[Row]]) -> list[Row]:
         first = len(self.columns) - self.id_size
-        found: dict[Key, Row] = {}
-        for start in range(0, len(ids), 100):  # SQLite limits the depth of an expression
-            matches = (
-                reduce(operator.and_, (self._equal(first + n, part) for n, part in enumerate(each)))
-                for each in ids[start : start + 100]
-            )
-            rows = self.fetch_unfiltered(reduce(operator.or_, matches))
-            found.update((self.id_of(row), row) for row in rows)
+        matches = (
+            reduce(operator.and_, (self._equal(first + n, part) for n, part in enumerate(each)))
+            for each in ids
+        )
+        found = {self.id_of(row): row for row in fetch(reduce(operator.or_, matches))}
         return [found[each] for each in ids if each in found]
 
     def id_of(self, row: Row) -> Key:
@@ -127,6 +152,10 @@ class Query(ABC):
     async def run(self, method: Callable[[], T]) -> T:
         """Call a blocking method from a coroutine."""
         return await in_job_thread(method)
+
+    @abstractmethod
+    def deleted_item(self, ids: Key, fail: Callable[[], NoReturn]) -> object:
+        """The item for a row of which only the primary key is left, or else call ``fail``."""
 
     @abstractmethod
     def compare(self, index: int, comparison: Comparison, value: object) -> Any:

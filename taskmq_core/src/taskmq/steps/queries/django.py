@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Any
+from collections.abc import Callable, Iterator
+from typing import Any, NoReturn
 
 from django.db import connections
 from django.db.models import F, OrderBy, Q, QuerySet
@@ -14,6 +15,7 @@ from django.db.models.query import (
 )
 
 from .base import Comparison, Key, Query, Row, SortColumn
+from .deleted_row import DeletedRow
 
 __all__ = ["queryset_query"]
 
@@ -37,16 +39,42 @@ def _has_keys(queryset: Any) -> bool:
     return not has_window and "?" not in _ordering_of(queryset)
 
 
+def _repeats_rows(query: Any) -> bool:
+    """Whether a join to many rows can give several with one primary key."""
+    used = (join for alias, join in query.alias_map.items() if query.alias_refcount[alias])
+    fields = [getattr(join, "join_field", None) for join in used]
+    return any(field is not None and (field.one_to_many or field.many_to_many) for field in fields)
+
+
 def _ordering_of(queryset: Any) -> list[Any]:
     query = queryset.query
     uses_default = query.default_ordering and not query.group_by
     return list(query.order_by or (queryset.model._meta.ordering if uses_default else ()))
 
 
-def _order_by(term: Any) -> Any:
-    if isinstance(term, str):
-        return F(term[1:]).desc() if term.startswith("-") else F(term).asc()
-    return term.copy() if isinstance(term, OrderBy) else term.asc()
+def _order_by(model: Any, term: Any, depth: int = 5) -> Iterator[Any]:
+    """The expressions of an ordering term. A relation stands for its model's default ordering."""
+    if not isinstance(term, str):
+        yield term.copy() if isinstance(term, OrderBy) else term.asc()
+        return
+    name, is_descending = term.lstrip("-"), term.startswith("-")
+    related = _related_model(model, name) if depth else None
+    if related is None or not related._meta.ordering:
+        yield OrderBy(F(name), is_descending)
+        return
+    for inner in related._meta.ordering:
+        for each in _order_by(related, inner, depth - 1):
+            prefixed = each.prefix_references(f"{name}__")
+            yield prefixed.reverse_ordering() if is_descending else prefixed
+
+
+def _related_model(model: Any, path: str) -> Any:
+    for name in path.split("__"):
+        fields = (each for each in model._meta.get_fields() if each.name == name)
+        model = next((each.related_model for each in fields), None)
+        if model is None:
+            break
+    return model
 
 
 class _Queryset(Query):
@@ -60,7 +88,9 @@ class _Queryset(Query):
         self.offset = query.low_mark
         self.limit = None if query.high_mark is None else query.high_mark - query.low_mark
         queryset.query.clear_limits()
-        terms = [_order_by(term) for term in _ordering_of(queryset)]
+        terms = [
+            each for term in _ordering_of(queryset) for each in _order_by(queryset.model, term)
+        ]
         primary = queryset.model._meta.pk
         if not terms or getattr(terms[-1].expression, "name", None) not in ("pk", primary.name):
             terms.append(F("pk").asc())
@@ -74,6 +104,10 @@ class _Queryset(Query):
         if self._shape in (ValuesListIterable, FlatValuesListIterable):
             fields = queryset._fields or (*query.values_select, *query.annotation_select)
             annotated = annotated.values_list(*fields, *self._names)
+        is_combined = query.distinct or query.group_by is not None
+        is_joined_by_order = _repeats_rows(annotated.query) and not _repeats_rows(query)
+        if is_joined_by_order or (_repeats_rows(query) and not is_combined):
+            return
         self._queryset = annotated.order_by(
             *(
                 OrderBy(F(name), term.descending, term.nulls_first, term.nulls_last)
@@ -93,6 +127,14 @@ class _Queryset(Query):
             for term in terms
         ]
         self.columns[-1] = self.columns[-1]._replace(name="pk")
+
+    def deleted_item(self, ids: Key, fail: Callable[[], NoReturn]) -> object:
+        model = self._given.model
+        names = ("pk", model._meta.pk.attname)
+        if self._shape is ModelIterable:
+            return DeletedRow(model, dict.fromkeys(names, ids[0]), fail)
+        is_id = self._shape is FlatValuesListIterable and set(self._given._fields) <= set(names)
+        return ids[0] if is_id else fail()
 
     def compare(self, index: int, comparison: Comparison, value: object) -> Any:
         return Q(**{f"{self._names[index]}__{comparison}": value})

@@ -8,35 +8,43 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any, NoReturn, TypeVar
 
-from sqlalchemy import literal, orm
+from sqlalchemy import inspect, literal, orm
 from sqlalchemy.sql import Executable, Select, operators, visitors
 from sqlalchemy.sql.elements import Label, Over, UnaryExpression
 
 from taskmq.errors import StepError
 
 from .base import Comparison, Key, Query, Row, SortColumn
+from .deleted_row import DeletedRow
 
 __all__ = ["select_query"]
 
 T = TypeVar("T")
 MODIFIERS = (operators.asc_op, operators.desc_op, operators.nulls_first_op, operators.nulls_last_op)
 NULLS_LARGEST = ("oracle", "postgresql")
+UNSTABLE = frozenset({"avg", "count", "max", "min", "rand", "random", "sum"})
+"""Functions that combine rows, or differ between calls."""
 
 
 def select_query(source: Any, session: Any) -> Query | None:
     """Raises `StepError` if a statement has no session."""
     if issubclass(type(source), orm.Query):
-        return _Select(source.statement, session or source.session, source.is_single_entity)
+        return _Select(source, session or source.session)
     if not issubclass(type(source), Executable):
         return None
     if session is None:
         raise StepError("iterate needs the session for a select: pass session=")
-    descriptions = (
-        source.column_descriptions if isinstance(source, Select) else source.exported_columns
-    )
-    return _Select(source, session, len(descriptions) == 1)
+    is_scoped = callable(session) and hasattr(session, "registry")
+    return _Select(source, session() if is_scoped else session)
+
+
+def _entities_of(statement: Any) -> list[Any]:
+    """The mapped classes that a statement selects, unless it selects anything else."""
+    described = getattr(statement, "column_descriptions", ())
+    entities = [each["expr"] for each in described if each["expr"] is each.get("entity")]
+    return entities if len(entities) == len(described) else []
 
 
 def _sort_term(clause: Any) -> tuple[Any, set[object]]:
@@ -57,8 +65,9 @@ def _has_keys(statement: Any) -> bool:
     tables = statement.columns_clause_froms
     if not tables or not all(list(table.primary_key) for table in tables):
         return False
-    is_entities = all(each["expr"] is each.get("entity") for each in statement.column_descriptions)
-    if statement._distinct and not is_entities:
+    if statement._distinct and not _entities_of(statement):
+        return False
+    if statement._limit is not None and statement._setup_joins:  # it may count repeated rows
         return False
     is_outer = any(flags["isouter"] or flags["full"] for *_, flags in statement._setup_joins)
     if len(tables) > 1 and is_outer:  # part of the key could be NULL
@@ -73,28 +82,25 @@ def _has_keys(statement: Any) -> bool:
     return True
 
 
-UNSTABLE = frozenset({"avg", "count", "max", "min", "rand", "random", "sum"})
-"""Functions that combine rows, or differ between calls."""
-
-
 class _Select(Query):
     """The sort columns are added to the statement, and removed from its rows."""
 
-    def __init__(self, statement: Any, session: Any, is_scalar: bool) -> None:
-        self._given, self._is_scalar = statement, is_scalar
-        session = (
-            session() if callable(session) and hasattr(session, "registry") else session
-        )  # scoped
-        self.is_async, self._given_session = hasattr(session, "run_sync"), session
+    def __init__(self, source: Any, session: Any) -> None:
+        self._given, self._given_session = source, session
+        self.is_async = hasattr(session, "run_sync")
         self._session = getattr(
             session, "sync_session", getattr(session, "sync_connection", session)
         )
+        self._is_legacy = isinstance(source, orm.Query)
+        statement = source.statement if self._is_legacy else source
+        entities = _entities_of(source) if isinstance(self._session, orm.Session) else []
+        self._entity = entities[0] if len(entities) == 1 else None
         if not _has_keys(statement):
             return
         self.offset, self.limit = statement._offset or 0, statement._limit
         terms = [_sort_term(clause) for clause in statement._order_by_clauses]
         ids = [column for table in statement.columns_clause_froms for column in table.primary_key]
-        self.id_size = len(ids)
+        self.id_size, self._ids = len(ids), ids
         statement = statement.limit(None).offset(None)
         if len(terms) < len(ids) or not all(
             column.shares_lineage(term[0]) and column.table is getattr(term[0], "table", None)
@@ -139,14 +145,21 @@ class _Select(Query):
         return self._rows(statement)
 
     def fetch_all(self) -> list[Any]:
+        if self._is_legacy:
+            return list(self._given.with_session(self._session))
         result = self._session.execute(self._given)
         if result._unique_filter_state is not None:  # a joined eager load repeats its rows
             result = result.unique()
-        return list(result.scalars() if self._is_scalar and self._has_entities else result)
+        return [row[0] if len(row) == 1 else row for row in result]
 
-    @property
-    def _has_entities(self) -> bool:
-        return isinstance(self._session, orm.Session) or len(self._given.exported_columns) == 1
+    def deleted_item(self, ids: Key, fail: Callable[[], NoReturn]) -> object:
+        if self._entity is None:
+            columns = [] if self._is_legacy else list(self._given.selected_columns)
+            is_id = len(columns) == len(ids) == 1 and columns[0].shares_lineage(self._ids[0])
+            return ids[0] if is_id else fail()
+        mapper = inspect(self._entity).mapper
+        names = [mapper.get_property_by_column(column).key for column in mapper.primary_key]
+        return DeletedRow(mapper.class_, dict(zip(names, ids, strict=False)), fail)
 
     def last_key(self) -> Key | None:
         terms = zip(self._expressions, self.columns, strict=True)
@@ -163,7 +176,7 @@ class _Select(Query):
         if not rows:
             return []
         width = len(rows[0]) - size
-        is_scalar = self._is_scalar and width == 1
+        is_scalar = width == 1 and (self._entity is not None or not self._is_legacy)
         items = frozen().scalars() if is_scalar else frozen().columns(*range(width))
         return [Row(item, self.key_of(row[width:])) for item, row in zip(items, rows, strict=True)]
 

@@ -7,7 +7,7 @@ import pytest
 from django.db.models import Count, F, Window
 from django.db.models.functions import Abs, RowNumber
 from running import fail_once, run, work
-from shop.models import Mail, Order
+from shop.models import Mail, Order, Sender
 
 from taskmq import RemoteError, current_task
 from taskmq.errors import ReleaseJob
@@ -25,10 +25,12 @@ def _rows(monkeypatch):
     Order.objects.all().delete()
     mails.delete()
     order = Order.objects.create()
+    senders = [Sender.objects.create(name=name) for name in "bca"]
     Mail.objects.bulk_create(
         Mail(
             due_at=None if number % 3 == 0 else START + datetime.timedelta(days=number % 2),
             price=Decimal("1.50") * (number % 4),
+            sender=senders[number % 3],
             order=order if number % 2 else None,
         )
         for number in range(8)
@@ -65,6 +67,12 @@ def interrupted_after_each(queryset):
         mails.order_by("order__status", Abs("price").desc(), "pk"),
         mails.annotate(twice=F("price") * 2).order_by("-twice", "pk"),
         mails.order_by("pk")[1:6],
+        mails.order_by("sender", "pk")[:5],
+        mails.order_by("-sender", "sender_id", "pk"),
+        Order.objects.order_by("pk", "mail").values_list("pk", "mail__price"),
+        Order.objects.filter(mail__is_sent=False).order_by("pk"),
+        Sender.objects.filter(mail__is_sent=False).distinct(),
+        Sender.objects.order_by("mail__id"),
         mails.order_by("price", "pk").values("price"),
         mails.order_by("price", "pk").values_list("due_at", "price"),
         mails.order_by("pk").values_list(),
@@ -125,7 +133,7 @@ def test_an_item_that_its_own_step_has_taken_out_of_the_filter_is_finished(chunk
     assert logged == sorted(mails.values_list("pk", flat=True))
 
 
-def test_a_deleted_row_with_unfinished_steps_fails_the_job_and_a_replay_goes_on():
+def test_a_deleted_row_that_its_steps_still_read_fails_the_job_and_a_replay_goes_on():
     first = mails.order_by("pk").first().pk
     logged = []
 
@@ -135,7 +143,7 @@ def test_a_deleted_row_with_unfinished_steps_fails_the_job_and_a_replay_goes_on(
             if mail.pk == first:
                 ctx.step("delete", mails.filter(pk=first).delete)
                 fail_once()
-            ctx.step("log", logged.append, mail.pk)
+            ctx.step("log", logged.append, str(mail.price))
 
     job = run(task)
     with pytest.raises(RemoteError, match="a row that was deleted"):
@@ -166,3 +174,51 @@ def test_another_order_after_a_deploy_fails_the_job():
 
     with pytest.raises(RemoteError, match="has another order"):
         run(task).get(0)
+
+
+@pytest.mark.parametrize("kind", ["rows", "ids", "one at a time"])
+def test_a_purge_with_pauses_finishes(kind):
+    logged = []
+
+    def task():
+        ctx = current_task()
+        source = mails.values_list("id", flat=True) if kind == "ids" else mails.all()
+        for rows in ctx.iterate("old", source, chunks=1 if kind == "one at a time" else 3):
+            ids = rows if kind == "ids" else [row.pk for row in rows]
+            ctx.step(
+                "delete",
+                rows[0].delete if kind == "one at a time" else mails.filter(pk__in=ids).delete,
+            )
+            ctx.sleep("pause", 60)
+            ctx.step("log", logged.append, len(ids))
+
+    assert run(task).get(0) is None
+    assert (mails.count(), sum(logged)) == (0, 8)
+
+
+def test_rows_that_the_loop_moves_further_back_are_not_repeated():
+    expected, seen = list(mails.order_by("price", "pk").values_list("pk", flat=True)), []
+
+    def task():
+        ctx = current_task()
+        for mail in ctx.iterate("mails", mails.order_by("price")):
+            ctx.step("raise", mails.filter(pk=mail.pk).update, price=F("price") + 2)
+            ctx.sleep("pause", 60)
+            ctx.step("log", seen.append, mail.pk)
+
+    assert (run(task).state, seen) == ("SUCCEEDED", expected)
+
+
+def test_too_many_rows_for_a_list_of_keys_resume_after_the_last(monkeypatch):
+    monkeypatch.setattr(app, "config", app.config.replace(max_message_bytes=1500))
+    Mail.objects.bulk_create(Mail(price=9) for _ in range(400))
+    seen = []
+
+    def task():
+        for chunk in current_task().iterate("mails", mails.order_by("price"), chunks=300):
+            if seen:
+                fail_once()
+            seen.extend(chunk)
+
+    assert run(task).successful()
+    assert seen == list(mails.order_by("price", "pk"))

@@ -213,6 +213,8 @@ def test_bad_queues_and_options_are_refused():
 
 
 def test_a_step_returns_the_result_of_an_enqueue_in_every_run():
-    result_id, args, priority = finish(tasks.enqueue_once.enqueue("step")).return_value
+    result = finish(tasks.enqueue_once.enqueue("step"))
+    result_id, args, priority = result.return_value
+    assert result.attempts == 1  # a suspension is no attempt
     finish(tasks.record.get_result(result_id))
     assert (args, priority, tasks.ran.count("step")) == (["step"], 5, 1)
