@@ -14,7 +14,7 @@ import psycopg
 import pytest
 from sqlalchemy import create_engine, event, func, insert, select, text
 from sqlalchemy.ext.asyncio import AsyncSession
-from sqlalchemy.orm import Session
+from sqlalchemy.orm import Session, selectinload
 from tests.engine.steps.shop_database import Order, database_in, fail_once, on
 
 from taskmq import INJECTED, App, Config, Middleware, RemoteError, current_task
@@ -377,8 +377,12 @@ def test_a_role_without_access_to_the_store_records_after_the_commit(worker, ret
 
 
 @on("postgres+other")
-def test_a_store_in_another_postgres_database_records_after_the_commit(database):
-    other = f"{database.url.rpartition('/')[0]}/postgres?schema=s{uuid.uuid4().hex}"
+def test_a_store_in_another_postgres_database_records_after_the_commit(
+    request, database, postgres_server
+):
+    name = f"store_{uuid.uuid4().hex}"
+    other = postgres_server.create_database(name)
+    request.addfinalizer(lambda: postgres_server.drop_database(name))
     with App(Config(transport=other)) as app, worker_for(app) as worker:
 
         @app.task
@@ -501,3 +505,48 @@ def test_a_runs_context_does_not_keep_its_connections(worker, retried, database,
     worker.run_until_idle()
     gc.collect()
     assert [reference() for _, reference in effects] == [None, None]
+
+
+@on("sqlite", "postgres+other")
+def test_a_step_that_handles_a_plain_rollback_does_not_count_it_as_a_commit(
+    worker, retried, database
+):
+    def task():
+        try:
+            with plain_transaction(database) as connection:
+                current_task().step("invoice", lambda: connection.execute(INSERT).rowcount)
+                fail_once()
+        finally:
+            current_task().step("report", int)
+
+    retried(task)
+    worker.run_until_idle()
+    assert database.statuses() == ["invoice"]
+
+
+def test_a_loop_follows_the_plain_connection_that_it_is_given(worker, retried, database):
+    def task():
+        with plain_transaction(database) as connection:
+            for number in current_task().iterate("rows", range(3), session=connection):
+                connection.execute(INSERT)
+                if number == 2:
+                    fail_once()
+
+    retried(task)
+    worker.run_until_idle()
+    assert database.statuses() == ["invoice"] * 3
+
+
+def test_deleting_a_changed_object_is_a_write(worker, retried, database):
+    with Session(database.engine) as session, session.begin():
+        session.add(Order(id=1))
+
+    def task(session=INJECTED):
+        order = session.get(Order, 1, options=[selectinload(Order.lines)])
+        order.rank = 1
+        current_task().step("delete", session.delete, order)
+        fail_once()
+
+    retried(task)
+    worker.run_until_idle()
+    assert database.statuses() == []

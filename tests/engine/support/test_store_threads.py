@@ -31,6 +31,7 @@ def test_calls_beyond_the_limit_wait_and_can_be_cancelled(pool):
     busy = [pool.submit(lambda: finish.wait(PATIENCE) and threading.get_ident()) for _ in range(5)]
     assert pool.submit(lambda: ran.append("cancelled")).cancel()
     last = pool.submit(threading.get_ident)
+    wait_for(lambda: busy[0].running() and busy[1].running())
     finish.set()
     assert (len({each.result(PATIENCE) for each in [*busy, last]}), ran) == (2, [])
 

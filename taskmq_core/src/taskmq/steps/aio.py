@@ -92,7 +92,7 @@ async def blocking(function: Callable[[], T]) -> T:
 
 
 async def beside_transactions(function: Callable[[], T]) -> T:
-    """Call a function that does not block where it sees all of the job's transactions."""
+    """Call a non-blocking function, in the thread of the job's open transaction if there is one."""
     return await blocking(function) if has_transaction_thread() else function()
 
 

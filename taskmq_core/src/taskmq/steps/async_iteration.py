@@ -10,9 +10,9 @@ from taskmq.support.to_thread import in_job_thread
 
 from .aio import beside_transactions, blocking, callers_of
 from .iteration import Iteration, iterable
-from .position import Entry, Options, Position
+from .position import Entry, Position
 
-__all__ = ["AsyncItems", "Options"]
+__all__ = ["AsyncItems"]
 
 
 class AsyncItems(Iteration):

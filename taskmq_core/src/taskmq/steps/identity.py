@@ -79,7 +79,7 @@ class Keys:
 
     def open_branch(self, first_key: str, step: Step | None) -> None:
         """Give the caller a scope for its later operations, if another has used the name of its
-        first one. ``step`` is the record of that; the first release with steps had no branches."""
+        first one. ``step`` is the record of that; version 0.2.0 had no branches."""
         if first_key.split(":", 3)[2] == "1" or (step is not None and step.inputs is None):
             return
         outer, label = self.scope, label_of(first_key.encode())

@@ -14,7 +14,7 @@ from taskmq.errors import StepError
 from .journal import Journal
 from .position import Entry, Options, Position
 
-__all__ = ["Items", "Iteration", "Options", "iterable"]
+__all__ = ["Items", "Iteration", "iterable"]
 
 
 class Iteration:

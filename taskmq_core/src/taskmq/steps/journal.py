@@ -118,6 +118,7 @@ class Journal:
                 "Steps cannot be nested: call it from the task itself"
             )
         self.check_not_suspended()
+        self.commits.watch.check_in_task()
         return self.keys.next(kind, name)
 
     def find(self, key: str, invocation: Invocation) -> str:
@@ -217,7 +218,6 @@ class Journal:
                     "with iterate(), or continue in a new job with ctx.replace()"
                 )
                 raise self.reject("too_many_steps", StepError(problem))
-            self.commits.watch.check_ended(CommitState.COMMITTED)
             self._is_save_due |= self.keys.enter_scopes() | self.commits.release()
             if self._is_save_due and kind == "step":
                 self.save()
@@ -317,7 +317,7 @@ class Journal:
         """Whether a step is recorded, or its transaction is still open."""
         self.release()
         return key in self.records.steps or any(
-            each.key == key for each in reversed(self.commits.held)
+            each.key == key for each in tuple(self.commits.held)
         )
 
     def release(self) -> None:

@@ -318,7 +318,8 @@ class StepMethods:
         The position is saved every few seconds, with each step and when the run ends, but never
         ahead of the items' writes. At shutdown the job goes back to its queue between two items.
         """
-        from .iteration import Items, Options
+        from .iteration import Items
+        from .position import Options
 
         return Items(self._steps, name, source, Options(cursor, session, chunks))
 
@@ -358,7 +359,8 @@ class StepMethods:
         chunks: int | None = None,
     ) -> AsyncIterator[Any]:
         """`iterate` for ``async for``."""
-        from .async_iteration import AsyncItems, Options
+        from .async_iteration import AsyncItems
+        from .position import Options
 
         return AsyncItems(self._steps, name, source, Options(cursor, session, chunks))
 

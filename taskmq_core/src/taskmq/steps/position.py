@@ -16,6 +16,7 @@ from taskmq.errors import EncodeError, MessageTooLarge, StepError
 from taskmq.model.ids import new_id
 from taskmq.model.step_records import ChildOutcome, Item, Step
 from taskmq.transactions.base import CommitState, PendingCommit
+from taskmq.transactions.dbapi import is_in_transaction
 from taskmq.transactions.watch import Snapshot, written_between
 
 from .commits import Held
@@ -113,8 +114,16 @@ class Position:
         """Choose how to resume: by the function's cursor, by a query's key, or by position."""
         if self._step.is_done:
             return
-        step, query = self._step, query_of(items, self._options.session)
-        self.query = query
+        step, session = self._step, self._options.session
+        query = self.query = query_of(items, session)
+        is_plain = is_in_transaction(session) is not None
+        if session is not None and query is None and not is_plain:
+            raise StepError(
+                f"iterate({self._name!r}): session= is for a SQLAlchemy select, or is the plain "
+                f"database connection that the loop writes on; got a {type(session).__name__}"
+            )
+        if is_plain:
+            self._journal.commits.watch.keep([session])
         if self._options.cursor is not None:
             return
         order = self._digest([] if query is None else list(map(tuple, query.columns)))

@@ -89,38 +89,37 @@ class JobThreads:
 
     def __init__(self, resources: ThreadResources) -> None:
         self._resources = resources
-        self._threads: list[_Thread] = []
+        self._main: _Thread | None = None
+        self._for_steps: list[_Thread] = []
         self._has_ended = False
 
     @property
     def main(self) -> Executor:
         """The thread for calls that rely on each other's state."""
-        return self._threads[0] if self._threads else self._add()
-
-    def _add(self) -> _Thread:
-        self._threads.append(thread := _Thread(self._resources, self._has_ended))
-        return thread
+        self._main = self._main or _Thread(self._resources, self._has_ended)
+        return self._main
 
     def with_transaction(self) -> Executor | None:
         """The thread in which the running coroutine may have a transaction open, if any."""
-        found = (thread for thread in self._threads if thread.is_in_transaction)
+        found = (each for each in (self._main, *self._for_steps) if each and each.is_in_transaction)
         return self._resources.waiting_caller() or next(found, None)
 
     def for_step(self) -> Executor:
-        """The main thread, or another while that is busy and has no transaction open."""
+        """A thread beside the main one, unless a transaction is open."""
         if (thread := self.with_transaction()) is not None:
             return thread
-        least_busy = min(self._threads, key=lambda each: each.unfinished, default=None)
-        if least_busy is None or (least_busy.unfinished and len(self._threads) < EXECUTOR_SIZE):
-            return self._add()
-        return least_busy
+        best = min(self._for_steps, key=lambda each: each.unfinished, default=None)
+        if best is None or (best.unfinished and len(self._for_steps) < EXECUTOR_SIZE):
+            self._for_steps.append(best := _Thread(self._resources, self._has_ended))
+        return best
 
     def end(self) -> list[Future[None]]:
-        """Stop the threads after their calls. Returns the ends of the main thread and idle ones,
-        so that a step that is still running does not delay the job's outcome."""
+        """Stop the threads after their calls. Returns the ends to wait for: a step that is still
+        running does not delay the job's outcome."""
         self._has_ended = True
-        ends = [(thread.end(), thread.unfinished) for thread in self._threads]
-        return [end for index, (end, busy) in enumerate(ends) if end and not (index and busy)]
+        ends = [(each.end(), each.unfinished) for each in self._for_steps]
+        idle = [end for end, unfinished in ends if not unfinished]
+        return list(filter(None, [self._main.end() if self._main else None, *idle]))
 
 
 job_threads: ContextVar[JobThreads | None] = ContextVar("taskmq_job_threads", default=None)

@@ -6,7 +6,7 @@ import inspect
 import weakref
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager, suppress
-from functools import partial
+from functools import cache, partial
 from types import MethodType
 from typing import Any
 
@@ -25,6 +25,8 @@ __all__ = [
     "open_transactions",
     "split_atomic",
 ]
+
+UNWRAPPED_WRITES = frozenset({"callproc", "copy", "copy_expert", "copy_from", "executescript"})
 
 
 def open_transactions() -> list[Any]:
@@ -125,6 +127,24 @@ class _Commit(PendingCommit):
         return CommitState.ROLLED_BACK if self._callback() is None else CommitState.OPEN
 
 
+def _counting_cursor(make: Callable[[object], Any], driver_cursor: object) -> Any:
+    cursor = make(driver_cursor)
+    cursor.__class__ = _counting_class(cursor.__class__)
+    return cursor
+
+
+@cache
+def _counting_class(base: type) -> type:
+    """A cursor class that counts the use of methods which pass no execute wrapper."""
+
+    def attribute(self: Any, name: str) -> object:
+        if name in UNWRAPPED_WRITES:
+            _Atomic.of(self.db).note_write()
+        return base.__getattribute__(self, name)  # type: ignore[call-arg]  # the instances' method
+
+    return type(base.__name__, (base,), {"__getattribute__": attribute})
+
+
 class _Atomic(Transaction):
     """Counts the writes of one connection. It stays among the connection's ``execute_wrappers``."""
 
@@ -132,10 +152,9 @@ class _Atomic(Transaction):
         self._connection = connection
         self._writes = 0
         self._own_callbacks = 0
-        self._unused_cursor: int | None = None
         self._commit: _Commit | None = None
-        self._open_cursor = connection.cursor
-        connection.cursor = self._cursor
+        connection.make_cursor = partial(_counting_cursor, connection.make_cursor)
+        connection.make_debug_cursor = partial(_counting_cursor, connection.make_debug_cursor)
         connection.execute_wrappers.insert(0, self)  # the others are removed from the end
 
     @classmethod
@@ -143,18 +162,9 @@ class _Atomic(Transaction):
         known = (each for each in connection.execute_wrappers if isinstance(each, cls))
         return next(known, None) or cls(connection)
 
-    def _cursor(self) -> Any:
-        """``copy`` and ``callproc`` pass no wrapper, so a cursor is a write until it executes."""
-        cursor = self._open_cursor()
-        self._writes += 1
-        self._unused_cursor = id(getattr(cursor, "cursor", None))
-        return cursor
-
     def __call__(
         self, execute: Callable[..., Any], sql: object, params: object, many: bool, context: Any
     ) -> Any:
-        if id(context["cursor"].cursor) == self._unused_cursor:
-            self._writes, self._unused_cursor = self._writes - 1, None
         self._writes += self._connection.in_atomic_block and may_write(sql)
         return execute(sql, params, many, context)
 

@@ -170,6 +170,7 @@ class _OfSession(_Tracked):
             if self._has_too_many
             else [p for o in objects for v in vars(o).values() for p in _parts(v)]
         )
+        values += [] if session is None or self._has_too_many else session.deleted
         if self._has_too_many or (values and not _are_same(values, self._seen)):
             self.writes += 1
         self._seen = values

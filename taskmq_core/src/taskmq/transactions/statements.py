@@ -12,9 +12,14 @@ QUERIES = frozenset({"select", "with", "values", "table"})
 HARMLESS = frozenset(
     {"begin", "explain", "pragma", "release", "rollback", "savepoint", "set", "show"}
 )
-CHANGE = re.compile(r"\b(?:into|delete\s+from|update\s+[^;()]+?\sset)\b|;\s*\w", _FLAGS)
+CHANGE = re.compile(r"\b(?:into|delete\s+from|update\s+[^;()]+?\sset)\b", _FLAGS)
+SECOND_STATEMENT = re.compile(r";\s*\w")
 FROM = re.compile(r"\bfrom\b", _FLAGS)
-_CALL = r"""(?!pg_(?!notify)|(?:count|generate_series|now|unnest|version)\b)[\w."]+\("""
+PARENTHESES = re.compile(r"\([^()]*\)")
+_READING = (
+    "all|case|cast|coalesce|count|distinct|exists|generate_series|lateral|not|now|unnest|version"
+)
+_CALL = rf"""(?!pg_(?!notify)|(?:{_READING})\b)[\w."]+\s*\("""
 SELECTED_CALL = re.compile(rf"\bselect\s+{_CALL}", _FLAGS)
 CALL_AS_TABLE = re.compile(rf"\bfrom\s+{_CALL}", _FLAGS)
 
@@ -29,7 +34,18 @@ def may_write(statement: object) -> bool:
     if not isinstance(statement, str) or (found := VERB.match(statement)) is None:
         return True
     verb = found[1].lower()
+    if SECOND_STATEMENT.search(statement):
+        return True
     if verb not in QUERIES:
         return verb not in HARMLESS
-    call = CALL_AS_TABLE if FROM.search(statement) else SELECTED_CALL
-    return bool(CHANGE.search(statement) or call.search(statement))
+    if CHANGE.search(statement) or CALL_AS_TABLE.search(statement):
+        return True
+    return SELECTED_CALL.match(statement, found.start(1)) is not None and not _has_from(statement)
+
+
+def _has_from(statement: str) -> bool:
+    """Whether the outermost query reads a table."""
+    removed = 1
+    while removed:
+        statement, removed = PARENTHESES.subn("", statement)
+    return FROM.search(statement) is not None

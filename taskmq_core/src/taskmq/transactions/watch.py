@@ -83,7 +83,12 @@ class TransactionWatch:
     def __init__(self, context: TaskContext, injected: Iterable[object]) -> None:
         self._context = context
         self._drivers: dict[int, DriverTransaction] = {}
-        self._injected = self.add(injected)
+        self._kept: list[Transaction] = []
+        self.keep(injected)
+
+    def keep(self, values: Iterable[object]) -> None:
+        """`add`, and go on watching between their transactions."""
+        self._kept += [each for each in self.add(values) if each not in self._kept]
 
     def add(self, values: Iterable[object]) -> list[Transaction]:
         """Watch the connections and sessions among the values, and return their transactions."""
@@ -127,18 +132,25 @@ class TransactionWatch:
         return found + [each for each in list(self._drivers.values()) if each.is_open]
 
     def snapshot(self) -> Snapshot:
-        """Also checks the plain connections, since the task is going on."""
-        self.check_ended(CommitState.COMMITTED)
+        """Call it from the task's own stack; see `check_in_task`."""
+        self.check_in_task()
         return {each: each.changes() for each in self.open_transactions()}
+
+    def check_in_task(self) -> None:
+        """`check_ended` while the task goes on. An exception that it is handling has probably
+        rolled back the transactions that have ended."""
+        if self._drivers:
+            is_handling = sys.exc_info()[0] is not None
+            self.check_ended(CommitState.ROLLED_BACK if is_handling else CommitState.COMMITTED)
 
     def check_ended(self, outcome: CommitState) -> None:
         """Assume this outcome for the transactions of plain connections that have ended, and drop
-        those connections unless they are injected."""
+        those connections unless they are kept."""
         for key, transaction in list(self._drivers.items()):
             transaction.check_ended(outcome)
-            if not transaction.is_open and transaction not in self._injected:
+            if not transaction.is_open and transaction not in self._kept:
                 self._drivers.pop(key, None)
 
     def close(self) -> None:
         """Drop the plain connections, which a program may leave to reference counting to close."""
-        self._drivers, self._injected = {}, []
+        self._drivers, self._kept = {}, []

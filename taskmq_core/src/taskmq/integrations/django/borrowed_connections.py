@@ -32,15 +32,16 @@ logger = logging.getLogger("taskmq.django")
 DEFAULT_LIMIT = 10
 CHECK_AFTER = 1.0
 """Seconds after which an idle connection is checked before it is used."""
-SETTING = re.compile(
-    r"\s*(?:(?:RE)?SET\s+(?!LOCAL\b|TRANSACTION\b|CONSTRAINTS\b)"
-    r"|SELECT\s+set_config\s*\(.*,\s*false\s*\))",
-    re.IGNORECASE,
-)
+_START = r"(?:\s|/\*.*?\*/|--[^\n]*\n)*"
+_FLAGS = re.IGNORECASE | re.DOTALL
+SET = re.compile(rf"{_START}(?:RE)?SET\s+(?!LOCAL\b|TRANSACTION\b|CONSTRAINTS\b)", _FLAGS)
+SET_CONFIG = re.compile(r"\bset_config\s*\((?![^()]*,\s*true\s*\))", _FLAGS)
 SESSION_OBJECT = re.compile(
-    r"\s*(CREATE\s+(GLOBAL\s+|LOCAL\s+)?TEMP|LISTEN\b|PREPARE\b|DECLARE\b|LOCK\s+TABLES\b)",
-    re.IGNORECASE,
+    rf"{_START}(CREATE\s+(GLOBAL\s+|LOCAL\s+)?TEMP|LISTEN\b|PREPARE\b|DECLARE\b|LOCK\s+TABLES\b)",
+    _FLAGS,
 )
+NOT_REPEATABLE = re.compile(r";\s*\S|\b(?:from|into)\b", _FLAGS)
+"""Marks a statement that does more than change a setting."""
 TAKES_LOCK = re.compile(r"\b(pg_(try_)?advisory_lock(_shared)?|get_lock)\s*\(", re.IGNORECASE)
 RELEASES_LOCK = re.compile(r"\b(pg_advisory_unlock(_shared)?|release_lock)\s*\(", re.IGNORECASE)
 MAX_SETTINGS = 20
@@ -112,15 +113,25 @@ class _Loan:
         self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: Any
     ) -> Any:
         result = execute(sql, params, many, context)
-        if isinstance(sql, str) and not self._is_connecting:
-            if SETTING.match(sql):
-                self._settings = [each for each in self._settings if each != (sql, params)]
-                self._settings.append((sql, params))
-                is_alone = ";" not in sql.strip().rstrip(";")
-                self._has_session_objects |= not is_alone or len(self._settings) > MAX_SETTINGS
-            self._has_session_objects |= SESSION_OBJECT.match(sql) is not None
-            self._locks += len(TAKES_LOCK.findall(sql)) - len(RELEASES_LOCK.findall(sql))
+        if not self._is_connecting:
+            self._note(self._text_of(sql), params)
         return result
+
+    def _text_of(self, sql: Any) -> str:
+        if isinstance(sql, str | bytes):
+            return sql if isinstance(sql, str) else sql.decode(errors="replace")
+        as_string = getattr(sql, "as_string", None)  # psycopg's composed statements
+        return str(sql if as_string is None else as_string(self._connection.connection))
+
+    def _note(self, sql: str, params: object) -> None:
+        if SET.match(sql) or SET_CONFIG.search(sql):
+            self._settings = [each for each in self._settings if each != (sql, params)]
+            if NOT_REPEATABLE.search(sql) or len(self._settings) >= MAX_SETTINGS:
+                self._has_session_objects = True
+            else:
+                self._settings.append((sql, params))
+        self._has_session_objects |= SESSION_OBJECT.match(sql) is not None
+        self._locks += len(TAKES_LOCK.findall(sql)) - len(RELEASES_LOCK.findall(sql))
 
     def after_call(self, *, is_last: bool) -> None:
         """Return the connection, unless the job's next call needs the same one."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from taskmq.errors import StepError
 from taskmq.transactions.watch import uses_django, uses_sqlalchemy
 
 from .base import Key, Query, Row
@@ -17,8 +16,6 @@ def query_of(source: object, session: object | None) -> Query | None:
         from .sqlalchemy import select_query
 
         query = select_query(source, session)
-    if query is None and session is not None:
-        raise StepError(f"session= is for a SQLAlchemy select, got a {type(source).__name__}")
     if query is None and uses_django():
         from .django import queryset_query
 

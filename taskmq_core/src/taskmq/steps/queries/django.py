@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from typing import Any, NoReturn
+from typing import Any, NoReturn, TypeVar
 
+from asgiref.sync import sync_to_async
 from django.db import connections
 from django.db.models import F, OrderBy, Q, QuerySet
 from django.db.models.query import (
@@ -19,6 +20,7 @@ from .deleted_row import DeletedRow
 
 __all__ = ["queryset_query"]
 
+T = TypeVar("T")
 SHAPES = (ModelIterable, ValuesIterable, ValuesListIterable, FlatValuesListIterable)
 
 
@@ -127,6 +129,9 @@ class _Queryset(Query):
             for term in terms
         ]
         self.columns[-1] = self.columns[-1]._replace(name="pk")
+
+    async def run(self, method: Callable[[], T]) -> T:
+        return await sync_to_async(method)()  # where the async ORM runs
 
     def deleted_item(self, ids: Key, fail: Callable[[], NoReturn]) -> object:
         model = self._given.model

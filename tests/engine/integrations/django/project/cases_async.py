@@ -8,6 +8,7 @@ import pytest
 from asgiref.sync import async_to_sync, sync_to_async
 from django.contrib.auth.models import Group
 from django.db import OperationalError, connection, connections, transaction
+from psycopg.sql import SQL, Literal
 
 from taskmq import Config, ConfigError, Retry, current_task
 from taskmq.integrations.django import DjangoApp, connection_pool
@@ -69,7 +70,8 @@ class Shim:
 
 
 @pytest.fixture(autouse=True)
-def _no_groups(monkeypatch):
+def _no_groups_and_no_timers(monkeypatch):
+    monkeypatch.setattr(connection_pool, "EXPIRY_GRACE", PATIENCE)
     monkeypatch.setattr(connection_pool, "STALLED_AFTER", PATIENCE)
     connection.close()
     Group.objects.all().delete()
@@ -123,7 +125,12 @@ def test_a_job_keeps_its_thread_and_what_is_set_on_its_connection(api):
 
     def set_up(number):
         connection.tenant = number
-        sql(f"SET application_name = 'tenant {number}'")
+        name = Literal(f"tenant {number}")
+        forms = [
+            "/* a comment */ SET application_name = {}",
+            "SELECT\npg_catalog.set_config('application_name', {}, false)",
+        ]
+        sql(SQL(forms[number % 2]).format(name))
         return threading.get_ident()
 
     def look():
@@ -136,10 +143,33 @@ def test_a_job_keeps_its_thread_and_what_is_set_on_its_connection(api):
         assert (
             await asql(f"SELECT count(*) {OTHERS} AND application_name LIKE 'tenant%'") < JOBS - 1
         )
-        found = await sync_to_async(look)(), await current_task().astep("look", look)
-        return found == ([number, f"tenant {number}", thread],) * 2
+        return await sync_to_async(look)() == [number, f"tenant {number}", thread]
 
     assert api.run(work, JOBS) == [True] * JOBS
+
+
+def test_a_plain_step_delays_neither_queries_nor_the_end_of_its_job(api):
+    finish = threading.Event()
+
+    @api.task
+    async def work(_):
+        started = asyncio.Event()
+        loop = asyncio.get_running_loop()
+
+        def hang():
+            loop.call_soon_threadsafe(started.set)
+            finish.wait(10 * PATIENCE)
+
+        step = asyncio.ensure_future(current_task().astep("hang", hang))
+        await started.wait()
+        count = await Group.objects.acount()
+        step.cancel()
+        return count
+
+    try:
+        assert api.run(work) == [0]
+    finally:
+        finish.set()
 
 
 def test_blocking_calls_without_a_query_are_not_bounded(api):

@@ -115,11 +115,10 @@ def test_a_submit_and_a_commit_callback_are_writes():
 @postgres
 def test_a_copy_is_a_write():
     def load():
-        with (
-            connection.cursor() as cursor,
-            cursor.copy("COPY shop_order (status) FROM STDIN") as to,
-        ):
-            to.write_row(["copied"])
+        with connection.cursor() as cursor:
+            cursor.execute("SELECT 1")
+            with cursor.copy("COPY shop_order (status) FROM STDIN") as table:
+                table.write_row(["copied"])
 
     @transaction.atomic
     def task():
