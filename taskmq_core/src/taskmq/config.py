@@ -292,7 +292,7 @@ class Config:
     redact: str | None = None
     """``module:function`` that filters job data before the dashboard or a command shows it."""
     async_connections: int | None = None
-    """Connections to each Django database that a process's async jobs share. ``None``: 10, and more
+    """Connections to each Django database that a process's async jobs share. ``None``: 20, and more
     while all are held for long."""
 
     def __post_init__(self) -> None:

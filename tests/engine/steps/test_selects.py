@@ -3,7 +3,7 @@
 import pytest
 from sqlalchemy import delete, desc, func, select, text
 from sqlalchemy.ext.asyncio import AsyncSession
-from sqlalchemy.orm import Session, aliased, joinedload
+from sqlalchemy.orm import Session, aliased, contains_eager, joinedload
 from tests.engine.steps.shop_database import Kind, Line, Order, database_in, fail_once, on
 
 from taskmq import RemoteError, current_task
@@ -147,6 +147,14 @@ def test_a_missing_or_async_session_is_named(app, worker, database, is_async, er
         lambda session: session.query(Order).join(Line).order_by(Order.id).limit(5),
         lambda session: session.query(Order).join(Line).order_by(Order.rank, Order.id),
         lambda session: session.query(Order.rank).order_by(Order.id),
+        lambda session: session.query(Order.id, Order.rank).join(Line).order_by(Order.id),
+        lambda session: (
+            session.query(Order.id).filter(Line.order_id == Order.id).order_by(Order.id)
+        ),
+        lambda session: (
+            session.query(Order).join(Line).options(contains_eager(Order.lines)).order_by(Order.id)
+        ),
+        lambda session: session.query(func.total(Order.rank).label("total")),
     ],
 )
 def test_a_legacy_query_gives_the_items_of_a_plain_loop(app, worker, database, effects, build):

@@ -113,10 +113,12 @@ async def run_step(
             callers.open_branch(journal, call.key)
         if not must_run:
             return await blocking(call.recorded_value)
-        if call.is_atomic:
+        if call.atomic is None:
+            value = await _run(call, function, args, kwargs, callers)
+        elif call.atomic.to_async is None:
             value = await in_job_thread(call.run)
         else:
-            value = await _run(call, function, args, kwargs, callers)
+            value = await call.atomic.to_async(call.run)()
     if journal.restarts_now:
         await _suspend(journal, 0.0)
     return value

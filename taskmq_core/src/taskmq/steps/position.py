@@ -228,9 +228,9 @@ class Position:
 
     def _reject(self, problem: str) -> NoReturn:
         error = StepError(
-            f"iterate({self._name!r}) {problem}, so it cannot resume. Iterate over a queryset or a "
-            "select, pass cursor=, or get the list from a step. To start the loop again, replay "
-            f"the job with from_step={self._name!r}"
+            f"iterate({self._name!r}) {problem}, so it cannot resume. Iterate over a query, "
+            "with distinct() if it has joins; or pass cursor=, or get the list from a step. To "
+            f"start the loop again, replay the job with from_step={self._name!r}"
         )
         raise self._journal.reject("sequence_changed", error)
 

@@ -51,16 +51,12 @@ class StepCall:
         self._inputs = [*args, *kwargs.values(), *bound_values(function)]
         inputs = digests(journal.context.id, [branch, *self._inputs])
         self._invocation = Invocation(inputs, caller)
-        self._atomic = split_atomic(function)
+        self.atomic = split_atomic(function)
+        """Set if the function has Django's ``atomic`` as its decorator."""
         self._step: Step | None = None
         self._given: list[Transaction] = []
         self._before: Snapshot = {}
         self._written: list[Transaction] = []
-
-    @property
-    def is_atomic(self) -> bool:
-        """Whether the function has Django's ``atomic`` as its decorator."""
-        return self._atomic is not None
 
     @property
     def uses_given_connection(self) -> bool:
@@ -85,11 +81,10 @@ class StepCall:
     def run(self) -> Any:
         """Call the function in this thread, and `finish`. Its ``atomic`` decorator is applied to
         both, so that the record commits with the function's writes."""
-        if self._atomic is None:
+        if self.atomic is None:
             return self._run(self._function)
-        block, function = self._atomic
-        with block:
-            value = self._run(function)
+        with self.atomic.block:
+            value = self._run(self.atomic.plain)
         if not self._journal.is_recorded(self.key) and self._step is not None:
             self._journal.record(self.key, self._step)  # the function has asked for a rollback
         return value

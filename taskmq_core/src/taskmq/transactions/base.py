@@ -4,9 +4,20 @@ from __future__ import annotations
 
 import enum
 from abc import ABC, abstractmethod
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager
+from typing import Any, NamedTuple
 
-__all__ = ["CommitState", "PendingCommit", "Transaction"]
+__all__ = ["AtomicFunction", "CommitState", "PendingCommit", "Transaction"]
+
+
+class AtomicFunction(NamedTuple):
+    """A function without its transaction decorator, and the block that this stood for."""
+
+    block: AbstractContextManager[None]
+    plain: Callable[..., Any]
+    to_async: Callable[[Callable[[], Any]], Callable[[], Awaitable[Any]]] | None = None
+    """The wrapper that chose its thread, if it had one."""
 
 
 class CommitState(enum.Enum):

@@ -5,16 +5,16 @@ from __future__ import annotations
 import inspect
 import weakref
 from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager, suppress
+from contextlib import suppress
 from functools import cache, partial
 from types import MethodType
 from typing import Any
 
-from asgiref.sync import SyncToAsync
+from asgiref.sync import SyncToAsync, sync_to_async
 from django.db import connections
 from django.db.transaction import Atomic
 
-from .base import CommitState, PendingCommit, Transaction
+from .base import AtomicFunction, CommitState, PendingCommit, Transaction
 from .dbapi import has_transaction_id
 from .statements import may_write
 
@@ -75,16 +75,14 @@ def manual_connections() -> list[object]:
     ]
 
 
-def split_atomic(
-    function: Callable[..., Any],
-) -> tuple[AbstractContextManager[None], Callable[..., Any]] | None:
-    """The block and the plain function, if the outermost decorator is ``transaction.atomic``."""
-    if isinstance(function, SyncToAsync):
-        return split_atomic(function.func)
+def split_atomic(function: Callable[..., Any]) -> AtomicFunction | None:
+    """The parts of a function whose outermost decorator is ``transaction.atomic``."""
+    if isinstance(function, SyncToAsync) and (inner := split_atomic(function.func)):
+        return inner._replace(to_async=sync_to_async)
     if isinstance(function, partial) and (inner := split_atomic(function.func)):
-        return inner[0], partial(inner[1], *function.args, **function.keywords)
+        return inner._replace(plain=partial(inner.plain, *function.args, **function.keywords))
     if isinstance(function, MethodType) and (inner := split_atomic(function.__func__)):
-        return inner[0], MethodType(inner[1], function.__self__)
+        return inner._replace(plain=MethodType(inner.plain, function.__self__))
     if not inspect.isfunction(function) or "__wrapped__" not in vars(function):
         return None
     if function.__code__ is not _DECORATED.__code__:
@@ -92,7 +90,7 @@ def split_atomic(
     for cell in function.__closure__ or ():
         with suppress(ValueError):  # an empty cell
             if type(cell.cell_contents) is Atomic:
-                return cell.cell_contents, vars(function)["__wrapped__"]
+                return AtomicFunction(cell.cell_contents, vars(function)["__wrapped__"])
     return None
 
 

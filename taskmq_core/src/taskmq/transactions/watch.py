@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterable
-from contextlib import AbstractContextManager
 from typing import TYPE_CHECKING, Any
 
-from .base import CommitState, Transaction
+from .base import AtomicFunction, CommitState, Transaction
 from .dbapi import DriverTransaction, is_in_transaction
 
 if TYPE_CHECKING:
@@ -52,7 +51,7 @@ def track_sessions() -> None:
 
 def split_atomic(
     function: Callable[..., Any],
-) -> tuple[AbstractContextManager[None], Callable[..., Any]] | None:
+) -> AtomicFunction | None:
     """See `taskmq.transactions.django.split_atomic`."""
     if not uses_django():
         return None

@@ -1,7 +1,6 @@
 """Django's connections in a job's threads: each borrows its driver connection for one call.
 
-Django's own connection object stays with the job, and so does what libraries keep on it. It sees a
-new connection for each call, as with its ``pool`` option.
+Django's own connection object stays with the job, and so does what libraries keep on it.
 """
 
 from __future__ import annotations
@@ -9,7 +8,6 @@ from __future__ import annotations
 import logging
 import math
 import os
-import re
 import threading
 import time
 from collections.abc import Callable
@@ -19,32 +17,21 @@ from typing import Any
 from weakref import WeakSet
 
 from asgiref.sync import AsyncToSync
-from django.db import connections
+from django.db import OperationalError, connections
 
+from taskmq.support.active_job import active_context
 from taskmq.transactions.dbapi import is_in_transaction
 
 from .connection_pool import ConnectionPool, Pooled
+from .session_state import SessionState, Setting
 
 __all__ = ["DEFAULT_LIMIT", "BorrowedConnections"]
 
 logger = logging.getLogger("taskmq.django")
 
-DEFAULT_LIMIT = 10
+DEFAULT_LIMIT = 20
 CHECK_AFTER = 1.0
 """Seconds after which an idle connection is checked before it is used."""
-_START = r"(?:\s|/\*.*?\*/|--[^\n]*\n)*"
-_FLAGS = re.IGNORECASE | re.DOTALL
-SET = re.compile(rf"{_START}(?:RE)?SET\s+(?!LOCAL\b|TRANSACTION\b|CONSTRAINTS\b)", _FLAGS)
-SET_CONFIG = re.compile(r"\bset_config\s*\((?![^()]*,\s*true\s*\))", _FLAGS)
-SESSION_OBJECT = re.compile(
-    rf"{_START}(CREATE\s+(GLOBAL\s+|LOCAL\s+)?TEMP|LISTEN\b|PREPARE\b|DECLARE\b|LOCK\s+TABLES\b)",
-    _FLAGS,
-)
-NOT_REPEATABLE = re.compile(r";\s*\S|\b(?:from|into)\b", _FLAGS)
-"""Marks a statement that does more than change a setting."""
-TAKES_LOCK = re.compile(r"\b(pg_(try_)?advisory_lock(_shared)?|get_lock)\s*\(", re.IGNORECASE)
-RELEASES_LOCK = re.compile(r"\b(pg_advisory_unlock(_shared)?|release_lock)\s*\(", re.IGNORECASE)
-MAX_SETTINGS = 20
 
 
 class _Loan:
@@ -53,50 +40,52 @@ class _Loan:
     def __init__(self, connection: Any, pool: ConnectionPool) -> None:
         self._connection, self._pool = connection, pool
         self._has_own_pool = bool(connection.settings_dict.get("OPTIONS", {}).get("pool"))
-        self._is_lent = self._is_connecting = self._has_borrowed = False
+        self._is_lent = self._has_connected = False
         self._pooled: Pooled | None = None
-        self._settings: list[Any] = []
-        """The job's ``SET`` statements, which are repeated on each connection that it gets."""
+        self._session = SessionState()
         self._cursors: WeakSet[Any] = WeakSet()
-        self._locks, self._has_session_objects = 0, False
         self._connect, connection.connect = connection.connect, self.connect
-        self._open, connection.get_new_connection = connection.get_new_connection, self.borrow
+        self._open, connection.get_new_connection = connection.get_new_connection, self.open
         self._create_cursor, connection.create_cursor = connection.create_cursor, self.create_cursor
+        connection.commit = partial(_in_order, connection.commit, self._session.commit)
+        connection.rollback = partial(_in_order, self._session.roll_back, connection.rollback)
         connection.execute_wrappers.append(self)
 
     def connect(self) -> None:
+        """Django sets up the job's first connection and each new one. Others are just attached."""
         connection = self._connection
         if self._is_lent:
             self._forget_closed_session()
             self._release(None)
-        self._is_connecting = True
-        try:
+        self._is_lent, settings = True, list(self._session.settings)
+        pooled = self._pooled = None if self._has_own_pool else self._borrow(settings)
+        if pooled is not None and self._has_connected:
+            connection.connection = pooled.driver
+            settings = [] if pooled.settings == settings else settings
+        else:
+            wrappers = list(connection.execute_wrappers)
             self._connect()
-            for statement, values in self._settings:
-                with connection.wrap_database_errors, connection.connection.cursor() as cursor:
-                    cursor.execute(statement, *([] if values is None else [values]))
-        finally:
-            self._is_connecting = False
+            if self._has_connected:  # receivers of `connection_created` have added theirs before
+                connection.execute_wrappers[:] = wrappers
+            self._has_connected = True
+        for statement, values in settings:
+            with connection.wrap_database_errors, connection.connection.cursor() as cursor:
+                cursor.execute(statement, *([] if values is None else [values]))
 
-    def borrow(self, parameters: object) -> object:
-        self._is_lent = True
-        if self._has_own_pool:
-            return self._open(parameters)
+    def _borrow(self, settings: list[Setting]) -> Pooled | None:
+        was_in_time = not _is_timed_out()
         self._pool.acquire(self)
-        pooled = self._pool.take_idle(self._settings)
+        if was_in_time and _is_timed_out():  # nobody awaits this call, and a retry would repeat it
+            raise OperationalError("the job has timed out while it waited for a connection")
+        pooled = self._pool.take_idle(settings)
         while pooled is not None and not self._is_usable(pooled):
             pooled.close()
-            pooled = self._pool.take_idle(self._settings)
-        close_at = self._connection.close_at
-        self._pooled = pooled or Pooled(
-            self._open(parameters), math.inf if close_at is None else close_at
-        )
-        self._has_borrowed = True
-        return self._pooled.driver
+            pooled = self._pool.take_idle(settings)
+        return pooled
 
     def _is_usable(self, pooled: Pooled) -> bool:
         connection = self._connection
-        is_check_due = connection.health_check_enabled and not self._has_borrowed
+        is_check_due = connection.settings_dict["CONN_HEALTH_CHECKS"] and not self._has_connected
         if not is_check_due and time.monotonic() - pooled.idle_since < CHECK_AFTER:
             return True
         connection.connection = pooled.driver
@@ -105,6 +94,17 @@ class _Loan:
         finally:
             connection.connection = None
 
+    def open(self, parameters: object) -> object:
+        connection = self._connection
+        if self._has_own_pool or not self._is_lent or connection.connection is not None:
+            return self._open(parameters)  # the last two: a library opens one for itself
+        if self._pooled is None:
+            driver, expires_at = self._open(parameters), connection.close_at
+            self._pooled = Pooled(driver, math.inf if expires_at is None else expires_at)
+            self._pool.isolation_level = vars(connection).get("isolation_level")
+        vars(connection).setdefault("isolation_level", self._pool.isolation_level)
+        return self._pooled.driver
+
     def create_cursor(self, name: str | None = None) -> object:
         self._cursors.add(cursor := self._create_cursor(name))
         return cursor
@@ -112,28 +112,16 @@ class _Loan:
     def __call__(
         self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: Any
     ) -> Any:
-        result = execute(sql, params, many, context)
-        if not self._is_connecting:
-            self._note(self._text_of(sql), params)
+        result, connection = execute(sql, params, many, context), self._connection
+        if isinstance(sql, bytes):
+            sql = sql.decode(errors="replace")
+        elif not isinstance(sql, str):  # psycopg's composed statements
+            sql = sql.as_string(connection.connection) if hasattr(sql, "as_string") else str(sql)
+        may_roll_back = connection.vendor == "postgresql" and not connection.autocommit
+        self._session.note(sql, params, may_roll_back=may_roll_back)
         return result
 
-    def _text_of(self, sql: Any) -> str:
-        if isinstance(sql, str | bytes):
-            return sql if isinstance(sql, str) else sql.decode(errors="replace")
-        as_string = getattr(sql, "as_string", None)  # psycopg's composed statements
-        return str(sql if as_string is None else as_string(self._connection.connection))
-
-    def _note(self, sql: str, params: object) -> None:
-        if SET.match(sql) or SET_CONFIG.search(sql):
-            self._settings = [each for each in self._settings if each != (sql, params)]
-            if NOT_REPEATABLE.search(sql) or len(self._settings) >= MAX_SETTINGS:
-                self._has_session_objects = True
-            else:
-                self._settings.append((sql, params))
-        self._has_session_objects |= SESSION_OBJECT.match(sql) is not None
-        self._locks += len(TAKES_LOCK.findall(sql)) - len(RELEASES_LOCK.findall(sql))
-
-    def after_call(self, *, is_last: bool) -> None:
+    def after_call(self, *, is_last: bool = False) -> None:
         """Return the connection, unless the job's next call needs the same one."""
         connection = self._connection
         if not self._is_lent or (_has_transaction(connection) and not is_last):
@@ -142,32 +130,49 @@ class _Loan:
         is_broken = connection.connection is None or (
             connection.errors_occurred and not connection.is_usable()
         )
-        if is_broken:
+        if is_broken and connection.errors_occurred:
             self._pool.suspect_idle()
         connection.errors_occurred = False
         has_cursor = not all(getattr(each, "closed", False) for each in self._cursors)
-        is_needed = has_cursor or self._locks > 0 or self._has_session_objects
+        is_needed = has_cursor or self._session.is_bound
         if is_needed and not is_broken and not is_last:
             return
         pooled = None if is_broken or is_needed or _has_transaction(connection) else self._pooled
         if pooled is not None:
-            pooled.settings, connection.connection = list(self._settings), None
+            pooled.settings, connection.connection = list(self._session.settings), None
         try:
             connection.close()  # without a driver, this still resets what a subclass has cached
         finally:
             self._release(pooled)
 
+    def end(self) -> None:
+        """The job's thread ends."""
+        self.after_call(is_last=True)
+        if self._session.settings:
+            self._pool.discard(self._session.settings)
+
     def _forget_closed_session(self) -> None:
         """The settings outlast a lost connection, but not one that the application has closed."""
         if self._connection.connection is None and not self._connection.errors_occurred:
-            self._settings = []
+            self._session.settings = []
 
     def _release(self, pooled: Pooled | None) -> None:
         self._is_lent, self._pooled = False, None
-        self._locks, self._has_session_objects = 0, False
+        self._session.end_session()
         self._cursors.clear()
         if not self._has_own_pool:
             self._pool.release(self, pooled)
+
+
+def _is_timed_out() -> bool:
+    context = active_context.get()
+    remaining = None if context is None else context.remaining()
+    return remaining is not None and remaining <= 0
+
+
+def _in_order(first: Callable[[], object], second: Callable[[], object]) -> None:
+    first()
+    second()
 
 
 def _has_transaction(connection: Any) -> bool:
@@ -214,19 +219,17 @@ class BorrowedConnections:
         self._thread.loans = []
 
     def after_call(self) -> bool:
-        self._return_loans(is_last=False)
+        for loan in self._thread.loans or ():
+            _logging_errors(loan.after_call)
         return any(map(_has_transaction, connections.all(initialized_only=True)))
 
     def close(self) -> None:
-        self._return_loans(is_last=True)
+        for loan in self._thread.loans or ():
+            _logging_errors(loan.end)
         for connection in connections.all(initialized_only=True):
             _logging_errors(connection.close)
         for pool in list(self._pools.values()):
             pool.after_job()
-
-    def _return_loans(self, *, is_last: bool) -> None:
-        for loan in self._thread.loans or ():
-            _logging_errors(partial(loan.after_call, is_last=is_last))
 
     def close_idle(self) -> None:
         """The worker stops."""

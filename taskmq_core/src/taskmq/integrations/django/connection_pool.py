@@ -11,6 +11,8 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
+from .session_state import Setting
+
 __all__ = ["ConnectionPool", "Pooled"]
 
 logger = logging.getLogger("taskmq.django")
@@ -18,7 +20,6 @@ logger = logging.getLogger("taskmq.django")
 STALLED_AFTER = 1.0
 """Once every borrowed connection has been out for this many seconds, one more is lent. Their jobs
 may be waiting for the job that needs it."""
-SLOW_AFTER = 5.0
 EXPIRY_GRACE = 10.0
 """Seconds past ``CONN_MAX_AGE`` for which a connection still serves jobs that follow each other."""
 STALLED = (
@@ -34,7 +35,7 @@ class Pooled:
 
     driver: Any
     expires_at: float
-    settings: list[object] = field(default_factory=list)
+    settings: list[Setting] = field(default_factory=list)
     idle_since: float = 0.0
 
     def close(self) -> None:
@@ -47,6 +48,8 @@ class ConnectionPool:
 
     def __init__(self, alias: str, limit: int) -> None:
         self.limit = limit
+        self.isolation_level: object = None
+        """Django learns it only when it opens a connection."""
         self._alias = alias
         self._lock = threading.Lock()
         self._lent: dict[object, float] = {}
@@ -57,15 +60,14 @@ class ConnectionPool:
 
     def acquire(self, borrower: object) -> None:
         """Block until the borrower may have a connection."""
-        granted, started = threading.Event(), time.monotonic()
+        granted = threading.Event()
         with self._lock:
             self._waiting.append((borrower, granted))
             self._grant()
         while not granted.wait(STALLED_AFTER):
             with self._lock:
                 self._grant()
-                if time.monotonic() - started > SLOW_AFTER:
-                    self._warn(SLOW)
+                self._warn(SLOW)
 
     def _grant(self) -> None:
         now = time.monotonic()
@@ -83,7 +85,7 @@ class ConnectionPool:
             self._warned.add(message)
             logger.warning(message, self.limit, self._alias)
 
-    def take_idle(self, settings: list[object]) -> Pooled | None:
+    def take_idle(self, settings: list[Setting]) -> Pooled | None:
         """An idle connection with these settings, or with none. If there is none, another is closed
         to make room for a new one."""
         self._close_expired(time.monotonic() - EXPIRY_GRACE)
@@ -110,6 +112,14 @@ class ConnectionPool:
             self._grant()
         if pooled is not None:
             pooled.close()
+
+    def discard(self, settings: list[Setting]) -> None:
+        """Close an idle connection with an ended job's settings. New jobs have none."""
+        with self._lock:
+            found = next((each for each in self._idle if each.settings == settings), None)
+            self._idle = [each for each in self._idle if each is not found]
+        if found is not None:
+            found.close()
 
     def suspect_idle(self) -> None:
         """One connection has broken, so the others are checked before their next use."""

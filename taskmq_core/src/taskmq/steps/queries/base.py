@@ -47,6 +47,8 @@ class Query(ABC):
     """The query's order and then the primary key. Empty if the rows have no key."""
     id_size = 1
     """How many of the last columns are the primary key."""
+    has_joins = False
+    """Whether a row may span several of the result, which a page would cut."""
     is_async = False
     """Whether its methods work only through `run`."""
     offset = 0
@@ -82,7 +84,7 @@ class Query(ABC):
         condition = None if self._after is None else self._beyond(self._after)
         if self._last is not None:
             condition &= ~self._beyond(self._last)
-        size, is_paged = self.limit, len(self.columns) == self.id_size
+        size, is_paged = self.limit, len(self.columns) == self.id_size and not self.has_joins
         if is_paged:
             size = PAGE_SIZE if size is None else min(size, PAGE_SIZE)
         rows = self.fetch(condition, self.offset if self._after is None else 0, size)
@@ -100,7 +102,7 @@ class Query(ABC):
     def _next_remaining(self, ids: Sequence[Key]) -> list[Row]:
         for start in range(0, len(ids), ID_BATCH):
             end = start + ID_BATCH
-            if rows := self._with_ids(ids[start:end], lambda where: self.fetch(where, 0, None)):
+            if rows := self._with_ids(ids[start:end], self._fetch_where):
                 self._remaining = ids[end:]
                 return rows
         return []
@@ -108,7 +110,15 @@ class Query(ABC):
     def reload(self, ids: Sequence[Key]) -> list[Row]:
         """The rows with these primary keys that still exist, whether or not they match."""
         batches = (ids[start : start + ID_BATCH] for start in range(0, len(ids), ID_BATCH))
-        return [row for each in batches for row in self._with_ids(each, self.fetch_unfiltered)]
+        rows: list[Row] = []
+        for batch in batches:
+            rows += (found := self._with_ids(batch, self._fetch_where))
+            if missing := list(set(batch) - set(map(self.id_of, found))):
+                rows += self._with_ids(missing, self.fetch_unfiltered)
+        return rows
+
+    def _fetch_where(self, condition: Any) -> list[Row]:
+        return self.fetch(condition, 0, None)
 
     def _with_ids(self, ids: Sequence[Key], fetch: Callable[[Any], list[Row]]) -> list[Row]:
         first = len(self.columns) - self.id_size

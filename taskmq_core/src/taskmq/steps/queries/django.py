@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any, NoReturn, TypeVar
 
 from asgiref.sync import sync_to_async
 from django.db import connections
 from django.db.models import F, OrderBy, Q, QuerySet
+from django.db.models.expressions import Col
 from django.db.models.query import (
     FlatValuesListIterable,
     ModelIterable,
@@ -41,11 +42,31 @@ def _has_keys(queryset: Any) -> bool:
     return not has_window and "?" not in _ordering_of(queryset)
 
 
+def _is_to_many(query: Any, alias: str | None) -> bool:
+    """Whether a table of the query can have several rows for one of the model's."""
+    while (join := query.alias_map.get(alias)) is not None and join.parent_alias is not None:
+        if join.join_field.one_to_many or join.join_field.many_to_many:
+            return True
+        alias = join.parent_alias
+    return False
+
+
+def _reads_to_many(query: Any, expressions: Iterable[Any]) -> bool:
+    parts = (part for each in expressions if hasattr(each, "flatten") for part in each.flatten())
+    return any(isinstance(part, Col) and _is_to_many(query, part.alias) for part in parts)
+
+
+def _leaves(node: Any) -> list[Any]:
+    children = getattr(node, "children", None)
+    return [node] if children is None else [leaf for each in children for leaf in _leaves(each)]
+
+
 def _repeats_rows(query: Any) -> bool:
-    """Whether a join to many rows can give several with one primary key."""
-    used = (join for alias, join in query.alias_map.items() if query.alias_refcount[alias])
-    fields = [getattr(join, "join_field", None) for join in used]
-    return any(field is not None and (field.one_to_many or field.many_to_many) for field in fields)
+    """Whether several rows of the result can have one primary key."""
+    if not any(_is_to_many(query, alias) for alias, uses in query.alias_refcount.items() if uses):
+        return False
+    plain = (each for each in query.annotations.values() if not each.contains_aggregate)
+    return not (query.distinct or query.group_by is not None) or _reads_to_many(query, plain)
 
 
 def _ordering_of(queryset: Any) -> list[Any]:
@@ -84,6 +105,9 @@ class _Queryset(Query):
 
     def __init__(self, queryset: Any) -> None:
         self._given = queryset
+        is_model = queryset._iterable_class is ModelIterable
+        self._loaded = {each.pk: each for each in queryset._result_cache or () if is_model}
+        """The task may have changed the objects of a queryset that it has evaluated."""
         if not _has_keys(queryset):
             return
         queryset, query = queryset.all(), queryset.query
@@ -104,11 +128,10 @@ class _Queryset(Query):
             **{n: t.expression for n, t in zip(self._names, terms, strict=True)}
         )
         if self._shape in (ValuesListIterable, FlatValuesListIterable):
-            fields = queryset._fields or (*query.values_select, *query.annotation_select)
+            fields = list(queryset._fields or query.values_select)
+            fields += [name for name in query.annotation_select if name not in fields]
             annotated = annotated.values_list(*fields, *self._names)
-        is_combined = query.distinct or query.group_by is not None
-        is_joined_by_order = _repeats_rows(annotated.query) and not _repeats_rows(query)
-        if is_joined_by_order or (_repeats_rows(query) and not is_combined):
+        if _repeats_rows(annotated.query):
             return
         self._queryset = annotated.order_by(
             *(
@@ -150,7 +173,10 @@ class _Queryset(Query):
 
     def fetch_unfiltered(self, condition: Any) -> list[Row]:
         queryset = self._queryset.all()
-        queryset.query.clear_where()
+        query = queryset.query
+        if query.group_by is not None and _reads_to_many(query, _leaves(query.where)):
+            return []  # the filter decides what is counted or summed
+        query.clear_where()
         return list(map(self._row, queryset.filter(condition)))
 
     def fetch_all(self) -> list[Any]:
@@ -163,7 +189,8 @@ class _Queryset(Query):
     def _row(self, item: Any) -> Row:
         if self._shape in (ModelIterable, ValuesIterable):
             fields = vars(item) if self._shape is ModelIterable else item
-            return Row(item, self.key_of([fields.pop(name) for name in self._names]))
+            key = self.key_of([fields.pop(name) for name in self._names])
+            return Row(self._loaded.get(item.pk, item) if self._loaded else item, key)
         size = len(self._names)
         value = item[0] if self._shape is FlatValuesListIterable else item[:-size]
         return Row(value, self.key_of(item[-size:]))

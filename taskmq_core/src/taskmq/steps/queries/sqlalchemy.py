@@ -7,12 +7,13 @@ the attributes that it has had since version 1.4.
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any, NoReturn, TypeVar
 
 from sqlalchemy import inspect, literal, orm
 from sqlalchemy.sql import Executable, Select, operators, visitors
-from sqlalchemy.sql.elements import Label, Over, UnaryExpression
+from sqlalchemy.sql.elements import Label, UnaryExpression
+from sqlalchemy.sql.functions import Function
 
 from taskmq.errors import StepError
 
@@ -24,8 +25,9 @@ __all__ = ["select_query"]
 T = TypeVar("T")
 MODIFIERS = (operators.asc_op, operators.desc_op, operators.nulls_first_op, operators.nulls_last_op)
 NULLS_LARGEST = ("oracle", "postgresql")
-UNSTABLE = frozenset({"avg", "count", "max", "min", "rand", "random", "sum"})
-"""Functions that combine rows, or differ between calls."""
+NOT_BY_ROW = frozenset({"function", "over", "textclause"})
+"""A selected function may combine rows."""
+NOT_SORT_KEYS = frozenset({"over", "rand", "random", "textclause", "textual_label_reference"})
 
 
 def select_query(source: Any, session: Any) -> Query | None:
@@ -58,28 +60,35 @@ def _sort_term(clause: Any) -> tuple[Any, set[object]]:
         clause = clause.element
 
 
+def _has_joins(statement: Any) -> bool:
+    """Whether it reads tables whose columns it does not select."""
+    where = statement.whereclause
+    others = set(() if where is None else where._from_objects) - set(statement.columns_clause_froms)
+    return bool(statement._setup_joins or statement._from_obj or others)
+
+
 def _has_keys(statement: Any) -> bool:
     """Whether each row has a primary key, and stays the same under one more filter."""
     if not isinstance(statement, Select) or statement._group_by_clauses or statement._distinct_on:
         return False
-    tables = statement.columns_clause_froms
-    if not tables or not all(list(table.primary_key) for table in tables):
+    tables, entities = statement.columns_clause_froms, _entities_of(statement)
+    if statement._fetch_clause is not None or not all(list(each.primary_key) for each in tables):
         return False
-    if statement._distinct and not _entities_of(statement):
+    if _has_joins(statement):  # it may repeat rows, which only entities can do without
+        is_outer = any(flags["isouter"] or flags["full"] for *_, flags in statement._setup_joins)
+        has_limit = statement._limit is not None or statement._offset is not None
+        if not entities or has_limit or (len(tables) > 1 and is_outer):
+            return False
+    if not entities and (statement._distinct or _kinds_in(statement.selected_columns) & NOT_BY_ROW):
         return False
-    if statement._limit is not None and statement._setup_joins:  # it may count repeated rows
-        return False
-    is_outer = any(flags["isouter"] or flags["full"] for *_, flags in statement._setup_joins)
-    if len(tables) > 1 and is_outer:  # part of the key could be NULL
-        return False
-    for clause in (*statement.selected_columns, *statement._order_by_clauses):
-        for element in visitors.iterate(clause):
-            kind = element.__visit_name__
-            if isinstance(element, Over) or kind in ("textclause", "textual_label_reference"):
-                return False
-            if kind == "function" and element.name.lower() in UNSTABLE:  # type: ignore[attr-defined]  # a function
-                return False
-    return True
+    return bool(tables) and not _kinds_in(statement._order_by_clauses) & NOT_SORT_KEYS
+
+
+def _kinds_in(clauses: Iterable[Any]) -> set[str]:
+    """The kinds of SQL elements, and the names of the functions among them."""
+    elements: list[Any] = [each for clause in clauses for each in visitors.iterate(clause)]
+    kinds = {each.__visit_name__ for each in elements}
+    return kinds | {each.name.lower() for each in elements if isinstance(each, Function)}
 
 
 class _Select(Query):
@@ -97,6 +106,7 @@ class _Select(Query):
         self._entity = entities[0] if len(entities) == 1 else None
         if not _has_keys(statement):
             return
+        self.has_joins = _has_joins(statement)
         self.offset, self.limit = statement._offset or 0, statement._limit
         terms = [_sort_term(clause) for clause in statement._order_by_clauses]
         ids = [column for table in statement.columns_clause_froms for column in table.primary_key]
@@ -140,6 +150,8 @@ class _Select(Query):
         return self._rows(statement.offset(offset or None).limit(limit))
 
     def fetch_unfiltered(self, condition: Any) -> list[Row]:
+        if self.has_joins and self._statement._with_options:
+            return []  # the filter may decide what an eager load contains
         statement = self._statement.where(condition)
         statement._where_criteria = statement._where_criteria[-1:]
         return self._rows(statement)

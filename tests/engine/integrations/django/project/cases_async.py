@@ -8,10 +8,11 @@ import pytest
 from asgiref.sync import async_to_sync, sync_to_async
 from django.contrib.auth.models import Group
 from django.db import OperationalError, connection, connections, transaction
+from django.db.backends.signals import connection_created
 from psycopg.sql import SQL, Literal
 
 from taskmq import Config, ConfigError, Retry, current_task
-from taskmq.integrations.django import DjangoApp, connection_pool
+from taskmq.integrations.django import DjangoApp, borrowed_connections, connection_pool
 from taskmq.worker import Worker
 
 PATIENCE, LIMIT, JOBS = 60, 3, 12
@@ -143,9 +144,87 @@ def test_a_job_keeps_its_thread_and_what_is_set_on_its_connection(api):
         assert (
             await asql(f"SELECT count(*) {OTHERS} AND application_name LIKE 'tenant%'") < JOBS - 1
         )
-        return await sync_to_async(look)() == [number, f"tenant {number}", thread]
+        in_step = await current_task().astep("look", sync_to_async(transaction.atomic(look)))
+        return await sync_to_async(look)() == in_step == [number, f"tenant {number}", thread]
 
     assert api.run(work, JOBS) == [True] * JOBS
+
+
+def test_a_setting_follows_its_transaction_to_a_new_connection(api, monkeypatch):
+    monkeypatch.setattr(borrowed_connections, "CHECK_AFTER", 0)
+
+    def set_twice():
+        for name in ("kept", "undone"):
+            with transaction.atomic():
+                sql(f"SET application_name = '{name}'")
+                transaction.set_rollback(name == "undone")
+
+    @api.task
+    async def work(_):
+        await sync_to_async(set_twice)()
+        await asyncio.to_thread(drop_other_clients)
+        return await asql("SHOW application_name")
+
+    assert api.run(work) == ["kept"]
+
+
+def test_a_receiver_sets_up_a_jobs_connection_once(api, request):
+    def set_up(connection, **_):
+        connection.execute_wrappers.append(lambda execute, *rest: execute(*rest))
+        connection.cursor().execute("SET application_name = 'receiver'")
+
+    connection_created.connect(set_up)
+    request.addfinalizer(lambda: connection_created.disconnect(set_up))
+
+    def look():
+        return [
+            len(connection.execute_wrappers),
+            sql("SHOW application_name"),
+            connection.isolation_level.name,
+        ]
+
+    @api.task
+    async def work(_):
+        await Group.objects.acount()
+        return [await sync_to_async(look)() for _ in range(3)]
+
+    assert api.run(work, JOBS) == [[[2, "receiver", "READ_COMMITTED"]] * 3] * JOBS
+
+
+def test_a_connection_with_a_jobs_settings_ends_with_that_job(database):
+    database("CONN_MAX_AGE", None)
+    count = f"SELECT count(*) {OTHERS} AND application_name = 'ended'"
+    with closing(Native()) as api:
+        api.app.config = api.app.config.replace(concurrency=1)
+
+        @api.task
+        async def work(number):
+            if number == 0:
+                await asql("SET application_name = 'ended'")
+            while await asql(count):  # noqa: ASYNC110  # the server's process ends a moment later
+                await asyncio.sleep(0.01)
+            return await asql("SHOW application_name")
+
+        assert api.run(work, 2) == ["ended", ""]
+
+
+def test_a_call_that_times_out_while_it_waits_for_a_connection_does_not_run(monkeypatch):
+    acquire = connection_pool.ConnectionPool.acquire
+
+    def acquire_late(pool, borrower):
+        acquire(pool, borrower)
+        current_task().deadline = 0
+
+    monkeypatch.setattr(connection_pool.ConnectionPool, "acquire", acquire_late)
+    with closing(Native()) as api:
+
+        @api.task
+        async def work(_):
+            with pytest.raises(OperationalError, match="while it waited"):
+                await Group.objects.acreate(name="late")
+
+        api.run(work, JOBS)
+    assert not Group.objects.exists()
 
 
 def test_a_plain_step_delays_neither_queries_nor_the_end_of_its_job(api):

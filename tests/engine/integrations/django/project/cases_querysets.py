@@ -73,6 +73,9 @@ def interrupted_after_each(queryset):
         Order.objects.filter(mail__is_sent=False).order_by("pk"),
         Sender.objects.filter(mail__is_sent=False).distinct(),
         Sender.objects.order_by("mail__id"),
+        Sender.objects.annotate(price=F("mail__price")).distinct().order_by("pk", "price"),
+        Sender.objects.annotate(price=F("mail__price"), size=Count("mail")).order_by("pk", "price"),
+        mails.order_by("pk").values_list("id").annotate(twice=F("price") * 2),
         mails.order_by("price", "pk").values("price"),
         mails.order_by("price", "pk").values_list("due_at", "price"),
         mails.order_by("pk").values_list(),
@@ -222,3 +225,26 @@ def test_too_many_rows_for_a_list_of_keys_resume_after_the_last(monkeypatch):
 
     assert run(task).successful()
     assert seen == list(mails.order_by("price", "pk"))
+
+
+def test_a_row_keeps_its_filtered_aggregate_after_a_wait():
+    senders = Sender.objects.filter(mail__price=0).annotate(size=Count("mail")).order_by("pk")
+    sizes = []
+
+    def task():
+        for sender in current_task().iterate("senders", senders.all()):
+            current_task().sleep("pause", 60)
+            sizes.append(sender.size)
+
+    assert run(task).successful()
+    assert sizes == [sender.size for sender in senders.all()] != []
+
+
+def test_an_evaluated_queryset_gives_its_own_objects():
+    def task():
+        loaded = mails.all()
+        for mail in loaded:
+            mail.note = "prepared"
+        return {mail.note for mail in current_task().iterate("mails", loaded)}
+
+    assert run(task).get(0) == ["prepared"]
