@@ -23,6 +23,7 @@ from kombu.serialization import registry
 import taskmq
 from celery._bridge.app.task_decorators import check_decorators
 from celery._bridge.execution.coroutines import Steps, is_async_task, run_steps
+from celery._bridge.steps.hooks import AppWithCelerySteps
 from celery._bridge.steps.suspension import has_steps
 from celery.local import Proxy
 from taskmq import JobState, current_task, errors
@@ -31,8 +32,7 @@ from taskmq.envelope import Envelope
 from taskmq.execution.builtin_tasks import BUILTIN_TASKS
 from taskmq.model.deliveries import ReleaseInPlace
 from taskmq.pools.forking import flush_standard_streams
-from taskmq.records import Failure, JobRecord, Loss
-from taskmq.steps.methods import STEP_TASKS
+from taskmq.records import Failure, JobRecord
 from taskmq.support.annotations import signature_of
 from taskmq.transport import Delivery
 from taskmq_celery.codec import JsonCodec, KombuCodec, StoredResult, codec_name
@@ -50,15 +50,13 @@ from taskmq_celery.message import (
     remaining_countdown,
     serializer_of,
 )
-from taskmq_celery.wire.mode import BrokerKind, broker_kind, is_redis, is_signed, wire_of
+from taskmq_celery.wire.mode import BrokerKind, broker_kind, is_redis, wire_of
 from taskmq_celery.wire.opening import connection_settings, open_transport
 from taskmq_celery.wire.policy import WorkerPolicy
 from taskmq_celery.wire.scripting import detect, known
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
-    from taskmq.client.step_hooks import AfterCommit
-    from taskmq.steps.journal import Journal
     from taskmq_celery.wire.redis.transport import RedisWire
 
 __all__ = [
@@ -286,7 +284,7 @@ NativeSoftTimeLimit.__name__ = NativeSoftTimeLimit.__qualname__ = SoftTimeLimitE
 NativeSoftTimeLimit.__module__ = SoftTimeLimitExceeded.__module__
 
 
-class CeleryEngine(taskmq.App):
+class CeleryEngine(AppWithCelerySteps):
     """The engine's side of one Celery app."""
 
     interrupts_coroutines = False
@@ -310,64 +308,6 @@ class CeleryEngine(taskmq.App):
         from celery._bridge.results.backend_states import backend_state
 
         return backend_state(self._celery_app, job)
-
-    # The package of steps builds on this module, and is imported on first use.
-
-    def open_journal(self, context: taskmq.TaskContext) -> Journal:
-        from .steps.journal import WorkerJournal
-
-        return WorkerJournal(self._celery_app, context)
-
-    def add_signal(self, job_id: str, document: str, data: bytes) -> bool:
-        from .steps.signals import add_signal
-
-        return add_signal(self._celery_app, job_id, document, data)
-
-    def has_finished(self, job_id: str, job: JobRecord | None) -> bool:
-        from .steps.signals import is_over
-
-        return is_over(self._celery_app, job_id, job)
-
-    def signal_transaction(self) -> AfterCommit | None:
-        from taskmq.transactions.watch import atomic_block
-
-        return atomic_block()
-
-    def handle_state(self, value: object) -> list[Any] | None:
-        from .steps.handles import handle_state
-
-        return handle_state(value)
-
-    def handle_from(self, state: list[Any]) -> object:
-        from .steps.handles import handle_from
-
-        return handle_from(self._celery_app, state)
-
-    def child_result_type(self, task: str) -> object:
-        native = vars(self._celery_app).get("engine")
-        return native and native.child_result_type(task)
-
-    def child_call(self, given: object) -> taskmq.Call[Any] | None:
-        from .steps.children import placeholder
-
-        return placeholder(self._celery_app, self, given)
-
-    def child_error(self, child_id: str, loss: Loss) -> BaseException | None:
-        from .steps.children import child_error
-
-        return child_error(self._celery_app, child_id, loss)
-
-    def before_submit(self, calls: Sequence[taskmq.Call[Any]]) -> Sequence[taskmq.Call[Any]]:
-        if calls and calls[-1].task.name in STEP_TASKS:  # with the children of `ctx.run`
-            from .steps.children import expanded
-
-            if is_signed(self.celery_conf):  # workers would refuse the jobs, and the parent hang
-                raise errors.ConfigError(
-                    "ctx.run and signal(connection=) need built-in jobs, which cannot be signed. "
-                    "Send the task with delay(), and let it answer with signal()"
-                )
-            calls = list(expanded(self._celery_app, self, calls))
-        return super().before_submit(calls)
 
     def recover_outcome(
         self, context: taskmq.TaskContext, cause: BaseException, since: float

@@ -24,11 +24,13 @@ import msgspec
 
 __all__ = ["bound_values", "describe", "digest", "digests", "split_digests"]
 
-SCALARS = frozenset({str, int, float, bool, bytes, type(None)})
+SCALARS = frozenset({float, bool, type(None)})
 WITH_TEXT = (UUID, Decimal, datetime.date, datetime.time, datetime.timedelta, PurePath, enum.Enum)
 ROWS = (("sqlite3", "Row"), ("sqlalchemy.engine.row", "Row"))
 ID_NAMES = ("pk", "id")
-MAX_DEPTH, MAX_PARTS = 3, 20
+MAX_DEPTH, MAX_PARTS, MAX_TEXT = 3, 20, 1000
+INT_RANGE = 2**128
+"""Python refuses to print a very long integer."""
 DIGEST_SIZE = 6
 
 
@@ -53,6 +55,12 @@ def describe(value: Any, depth: int = MAX_DEPTH) -> object:
     kind = type(value)  # `isinstance` would evaluate a lazy object
     if kind in SCALARS:
         return value
+    if kind is int:
+        return value % INT_RANGE
+    if kind in (str, bytes):
+        return (
+            value if len(value) <= MAX_TEXT else (len(value), value[:MAX_TEXT], value[-MAX_TEXT:])
+        )
     if issubclass(kind, WITH_TEXT):
         return str(value)
     if not depth:
@@ -70,16 +78,16 @@ def _fields_of(value: Any) -> dict[str, object]:
     kind = type(value)
     if issubclass(kind, msgspec.Struct):
         return msgspec.structs.asdict(value)
-    if dataclasses.is_dataclass(kind):
-        return {each.name: getattr(value, each.name, None) for each in dataclasses.fields(kind)}
     try:
         fields: dict[str, Any] = object.__getattribute__(value, "__dict__")
     except AttributeError:
-        return {}
+        fields = {}
     if "_sa_instance_state" in fields:  # SQLAlchemy removes the other fields after a commit
         return {"pk": fields["_sa_instance_state"].identity}
     if "_state" in fields and hasattr(kind, "_meta"):  # a Django model
         return {"pk": fields.get(kind._meta.pk.attname)}
+    if dataclasses.is_dataclass(kind):
+        return {each.name: getattr(value, each.name, None) for each in dataclasses.fields(kind)}
     is_pydantic = hasattr(kind, "model_dump")
     return fields if is_pydantic else {name: fields.get(name) for name in ID_NAMES}
 

@@ -32,7 +32,7 @@ from taskmq_celery.graph import Place
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ["Child", "child_error", "child_of", "expanded", "placeholder"]
+__all__ = ["Child", "child_error", "child_of", "expanded", "placeholder", "result_type_of"]
 
 
 class Child(NamedTuple):
@@ -49,6 +49,12 @@ def placeholder(app: Celery, engine: App, given: object) -> Call[Any] | None:
         return None
     task_id = given.options.get("task_id") if given.subtask_type is None else None
     return Call(job_named(app, engine, given["task"]), (Child(given),), {}, Options(id=task_id))
+
+
+def result_type_of(app: Celery, task: str) -> object:
+    """See `taskmq.App.child_result_type`. Only the app's native tasks have one."""
+    native = vars(app).get("engine")
+    return native and native.child_result_type(task)
 
 
 def child_of(call: Call[Any]) -> Child | None:

@@ -29,7 +29,7 @@ from taskmq.transport import Defer, Delivery, Reservation, checkpoints_of
 from taskmq_celery.codec import codec_name
 from taskmq_celery.configuration.engine_config import MAX_MESSAGE_BYTES, restarts_after_steps
 
-from .children import child_of, placeholder
+from .children import child_of, placeholder, result_type_of
 from .handles import handle_state
 from .journal import CeleryJournal
 
@@ -94,8 +94,7 @@ class EagerJob(App):
         return self._errors.get(child_id)
 
     def child_result_type(self, task: str) -> object:
-        native = vars(self._celery_app).get("engine")
-        return native and native.child_result_type(task)
+        return result_type_of(self._celery_app, task)
 
     def handle_state(self, value: object) -> list[Any] | None:
         """An eager result has its value only in this process, so the handle itself is kept."""
