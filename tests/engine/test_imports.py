@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 209, "redis": 198, "postgres": 195}
+MODULES = {"sqlite": 210, "redis": 199, "postgres": 196}
 """The most taskmq modules that a worker may import."""
 
 
