@@ -37,7 +37,31 @@ CHECK_INTERVAL = 0.5
 REFUSED_PAUSE, LONGEST_PAUSE = 0.1, 0.25
 SECONDS_TO_CANCEL = 1.0
 
-Handover = queue.SimpleQueue[Connection]
+
+class Handover:
+    """Passes connections to one waiting call. `put` is safe in a signal handler.
+
+    It is not a ``SimpleQueue``: before Python 3.13, that waits for ever if a signal handler or a
+    pause makes it miss its timeout.
+    """
+
+    def __init__(self) -> None:
+        self._connections: deque[Connection] = deque()
+        self._arrival = threading.Lock()
+        self._arrival.acquire()
+
+    def empty(self) -> bool:
+        return not self._connections
+
+    def put(self, connection: Connection) -> None:
+        self._connections.append(connection)
+        with contextlib.suppress(RuntimeError):  # an earlier arrival has released it
+            self._arrival.release()
+
+    def get(self, timeout: float = 0.0) -> Connection | None:
+        if not self._connections:
+            self._arrival.acquire(timeout=timeout)
+        return self._connections.popleft() if self._connections else None
 
 
 class Pool:
@@ -117,7 +141,7 @@ class Pool:
         """Wait in line for a connection, and open one if that is allowed."""
         began = now = time.monotonic()
         timeout = left(self._options.timeout)
-        handover: Handover = queue.SimpleQueue()
+        handover = Handover()
         try:
             while True:
                 with self._lock:
@@ -131,10 +155,9 @@ class Pool:
                     elif handover.empty() and handover not in self._waiters:
                         self._waiters.append(handover)
                     pause = min(GROW_AFTER * len(self._waiters), LONGEST_PAUSE)
-                with contextlib.suppress(queue.Empty):
-                    connection = self._open(open_one) if opens else handover.get(timeout=pause)
-                    if connection is not None:
-                        return connection
+                connection = self._open(open_one) if opens else handover.get(timeout=pause)
+                if connection is not None:
+                    return connection
                 now = time.monotonic()
                 if now - began >= timeout:
                     raise self._refusal or TransportBusy(
@@ -144,8 +167,8 @@ class Pool:
         finally:
             with self._lock:
                 self._leave_line(handover)
-            while not handover.empty():
-                self.give_back(handover.get())
+            while (unused := handover.get()) is not None:
+                self.give_back(unused)
 
     def _leave_line(self, handover: Handover) -> None:
         with contextlib.suppress(ValueError):
