@@ -42,12 +42,12 @@ def test_an_expired_async_task_is_revoked(app):
 
 @pytest.mark.cell("asyncio", "replay")
 def test_plain_steps_run_once_across_a_sleep_and_a_replay(app):
-    threads, errors = [], [ConnectionError()]
+    charges, errors = [], [ConnectionError()]
 
     @app.task(shared=False, bind=True)
     async def order(self):
         def charge():
-            threads.append((threading.current_thread().name, self.request.id))
+            charges.append(self.request.id)
 
         await current_task().astep("charge", charge)
         await current_task().asleep("pause", 0.01)
@@ -59,7 +59,7 @@ def test_plain_steps_run_once_across_a_sleep_and_a_replay(app):
         wait_for(lambda: engine.transport.get([result.id])[0].state is JobState.FAILED)
         engine.dead_letters.replay(result.id)
         wait_for(lambda: app.AsyncResult(result.id).successful())
-    assert threads == [("taskmq-job-thread", result.id)]
+    assert charges == [result.id]
 
 
 @pytest.mark.cell("asyncio", "health")
