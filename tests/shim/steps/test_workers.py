@@ -75,10 +75,11 @@ def signals_follow_a_task_to_its_next_job(shop):
 
 
 def unconsumed_signals_pass_through_replacements(shop):
-    result = shop.tasks["renews"].delay(2)
+    results = [shop.tasks["renews"].delay(2) for _ in range(4)]
     for year in range(3):
-        result.signal("approval", year)
-    assert result.get(PATIENCE) == 2
+        for result in results:
+            result.signal("approval", year)
+    assert [result.get(PATIENCE) for result in results] == [2] * 4
 
 
 def steps_return_results(shop):

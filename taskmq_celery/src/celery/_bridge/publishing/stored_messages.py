@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Mapping
+from typing import TYPE_CHECKING, Any
 
 from kombu.utils.uuid import uuid
 from msgspec.structs import replace
@@ -13,6 +14,7 @@ from taskmq.client.job_limits import limits_of_call
 from taskmq.envelope import Envelope, Sealed, load
 from taskmq.records import JobFilter
 from taskmq.states import TERMINAL
+from taskmq.transport import known_capabilities
 from taskmq_celery.configuration.task_options import has_options
 from taskmq_celery.execution.request_fields import message_parts
 from taskmq_celery.graph.pauses import through_pauses
@@ -57,8 +59,8 @@ def store_message(app: Celery, message: BrokerMessage, queue: str, *, once: bool
             return
         elif old is not None and old.state not in TERMINAL:
             job = _job(app, message, queue, uuid())
-        elif not store.forget([task_id]):
-            store.bury([task_id])
+        else:
+            _free_id(app, task_id, headers)
         store.enqueue([job])
 
 
@@ -78,9 +80,20 @@ def store_received(app: Celery, envelope: Envelope) -> None:
         if others:
             renamed = {**envelope.headers, ID: task_id_of(envelope)}
             envelope = replace(envelope, id=uuid(), headers=renamed)
-        elif not store.forget([envelope.id]):
-            store.bury([envelope.id])
+        else:
+            _free_id(app, envelope.id, headers)
         store.enqueue([_sealed(app, envelope, properties.get("priority"))])
+
+
+def _free_id(app: Celery, task_id: str, headers: Mapping[str, Any]) -> None:
+    """Delete the finished job with this id. If the message replaces it, its signals go on."""
+    store = engine_for(app).transport
+    if headers.get("replaced_task_nesting") and known_capabilities(store).steps:
+        from celery._bridge.steps.signals import pass_on_signals  # most programs send none
+
+        pass_on_signals(app, task_id, task_id)
+    if not store.forget([task_id]):
+        store.bury([task_id])
 
 
 def _is_job(envelope: Envelope) -> bool:

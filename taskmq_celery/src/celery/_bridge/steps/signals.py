@@ -30,7 +30,14 @@ from taskmq_celery.wire.mode import wire_of
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ["add_signal", "collect_signals", "continuing_jobs", "has_finished", "is_over"]
+__all__ = [
+    "add_signal",
+    "collect_signals",
+    "continuing_jobs",
+    "has_finished",
+    "is_over",
+    "pass_on_signals",
+]
 
 QUEUED = (JobState.QUEUED, JobState.RETRYING, JobState.WAITING)
 
@@ -66,7 +73,11 @@ def _add_signal(app: Celery, task_id: str, document: str, data: bytes) -> bool:
     # A waiting job was replaced, or its predecessor may publish it again.
     is_final = record is not None and record.state is not JobState.WAITING and not is_continued
     if is_final and checkpoints_of(store).wake(task_id, {document: data}):
-        return True
+        if not continuing_jobs(app, [task_id]):
+            return True
+        # It was replaced meanwhile, and its successor may have taken the other signals already.
+        if document not in step_records.read(store, task_id).unconsumed_signals():
+            return True
     mailbox = _update(app, task_id, lambda box: box.signals.setdefault(document, data))
     checkpoints_of(store).wake(mailbox.job or task_id, {document: data})
     return True
@@ -94,8 +105,11 @@ def collect_signals(app: Celery, task_id: str, job_id: str) -> None:
     alias = None if job_id == task_id else job_id
     mailbox = _read(app, [task_id]).get(task_id, Mailbox())
     if mailbox.job != alias:
-        _inherit_signals(app, mailbox.job or task_id, job_id)
+        earlier = mailbox.job or task_id
+        pass_on_signals(app, task_id, earlier)
         mailbox = _update(app, task_id, lambda box: setattr(box, "job", alias))
+        # Once more, for a sender that has checked for an alias just before.
+        mailbox = pass_on_signals(app, task_id, earlier) or mailbox
     if not mailbox.signals:
         return
     taken = mailbox.signals
@@ -109,14 +123,18 @@ def collect_signals(app: Celery, task_id: str, job_id: str) -> None:
             custom_states.remove(store, found)
 
 
-def _inherit_signals(app: Celery, earlier: str, job_id: str) -> None:
-    """Copy the signals that the task's earlier job has not consumed, as before ``replace``."""
+def pass_on_signals(app: Celery, task_id: str, earlier: str) -> Mailbox | None:
+    """Leave in the mailbox the signals that the task's earlier job has not consumed, as before
+    ``replace``, and none that it has. Returns the mailbox if that job had any signals."""
     with translated():
-        store = engine_for(app).transport
-        left = step_records.read(store, earlier).unconsumed_signals()
-        if left:
-            added = {name: step_records.encode(signal) for name, signal in left.items()}
-            checkpoints_of(store).wake(job_id, added)
+        known = step_records.read(engine_for(app).transport, earlier)
+    left = {name: step_records.encode(each) for name, each in known.unconsumed_signals().items()}
+
+    def change(box: Mailbox) -> None:
+        others = {name: data for name, data in box.signals.items() if name not in known.signals}
+        box.signals = others | left
+
+    return _update(app, task_id, change) if known.signals else None
 
 
 def continuing_jobs(app: Celery, task_ids: Sequence[str]) -> list[str]:
