@@ -48,8 +48,9 @@ def inherited_signals(store: Transport, envelope: Envelope) -> dict[str, SentSig
     found: dict[str, SentSignal] = {}
     while (job_id := envelope.headers.get(REPLACES)) is not None:
         known = records.read(store, job_id)
-        found |= known.unconsumed_signals()
-        is_any_consumed = len(known.unconsumed_signals()) < len(known.signals)
+        unconsumed = known.unconsumed_signals()
+        found |= unconsumed
+        is_any_consumed = len(unconsumed) < len(known.signals)
         if is_any_consumed or any(step.kind == "wait" for step in known.steps.values()):
             break
         (job,) = store.get([job_id])

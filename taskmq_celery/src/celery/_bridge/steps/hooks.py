@@ -74,9 +74,8 @@ class AppWithCelerySteps(taskmq.App):
         if calls and calls[-1].task.name in STEP_TASKS:  # with the children of `ctx.run`
             from .children import expanded
 
-            if is_signed(
-                self._celery_app.conf
-            ):  # workers would refuse the jobs, and the parent hang
+            # Workers would refuse the unsigned jobs, and the parent would hang.
+            if is_signed(self._celery_app.conf):
                 raise errors.ConfigError(
                     "ctx.run and signal(connection=) need built-in jobs, which cannot be signed. "
                     "Send the task with delay(), and let it answer with signal()"
