@@ -8,6 +8,7 @@ import pytest
 from tests.waiting import wait_for
 
 from taskmq_celery.wire.broker import findings
+from taskmq_celery.wire.broker.fetched import NOTES
 
 
 @pytest.fixture
@@ -112,3 +113,39 @@ def test_a_message_that_celery_received_often_still_runs(sqs, client):
         ]
     sqs.worker()
     assert sqs.notes(1) == ["innocent"]
+
+
+def send_for_last_run(site, task, *args, **options):
+    """Send a task that has been counted in four of the five permitted crashes."""
+    headers = {NOTES: json.dumps({"crashes": 4})}
+    return site.app.send_task(task, args, headers=headers, **options).id
+
+
+SLOW_CRASH = """
+@app.task(name="slow_crash")
+def slow_crash():
+    time.sleep(0.5)  # long enough for a worker to open its next poll
+    crash()
+"""
+
+
+@pytest.mark.parametrize("queue", ["celery", "other"])
+def test_the_poll_of_a_crashed_worker_does_not_cap_another_task(sqs, queue):
+    sqs.configure(code=SLOW_CRASH, wait_time_seconds=2)
+    culprit = send_for_last_run(sqs, "slow_crash")
+    options = "-P", "solo", "--prefetch-multiplier", "4", "-Q", "celery,other"
+    assert sqs.program.worker(*options, "--without-mingle").exit_code() == -9
+    send_for_last_run(sqs, "note", "innocent", queue=queue)
+    sqs.worker("-Q", "celery,other")
+    wait_for(lambda: sqs.depth("taskmq.dead") + len(sqs.notes()) == 3)
+    assert sqs.notes() == ["crash", "innocent"]
+    assert [letter.id for letter in sqs.dead_letters.list()] == [culprit]
+
+
+def test_a_long_last_run_stops_fetching_only_for_a_while(sqs):
+    sqs.configure(code="import taskmq_celery.wire.broker.dispatcher as d; d.MAX_ISOLATION = 3")
+    send_for_last_run(sqs, "block", "long")
+    sqs.worker("-c", "2")
+    sqs.notes(1)
+    sqs.send("note", "next")
+    assert sqs.notes(2) == ["long", "next"]

@@ -279,7 +279,8 @@ class QueueConsumer:
         has_due = dispatcher.release_due()
         dispatcher.flush(driver)
         demand, slots = self._demand(now), self.link.slots()
-        arrived = driver.fetch(demand)
+        isolated = dispatcher.isolated()
+        arrived = driver.fetch(demand._replace(window=0) if isolated else demand)
         scheduled = len(dispatcher.jobs.scheduled)
         for fetched in arrived:
             self._prefetch.count_size(len(fetched.message.body))
@@ -294,7 +295,7 @@ class QueueConsumer:
                 self._give_back_surplus(driver, queues, demand)
             self._window_at_tick = demand.window
         dispatcher.flush(driver)
-        return has_due or bool(arrived)
+        return has_due or bool(arrived) or (is_tick and isolated in dispatcher.jobs.ready)
 
     def _subscribe(self, driver: Driver, queues: Collection[str]) -> None:
         driver.subscribe({name: self._app.amqp.queues[name] for name in queues})

@@ -45,6 +45,9 @@ Action = Callable[[Driver, Fetched], None]
 
 MAX_PARK = 30.0
 """Seconds after which a task that this worker does not know is offered to the others."""
+MAX_ISOLATION = 60.0
+"""Seconds for which a worker stops fetching for a suspect's last run. The task may be long, or
+wait for another task."""
 CACHE_SIZE = 2000
 ACKED_EARLY = (
     "Task %s[%s] is acknowledged while it runs, because its message cannot be renewed. "
@@ -98,6 +101,8 @@ class Dispatcher:
         self._revocations = revocations
         self._commands: list[tuple[Action, HeldJob]] = []
         self._on_redelivery = LRUCache(CACHE_SIZE)
+        self._isolated: HeldJob | None = None
+        self._isolated_until = 0.0
 
     # -- arrivals
 
@@ -116,8 +121,11 @@ class Dispatcher:
             return
         if fetched.is_redelivered and envelope.ack != "on_receipt":
             job.crashes, job.needs_start_record = None, True
-            if driver.counts_prefetch and self._postpone(driver, job, slots):
-                return
+            if driver.counts_prefetch:
+                if self._postpone(driver, job, slots):
+                    return
+                if _is_suspect(job) and job.crashes == envelope.max_deliveries - 1:
+                    self._isolated, self._isolated_until = job, time.monotonic() + MAX_ISOLATION
         self.jobs.make_ready(job)
 
     def _read(self, driver: Driver, fetched: Fetched) -> HeldJob | None:
@@ -159,6 +167,17 @@ class Dispatcher:
         ahead = [*self.jobs.running.values(), *self.jobs.ready]
         is_blocked = len(ahead) >= slots or any(map(_is_suspect, ahead))
         return is_blocked and driver.postpone(job.fetched, job.crashes)
+
+    def isolated(self) -> HeldJob | None:
+        """The suspect whose last run is ready or running. Nothing may be fetched meanwhile.
+
+        A poll stays open when its worker dies, and the broker counts what it receives. A message
+        that keeps becoming visible just after the culprit would reach the cap without starting.
+        """
+        job = self._isolated
+        if job is None or time.monotonic() >= self._isolated_until:
+            return None
+        return job if job.token or job in self.jobs.ready else None
 
     def release_due(self) -> bool:
         """Move on the jobs whose wait is over. Returns whether there were any."""
@@ -227,6 +246,8 @@ class Dispatcher:
         is_capped = job.crashes >= job.sealed.envelope.max_deliveries
         others = (*chosen, *self.jobs.running.values())
         if not is_capped and _is_suspect(job) and any(map(_is_suspect, others)):
+            return False
+        if job is self.isolated() and driver.is_fetching():
             return False
         driver.record_start(job.fetched)
         job.needs_start_record = False

@@ -124,6 +124,10 @@ class Driver(ABC):
     def wake(self) -> None:
         self._wakeup.set()
 
+    def is_fetching(self) -> bool:
+        """Whether messages may still arrive because of an earlier `fetch`."""
+        return False
+
     def can_hold(self, fetched: Fetched) -> bool:
         """Whether a message can stay unacknowledged while its task runs, and block no other."""
         return True

@@ -60,7 +60,7 @@ class PollingDriver(ChannelDriver):
         self._pollers: dict[str, threading.Thread] = {}
         self._changed = threading.Condition()
         self._arrived: list[Fetched] = []
-        self._room = 0
+        self._room = self._open_polls = 0
         self._error: Exception | None = None
         self.held: dict[Hashable, Fetched] = learned.setdefault("held", {})
         """By queue and message id."""
@@ -110,10 +110,13 @@ class PollingDriver(ChannelDriver):
                     if is_cancelled():
                         return
                     room = self._room
-                if received := self.receive(name, room):
-                    with self._changed:
-                        self._arrived += received
-                        self._room -= len(received)
+                    self._open_polls += 1
+                received = self.receive(name, room)
+                with self._changed:
+                    self._arrived += received
+                    self._room -= len(received)
+                    self._open_polls -= 1
+                if received:
                     self.wake()
                 else:
                     with self._changed:
@@ -130,6 +133,10 @@ class PollingDriver(ChannelDriver):
             self._room = self.room(demand, len(arrived))
             self._changed.notify_all()
         return list(filter(self.admit, arrived))
+
+    def is_fetching(self) -> bool:
+        with self._changed:
+            return bool(self._room > 0 or self._open_polls or self._arrived)
 
     def room(self, demand: Demand, arrived: int) -> int:
         return demand.free - arrived
