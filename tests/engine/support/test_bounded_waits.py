@@ -7,7 +7,7 @@ import threading
 import pytest
 from tests.waiting import PATIENCE
 
-from taskmq.support.bounded_waits import call_or_abandon, reap
+from taskmq.support.bounded_waits import Wakeup, call_or_abandon, reap
 
 
 def test_a_call_that_hangs_is_abandoned_with_a_warning(caplog):
@@ -29,3 +29,12 @@ def test_reaping_gives_up_on_a_process_that_does_not_exit():
         assert reap(child.pid, 0.01) is None
         child.stdin.close()
         assert reap(child.pid, PATIENCE) == 3
+
+
+def test_a_wakeup_is_kept_until_it_is_taken_or_cleared():
+    wakeup = Wakeup()
+    wakeup.set(), wakeup.set()
+    assert wakeup.is_set()
+    assert (wakeup.take(None), wakeup.take(0), wakeup.take(-1)) == (True, False, False)
+    wakeup.set(), wakeup.clear(), wakeup.clear()
+    assert not wakeup.is_set()

@@ -65,7 +65,7 @@ def test_inbox_wakes_when_there_are_enough_and_not_before() -> None:
     thread, answers = waiting(inbox, enough=3)
     inbox.put(OUTCOME)
     inbox.put(OUTCOME)
-    assert inbox._wakeups.empty()
+    assert not inbox._wakeup.is_set()
     inbox.put(OUTCOME)
     thread.join(PATIENCE)
     assert answers == [True]

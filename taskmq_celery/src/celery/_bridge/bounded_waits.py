@@ -1,5 +1,5 @@
 """The engine's time limits for the waits of a shutdown."""
 
-from taskmq.support.bounded_waits import call_or_abandon, reap, wait_interruptibly
+from taskmq.support.bounded_waits import Wakeup, call_or_abandon, reap, wait_interruptibly
 
-__all__ = ["call_or_abandon", "reap", "wait_interruptibly"]
+__all__ = ["Wakeup", "call_or_abandon", "reap", "wait_interruptibly"]

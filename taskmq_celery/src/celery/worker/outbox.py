@@ -5,12 +5,13 @@ Callers (tasks, signal handlers and the worker) therefore never block on the bro
 
 from __future__ import annotations
 
-import queue
 import threading
 import time
+from collections import deque
 from collections.abc import Callable, Sequence
 from typing import Any
 
+from celery._bridge.bounded_waits import Wakeup
 from celery.utils.log import get_logger
 
 __all__ = ("Outbox",)
@@ -53,7 +54,8 @@ class Outbox:
         name: str,
     ) -> None:
         self._send, self._disconnect = send, disconnect
-        self._queue: queue.SimpleQueue[PendingEvent | None] = queue.SimpleQueue()
+        self._queue: deque[PendingEvent] = deque()
+        self._wakeup = Wakeup()
         self._repeated: list[RepeatedCall] = []
         self._lost = 0
         self._closing, self._urgent = threading.Event(), threading.Event()
@@ -62,8 +64,9 @@ class Outbox:
 
     def put(self, event: PendingEvent, *, is_urgent: bool = False) -> None:
         """Buffer an event without blocking. An urgent one ends the wait for a fuller batch."""
-        if self._queue.qsize() < MAX_BUFFERED:
-            self._queue.put(event)
+        if len(self._queue) < MAX_BUFFERED:
+            self._queue.append(event)
+            self._wakeup.set()
             if is_urgent:
                 self._urgent.set()
         else:
@@ -75,7 +78,7 @@ class Outbox:
         """Call a function every ``secs`` seconds in the sender thread."""
         call = RepeatedCall(secs, fun, args)
         self._repeated.append(call)
-        self._wake()  # its current wait may be longer than the interval
+        self._wakeup.set()  # its current wait may be longer than the interval
         return call
 
     def cancel(self, call: RepeatedCall) -> None:
@@ -86,16 +89,13 @@ class Outbox:
         """Send the buffered events and stop, waiting at most ``timeout`` seconds."""
         self._closing.set()
         self._urgent.set()
-        self._wake()
+        self._wakeup.set()
         self._thread.join(timeout)
-
-    def _wake(self) -> None:
-        self._queue.put(None)
 
     # -- the thread --------------------------------------------------------------------------
 
     def _run(self) -> None:
-        while not (self._closing.is_set() and self._queue.empty()):
+        while not self._closing.is_set() or self._queue:
             batch = self._next_batch()
             if batch:
                 self._deliver(batch)
@@ -105,19 +105,16 @@ class Outbox:
     def _next_batch(self) -> list[PendingEvent]:
         """Wait for the next batch. It is empty if a repeated call is due first."""
         until = self._next_due()
-        try:
-            first = self._queue.get(timeout=max(0.0, until - time.monotonic()))
-        except queue.Empty:
+        if not self._queue:
+            self._wakeup.take(until - time.monotonic())
+        if not self._queue:
             return []
-        if first is None:
-            return []
-        if self._queue.qsize() < MAX_BATCH_SIZE and not self._closing.is_set():
+        if len(self._queue) < MAX_BATCH_SIZE and not self._closing.is_set():
             # Waiting on the queue instead would wake this thread for each event.
             self._urgent.wait(min(LINGER, until - time.monotonic()))
-        if self._queue.qsize() < MAX_BATCH_SIZE:  # this batch takes all events
+        if len(self._queue) <= MAX_BATCH_SIZE:  # this batch takes all events
             self._urgent.clear()
-        count = min(self._queue.qsize(), MAX_BATCH_SIZE - 1)
-        return [first, *filter(None, [self._queue.get() for _ in range(count)])]
+        return [self._queue.popleft() for _ in range(min(len(self._queue), MAX_BATCH_SIZE))]
 
     def _next_due(self) -> float:
         self._repeated = [call for call in self._repeated if not call.cancelled]

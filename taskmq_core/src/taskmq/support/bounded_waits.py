@@ -1,4 +1,4 @@
-"""Keep long waits from blocking a shutdown, Ctrl-C or a bounded thread pool."""
+"""Keep waits from outlasting a timeout, or blocking a shutdown, Ctrl-C or a thread pool."""
 
 from __future__ import annotations
 
@@ -9,14 +9,42 @@ import sys
 import threading
 import time
 from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 
-__all__ = ["call_or_abandon", "long_wait", "reap", "this_thread", "wait_interruptibly"]
+__all__ = ["Wakeup", "call_or_abandon", "long_wait", "reap", "this_thread", "wait_interruptibly"]
 
 logger = logging.getLogger("taskmq.worker")
 
 FIRST_POLL, MAX_POLL = 0.001, 0.02
 CTRL_C_INTERVAL = 0.25
+
+
+class Wakeup:
+    """Wakes one waiting thread. `set` is safe in a signal handler and in a finalizer.
+
+    An ``Event`` can deadlock if a handler interrupts its ``wait``. A ``SimpleQueue`` before Python
+    3.13 waits for ever once a handler or a pause has made it miss its timeout.
+    """
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()  # held while there is no wake-up
+        self._lock.acquire()
+
+    def is_set(self) -> bool:
+        return not self._lock.locked()
+
+    def set(self) -> None:
+        if self._lock.locked():
+            with suppress(RuntimeError):  # another caller has just released it
+                self._lock.release()
+
+    def clear(self) -> None:
+        if self.is_set():
+            self._lock.acquire(blocking=False)
+
+    def take(self, timeout: float | None) -> bool:
+        """Wait for a wake-up, and clear it. Returns false after ``timeout`` seconds."""
+        return self._lock.acquire(timeout=-1 if timeout is None else max(0.0, timeout))
 
 
 def call_or_abandon(call: Callable[[], object], timeout: float, what: str) -> bool:

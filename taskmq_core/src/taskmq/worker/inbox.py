@@ -7,7 +7,6 @@ blocking queue would switch threads for every job.
 
 from __future__ import annotations
 
-import queue
 import sys
 from collections import deque
 from collections.abc import Iterable
@@ -15,6 +14,7 @@ from typing import TypeVar
 
 from taskmq.execution.executor import Outcome
 from taskmq.records import Dropped
+from taskmq.support.bounded_waits import Wakeup
 from taskmq.transport import Delivery, Release, Settlement
 
 from .withdrawal import Recall
@@ -51,8 +51,7 @@ class Inbox:
         clears it before it takes them.
         """
         self._changed = False
-        # A SimpleQueue, because its put may be called by a signal handler that interrupts its get.
-        self._wakeups: queue.SimpleQueue[None] = queue.SimpleQueue()
+        self._wakeup = Wakeup()
         self._batch_size = NEVER  # `NEVER` while the loop is not waiting
 
     # -- any thread --------------------------------------------------------------------------
@@ -66,7 +65,7 @@ class Inbox:
 
     def wake(self) -> None:
         """End the current or next wait. Safe from any thread and from a signal handler."""
-        self._wakeups.put(None)
+        self._wakeup.set()
 
     def signal_change(self) -> None:
         """Record that the store may have new work."""
@@ -118,14 +117,9 @@ class Inbox:
             self._batch_size = NEVER
             return True
         try:
-            self._wakeups.get(timeout=timeout)
-        except queue.Empty:
-            return False
+            return self._wakeup.take(timeout)
         finally:
             self._batch_size = NEVER
-        while not self._wakeups.empty():
-            self._wakeups.get()
-        return True
 
     def take(self) -> list[Outcome]:
         """Remove and return all outcomes, in order of arrival."""

@@ -7,10 +7,10 @@ listener briefly waits for a matching message, so that the broker decides which 
 
 from __future__ import annotations
 
-import queue
 import time
 from collections.abc import Callable, Sequence
 
+from taskmq.support.bounded_waits import Wakeup
 from taskmq.transport import Listener
 
 __all__ = ["AmqpListener"]
@@ -28,21 +28,19 @@ class AmqpListener:
         self.queues = frozenset(queues)
         self._inner = inner
         self._on_close = on_close
-        # Its put may be called by a signal handler that interrupts any other call on it.
-        self._signals: queue.SimpleQueue[None] = queue.SimpleQueue()
+        self._message = Wakeup()
 
     def clear(self) -> None:
         self._inner.clear()
-        while not self._signals.empty():
-            self._take(0.0)
+        self._message.clear()
 
     def wait(self, timeout: float | None) -> bool:
         ends = None if timeout is None else time.monotonic() + timeout
         if not self._inner.wait(timeout):
             return False
         left = BROKER_WAIT if ends is None else min(BROKER_WAIT, ends - time.monotonic())
-        if self._take(max(0.0, left)):
-            self._signals.put(None)  # it stays signalled until clear()
+        if self._message.take(left):
+            self._message.set()  # it stays signalled until clear()
         return True
 
     def call_back(self, on_change: Callable[[], None]) -> bool:
@@ -50,17 +48,9 @@ class AmqpListener:
 
     def wake(self) -> None:
         """Also called when a message has come."""
-        if self._signals.empty():
-            self._signals.put(None)
+        self._message.set()
         self._inner.wake()
 
     def close(self) -> None:
         self._on_close(self)
         self._inner.close()
-
-    def _take(self, timeout: float) -> bool:
-        try:
-            self._signals.get(timeout=timeout)
-        except queue.Empty:
-            return False
-        return True

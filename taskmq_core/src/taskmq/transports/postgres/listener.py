@@ -75,12 +75,12 @@ class PostgresListener(TokenListener):
         while True:
             left = None if deadline is None else max(0.0, deadline - time.monotonic())
             if self._hub.is_listening or not (self.wanted or self.standby):
-                woken = self._take(left)
+                woken = super().wait(left)
             else:
-                woken = self._take(self._interval if left is None else min(left, self._interval))
+                woken = super().wait(self._interval if left is None else min(left, self._interval))
                 woken = woken or self._has_changed()
             if woken:
-                self._tokens.put(None)  # it stays signalled until clear()
+                self._wakeup.set()  # it stays signalled until clear()
                 return True
             if deadline is not None and time.monotonic() >= deadline:
                 return False

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import queue
 import random
 import threading
 import time
@@ -14,6 +13,7 @@ import psycopg
 from psycopg.pq import TransactionStatus
 
 from taskmq.errors import TransportBusy, TransportUnavailable
+from taskmq.support.bounded_waits import Wakeup
 from taskmq.support.deadlines import left
 from taskmq.support.thread_names import IDLE_CONNECTIONS_THREAD
 
@@ -39,28 +39,22 @@ SECONDS_TO_CANCEL = 1.0
 
 
 class Handover:
-    """Passes connections to one waiting call. `put` is safe in a signal handler.
-
-    It is not a ``SimpleQueue``: before Python 3.13, that waits for ever if a signal handler or a
-    pause makes it miss its timeout.
-    """
+    """Passes connections to one waiting call. `put` is safe in a signal handler."""
 
     def __init__(self) -> None:
         self._connections: deque[Connection] = deque()
-        self._arrival = threading.Lock()
-        self._arrival.acquire()
+        self._arrival = Wakeup()
 
     def empty(self) -> bool:
         return not self._connections
 
     def put(self, connection: Connection) -> None:
         self._connections.append(connection)
-        with contextlib.suppress(RuntimeError):  # an earlier arrival has released it
-            self._arrival.release()
+        self._arrival.set()
 
     def get(self, timeout: float = 0.0) -> Connection | None:
         if not self._connections:
-            self._arrival.acquire(timeout=timeout)
+            self._arrival.take(timeout)
         return self._connections.popleft() if self._connections else None
 
 
@@ -82,7 +76,7 @@ class Pool:
         self._retry_at = 0.0
         self._refusal: psycopg.Error | None = None
         self._closer: threading.Thread | None = None
-        self._closing: queue.SimpleQueue[None] = queue.SimpleQueue()  # safe in a finalizer
+        self._closing = Wakeup()
         self._is_closed = False
 
     def take(self, open_one: Callable[[], Connection]) -> Connection:
@@ -134,7 +128,7 @@ class Pool:
 
     def close(self) -> None:
         self._is_closed = True
-        self._closing.put(None)
+        self._closing.set()
         self.discard_idle()
 
     def _wait(self, open_one: Callable[[], Connection]) -> Connection:
@@ -224,8 +218,7 @@ class Pool:
     def _close_idle(self) -> None:
         """Close idle connections, until none is left that could be closed."""
         while not self._is_closed:
-            with contextlib.suppress(queue.Empty):
-                self._closing.get(timeout=CHECK_INTERVAL)
+            self._closing.take(CHECK_INTERVAL)
             for connection in list(self._idle):
                 with self._lock:
                     if not self._is_due(connection):
