@@ -174,3 +174,16 @@ def test_remote_control_changes_only_the_rate_of_a_worker(app):
         assert worker_rate(app, "own").per == 0.5
         assert "ok" in change("own", 0)
         assert worker_rate(app, "own") is None
+
+
+@pytest.mark.parametrize("app", ["sqlite"], indirect=True)
+def test_a_worker_names_the_rates_that_it_cannot_disable(app, export, caplog):
+    app.conf.update(worker_disable_rate_limits=True, worker_hijack_root_logger=False)
+    for name, options in {
+        "fleet": {"taskmq": {"rate_limit": "6/m"}},
+        "own": {"taskmq": {"rate_limit": "6/m", "rate_scope": "worker"}},
+        "plain": {"rate_limit": "6/m"},
+    }.items():
+        app.task(name=name, shared=False, **options)(lambda: None)
+    with caplog.at_level("WARNING", "celery.worker"), running(app):
+        assert "does not apply to the taskmq rate limits of fleet, own. " in caplog.text

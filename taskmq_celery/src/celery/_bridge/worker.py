@@ -23,6 +23,7 @@ from taskmq.records import Dropped
 from taskmq.support.environment import variable_value
 from taskmq.transport import Ack, DeadLetter, Delivery, Nack, Settlement
 from taskmq.worker import Worker, WorkerHook, WorkerReport
+from taskmq_celery.configuration.worker_rates import tasks_with_native_rates
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.task_ids import task_id_in
 from taskmq_celery.message import REVOKED_HEADER, limits
@@ -170,6 +171,15 @@ class WorkerObserver(Protocol):
         """In a child process, after its last."""
 
 
+def _warn_of_kept_rates(app: Celery) -> None:
+    if app.conf.worker_disable_rate_limits and (names := tasks_with_native_rates(app)):
+        logger.warning(
+            "worker_disable_rate_limits does not apply to the taskmq rate limits of %s. "
+            "To lift one, remove it from its task.",
+            ", ".join(names),
+        )
+
+
 def _keeps_history(conf: Mapping[str, object]) -> bool:
     value = variable_value(os.environ, "TASKMQ_HISTORY") or conf.get("taskmq_history", True)
     try:
@@ -198,6 +208,7 @@ class EngineWorker:
                 "Pool %s: the broker is local to this process, so tasks run in threads", plan.pool
             )
         celery_app.finalize(auto=True)
+        _warn_of_kept_rates(celery_app)
         # A crash loses every at-most-once job that the worker holds: it holds only running ones.
         prefetch = plan.concurrency if at_most_once_tasks(celery_app) else plan.prefetch
         timing = lease_settings(celery_app.conf) or (GREEN_LEASE if pool in LIBRARIES else {})

@@ -9,7 +9,7 @@ from taskmq_celery.execution.rate_limits import rate_for, rate_of_task
 
 from .task_options import CeleryTask, has_options, policy_options
 
-__all__ = ["has_fleet_rate", "set_worker_rate", "worker_rate"]
+__all__ = ["has_fleet_rate", "set_worker_rate", "tasks_with_native_rates", "worker_rate"]
 
 RATE_OPTIONS = frozenset({"rate_limit", "rate_scope", "rate_key"})
 
@@ -21,6 +21,15 @@ def has_fleet_rate(task: object) -> bool:
     if not (has_options(task) and _has_rate_option(task)):
         return False
     return (task.taskmq or {}).get("rate_scope", "fleet") == "fleet"
+
+
+def tasks_with_native_rates(app: CeleryApp) -> list[str]:
+    """The names of the tasks whose rate ``worker_disable_rate_limits`` does not switch off."""
+    return sorted(
+        name
+        for name, task in app._tasks.items()
+        if has_fleet_rate(task) or (_has_rate_option(task) and worker_rate(app, name))
+    )
 
 
 def worker_rate(app: CeleryApp, name: str) -> Rate | None:
