@@ -1,5 +1,7 @@
 """Jobs that are submitted inside atomic() follow the transaction, wherever the store is."""
 
+import subprocess
+import sys
 from urllib.parse import urlsplit
 
 import pytest
@@ -43,3 +45,26 @@ def test_atomic_works_with_a_redis_store_and_an_outbox(project, redis_url, postg
         EXPECTED_MODE="transaction",
     )
     project.pass_cases("cases_atomic.py")
+
+
+BEFORE_MIGRATE = """
+import django, taskmq
+from django.conf import settings
+from django.db import connection, transaction
+
+settings.configure(
+    INSTALLED_APPS=["taskmq.integrations.django"],
+    TASKMQ={"TRANSPORT": "sqlite:///shop.db?busy_timeout=0.1"},
+    DATABASES={"default": {"ENGINE": "django.db.backends.sqlite3", "NAME": "shop.db"}},
+)
+django.setup()
+with transaction.atomic():
+    connection.cursor().execute("CREATE TABLE orders (id)")
+    taskmq.task(name="ship")(lambda: None).delay()
+"""
+
+
+def test_a_first_submit_that_is_locked_out_by_its_own_block_asks_for_migrate(tmp_path):
+    command = [sys.executable, "-c", BEFORE_MIGRATE]
+    ran = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    assert "run manage.py migrate first" in ran.stderr.splitlines()[-1]

@@ -8,6 +8,7 @@ from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from taskmq import App
+from taskmq.errors import TransportUnavailable
 from taskmq.support.urls import normalized, sqlite_path
 from taskmq.transactions.django import after_commit, open_transactions
 
@@ -23,8 +24,16 @@ def can_store_jobs(connection: Any, app: App) -> bool:
     outbox, store = app.config.outbox, app.config.transport
     if outbox is not None and connects_to(connection, outbox):
         return True
-    # A test may have replaced the store that the URL names.
-    return connects_to(connection, store) and app.transport.capabilities.transactional
+    try:
+        # A test may have replaced the store that the URL names.
+        return connects_to(connection, store) and app.transport.capabilities.transactional
+    except TransportUnavailable as error:
+        if connection.vendor != "sqlite":
+            raise
+        raise TransportUnavailable(
+            "cannot open the store inside atomic(). If it has no tables yet, this block's own lock "
+            f"keeps them from being created: run manage.py migrate first. SQLite's error: {error}"
+        ) from error
 
 
 def connects_to(connection: Any, url: str) -> bool:
