@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import AsyncIterable, AsyncIterator
 from typing import Any
 
@@ -10,6 +11,7 @@ from taskmq.support.to_thread import in_job_thread
 
 from .aio import beside_transactions, blocking, callers_of
 from .iteration import Iteration, iterable
+from .local_lists import LocalLists
 from .position import Entry, Position
 
 __all__ = ["AsyncItems"]
@@ -21,12 +23,15 @@ class AsyncItems(Iteration):
     _entries: AsyncIterator[Entry] | None = None
 
     def __aiter__(self) -> AsyncIterator[Any]:
+        self._lists = LocalLists(sys._getframe(1), self._name)
         return self
 
     async def __anext__(self) -> Any:
         position = self._position
         if self._entries is None:
             self._entries = await self._start()
+        if self._lists is not None:
+            self._lists.check()
         await (blocking if position.may_block else beside_transactions)(position.advance)
         if not position.saves_after_reading and position.is_save_due:
             await blocking(position.save)

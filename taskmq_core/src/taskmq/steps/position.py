@@ -228,9 +228,10 @@ class Position:
 
     def _reject(self, problem: str) -> NoReturn:
         error = StepError(
-            f"iterate({self._name!r}) {problem}, so it cannot resume. Iterate over a query, "
-            "with distinct() if it has joins; or pass cursor=, or get the list from a step. To "
-            f"start the loop again, replay the job with from_step={self._name!r}"
+            f"iterate({self._name!r}) {problem}, so it cannot resume. Pass the query itself, "
+            "without iterator() or scalars(), and with distinct() if it has joins; or pass "
+            "cursor=, or get the list from a step. "
+            f"To start the loop again, replay the job with from_step={self._name!r}"
         )
         raise self._journal.reject("sequence_changed", error)
 
