@@ -202,8 +202,8 @@ def test_unrelated_commits_do_not_wake_workers_behind_a_pooler(
     store = from_url(pooler_url, clock=SystemClock())
     listener = store.listen(["q"])
     pauses: list[float] = []
-    take = listener._take
-    monkeypatch.setattr(listener, "_take", lambda seconds: pauses.append(seconds) or take(seconds))
+    wakeup, take = listener._wakeup, listener._wakeup.take
+    monkeypatch.setattr(wakeup, "take", lambda seconds: pauses.append(seconds) or take(seconds))
     with psycopg.connect(quiet_server.url, autocommit=True) as other:
 
         def look(times: int) -> float:
