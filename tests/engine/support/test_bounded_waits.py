@@ -38,3 +38,10 @@ def test_a_wakeup_is_kept_until_it_is_taken_or_cleared():
     assert (wakeup.take(None), wakeup.take(0), wakeup.take(-1)) == (True, False, False)
     wakeup.set(), wakeup.clear(), wakeup.clear()
     assert not wakeup.is_set()
+
+
+def test_waiting_leaves_a_wakeup_set():
+    wakeup = Wakeup()
+    assert not wakeup.wait(0)
+    wakeup.set()
+    assert (wakeup.wait(0), wakeup.wait(None), wakeup.is_set()) == (True, True, True)

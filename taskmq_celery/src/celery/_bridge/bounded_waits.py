@@ -1,4 +1,4 @@
-"""The engine's time limits for the waits of a shutdown."""
+"""The engine's waits that keep a time limit."""
 
 from taskmq.support.bounded_waits import Wakeup, call_or_abandon, reap, wait_interruptibly
 

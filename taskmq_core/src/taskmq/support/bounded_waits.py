@@ -46,6 +46,12 @@ class Wakeup:
         """Wait for a wake-up, and clear it. Returns false after ``timeout`` seconds."""
         return self._lock.acquire(timeout=-1 if timeout is None else max(0.0, timeout))
 
+    def wait(self, timeout: float | None) -> bool:
+        """Like `take`, but the wake-up stays set until `clear`."""
+        if is_woken := self.take(timeout):
+            self.set()
+        return is_woken
+
 
 def call_or_abandon(call: Callable[[], object], timeout: float, what: str) -> bool:
     """Run ``call`` in a daemon thread, and raise its error. After ``timeout`` seconds, leave it

@@ -22,10 +22,7 @@ class TokenListener:
         self._wakeup.clear()
 
     def wait(self, timeout: float | None) -> bool:
-        if not self._wakeup.take(timeout):
-            return False
-        self._wakeup.set()  # it stays signalled until clear()
-        return True
+        return self._wakeup.wait(timeout)
 
     def call_back(self, on_change: Callable[[], None]) -> bool:
         self._calls.append(on_change)

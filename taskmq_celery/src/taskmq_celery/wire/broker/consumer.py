@@ -295,6 +295,7 @@ class QueueConsumer:
                 self._give_back_surplus(driver, queues, demand)
             self._window_at_tick = demand.window
         dispatcher.flush(driver)
+        # Nothing reports the end of the polls that an isolated job waits for, so offer it again.
         return has_due or bool(arrived) or (is_tick and isolated in dispatcher.jobs.ready)
 
     def _subscribe(self, driver: Driver, queues: Collection[str]) -> None:

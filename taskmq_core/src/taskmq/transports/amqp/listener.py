@@ -39,8 +39,7 @@ class AmqpListener:
         if not self._inner.wait(timeout):
             return False
         left = BROKER_WAIT if ends is None else min(BROKER_WAIT, ends - time.monotonic())
-        if self._message.take(left):
-            self._message.set()  # it stays signalled until clear()
+        self._message.wait(left)
         return True
 
     def call_back(self, on_change: Callable[[], None]) -> bool:

@@ -78,9 +78,10 @@ class PostgresListener(TokenListener):
                 woken = super().wait(left)
             else:
                 woken = super().wait(self._interval if left is None else min(left, self._interval))
-                woken = woken or self._has_changed()
+                if not woken and self._has_changed():
+                    self._wakeup.set()  # it stays signalled until clear()
+                    return True
             if woken:
-                self._wakeup.set()  # it stays signalled until clear()
                 return True
             if deadline is not None and time.monotonic() >= deadline:
                 return False
