@@ -82,6 +82,7 @@ nav:
       - howto/logging-and-events.md
       - howto/metrics.md
       - howto/tracing.md
+      - howto/sentry.md
       - howto/middleware.md
       - howto/outages.md
       - howto/own-transport.md

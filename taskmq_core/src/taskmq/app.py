@@ -334,6 +334,18 @@ class App(QueueOperations, PoolSettings, StepHooks):
         """Call ``hook`` for every worker that runs this app's jobs, and for its child processes."""
         self.hooks.append(hook)
 
+    def detect_sentry(self) -> None:
+        """Start to report to Sentry if the program has initialized it. That can happen at any
+        time, so this is called before each submit and each run."""
+        if self.awaits_sentry and "sentry_sdk" in sys.modules:
+            try:
+                integration = importlib.import_module("taskmq.integrations.sentry")
+            except ImportError as error:
+                self.awaits_sentry = False
+                logger.warning("reporting jobs to Sentry needs sentry-sdk 2 or 3: %s", error)
+            else:
+                self.awaits_sentry = not integration.attach(self)
+
     def load_plugins(self, *modules: str | ModuleType | Iterable[str | ModuleType]) -> None:
         """Load plugin modules that have no entry point. Each must define ``register(plugins)``.
 
@@ -401,6 +413,7 @@ class App(QueueOperations, PoolSettings, StepHooks):
 
     def submit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
         """Store one job; see `Task.submit`."""
+        self.detect_sentry()
         if self.routing.active or self.middleware.wraps_submits:
             return self.submit_many([call], connection=connection)[0]
         now = self.clock.now()
@@ -436,6 +449,7 @@ class App(QueueOperations, PoolSettings, StepHooks):
 
     def before_submit(self, calls: Sequence[Call[Any]]) -> Sequence[Call[Any]]:
         """Pass calls through the routers and then `MiddlewareChain.before_submit`."""
+        self.detect_sentry()
         if self.routing.active:
             calls = [self.routing.apply(call) for call in calls]
         return self.middleware.before_submit(calls) if self.middleware.wraps_submits else calls

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 from .secret_masking import MASK, Secrets
 
-__all__ = ["JSON_CODECS", "Redact", "Redaction", "load_hook"]
+__all__ = ["HOOK_FAILED", "JSON_CODECS", "Redact", "Redaction", "load_hook"]
 
 logger = logging.getLogger("taskmq.web")
 
@@ -114,6 +114,11 @@ class Redaction:
         if field == "result" and _is_django_result(value):
             value = {**value, **{name: self._filtered(name, value[name]) for name in ARGUMENTS}}
         return self.without_secrets(self._filtered(field, value))
+
+    def argument(self, field: str) -> Any:
+        """The job's ``args`` or ``kwargs``, as they may be shown."""
+        value = self._arguments().get(field, NOT_JSON)
+        return value if value is NOT_JSON else self.value(field, value)
 
     def text(self, field: str, text: str) -> str:
         """An ``error``, a ``traceback`` or a ``log`` line, as it may be shown."""

@@ -234,6 +234,9 @@ class WorkerProcess(WorkerHook):
             for stream in (sys.stdout, sys.stderr):
                 with contextlib.suppress(OSError, ValueError):
                     stream.flush()
+            from taskmq.support.monitoring_agents import flush_agents  # rarely needed
+
+            flush_agents()
             if self._worker.still_leased:
                 from taskmq.worker.release_after_exec import release_after_exec  # rarely needed
 

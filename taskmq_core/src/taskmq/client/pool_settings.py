@@ -35,6 +35,10 @@ class PoolSettings:
     lease is lost. If not, tasks enforce their own limits. They are cancelled only by ``terminate``,
     a shutdown and `kills_jobs_without_lease`, and the ``CancelledError`` holds the cause."""
 
+    awaits_sentry = True
+    """Whether `App.detect_sentry` still looks for Sentry. A subclass whose jobs Sentry sees in
+    another way turns it off."""
+
     child_index: int | None = None
     """In a child of the processes pool: its slot, counted from 0."""
     send_to_worker: Callable[[bytes], None] | None = None

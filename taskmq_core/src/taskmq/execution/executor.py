@@ -181,6 +181,7 @@ class Executor:
 
     def _admit(self, delivery: Delivery, then: Callable[..., T]) -> T | Outcome:
         """Call ``then`` with the fields of an `Attempt`, so the hot path need not allocate one."""
+        self._app.detect_sentry()
         try:
             envelope = load(delivery.envelope)
         except MalformedEnvelope as error:
@@ -288,6 +289,7 @@ class Executor:
         else:
             settlement = self._outcomes.on_raise(cause, delivery, envelope, task, context)
         call_hook(task, "after_return", context, state or state_after(settlement))
+        self._app.detect_sentry()
         if self._middleware.wraps_runs:
             run = Run(context, task, [], {}, error=cause, killed=True)
             with suppress(TaskmqError):

@@ -52,6 +52,7 @@ class EngineApp(App):
     """
 
     celery_app: Any = None
+    awaits_sentry = False  # Sentry's Celery integration reports these jobs
 
     def __init__(self, celery_app: Celery) -> None:
         super().__init__(Config())

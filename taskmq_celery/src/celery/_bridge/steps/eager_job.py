@@ -41,6 +41,8 @@ QUEUE = "eager"
 class EagerJob(App):
     """An app whose store has one job. Its children are applied in the calling thread."""
 
+    awaits_sentry = False  # Sentry's Celery integration reports these jobs
+
     def __init__(self, task: Any, task_id: str) -> None:
         self._celery_app, self._skipping = task.app, SkippingClock(SystemClock())
         conf = task.app.conf

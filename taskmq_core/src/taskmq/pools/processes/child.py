@@ -34,11 +34,12 @@ from taskmq.model.job_logs import LogLine
 from taskmq.pools.base import run_one
 from taskmq.pools.forking import reset_signals_in_forks
 from taskmq.pools.lifespans import Lifespans
+from taskmq.support.monitoring_agents import flush_agents
 from taskmq.transport import Delivery
 
 from .child_settings import ChildSettings
 from .control import CONTROL, Command
-from .exit_flush import flush_agents, wait_for_threads
+from .exit_flush import wait_for_threads
 from .forkserver import Fds, ignore_terminal_and_terminate
 from .limits import SoftLimit, resident_bytes
 from .wire import (

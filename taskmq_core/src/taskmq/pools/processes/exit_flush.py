@@ -1,31 +1,15 @@
-"""Let monitoring agents send their last data before a child exits, which skips ``atexit``."""
+"""Let an application's threads send their last data before a child exits."""
 
 from __future__ import annotations
 
-import logging
-import os
-import sys
 import threading
 import time
 from contextlib import suppress
 
-__all__ = ["flush_agents", "wait_for_threads"]
-
-logger = logging.getLogger("taskmq.pools")
+__all__ = ["wait_for_threads"]
 
 GRACE_PERIOD = 1.0
 OWN_THREADS = ("taskmq-", "celery-")
-
-
-def flush_agents() -> None:
-    """Flush the agents that the application has imported. An error is logged."""
-    for name in ("sentry_sdk", "ddtrace"):
-        if (agent := sys.modules.get(name)) is None:
-            continue
-        try:
-            (agent.tracer if name == "ddtrace" else agent).flush()
-        except Exception:
-            logger.exception("child %d could not flush %s", os.getpid(), name)
 
 
 def wait_for_threads() -> None:
