@@ -1,46 +1,116 @@
-"""Handlers of signals on the way to hooks: what stays, and that a hook is called."""
+"""Handlers of logging and lifecycle signals: what is marked, and when the converted ones run."""
 
-from types import ModuleType
+import subprocess
+import sys
 
 import pytest
 from tests.migrate.tools import migrate
 
-from taskmq import App
-from taskmq.testing import isolated, worker_for
-
 APP = "from celery import Celery, signals\n\napp = Celery(broker='memory://')\n\n\n"
-CALLED = """from celery import Celery
-from celery.signals import worker_init, worker_process_init, worker_process_shutdown
-from celery.signals import worker_ready, worker_shutdown
+NATIVE_APP = """import handlers
+from taskmq import App, Config
 
-app = Celery("shop", broker="memory://")
-called = []
+app = App(Config(transport="sqlite:///jobs.db"))
+
+
+@app.task(name="greet")
+def greet():
+    handlers.work()
+"""
+LIFECYCLE = """import os
+from celery import signals
+from celery.signals import worker_init, worker_process_init, worker_ready
+
+
+def note(text):
+    print(text, flush=True)
+
+
+def work():
+    note("job")
+
+
+@signals.celeryd_init.connect
+def first(**_):
+    note("celeryd_init")
 
 
 @worker_init.connect
 def start(sender=None, conf=None, instance=None, **kwargs):
-    called.append("start")
+    note("init")
+    raise RuntimeError("logged, as in Celery")
 
 
 @worker_ready.connect(weak=False)
 def ready(sender, **_):
-    called.append("ready")
+    note("ready")
 
 
-@worker_process_init.connect
-def child(**_):
-    called.append("child")
+def connect_later():
+    def child(**_):
+        note("child")
+
+    worker_process_init.connect(child, dispatch_uid="child")
 
 
-@worker_process_shutdown.connect
-def child_gone(*args, **kwargs):
-    called.append("child gone")
+connect_later()
+connect_later()
+signals.beat_init.connect(lambda **_: note("beat"))
 
 
-@worker_shutdown.connect(dispatch_uid="stop")
+@signals.worker_process_shutdown.connect
+def child_gone(pid, **kwargs):
+    note(f"gone:{pid == os.getpid()}")
+
+
+@signals.worker_shutdown.connect(dispatch_uid="stop")
 def stop(*, sender, **_):
-    called.append("stop")
+    note("stop")
 """
+AFTER_SETUP = """import logging
+from celery.app.log import TaskFormatter
+from celery.signals import after_setup_logger, after_setup_task_logger
+from celery.utils.log import get_task_logger
+
+logger = get_task_logger(__name__)
+
+
+def work():
+    logger.info("from a task logger")
+    logging.getLogger("library").info("from a library")
+
+
+def restyle(logger, loglevel, **kwargs):
+    logger.handlers[0].setFormatter(logging.Formatter(f"root {loglevel} %(message)s"))
+
+
+after_setup_logger.connect(restyle)
+
+
+@after_setup_task_logger.connect
+def restyle_tasks(logger, **kwargs):
+    for handler in logger.handlers:
+        handler.setFormatter(TaskFormatter("task %(task_name)s %(message)s"))
+"""
+OWN_SETUP = """import logging
+from celery.signals import after_setup_logger, setup_logging
+
+
+def work():
+    logging.getLogger("shop").debug("working")
+    logging.getLogger("library").info("not wanted")
+
+
+@setup_logging.connect
+def configure(*args, **kwargs):
+    logging.getLogger("shop").addHandler(logging.StreamHandler())
+    logging.getLogger("shop").setLevel("DEBUG")
+    logging.getLogger("shop").debug("configured")
+
+
+after_setup_logger.connect(lambda logger, **_: logger.error("not sent"))
+"""
+WORKER = "worker --until-idle -c 1 --pool"
 
 
 def native(text: str) -> str:
@@ -50,15 +120,53 @@ def native(text: str) -> str:
     return run.text
 
 
-def test_hooks_are_called_at_their_moments() -> None:
-    text = native(CALLED)
-    assert "from celery" not in text
-    module = ModuleType("shop")
-    exec(compile(text, "shop.py", "exec"), vars(module))  # noqa: S102  # what was written above
-    app: App = module.app
-    with isolated(app), worker_for(app) as worker:
-        worker.run_until_idle()
-    assert module.called == ["start", "child", "ready", "child gone", "stop"]
+def run(folder, handlers, command):
+    """Convert a module that does not import the app, submit a job, and run a command."""
+    converted = native(handlers)
+    assert "from celery" not in converted
+    (folder / "handlers.py").write_text(converted)
+    (folder / "shop.py").write_text(NATIVE_APP)
+    start = "import shop, sys, taskmq.cli.main as m; shop.greet.delay(); sys.exit(m.main())"
+    words = [sys.executable, "-c", start, "-A", "shop", *command.split()]
+    return subprocess.run(words, cwd=folder, capture_output=True, text=True, timeout=60)
+
+
+@pytest.mark.parametrize(
+    ("command", "calls"),
+    [
+        (f"{WORKER} processes", "celeryd_init init child ready job gone:True stop"),
+        (f"{WORKER} solo", "celeryd_init init child ready job stop"),
+        (f"{WORKER} threads", "celeryd_init init ready job stop"),
+        ("beat --once", "beat"),
+    ],
+)
+def test_lifecycle_handlers_are_called_at_their_moments(tmp_path, command, calls):
+    assert run(tmp_path, LIFECYCLE, command).stdout.split() == calls.split()
+
+
+@pytest.mark.parametrize("pool", ["threads", "processes --start-method spawn"])
+def test_handlers_adjust_the_root_logger_and_the_task_logger(tmp_path, pool):
+    lines = run(tmp_path, AFTER_SETUP, f"{WORKER} {pool}").stderr.splitlines()
+    found = [each for each in lines if " from a " in each]
+    assert found == ["task greet from a task logger", "root 20 from a library"]
+
+
+@pytest.mark.parametrize(
+    ("command", "log"),
+    [
+        (f"{WORKER} processes --start-method fork", "configured working"),
+        (f"{WORKER} processes --start-method forkserver", "configured configured working"),
+        ("beat --once", "configured"),
+    ],
+)
+def test_setup_logging_replaces_the_setup(tmp_path, command, log):
+    assert run(tmp_path, OWN_SETUP, command).stderr.split() == log.split()
+
+
+def test_an_error_in_setup_logging_stops_the_start(tmp_path):
+    done = run(tmp_path, OWN_SETUP.replace('"DEBUG"', '"LOUD"'), f"{WORKER} threads")
+    assert done.returncode != 0
+    assert "Unknown level: 'LOUD'" in done.stderr
 
 
 @pytest.mark.parametrize(
@@ -66,29 +174,22 @@ def test_hooks_are_called_at_their_moments() -> None:
     [
         "@signals.worker_ready.connect\ndef tell(sender, **_):\n    print(sender)\n",
         "@signals.worker_ready.connect\ndef tell(**kwargs):\n    print(kwargs)\n",
+        "@signals.celeryd_init.connect\ndef tell(**kwargs):\n    kwargs['conf'].x = 1\n",
         "@signals.worker_ready.connect\ndef tell(**kwargs):\n    print(locals())\n",
         "@signals.worker_ready.connect(sender='w1')\ndef tell(**_): ...\n",
         "@signals.worker_ready.connect\nasync def tell(**_): ...\n",
-        "if app:\n    @signals.worker_ready.connect\n    def tell(**_): ...\n",
-        "TellHook = 1\n\n\n@signals.worker_ready.connect\ndef tell(**_): ...\n",
+        "signals.beat_init.connect(lambda sender, **_: sender.scheduler.sync())\n",
+        "signals.worker_ready.connect(library.handler)\n",
     ],
 )
-def test_other_handlers_stay(handler: str) -> None:
+def test_a_handler_that_needs_celerys_objects_is_marked(handler: str) -> None:
     text = native(APP + handler)
     assert text.endswith(handler)
-    assert "TODO(taskmq-migrate TMQ190): celery.signals: use a WorkerHook" in text
+    assert "TODO(taskmq-migrate TMQ180): write a WorkerHook" in text
 
 
-def test_a_module_without_the_app_keeps_its_handlers() -> None:
-    handler = "@worker_ready.connect\ndef tell(**_): ...\n\n\nfrom celery import current_app\n"
-    text = native(f"from celery.signals import worker_ready\n\n\n{handler}")
-    assert "@worker_ready.connect\ndef tell(**_): ...\n" in text
-
-
-def test_decorators_and_lines_around_stay() -> None:
-    before = (
-        APP
-        + "x = 1\n\n\n@once\n@signals.worker_ready.connect\n@quick\ndef tell_all(**_):\r\n    ...\n"
-    )
-    text = native(before.replace("\r", ""))
-    assert "@once\n@quick\ndef tell_all(**_):\n    ...\n\n\nclass TellAllHook(WorkerHook):" in text
+def test_a_signal_that_the_project_sends_stays() -> None:
+    lines = "signals.worker_ready.connect(lambda **_: 1)\nsignals.worker_ready.send(None)\n"
+    text = native(APP + lines)
+    assert text.endswith(lines)
+    assert "TODO(taskmq-migrate TMQ190): celery.signals" in text

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+import logging
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, TypeAlias
 
@@ -13,7 +14,7 @@ if TYPE_CHECKING:
     from .app import App
     from .execution.executor import Outcome
 
-__all__ = ["MOST_HELD", "WorkerHook"]
+__all__ = ["MOST_HELD", "PROCESS_HOOKS", "WorkerHook", "call_hooks", "hooks_of"]
 
 # The worker imports this module, so these two are not imported from it. An override can still
 # annotate its parameters with the real classes.
@@ -31,7 +32,7 @@ class WorkerHook:
 
     Methods that take the worker run in the thread that calls `Worker.run`. A slow hook delays the
     worker, but not running jobs or lease renewal. A hook's exception is logged and ignored, except
-    in `validate` and `lifespan`.
+    in `configure_logging`, `validate` and `lifespan`.
 
     >>> class Banner(WorkerHook):
     ...     def on_ready(self, worker: Worker) -> None:
@@ -41,6 +42,17 @@ class WorkerHook:
     most_taken: int = MOST_HELD
     """The maximum number of deliveries that the hook holds (see `take`). Reserving pauses at this
     limit."""
+
+    def configure_logging(self, level: int) -> bool:
+        """Return true after setting up logging, so that taskmq adds no handler and sets no level.
+
+        Called by ``taskmq worker`` and ``taskmq beat`` with their ``--log-level``, and in each
+        child process that is not a fork of the worker.
+        """
+        return False
+
+    def on_logging_configured(self, level: int) -> None:
+        """taskmq has set up logging, because no `configure_logging` has."""
 
     def validate(self, app: App) -> None:
         """Called first, with all tasks loaded. Raise `ConfigError` to refuse to start."""
@@ -63,6 +75,9 @@ class WorkerHook:
 
     def on_ready(self, worker: Worker) -> None:
         """The worker is registered, its pool is running, and it is about to reserve jobs."""
+
+    def on_scheduler_start(self, app: App) -> None:
+        """A scheduler is about to start, in ``taskmq beat`` or in ``taskmq worker``."""
 
     def on_deliveries(
         self, worker: Worker, deliveries: Sequence[Delivery]
@@ -138,3 +153,21 @@ class WorkerHook:
 
     def on_stop(self, worker: Worker, report: WorkerReport) -> None:
         """Called last: every job is settled, released or abandoned, and the pool has stopped."""
+
+
+PROCESS_HOOKS: list[WorkerHook] = []
+"""Hooks for every app of this process, for modules that cannot import an app."""
+
+
+def hooks_of(app: App) -> list[WorkerHook]:
+    """The hooks that apply to an app, in the order in which they are called."""
+    return [*PROCESS_HOOKS, *app.hooks]
+
+
+def call_hooks(hooks: Iterable[WorkerHook], call: Callable[[WorkerHook], object]) -> None:
+    """Call a method of each hook. An exception is logged."""
+    for hook in hooks:
+        try:
+            call(hook)
+        except Exception:
+            logging.getLogger("taskmq.worker").exception("%s failed", type(hook).__name__)

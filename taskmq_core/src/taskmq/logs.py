@@ -30,6 +30,7 @@ from .events import (
     JobSubmitted,
     JobSucceeded,
 )
+from .hooks import WorkerHook, call_hooks
 from .support.text import printable, printable_line
 
 __all__ = ["LEVELS", "JsonFormatter", "LogSink", "PrettyFormatter", "configure", "log_jobs"]
@@ -43,29 +44,34 @@ logger = logging.getLogger("taskmq.jobs")
 
 
 def configure(
-    level: str = "info",
+    level: str | int = "info",
     *,
     format: Literal["json", "pretty"] = "pretty",
     stream: IO[str],
     color: bool = False,
+    hooks: Sequence[WorkerHook] = (),
 ) -> bool:
     """Write log records to ``stream``, and return whether ``format`` applies.
 
-    If the root logger already has a handler, only the level of the engine's loggers is set.
+    If the root logger already has a handler, only the level of the engine's loggers is set. If one
+    of the ``hooks`` configures logging, not even that.
     """
-    wanted = level.upper()
     root = logging.getLogger()
-    if not root.handlers:
-        handler = logging.StreamHandler(stream)
-        handler.setFormatter(JsonFormatter() if format == "json" else PrettyFormatter(color=color))
-        handler.addFilter(lambda record: not _is_printed_by_others(record, handler))
-        root.addHandler(handler)
-        root.setLevel(wanted)
-    engine = logging.getLogger("taskmq")
-    engine.setLevel(wanted)
+    number = level if isinstance(level, int) else logging.getLevelName(level.upper())
+    by_hooks = [hook.configure_logging(number) for hook in hooks]
     for name in list(root.manager.loggerDict):
         if name.partition(".")[0] == "taskmq":  # dictConfig disables the loggers that exist
             logging.getLogger(name).disabled = False
+    if not any(by_hooks):
+        if not root.handlers:
+            handler = logging.StreamHandler(stream)
+            is_json = format == "json"
+            handler.setFormatter(JsonFormatter() if is_json else PrettyFormatter(color=color))
+            handler.addFilter(lambda record: not _is_printed_by_others(record, handler))
+            root.addHandler(handler)
+            root.setLevel(number)
+        logging.getLogger("taskmq").setLevel(number)
+        call_hooks(hooks, lambda hook: hook.on_logging_configured(number))
     kind = JsonFormatter if format == "json" else PrettyFormatter
     return any(isinstance(handler.formatter, kind) for handler in _handlers_of(logger))
 

@@ -1,22 +1,32 @@
-"""Check that a signal handler uses only arguments that ``taskmq.compat.on_signal`` keeps."""
+"""Check that a signal handler uses only arguments that ``taskmq.compat`` keeps."""
 
 from __future__ import annotations
 
+from collections.abc import Collection, Iterator
+
 import libcst as cst
 
+from taskmq_migrate.facts import Facts
 from taskmq_migrate.names import literal_text
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 
 from .flows import Use, method_call, uses_of, uses_of_variable
 
-__all__ = ["SIGNALS", "check_handler"]
+__all__ = [
+    "SIGNALS",
+    "check_arguments",
+    "check_handler",
+    "configures_task_loggers",
+    "connected_function",
+]
 
 PUBLISHING = ("before_task_publish", "after_task_publish")
 SIGNALS = (
     *PUBLISHING,
     *(f"task_{n}" for n in ("prerun", "postrun", "success", "failure", "retry")),
 )
+TASK_LOGGER_SIGNAL = "signals.after_setup_task_logger"
 LOST = frozenset(
     {"body", "declare", "einfo", "exchange", "properties", "reason", "retry_policy", "signal"}
 )
@@ -32,25 +42,71 @@ PROTOCOL_HEADERS = frozenset(
 )
 
 
+def configures_task_loggers(facts: Facts) -> bool:
+    """Whether the project may connect a handler to ``after_setup_task_logger``."""
+    for module in facts.modules.values():
+        bound = {name for names in module.bindings.values() for name in names}
+        decorators = (name for names in module.decorated.values() for name in names)
+        if any(TASK_LOGGER_SIGNAL in name for name in (*bound, *decorators)):
+            return True
+        is_by_name = any(name.startswith("celery.signals.") for name in bound)
+        if "celery.signals" in (*bound, *module.imports) and not is_by_name:
+            return True  # The facts do not show which of the signals it uses.
+    return False
+
+
+def connected_function(
+    file: PythonFile, connect: cst.BaseExpression, receiver: cst.BaseExpression | None
+) -> cst.FunctionDef:
+    """The function that ``connect`` decorates, or that ``receiver`` names. Raises `Unclear`."""
+    function: cst.CSTNode | None = None
+    if isinstance(file.parent(connect), cst.Decorator):
+        function = file.enclosing(connect, cst.FunctionDef)
+    elif isinstance(receiver, cst.Name) and len(bound := file.resolver.assignments(receiver)) == 1:
+        function = bound[0].node
+    if not isinstance(function, cst.FunctionDef):
+        raise Unclear("it is not a function of this file")
+    return function
+
+
 def check_handler(file: PythonFile, function: cst.FunctionDef, signal: str) -> None:
-    """Raises `Unclear` for an argument whose use would change."""
+    """Raises `Unclear` for an argument of a task signal whose use would change."""
+    arguments = list(_arguments(file, function))
+    code = file.code(function.body)
+    if "AsyncResult" in code or ".result(" in code:
+        raise Unclear("a result is stored only after the middleware has run")
+    for name, uses in arguments:
+        _check(file, signal, name, uses)
+
+
+def check_arguments(
+    file: PythonFile, function: cst.FunctionDef | cst.Lambda, available: Collection[str]
+) -> None:
+    """Raises `Unclear` if a handler uses an argument other than the ``available`` ones."""
+    for name, uses in _arguments(file, function):
+        if uses and name not in available:
+            raise Unclear(f"{name} has no native counterpart")
+
+
+def _arguments(
+    file: PythonFile, function: cst.FunctionDef | cst.Lambda
+) -> Iterator[tuple[str, list[Use]]]:
+    """The arguments that a handler takes by name, with their uses. Raises `Unclear`."""
     params = function.params
-    if function.asynchronous is not None or any(
+    is_async = isinstance(function, cst.FunctionDef) and function.asynchronous is not None
+    if is_async or any(
         file.is_(name, "builtins.locals") and function in file.ancestors(name)
         for name in file.nodes(cst.Name)
     ):
         raise Unclear("its use of its arguments cannot be followed")
-    code = file.code(function.body)
-    if "AsyncResult" in code or ".result(" in code:
-        raise Unclear("a result is stored only after the middleware has run")
     for param in (*params.params, *params.kwonly_params):
-        _check(file, signal, param.name.value, uses_of_variable(file, param.name))
+        yield param.name.value, uses_of_variable(file, param.name)
     if params.star_kwarg is not None:
         for use in uses_of_variable(file, params.star_kwarg.name):
             item = _item(file, use)
             if item is None:
                 raise Unclear(f"it uses all of **{params.star_kwarg.name.value}")
-            _check(file, signal, item[0], uses_of(file, item[1]))
+            yield item[0], uses_of(file, item[1])
 
 
 def _check(file: PythonFile, signal: str, argument: str, uses: list[Use]) -> None:

@@ -7,6 +7,8 @@ from collections.abc import Iterator
 import libcst as cst
 
 from taskmq_migrate.model import Example, Page, Site, Target
+from taskmq_migrate.native.handlers import configures_task_loggers
+from taskmq_migrate.native.references import compat_at
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
@@ -19,7 +21,8 @@ class TaskLogger(PythonRule):
     targets = frozenset({Target.NATIVE})
     words = ("get_task_logger",)
     page = Page(
-        why="Standard logging works in native tasks. current_task().log also adds the job's id.",
+        why="Standard logging works in native tasks. current_task().log also adds the job's id. "
+        "A project that may handle after_setup_task_logger gets compat.get_task_logger.",
         risk="The logger is no longer a child of celery.task. Logging configuration that uses that "
         "name is marked (TMQ190).",
         examples=(
@@ -36,6 +39,9 @@ class TaskLogger(PythonRule):
         for call in file.nodes(cst.Call):
             if file.is_(call.func, "celery.utils.log.get_task_logger"):
                 text, imports = file.import_as("logging.getLogger", call)
+                if configures_task_loggers(file.facts):
+                    compat, imports = compat_at(file, call)
+                    text = f"{compat}.get_task_logger"
                 yield file.convert_at(
                     call,
                     "an ordinary logger",

@@ -8,7 +8,7 @@ import libcst as cst
 
 from taskmq_migrate.arguments import Arguments, Parts
 from taskmq_migrate.model import Example, Page, Site, Target
-from taskmq_migrate.native.handlers import SIGNALS, check_handler
+from taskmq_migrate.native.handlers import SIGNALS, check_handler, connected_function
 from taskmq_migrate.native.references import app_at, compat_at
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
@@ -89,13 +89,7 @@ def _handler(
     file: PythonFile, connect: cst.BaseExpression, receiver: cst.BaseExpression | None
 ) -> cst.FunctionDef:
     """The function that is connected, if no decorator can have changed its arguments."""
-    function: cst.CSTNode | None = None
-    if _is_decorator(file, connect):
-        function = file.enclosing(connect, cst.FunctionDef)
-    elif isinstance(receiver, cst.Name) and len(bound := file.resolver.assignments(receiver)) == 1:
-        function = bound[0].node
-    if not isinstance(function, cst.FunctionDef):
-        raise Unclear("it is not a function of this file")
+    function = connected_function(file, connect, receiver)
     for each in function.decorators:
         text = file.code(each.decorator)
         if ".connect" not in text and ".on_signal(" not in text:

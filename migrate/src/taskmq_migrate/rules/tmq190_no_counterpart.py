@@ -68,11 +68,10 @@ REQUIREMENT = re.compile(rf"""(?i)(?:^\s*|["'])({PACKAGES})(?=\s*(?:$|[\[=<>~!;@
 HOOK = "use a WorkerHook, added with app.add_hook(...)"
 TESTING = "use the worker, clock and fixtures of taskmq.testing"
 HINTS = (
-    ("celery.exceptions.Ignore", "return from the task, or raise taskmq.RejectJob"),
+    ("celery.exceptions.Ignore", "return from the task, or raise taskmq.errors.RejectJob"),
     ("celery.exceptions.Retry", "raise the result of current_task().retry(...)"),
     ("celery.exceptions.MaxRetriesExceededError", "use on_failure of the task's class"),
     ("celery.signals.task_", "use a taskmq.Middleware, added with app.add_middleware(...)"),
-    ("celery.signals.after_setup_", "configure logging with the standard library"),
     ("celery.signals", HOOK),
     ("celery.current_app", "import the app, or call taskmq.current_app() inside a task"),
     ("celery.canvas.", "use taskmq.workflow"),
@@ -92,6 +91,7 @@ HINTS = (
     ("celery.backends", "read results with app.result(id)"),
     ("celery.utils", "use the standard library"),
     ("kombu.Connection", "use app.check_connection() and app.queue_length(queue)"),
+    ("sentry_sdk.integrations.celery", "use taskmq.integrations.sentry.TaskmqIntegration"),
     ("billiard", "use multiprocessing"),
     ("django_celery_beat", "only its models and admin have counterparts (TMQ185)"),
     ("django_celery_results", "only its models and admin have counterparts (TMQ185)"),

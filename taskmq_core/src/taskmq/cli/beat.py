@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from types import FrameType
 
 from taskmq import App, ConfigError
+from taskmq.hooks import call_hooks, hooks_of
 from taskmq.scheduler import Scheduler
 from taskmq.worker import Worker, WorkerHook, WorkerReport
 
@@ -57,10 +58,15 @@ def beat(arguments: argparse.Namespace) -> int:
         scheduler = Scheduler(
             app, program=program_of(arguments), others=others, poll=arguments.poll
         )
+        _announce(app)
         if arguments.once:
             scheduler.run_once()
             return Exit.OK
         return _run(scheduler)
+
+
+def _announce(app: App) -> None:
+    call_hooks(hooks_of(app), lambda hook: hook.on_scheduler_start(app))
 
 
 def _run(scheduler: Scheduler) -> int:
@@ -104,6 +110,7 @@ class EmbeddedScheduler(WorkerHook):
         self._scheduler = Scheduler(app, program=program)
 
     def on_ready(self, worker: Worker) -> None:
+        _announce(self._scheduler.app)
         # Start only now: a forking pool must fork while the process has a single thread.
         self._scheduler.start()
 

@@ -6,6 +6,7 @@ import argparse
 import sys
 
 from taskmq import App, logs
+from taskmq.hooks import hooks_of
 
 from .output import wants_color
 
@@ -16,7 +17,9 @@ def set_up_logging(app: App, arguments: argparse.Namespace) -> None:
     """Log to standard error, or through the handlers that the program has configured."""
     log_format = arguments.log_format or app.config.log_format
     color = log_format == "pretty" and wants_color(sys.stderr)
-    applies = logs.configure(arguments.log_level, format=log_format, stream=sys.stderr, color=color)
+    applies = logs.configure(
+        arguments.log_level, format=log_format, stream=sys.stderr, color=color, hooks=hooks_of(app)
+    )
     if not applies and (arguments.log_format or log_format != "pretty"):
         sys.stderr.write(
             f"taskmq: warning: --log-format {log_format} has no effect, because the program "

@@ -21,6 +21,7 @@ from .states import (
     SUCCESS,
     UNREADY_STATES,
 )
+from .task_logging import TaskFormatter, get_task_logger
 
 __all__ = [
     "ALL_STATES",
@@ -41,6 +42,7 @@ __all__ = [
     "CeleryResult",
     "InlineResult",
     "SignalMiddleware",
+    "TaskFormatter",
     "celery_apply",
     "celery_chain",
     "celery_crontab",
@@ -48,5 +50,6 @@ __all__ = [
     "celery_ping",
     "celery_result",
     "celery_schedules",
+    "get_task_logger",
     "on_signal",
 ]

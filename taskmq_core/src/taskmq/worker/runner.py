@@ -15,7 +15,7 @@ from taskmq.app import App
 from taskmq.config import Config
 from taskmq.errors import ConfigError
 from taskmq.events import WorkerStarted, WorkerStopped
-from taskmq.hooks import WorkerHook
+from taskmq.hooks import WorkerHook, hooks_of
 from taskmq.model.limits import Rate, check_rate, rate_of
 from taskmq.pools import RunningJob
 from taskmq.pools.base import ReportsLater, Suspendable
@@ -389,6 +389,7 @@ class Worker:
                 )
             )
         self._call_hooks("on_ready")
+        self.app.detect_sentry()  # this process logs the failures that its children report
 
     def _report_stop(self, report: WorkerReport) -> None:
         if report.abandoned:
@@ -448,7 +449,7 @@ class Worker:
         return [each for result in self._call_hooks("take", deliveries) for each in result or ()]
 
     def _hooks(self) -> list[WorkerHook]:
-        return [*self.app.hooks, *self._metrics, self._hook]
+        return [*hooks_of(self.app), *self._metrics, self._hook]
 
     def _call_hooks(self, name: str, *arguments: object) -> list[Any]:
         results = []

@@ -15,7 +15,7 @@ from taskmq import logs
 from taskmq.app import App
 from taskmq.config import Config
 from taskmq.errors import ConfigError
-from taskmq.hooks import WorkerHook
+from taskmq.hooks import WorkerHook, hooks_of
 
 from .wire import Hello
 
@@ -106,13 +106,13 @@ def load_settings(hello: Hello) -> ChildSettings:
         app.write_events(hello.config.events)
     app.load()
     if hello.factory_argument is None:  # a factory sets up logging itself
-        level = logging.getLevelName(hello.log_level)
-        logs.configure(level, format=hello.config.log_format, stream=sys.stderr)
+        log_format = hello.config.log_format
+        logs.configure(hello.log_level, format=log_format, stream=sys.stderr, hooks=hooks_of(app))
     return ChildSettings(
         app=app,
         config=hello.config,
         worker=hello.worker,
-        hooks=app.hooks,
+        hooks=hooks_of(app),
         events=hello.events,
         shared=hello.shared,
     )
