@@ -413,7 +413,8 @@ class App(QueueOperations, PoolSettings, StepHooks):
 
     def submit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
         """Store one job; see `Task.submit`."""
-        self.detect_sentry()
+        if "sentry_sdk" in sys.modules:  # saves most programs a call
+            self.detect_sentry()
         if self.routing.active or self.middleware.wraps_submits:
             return self.submit_many([call], connection=connection)[0]
         now = self.clock.now()
@@ -449,7 +450,8 @@ class App(QueueOperations, PoolSettings, StepHooks):
 
     def before_submit(self, calls: Sequence[Call[Any]]) -> Sequence[Call[Any]]:
         """Pass calls through the routers and then `MiddlewareChain.before_submit`."""
-        self.detect_sentry()
+        if "sentry_sdk" in sys.modules:
+            self.detect_sentry()
         if self.routing.active:
             calls = [self.routing.apply(call) for call in calls]
         return self.middleware.before_submit(calls) if self.middleware.wraps_submits else calls

@@ -6,6 +6,7 @@ Every possible ending is a returned value, so pools, eager mode and tests share 
 from __future__ import annotations
 
 import logging
+import sys
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import AbstractContextManager, nullcontext, suppress
 from contextvars import copy_context
@@ -181,7 +182,8 @@ class Executor:
 
     def _admit(self, delivery: Delivery, then: Callable[..., T]) -> T | Outcome:
         """Call ``then`` with the fields of an `Attempt`, so the hot path need not allocate one."""
-        self._app.detect_sentry()
+        if "sentry_sdk" in sys.modules:  # saves most programs a call
+            self._app.detect_sentry()
         try:
             envelope = load(delivery.envelope)
         except MalformedEnvelope as error:
