@@ -12,7 +12,7 @@ from taskmq_migrate.brokers import brokers_in_text
 
 HEAD = "import os\nfrom datetime import timedelta\nfrom celery import Celery, Task, shared_task\n\n"
 APP = f'{HEAD}app = Celery("shop", broker="redis://db", backend="redis://db/1")\n'
-RULES = ("TMQ100", "TMQ101", "TMQ116", "TMQ118", "TMQ125", "TMQ126", "TMQ160", "TMQ170")
+RULES = ("TMQ100", "TMQ101", "TMQ102", "TMQ116", "TMQ118", "TMQ125", "TMQ126", "TMQ160", "TMQ170")
 
 
 def convert(text, **others):
@@ -46,7 +46,7 @@ def _clean_environment(monkeypatch):
 
 def test_celerys_defaults_are_kept(monkeypatch):
     config = loaded(APP).app.config
-    assert (config.transport, config.celery_result_backend) == ("redis://db", "redis://db/1")
+    assert config.transport == "redis://db"
     assert (config.default_queue, config.pool) == ("celery", "processes")
     assert config.concurrency == os.cpu_count()
     monkeypatch.setenv("CELERY_BROKER_URL", "redis://other")
@@ -78,22 +78,88 @@ def test_routes_become_a_router():
     "lines",
     [
         'app.conf.task_serializer = "pickle"',
-        'app.conf.broker_url = "amqp://host"',
+        'app.conf.task_serializer = os.environ.get("FORMAT", "pickle")',
+        'app.conf.update({"CELERY_TASK_SERIALIZER": load()})',
         'app.conf.result_backend = "django-cache"',
         'app.conf.update(result_backend="django-db", result_extended=True)',
         'app.conf.beat_scheduler = "redbeat.RedBeatScheduler"',
-        "app.conf.task_routes = [route]",
+        'app.conf.task_routes = {"a": {"routing_key": "b"}}',
         "app.conf.enable_utc = False",
-        "app.conf.made_up = 1",
-        "app.conf.update(load())",
-        "if debug:\n    app.conf.task_always_eager = True",
-        "@app.task\ndef f(): ...\nQUEUE = 'q'\napp.conf.task_default_queue = QUEUE",
+        'def set_up(web):\n    web.config["CELERY"] = dict(task_acks_late=False)',
     ],
 )
 def test_a_setting_that_cannot_be_kept_is_marked(lines):
-    run = convert(f"{APP}{lines}\n")
-    assert "TMQ100 marked" in run.messages()
-    assert "Celery(" in run.text
+    assert "TMQ102 marked" in convert(f"{APP}{lines}\n").messages()
+
+
+def test_all_problems_of_an_app_are_marked_at_once():
+    text = f'{HEAD}app = Celery(broker="amqp://host", loader=L, task_serializer="yaml")\n'
+    assert sorted(convert(text).messages()) == ["TMQ100 marked", "TMQ100 marked", "TMQ102 marked"]
+
+
+@pytest.mark.parametrize(
+    "lines",
+    [
+        "if 'UNSET' not in os.environ:\n    app.conf.task_default_queue = 'late'",
+        "def load():\n    return {'task_default_queue': 'late'}\napp.conf.update(load())",
+        "app.config\nQUEUE = 'late'\napp.conf.task_default_queue = QUEUE",
+        "app.conf.update(task_serializer=os.getenv('UNSET', 'json'), CELERY_DEFAULT_QUEUE='late')",
+    ],
+)
+def test_settings_stay_where_they_are(lines):
+    assert loaded(f"{APP}{lines}\n").app.config.default_queue == "late"
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ('"shop", autofinalize=False, broker="redis://db"', '"shop", broker="redis://db"'),
+        ('broker="redis://db", set_as_current=True, autofinalize=False', 'broker="redis://db"'),
+    ],
+)
+def test_arguments_without_a_meaning_are_dropped(before, after):
+    assert f"ConvertedApp({after})" in convert(f"{HEAD}app = Celery({before})\n").text
+
+
+@pytest.mark.parametrize(
+    "arguments",
+    [
+        'broker="amqp://host//?state=redis://db/0"',
+        'broker="pyamqp://host//", broker_transport_options={"state": "redis://db/0"}',
+    ],
+)
+def test_rabbitmq_with_a_store_is_converted(arguments):
+    app = loaded(f"{HEAD}app = Celery({arguments})\n").app
+    assert app.config.transport == "amqp://host//?state=redis%3A%2F%2Fdb%2F0"
+
+
+@pytest.mark.parametrize(
+    ("name", "is_native"),
+    [('"main.pack"', True), ('"ship"', True), ('"billing.charge"', False), ("name", False)],
+)
+def test_only_a_task_of_the_project_is_sent_as_a_native_job(name, is_native):
+    tasks = '@app.task\ndef pack(): ...\n@app.task(name="ship")\ndef send(): ...\n'
+    run = convert(f"{APP}{tasks}app.send_task({name})\n")
+    assert (f"app.call({name}).submit()" in run.text) == is_native
+    assert ("TMQ118 reported" in run.messages()) != is_native
+
+
+@pytest.mark.parametrize(
+    ("code", "is_new"),
+    [
+        ("pack.apply_async(task_id=f'export-{n}')", False),
+        ("pack.apply_async(task_id=str(uuid4()))", True),
+        ("key = uuid4().hex\npack.apply_async(task_id=key)", True),
+        ("key = uuid4().hex\nfor _ in 'ab':\n    pack.apply_async(task_id=key)", False),
+    ],
+)
+def test_an_id_that_may_be_used_again_does_not_drop_the_call(code, is_new):
+    text = f"{APP}@app.task\ndef pack(): ...\n{code}\n"
+    after = migrate({"main.py": text}, to="native", only=("TMQ120",)).text
+    assert (".options(id=" in after, "celery_submit(pack.call(), task_id=" in after) == (
+        is_new,
+        not is_new,
+    )
 
 
 @pytest.mark.parametrize(
@@ -123,9 +189,8 @@ def test_other_files_show_the_broker(text, schemes):
         "app.control.shutdown()",
         "app.unheard_of",
         "instrument(app)",
-        "def f():\n    app.conf.timezone = 'UTC'",
-        "def f():\n    app.autodiscover_tasks()",
-        "state = app.send_task('a').state",
+        "app.conf.humanize()",
+        "app.Task = 'shop.tasks:Base'",
     ],
 )
 def test_an_unknown_use_of_the_app_is_marked(lines):
@@ -177,6 +242,24 @@ def start(title):
         assert module.name.delay().get() == title
 
 
+def test_an_app_that_a_factory_configures_later():
+    module = loaded(
+        f"""{HEAD}import flask
+
+jobs = Celery(__name__)
+
+def create_app(**settings):
+    web = flask.Flask("shop")
+    web.config.update(BROKER_URL="redis://db", **settings)
+    jobs.conf.update(web.config)
+"""
+    )
+    module.create_app(CELERY_ALWAYS_EAGER=True)
+    assert (module.jobs.config.transport, module.jobs.is_eager) == ("redis://db", True)
+    module.create_app(CELERY_ALWAYS_EAGER=False)
+    assert not module.jobs.is_eager
+
+
 def test_a_settings_module_is_imported_after_the_environment_is_set(tmp_path):
     run = convert(
         f'{HEAD}os.environ.update(Q="live")\napp = Celery()\napp.config_from_object("conf")\n',
@@ -217,8 +300,6 @@ print(app.is_eager)
     [
         ("settings.CELERY_TASK_ALWAYS_EAGER = True", "TMQ170"),
         ('patch.object(settings, "CELERY_TASK_ALWAYS_EAGER", True)', "TMQ170"),
-        ('settings.CELERY_BEAT_SCHEDULE["a"]', "TMQ160"),
-        ("settings.CELERY_BEAT_SCHEDULE.update(more)", "TMQ160"),
         ("def test(celery_worker): ...", "TMQ170"),
     ],
 )

@@ -67,9 +67,7 @@ def moved(command: str, path: str = "start.sh", before: str = "", unsafe: bool =
 @pytest.mark.parametrize("command", WORKERS)
 def test_a_command_that_the_engine_takes(command: str) -> None:
     after = moved(command)
-    added = ([] if " -B" in command else ["--no-scheduler"]) + (
-        [] if "-Q" in command else ["-Q celery"]
-    )
+    added = [] if " -B" in command else ["--no-scheduler"]
     assert after == WORKERS[command].replace(" worker", " ".join([" worker", *added]))
     words = shlex.split(after)
     program = next(n for n, word in enumerate(words) if word.endswith("taskmq"))
@@ -120,9 +118,9 @@ def test_every_form_of_file() -> None:
         ("Makefile", "w:\n\t"),
     ):
         found = moved("celery -A shop worker -E", path, before)
-        assert found == "taskmq -A shop:application worker --no-scheduler -Q celery", path
+        assert found == "taskmq -A shop:application worker --no-scheduler", path
     listed = '["celery", "-A", "shop", "worker", "-l", "INFO"]'
-    after = '["taskmq", "-A", "shop:application", "worker", "--no-scheduler", "-Q", "celery", '
+    after = '["taskmq", "-A", "shop:application", "worker", "--no-scheduler", '
     after += '"--log-level", "info"]'
     assert moved(listed, "Dockerfile", "FROM python:3.12\nCMD ") == after
     assert moved(listed, "compose.yaml", "services:\n  w:\n    command: ") == after
@@ -131,6 +129,4 @@ def test_every_form_of_file() -> None:
 
 def test_lines_that_are_continued_keep_their_form() -> None:
     after = moved("celery -A shop \\\n    worker \\\n    -E \\\n    -c 2")
-    assert (
-        after == "taskmq -A shop:application \\\n    worker --no-scheduler -Q celery \\\n    -c 2"
-    )
+    assert after == "taskmq -A shop:application \\\n    worker --no-scheduler \\\n    -c 2"

@@ -34,15 +34,14 @@ SITES = {
 }
 
 MARKED_TO_NATIVE = {
-    "canvas": {"TMQ101": 1, "TMQ130": 1, "TMQ150": 1, "TMQ190": 1},
-    "flat": {"TMQ101": 1},
-    "package": {"TMQ101": 2},
+    "canvas": {"TMQ130": 1, "TMQ150": 1, "TMQ190": 1},
+    "flat": {},
+    "package": {},
     "with_django": {},
-    "with_fastapi": {"TMQ101": 1},
+    "with_fastapi": {},
     "with_flask": {},
 }
-"""What is left to people on the way to the native API: settings that the engine does not have, and
-in ``canvas`` fields of schedules, chunks, a signal and remote control."""
+"""What is left to people on the way to the native API: chunks, a signal and remote control."""
 LEFT_TO_PEOPLE = {
     "canvas": {"test_chunks", "test_fields_of_a_schedule", "test_signals"},
     "flat": {"test_settings_of_celery_alone"},
@@ -55,7 +54,7 @@ LEFT_TO_PEOPLE = {
 the engine."""
 UNSAFE = {
     "canvas": {"TMQ173": 1},
-    "flat": {"TMQ101": 1},
+    "flat": {},
     "with_flask": {"TMQ100": 1},
 }
 """What they need --unsafe for: apply(), reading result_expires, and a broker that no file shows."""

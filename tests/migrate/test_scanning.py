@@ -62,8 +62,8 @@ def test_a_task_is_found_in_a_file_that_never_names_celery(head, decorator):
 
 def test_a_settings_module_is_read_although_it_never_names_celery():
     main = f'{APP}app.config_from_object("options")\n'
-    run = convert({**PROJECT, "main.py": main, "options.py": 'timezone = "Asia/Tokyo"\n'})
-    assert "options.timezone" in run.files["main.py"]
+    run = convert({**PROJECT, "main.py": main, "options.py": 'task_serializer = "yaml"\n'})
+    assert "TMQ102" in run.files["options.py"]
 
 
 @pytest.mark.parametrize(

@@ -5,6 +5,7 @@ from textwrap import indent
 import pytest
 from tests.migrate.tools import migrate
 
+from taskmq.compat import celery_schedules
 from taskmq.schedule import cron
 
 HEAD = """from celery import Celery
@@ -38,8 +39,7 @@ def set_up(sender, **kwargs):
         ("timedelta(minutes=2)", "every(check.name, seconds=120)"),
         (
             "crontab(hour=at // 60, minute=at % 60)",
-            "cron(check.name, celery_crontab(hour=at // 60, minute=at % 60), "
-            "tz=sender.config.timezone)",
+            "cron(check.name, celery_crontab(hour=at // 60, minute=at % 60))",
         ),
         ("at", ""),
         ("interval()", ""),
@@ -58,7 +58,7 @@ def test_when_a_task_runs(when: str, after: str) -> None:
 @pytest.mark.parametrize(
     ("fields", "line"),
     [
-        ('0, 9, day_of_week="Monday", day_of_month="1-7"', '"0 9 1-7 * mon", days="and"'),
+        ('0, 9, day_of_week="Monday", day_of_month="1-7"', '"0 9 1-7 * +mon"'),
         ('0, "22-2"', '"0 22,23,0,1,2 * * *"'),
         ('0, 0, day_of_week="fri-mon"', '"0 0 * * 5,6,0,1"'),
         ('"*/60"', '"0 * * * *"'),
@@ -67,7 +67,7 @@ def test_when_a_task_runs(when: str, after: str) -> None:
 def test_a_crontab_keeps_its_meaning(fields, line):
     before = f"{HEAD}    sender.add_periodic_task(crontab({fields}), check.s())\n"
     text = migrate({"shop.py": before}, to="native", only=("TMQ161",)).text
-    assert f"cron(check.name, {line}, tz=sender.config.timezone)" in text
+    assert f"cron(check.name, {line})" in text
 
 
 def test_a_call_with_one_argument_per_line_keeps_that_layout():
@@ -79,7 +79,6 @@ def test_a_call_with_one_argument_per_line_keeps_that_layout():
         celery_crontab(
             hour=at,
         ),
-        tz=sender.config.timezone,
     )
 )
 """
@@ -92,6 +91,8 @@ COMPUTED = {
     "comprehension": f'CELERY_BEAT_SCHEDULE = {{name: {ENTRY} for name in "a"}}',
     "condition": f'CELERY_BEAT_SCHEDULE = {{}}\nif HOUR:\n    CELERY_BEAT_SCHEDULE["a"] = {ENTRY}',
     "update": f"CELERY_BEAT_SCHEDULE = {{}}\nCELERY_BEAT_SCHEDULE.update(a={ENTRY})  # why\nX = 1",
+    "variable": "AT = crontab(hour=7, minute=0)\n"
+    'CELERY_BEAT_SCHEDULE = {"a": dict(task="t", schedule=AT)}',
     "field": f'CELERY_BEAT_SCHEDULE = {{"a": {ENTRY}}}',
 }
 
@@ -105,17 +106,19 @@ def test_computed_entries_become_the_same_schedules(kind):
     assert migrate(run.files, to="native", only=("TMQ160",)).files == run.files
     settings = {}
     exec(run.text, settings)  # noqa: S102  # written by the test
-    assert settings["CELERY_BEAT_SCHEDULE"] == [cron("t", "0 7 * * *", name="a")]
+    assert celery_schedules(settings["CELERY_BEAT_SCHEDULE"]) == [cron("t", "0 7 * * *", name="a")]
 
 
 @pytest.mark.parametrize(
-    "code",
+    "entry",
     [
-        "from base import *\nCELERY_BEAT_SCHEDULE = {**CELERY_BEAT_SCHEDULE, **more()}\n",
-        "CELERY_BEAT_SCHEDULE = {}\ndef add(name, it):\n    CELERY_BEAT_SCHEDULE[name] = it\n",
+        '"schedule": 5, "relative": True',
+        '"schedule": 5, "options": {"routing_key": "a"}',
+        '"schedule": schedule(5, relative=True)',
     ],
 )
-def test_entries_that_other_code_still_treats_as_a_dict_are_marked(code):
-    text = migrate({"settings.py": code}, to="native", only=("TMQ160",)).text
-    assert "TMQ160" in text
-    assert "celery_schedules" not in text
+def test_an_entry_that_cannot_be_kept_is_marked(entry):
+    code = (
+        f'from celery.schedules import schedule\nbeat_schedule = {{"a": {{"task": "t", {entry}}}}}'
+    )
+    assert migrate({"a.py": code}, to="native", only=("TMQ160",)).messages() == ["TMQ160 marked"]

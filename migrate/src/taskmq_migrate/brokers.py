@@ -10,8 +10,11 @@ import libcst as cst
 from .pythonfile import PythonFile
 from .settingfacts import named_values
 
-__all__ = ["brokers_in_text", "brokers_of"]
+__all__ = ["WITH_STORE", "brokers_in_text", "brokers_of"]
 
+WITH_STORE = "amqp+state"
+"""Stands for the scheme of a RabbitMQ URL that names a job store."""
+STATE_OPTION = re.compile(r"(?m)^[^#\n]*amqps?://\S*[?&]state=")
 SETTINGS = ("broker", "broker_url", "broker_read_url", "broker_write_url")
 SCHEME = re.compile(r"([a-z][a-z0-9+]*)://")
 VARIABLES = re.compile(r"(?i)(?:^|_)(?:(redis|valkey)|rabbit(?:mq)?|(?:cloud)?amqp)(?:_|$)")
@@ -26,6 +29,8 @@ def brokers_of(file: PythonFile) -> Iterator[str]:
     """The schemes in a file's broker settings. A name such as ``REDIS_URL`` counts as one."""
     if "broker" not in file.text.lower():
         return
+    if STATE_OPTION.search(file.text):
+        yield WITH_STORE
     for _, name, value in named_values(file):
         if name.lower().endswith(SETTINGS):
             texts = list(_texts(file, value, set()))
@@ -37,7 +42,8 @@ def brokers_of(file: PythonFile) -> Iterator[str]:
 def brokers_in_text(text: str) -> frozenset[str]:
     """The schemes that an env file, a compose file or a list of requirements shows."""
     extras = {each for found in EXTRA.findall(text) for each in re.findall(r"\w+", found)}
-    return frozenset(IN_TEXT.findall(text)) | (extras & {"redis", "sqs"})
+    stores = {WITH_STORE} if STATE_OPTION.search(text) else set()
+    return frozenset(IN_TEXT.findall(text)) | (extras & {"redis", "sqs"}) | stores
 
 
 def _texts(file: PythonFile, node: cst.CSTNode, seen: set[cst.CSTNode]) -> Iterator[str]:

@@ -10,7 +10,14 @@ from .moduleindex import FOREIGN, ConfigSource, ModuleFacts, ModuleIndex, Settin
 __all__ = ["FOREIGN", "UNKNOWN", "ConfigSource", "Facts", "ModuleFacts", "SettingFact"]
 
 APP_CLASSES = frozenset({"celery.Celery", "celery.app.Celery", "celery.app.base.Celery"})
-DJANGO_APP = "taskmq.integrations.django.DjangoApp"
+NATIVE_APPS = frozenset(
+    {
+        "taskmq.compat.ConvertedApp",
+        "taskmq.integrations.django.ConvertedDjangoApp",
+        "taskmq.integrations.django.DjangoApp",
+    }
+)
+"""The subclasses of ``taskmq.App``."""
 APP_OBJECTS = frozenset(
     {
         "celery.current_app",
@@ -38,7 +45,7 @@ TASK_CLASSES = frozenset(
 )
 BROKERS = {
     **dict.fromkeys(("redis", "rediss", "sentinel", "redis+socket"), "redis"),
-    **dict.fromkeys(("amqp", "amqps", "pyamqp", "librabbitmq"), "amqp"),
+    **dict.fromkeys(("amqp", "amqps", "amqp+state", "pyamqp", "librabbitmq"), "amqp"),
 }
 UNKNOWN = "<unknown>"
 QUEUE_PACKAGES = ("billiard", "celery", "kombu", "taskmq")
@@ -94,6 +101,11 @@ class Facts(ModuleIndex):
             return True
         owner, _, last = name.rpartition(".")
         return last == "task" and bool(owner) and self.is_app(owner, near)
+
+    def is_task_name(self, name: str, near: str = "") -> bool:
+        """Whether a task of the project is registered under this name."""
+        is_given = any(name in module.task_names for module in self.modules.values())
+        return is_given or self.is_task(name, near)
 
     def is_task(self, name: str, near: str = "") -> bool:
         """Whether a name is a task: a decorated function, or an instance that an app registers.

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 import libcst as cst
 
 from .brokers import brokers_in_text, brokers_of
-from .facts import DJANGO_APP, ConfigSource, ModuleFacts
+from .facts import NATIVE_APPS, ConfigSource, ModuleFacts
 from .names import dotted, literal_text
 from .native.sending import sends_in
 from .pythonfile import PythonFile
@@ -74,6 +74,7 @@ class _Gatherer:
             settings=tuple(setting_facts(self.file)),
             brokers=frozenset(brokers_of(self.file)),
             names=frozenset(self.names),
+            task_names=frozenset(self._task_names()),
             tracks_started=TRACKS_STARTED.search(self.file.text) is not None,
             sends=frozenset(sends_in(self.file)),
             default_bases=tuple(default_bases),
@@ -157,7 +158,9 @@ class _Gatherer:
         name = target.value
         self.names.add(name)
         if isinstance(value, cst.Call):
-            made = ["taskmq.App" if each == DJANGO_APP else each for each in self._full(value.func)]
+            made = [
+                "taskmq.App" if each in NATIVE_APPS else each for each in self._full(value.func)
+            ]
             self.results[name] = (*self.results.get(name, ()), *made)
         elif isinstance(value, cst.Subscript) and key_of(value.value) == "extensions":
             if key_of(value) == "celery":  # where a Flask app keeps it
@@ -180,6 +183,13 @@ class _Gatherer:
             if isinstance(value, cst.Call):
                 found += self._full(value.func)
         return tuple(found)
+
+    def _task_names(self) -> Iterable[str]:
+        for decorator in self.file.nodes(cst.Decorator):
+            call = decorator.decorator
+            if isinstance(call, cst.Call) and key_of(call.func).endswith("task"):
+                named = (each.value for each in call.args if key_of(each.keyword) == "name")
+                yield from filter(None, map(literal_text, named))
 
     def _configured(self) -> Iterable[str]:
         """Find names that must be apps, judging by the attributes used on them."""

@@ -79,6 +79,8 @@ class ModuleFacts:
     """The schemes of broker URLs that are written as literals."""
     names: frozenset[str] = frozenset()
     """Everything bound at the top level."""
+    task_names: frozenset[str] = frozenset()
+    """The literals that decorators such as ``task`` get as ``name=``."""
     tracks_started: bool = False
     """Whether the file may turn ``task_track_started`` on."""
     default_bases: tuple[str, ...] = ()

@@ -45,6 +45,7 @@ _tls = _TLS()
 _helper = _Helper()
 _task_stack = TaskStack()
 default_app: Celery | None = None
+_fallback_app: Celery | None = None
 _last_current: weakref.ReferenceType[Celery] | None = None
 
 _apps: weakref.WeakSet[Celery] = weakref.WeakSet()
@@ -73,19 +74,33 @@ def set_default_app(app: Celery | None) -> None:
 def get_current_app() -> Celery:
     """The app of this thread, else the default app, else the last current one, else a new one."""
     app = _tls.current_app or default_app or (_last_current() if _last_current else None)
-    if app is not None:
+    if app is not None and app is not _fallback_app:
         return app
+    return _app_of_converted_project() or app or _create_fallback_app()
+
+
+def _app_of_converted_project() -> Celery | None:
+    """Libraries' tasks keep the project's broker after its own app has become a native one."""
+    if "taskmq.compat.app" not in sys.modules:
+        return None
+    from celery._bridge.native.converted import current_celery_app
+
+    return current_celery_app()
+
+
+def _create_fallback_app() -> Celery:
+    global _fallback_app  # process-wide state
     # Imported here, because the app's module imports this one.
     from .app.base import Celery
 
-    fallback_app = Celery(
+    _fallback_app = Celery(
         "default",
         fixups=[],
         set_as_current=False,
         loader=os.environ.get("CELERY_LOADER") or "default",
     )
-    set_default_app(fallback_app)
-    return fallback_app
+    set_default_app(_fallback_app)
+    return _fallback_app
 
 
 _get_current_app = get_current_app

@@ -287,9 +287,24 @@ class App(QueueOperations, PoolSettings, StepHooks):
                 self.codecs.want(task.policy.codec)
         if self._wants_foreign:
             self._wants_foreign = False
-            self.foreign = celery_jobs(self)
-            if self.foreign and not self._given and self.config.transport.startswith("redis"):
+            self.foreign = self._foreign_jobs()
+            if self.foreign is not None:
+                self.foreign.prepare()
+            is_broker = self.config.transport.startswith(("amqp", "redis", "unix"))
+            if self.foreign and is_broker and not self._given:
                 self.close()  # An open store does not read Celery's queues.
+
+    def _foreign_jobs(self) -> ForeignJobs[Task[..., Any]] | None:
+        return celery_jobs(self)
+
+    def foreign_task(self, name: str) -> Task[..., Any] | None:
+        """A stand-in through which schedules submit a task that no native worker runs. For
+        subclasses."""
+        return None
+
+    def default_worker_queues(self) -> tuple[str, ...]:
+        """The queues of a worker that is given none."""
+        return self.queues()
 
     def queues(self) -> tuple[str, ...]:
         """Return the default queue, the declared queues, and those named by tasks and router

@@ -121,6 +121,9 @@ class CodecRegistry:
             raise ConfigError(f"codec {codec.name!r} is registered already")
         self._codecs[codec.name] = codec
 
+    def __contains__(self, name: str) -> bool:
+        return name in self._codecs
+
     def want(self, name: str) -> None:
         """Load a codec that the program names. Raises `ConfigError`.
 

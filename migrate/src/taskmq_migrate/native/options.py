@@ -13,7 +13,7 @@ from taskmq_migrate.pythonfile import PythonFile
 
 from .priorities import priority_of
 
-__all__ = ["OF_SUBMIT", "has_unknown_instant", "options_of"]
+__all__ = ["OF_SUBMIT", "has_unknown_instant", "may_reuse_id", "options_of"]
 
 OF_SUBMIT = frozenset({"eta", "expires", "headers", "priority", "queue", "timeout"})
 """The options that ``submit`` accepts; all others need ``call(…).options(…)``."""
@@ -36,6 +36,7 @@ WHY_NOT = {
     "retry": "Config.publish_timeout limits how long a submit may take",
     "retry_policy": "Config.publish_timeout limits how long a submit may take",
 }
+RANDOM = re.compile(r"\b(?:uuid[147]?|gen_unique_id)\(\)|\btoken_(?:hex|urlsafe)\(")
 NAIVE = re.compile(r"\butcnow\(|\bdatetime\.(?:now|today)\(\)")
 AWARE = re.compile(r"\btimezone\.now\(\)|\.now\([^)]|\btzinfo=|\.astimezone\(|\bmake_aware\(")
 
@@ -51,8 +52,25 @@ def _origin(file: PythonFile, node: cst.BaseExpression) -> str:
     return file.code(value or node)
 
 
-def options_of(file: PythonFile, given: dict[str, cst.BaseExpression]) -> dict[str, Parts]:
+def may_reuse_id(file: PythonFile, given: dict[str, cst.BaseExpression]) -> bool:
+    """Whether ``task_id`` may be an earlier call's. A native job with such an id is dropped."""
+    task_id = given.get("task_id")
+    if task_id is None or is_literal(task_id, "None"):
+        return False
+    value, _ = file.bound_to(task_id)
+    made = value or task_id
+    is_made_for_call = file.enclosing(made, cst.FunctionDef) is file.enclosing(
+        task_id, cst.FunctionDef
+    ) and file.enclosing(made, cst.For) is file.enclosing(task_id, cst.For)
+    return not (is_made_for_call and RANDOM.search(file.code(made)))
+
+
+def options_of(
+    file: PythonFile, given: dict[str, cst.BaseExpression], *, is_stored: bool = True
+) -> dict[str, Parts]:
     """Translate Celery's options to native ones. Raises `Unclear`."""
+    if is_stored and may_reuse_id(file, given):
+        raise Unclear("task_id: a native job is dropped if its id exists; make a new id each time")
     found: dict[str, Parts] = {}
     for name, value in given.items():
         if is_literal(value, "None") or (name == "retry" and is_literal(value, "True")):

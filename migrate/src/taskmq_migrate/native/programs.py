@@ -16,8 +16,6 @@ from taskmq_migrate.problems import Unclear
 from taskmq_migrate.shellwords import GLOBAL_WITH_VALUE, PROGRAM_NAME
 
 from .djangoapps import DATABASE_SCHEDULERS
-from .settings import literal
-from .sources import all_values
 
 __all__ = ["Rewriting", "rewritten"]
 
@@ -157,21 +155,9 @@ def rewritten(file: Document, command: Command, celery: int, place: int) -> Rewr
     if "--app" not in given:
         raise Unclear("name the app with -A module:app")
     if name == "worker":
-        _add(file, command, place, _worker_defaults(file.facts, given, made), made)
+        # A Celery worker runs no scheduler without -B.
+        _add(file, command, place, [] if "--beat" in given else ["--no-scheduler"], made)
     return made
-
-
-def _worker_defaults(facts: Facts, given: set[str], made: Rewriting) -> list[str]:
-    """A Celery worker serves only the default queue, and runs no scheduler without ``-B``."""
-    words = [] if "--beat" in given else ["--no-scheduler"]
-    if "--queues" not in given:
-        queues = [literal(each) for each in set(all_values(facts, "task_default_queue"))]
-        queue = queues[0] if queues else "celery"
-        if len(queues) < 2 and isinstance(queue, str) and re.fullmatch(r"[\w.-]+", queue):
-            words += ["-Q", queue]
-        else:
-            made.assumption = "the default queue is computed, so it will serve every queue"
-    return words
 
 
 def _add(file: Document, command: Command, place: int, words: list[str], made: Rewriting) -> None:

@@ -13,7 +13,7 @@ from taskmq_migrate.names import literal_text
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 
-__all__ = ["CRONTAB", "Rule", "computed_crontab", "rule_of"]
+__all__ = ["CRONTAB", "SCHEDULE", "Rule", "rule_of"]
 
 CRONTAB = ("celery.schedules.crontab",)
 SCHEDULE = ("celery.schedules.schedule",)
@@ -39,10 +39,9 @@ class Rule:
     released: tuple[cst.CSTNode, ...] = ()
     imports: tuple[NewImport, ...] = ()
 
-    def arguments(self, file: PythonFile, zone: str) -> str:
-        """The timing arguments. ``zone`` is the code that reads the app's time zone."""
-        when = "".join(each if isinstance(each, str) else file.source(each) for each in self.when)
-        return f"{when}, tz={zone}" if zone and self.function == "cron" else when
+    def arguments(self, file: PythonFile) -> str:
+        """The timing argument as code."""
+        return "".join(each if isinstance(each, str) else file.source(each) for each in self.when)
 
 
 def rule_of(file: PythonFile, node: cst.BaseExpression) -> Rule:
@@ -53,7 +52,9 @@ def rule_of(file: PythonFile, node: cst.BaseExpression) -> Rule:
         raise Unclear("write the schedule as a number, a timedelta(...) or a crontab(...)")
     if file.is_(node.func, *CRONTAB):
         line = _cron_line(node)
-        return computed_crontab(file, node) if line is None else Rule("cron", (line,), (node.func,))
+        return (
+            _computed_crontab(file, node) if line is None else Rule("cron", (line,), (node.func,))
+        )
     if file.is_(node.func, "datetime.timedelta"):
         seconds = _seconds(node)
         if seconds is None:
@@ -67,7 +68,7 @@ def rule_of(file: PythonFile, node: cst.BaseExpression) -> Rule:
     raise Unclear("taskmq has cron and interval schedules; use one of them")
 
 
-def computed_crontab(file: PythonFile, call: cst.Call) -> Rule:
+def _computed_crontab(file: PythonFile, call: cst.Call) -> Rule:
     """The same arguments, given to the function that builds a cron line at run time."""
     if len(call.args) > len(PARAMETERS) or any(
         each.keyword is not None and each.keyword.value not in PARAMETERS for each in call.args
@@ -84,8 +85,11 @@ def _cron_line(call: cst.Call) -> str | None:
     if given is None or not given.keys() <= set(PARAMETERS):
         return None
     fields = [_field(each, given.get(each)) for each in FIELDS]
-    both = ', days="and"' if "*" not in (fields[2], fields[4]) else ""
-    return f'"{" ".join(fields)}"{both}' if all(fields) else None
+    if not all(fields):
+        return None
+    if "*" not in (fields[2], fields[4]):  # Both day fields must match.
+        fields[4] = f"+{fields[4]}"
+    return f'"{" ".join(fields)}"'
 
 
 def _field(name: str, node: cst.BaseExpression | None) -> str:

@@ -14,8 +14,8 @@ from taskmq_migrate.settingfacts import key_of
 
 __all__ = [
     "ENGINE",
-    "base_of_all",
     "bases",
+    "check_default_base",
     "is_base",
     "is_known_base",
     "members_of",
@@ -77,8 +77,8 @@ def task_classes(file: PythonFile) -> Iterator[cst.ClassDef]:
             yield node
 
 
-def base_of_all(file: PythonFile, node: cst.BaseExpression) -> str:
-    """The default task class of an app, as ``base=`` of the native one. Raises `Unclear`."""
+def check_default_base(file: PythonFile, node: cst.BaseExpression) -> None:
+    """Raises `Unclear` unless a class can be the default task class of a native app."""
     bound = file.resolver.assignments(node) if isinstance(node, cst.Name) else []
     local = [each for each in task_classes(file) if [each] == [one.node for one in bound]]
     if not local and not is_known_base(file, node):
@@ -89,7 +89,6 @@ def base_of_all(file: PythonFile, node: cst.BaseExpression) -> str:
             f"task_cls: the class sets {min(members & OPTIONS)}; name it with base= on each task, "
             "so that their options can be combined"
         )
-    return file.code(node)
 
 
 def _bound_in(node: cst.ClassDef) -> set[str]:

@@ -1,4 +1,4 @@
-"""Convert reads of an app's settings: ``app.conf.x`` becomes ``app.config.y``."""
+"""Check the uses of ``app.conf``, and convert other reads of an app's configuration."""
 
 from __future__ import annotations
 
@@ -6,19 +6,35 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Parts
-from taskmq_migrate.model import Example, NewImport, Page, Safety, Site, Target
+from taskmq_migrate.arguments import Arguments
+from taskmq_migrate.model import Example, Page, Site, Target
 from taskmq_migrate.names import literal_text
-from taskmq_migrate.native.bodies import is_task_function
-from taskmq_migrate.native.readers import Reading, is_made_here, reading_of
-from taskmq_migrate.native.settings import POOLS
+from taskmq_migrate.native.flows import method_call
+from taskmq_migrate.native.references import AppReference, app_at
+from taskmq_migrate.native.settings import READABLE
+from taskmq_migrate.native.settingvalues import all_values
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
+from taskmq_migrate.settingfacts import CONF, key_of
+from taskmq_migrate.settingnames import NEW_NAMES, OLD_TO_NEW
 
 __all__ = ["RULE"]
 
 CURRENT = ("celery.current_app", "celery._state.current_app")
+CELERY_METHODS = frozenset(
+    {
+        "add_defaults",
+        "changes",
+        "copy",
+        "defaults",
+        "deprecated_settings",
+        "finalize",
+        "find_option",
+    }
+    | {"first", "get_by_parts", "humanize", "prefix", "table", "value_set_for", "without_defaults"}
+)
+"""What Celery's ``conf`` has beyond a mapping."""
 APP = (
     "from celery import Celery\n\n"
     'app = Celery("shop", broker="memory://")\napp.conf.worker_concurrency = 3\n'
@@ -27,38 +43,32 @@ APP = (
 
 class SettingsRead(PythonRule):
     id = "TMQ101"
-    title = "reads of app.conf become reads of app.config"
+    title = "uses of app.conf that a native app lacks are converted or marked"
     targets = frozenset({Target.NATIVE})
     words = ("elery", "import_default_modules")
     page = Page(
-        why="A native app keeps its settings in app.config, under taskmq's names. app.schedules "
-        "lists its schedules, and app.load() imports its task modules.",
-        risk="config.result_ttl is in seconds, while result_expires may be a timedelta, so reading "
-        "it needs --unsafe. So does current_app outside of tasks, which becomes an import of the "
-        "project's app. Other settings, and changes at run time, are marked.",
+        why="A converted app keeps app.conf, with the project's values and the defaults of the "
+        "settings that it translates. A read of any other default is marked. current_app.conf "
+        "becomes the conf of the project's app, and app.load() imports the task modules.",
+        risk="None.",
         examples=(
             Example(
                 "status.py",
                 before="from celery import current_app\n"
                 "from shop.app import app\n\n\n"
-                "def slots():\n"
-                '    return app.conf.worker_concurrency, app.conf["task_default_queue"]\n\n\n'
                 "@app.task\ndef is_eager():\n"
                 '    return current_app.conf.get("task_always_eager")\n',
-                after="from taskmq import current_app as taskmq_current_app\n"
-                "from shop.app import app\n\n\n"
-                "def slots():\n"
-                "    return app.config.concurrency, app.config.default_queue\n\n\n"
+                after="from shop.app import app\n\n\n"
                 "@app.task\ndef is_eager():\n"
-                "    return taskmq_current_app().config.eager\n",
+                '    return app.conf.get("task_always_eager")\n',
                 others={"shop/app.py": APP},
             ),
             Example(
                 "prefetch.py",
                 before="from shop.app import app\n\nprint(app.conf.worker_prefetch_multiplier)\n",
                 after="from shop.app import app\n\n"
-                "# TODO(taskmq-migrate TMQ101): worker_prefetch_multiplier: Config has no such "
-                "setting; keep the value in a variable of your own\n"
+                "# TODO(taskmq-migrate TMQ101): worker_prefetch_multiplier: a native app has no "
+                "default for it; keep the value in a variable of your own\n"
                 "print(app.conf.worker_prefetch_multiplier)\n",
                 others={"shop/app.py": APP},
             ),
@@ -78,43 +88,30 @@ class SettingsRead(PythonRule):
                 yield file.mark_at(node, str(problem))
 
     def _conf(self, file: PythonFile, conf: cst.Attribute) -> Iterator[Site]:
-        try:
-            found = reading_of(file, conf)
-            if found is None:
-                return
-            site = self._converted(file, conf, found)
-        except Unclear as problem:
-            if not is_made_here(file, conf.value):
-                yield file.mark_at(conf, str(problem))
-            return
-        yield site
-
-    def _converted(self, file: PythonFile, conf: cst.Attribute, found: Reading) -> Site:
-        owner, imports, guessed = _owner(file, conf.value)
-        edits = [file.replace(file.span(found.whole), found.before, *owner, found.after)]
-        if found.compared is not None:
-            edits.append(file.swap(found.compared, POOLS[literal_text(found.compared) or ""]))
-        return file.convert_at(
-            found.whole,
-            "a native setting",
-            *edits,
-            imports=imports,
-            released=(conf.value,) if imports else (),
-            safety=Safety.UNSAFE if guessed or found.guessed else None,
-        )
+        _check_use(file, conf)
+        if file.is_(conf.value, *CURRENT):
+            app = _owner(file, conf.value)
+            yield file.convert_at(
+                conf,
+                "the settings of the app",
+                file.swap(conf.value, app.text),
+                *app.edits,
+                imports=app.imports,
+                released=(conf.value,),
+            )
 
     def _zone(self, file: PythonFile, node: cst.Attribute) -> Iterator[Site]:
         if isinstance(file.parent(node), cst.AssignTarget):
-            raise Unclear("timezone: set app.conf.timezone where the app is created")
-        owner, imports, guessed = _owner(file, node.value)
+            raise Unclear("timezone: set app.conf.timezone instead")
+        app = _owner(file, node.value)
         zone, more = file.import_as("zoneinfo.ZoneInfo", node)
         yield file.convert_at(
             node,
             "the time zone of the app",
-            file.replace(file.span(node), f"{zone}(", *owner, ".config.timezone)"),
-            imports=(*imports, *more),
-            released=(node.value,) if imports else (),
-            safety=Safety.UNSAFE if guessed else None,
+            file.replace(file.span(node), f"{zone}({app.text}.config.timezone)"),
+            *app.edits,
+            imports=(*app.imports, *more),
+            released=(node.value,) if file.is_(node.value, *CURRENT) else (),
         )
 
     def _loading(self, file: PythonFile, node: cst.Attribute) -> Iterator[Site]:
@@ -127,33 +124,63 @@ class SettingsRead(PythonRule):
             and isinstance(call, cst.Call)
             and not Arguments.of(call).positional
         ):
-            owner, imports, guessed = _owner(file, loader.value)
+            app = _owner(file, loader.value)
             yield file.convert_at(
                 call,
                 "imports the modules with tasks",
-                file.replace(file.span(call), *owner, ".load()"),
-                imports=imports,
-                released=(loader.value,) if imports else (),
-                safety=Safety.UNSAFE if guessed else None,
+                file.replace(file.span(call), f"{app.text}.load()"),
+                *app.edits,
+                imports=app.imports,
+                released=(loader.value,) if file.is_(loader.value, *CURRENT) else (),
             )
 
 
-def _owner(file: PythonFile, app: cst.BaseExpression) -> tuple[Parts, tuple[NewImport, ...], bool]:
-    """The expression for an app, the imports that it needs, and whether it is a guess. Raises
-    `Unclear`."""
+def _check_use(file: PythonFile, conf: cst.Attribute) -> None:
+    """Raises `Unclear` for a use that would fail, or give another value."""
+    use = file.parent(conf)
+    if not isinstance(use, cst.Attribute | cst.Subscript) or use.value is not conf:
+        return
+    method, call = method_call(file, conf) or ("", None)
+    name = key_of(use)
+    if name in CELERY_METHODS and isinstance(use, cst.Attribute):
+        raise Unclear(f"conf.{name}: the conf of a native app is a plain mapping")
+    if method == "get" and call is not None and call.args:
+        name = literal_text(call.args[0].value) or ""
+    name = OLD_TO_NEW.get(name, name)
+    if isinstance(file.parent(use), cst.AssignTarget):
+        return
+    if name == "beat_schedule" and _may_move(file) and not _adds_entries(file, use):
+        raise Unclear("beat_schedule: use app.schedules, a list of schedules with a name each")
+    if name in NEW_NAMES and name not in READABLE and not all_values(file.facts, name):
+        raise Unclear(
+            f"{name}: a native app has no default for it; keep the value in a variable of your own"
+        )
+
+
+def _may_move(file: PythonFile) -> bool:
+    """Whether TMQ160 may move the entries of the beat schedule to ``app.schedules``."""
+    return any(
+        fact.owner == CONF and fact.name == "beat_schedule" and module.path != file.path
+        for module in file.facts.modules.values()
+        for fact in module.settings
+    )
+
+
+def _adds_entries(file: PythonFile, entries: cst.BaseExpression) -> bool:
+    use = file.parent(entries)
+    if isinstance(use, cst.Subscript):
+        return isinstance(file.parent(use), cst.AssignTarget)
+    return key_of(use) == "update"
+
+
+def _owner(file: PythonFile, app: cst.BaseExpression) -> AppReference:
+    """The project's app in place of ``current_app``. Raises `Unclear`."""
     if not file.is_(app, *CURRENT):
-        return (file.whole(app),), (), False
-    if any(
-        isinstance(each, cst.FunctionDef) and is_task_function(file, each)
-        for each in file.ancestors(app)
-    ):
-        text, imports = file.import_as("taskmq.current_app", app)
-        return (f"{text}()",), imports, False
-    only = file.facts.app_import_name(file.path)
-    if only is None:
-        raise Unclear("current_app: import the app, or taskmq.current_app() inside a task")
-    text, imports = file.import_as(only, app)
-    return (text,), imports, True
+        return AppReference(file.code(app))
+    try:
+        return app_at(file, app)
+    except Unclear as problem:
+        raise Unclear(f"current_app: {problem}; import the project's app") from None
 
 
 RULE = SettingsRead()

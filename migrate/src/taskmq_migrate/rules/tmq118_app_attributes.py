@@ -8,9 +8,10 @@ import libcst as cst
 
 from taskmq_migrate.arguments import Arguments, comma_separated, spread, spread_keywords
 from taskmq_migrate.model import Example, Page, Site, Target
+from taskmq_migrate.names import literal_text
 from taskmq_migrate.native.options import options_of
-from taskmq_migrate.native.readers import is_made_here
 from taskmq_migrate.native.signatures import references_to
+from taskmq_migrate.native.taskclasses import check_default_base
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
@@ -63,17 +64,20 @@ NATIVE = frozenset(
         "workers",
     }
 )
-SETUP = frozenset(
-    {"Task", "autodiscover_tasks", "config_from_object", "set_current", "set_default"}
+KEPT = frozenset(
+    {"autodiscover_tasks", "config_from_envvar", "config_from_object", "main"}
+    | {"set_current", "set_default"}
 )
-"""TMQ100 converts these in the scope that creates the app."""
+"""A converted app has these under Celery's names."""
+STAYS_A_MESSAGE = (
+    "send_task still sends a Celery message, which needs the celery package; "
+    "for a task of this project, use app.call(name, ...).submit()"
+)
 WORKER = "use taskmq.worker.Worker(app).run()"
 WHY_NOT = {
-    **dict.fromkeys(SETUP, "move this next to the Celery(...) call"),
     **dict.fromkeys(("WorkController", "Worker", "worker_main"), WORKER),
     "GroupResult": "keep the id of the workflow run instead",
     "backend": "read results with app.result(id)",
-    "config_from_envvar": "load the module by its name, with config_from_object",
     "events": "use app.add_sink(...)",
     "loader": "use App(include=[...]) and app.load()",
     "pool": "use app.queue_length(queue), app.purge(queue) or app.revoke(task=..., queue=...)",
@@ -83,6 +87,7 @@ WHY_NOT = {
     "tasks": "use app.tasks.names(), after app.load()",
 }
 APP = {"shop/app.py": 'from celery import Celery\n\napp = Celery("shop")\n'}
+TASK = "from celery import shared_task\n\n\n@shared_task\ndef send(user): ...\n"
 
 
 class AppAttributes(PythonRule):
@@ -91,11 +96,13 @@ class AppAttributes(PythonRule):
     targets = frozenset({Target.NATIVE})
     words = ("elery", "taskmq")
     page = Page(
-        why="send_task becomes app.call(...).submit(), and app.engine becomes the app itself. Any "
-        "other attribute that a native app lacks is marked, and so is passing the app to code that "
-        "may expect Celery's. Uses of celery.current_app are marked at the import (TMQ190).",
+        why="send_task becomes app.call(...).submit() if it names a task of the project. Any other "
+        "send_task stays, and still sends a Celery message, which another service can read. "
+        "app.engine becomes the app itself. Any other attribute that a native app lacks is marked, "
+        "and so is passing the app to code that may expect Celery's. Uses of celery.current_app "
+        "are marked at the import (TMQ190).",
         risk="If the process knows the task, app.call applies its queue and limits; send_task "
-        "ignored them. send_task is marked if its result is used for more than id and get().",
+        "ignored them.",
         examples=(
             Example(
                 "send.py",
@@ -103,7 +110,7 @@ class AppAttributes(PythonRule):
                 'app.send_task("mail.send", args=[7], queue="mail")\n',
                 after="from shop.app import app\n\n"
                 'app.call("mail.send", 7).options(queue="mail").submit()\n',
-                others=APP,
+                others=APP | {"mail.py": TASK},
             ),
             Example(
                 "names.py",
@@ -144,11 +151,16 @@ def _attribute(file: PythonFile, node: cst.Attribute) -> Iterator[Site]:
         if following != "task":  # TMQ110
             yield file.convert_at(node, "the app itself", file.swap(node, node.value))
     elif name == "send_task" and isinstance(around, cst.Call):
-        yield _send_task(file, node, around)
+        try:
+            yield _send_task(file, node, around)
+        except Unclear:
+            yield file.report_at(node, STAYS_A_MESSAGE)
+    elif name == "Task" and isinstance(around, cst.AssignTarget):
+        check_default_base(file, cst.ensure_type(file.parent(around), cst.Assign).value)
     elif not (
         name in NATIVE
         or (name in OTHER_RULES and not isinstance(node.value, cst.Subscript))
-        or (name in SETUP and is_made_here(file, node.value))
+        or name in KEPT
         or (name == "Task" and isinstance(file.parent(around or node), cst.ClassDef))
         or (name == "loader" and following == "import_default_modules")
         or (name == "tasks" and (following == "names" or _is_looked_up(around)))
@@ -174,11 +186,12 @@ def _accepts_app(file: PythonFile, call: cst.Call) -> bool:
 
 
 def _send_task(file: PythonFile, method: cst.Attribute, call: cst.Call) -> Site:
+    """Raises `Unclear` unless a native job is known to do the same."""
     given = Arguments.of(call).named("name", "args", "kwargs")
-    if given is None or "name" not in given:
-        raise Unclear("write its arguments out, or use app.call(name, ...).submit()")
-    if not _is_result_compatible(file, call):
-        raise Unclear("use app.call(name, ...).submit(), and adapt the uses of its result")
+    name = literal_text(given["name"]) if given and "name" in given else None
+    is_own = name is not None and file.facts.is_task_name(name, file.path)
+    if given is None or not is_own or not _is_result_compatible(file, call):
+        raise Unclear(STAYS_A_MESSAGE)
     arguments = [(file.whole(given.pop("name")),), *spread(file, given.pop("args", None))]
     arguments += spread_keywords(file, given.pop("kwargs", None))[0]
     options = [(f"{name}=", *value) for name, value in options_of(file, given).items()]

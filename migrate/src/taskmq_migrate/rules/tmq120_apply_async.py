@@ -15,11 +15,11 @@ from taskmq_migrate.arguments import (
     spread,
     spread_keywords,
 )
-from taskmq_migrate.model import Example, Page, Safety, Site, Stage, Target
+from taskmq_migrate.model import Example, NewImport, Page, Safety, Site, Stage, Target
 from taskmq_migrate.names import dotted
 from taskmq_migrate.native.bodies import task_named
 from taskmq_migrate.native.flows import call_with
-from taskmq_migrate.native.options import has_unknown_instant, options_of
+from taskmq_migrate.native.options import has_unknown_instant, may_reuse_id, options_of
 from taskmq_migrate.native.sending import PARAMETERS, fits_submit
 from taskmq_migrate.native.wrapping import rewritten_call
 from taskmq_migrate.problems import Unclear
@@ -38,7 +38,9 @@ class ApplyAsync(PythonRule):
     page = Page(
         why="submit takes the task's arguments and the job's options as keywords. If a name could "
         "be either, the call becomes call(...).options(...).submit(). delay() stays as it is. A "
-        "call whose result is used waits for the last step, and so does one that a test mocks.",
+        "call whose result is used waits for the last step, and so does one that a test mocks. "
+        "A task_id that may have been used before goes through celery_submit, which runs every "
+        "call.",
         risk="A native eta must be an aware datetime. Where that cannot be seen, the call needs "
         "--unsafe.",
         examples=(
@@ -89,6 +91,7 @@ class ApplyAsync(PythonRule):
             return file.mark_at(call, "args or kwargs may be None; use () and {} as defaults")
         positional = spread(file, given.pop("args", None)) or []
         keywords, names = spread_keywords(file, given.pop("kwargs", None))
+        task_id = given.pop("task_id") if may_reuse_id(file, given) else None
         try:
             options = options_of(file, given)
         except Unclear as problem:
@@ -97,19 +100,25 @@ class ApplyAsync(PythonRule):
         owner = file.span(method.value)
         arguments = [*positional, *keywords]
         chosen: list[Parts] = [(f"{name}=", *value) for name, value in options.items()]
-        if plain:
+        after = (".options(", *comma_separated(chosen), ")") if chosen else ()
+        imports: tuple[NewImport, ...] = ()
+        if task_id is not None:
+            submit, imports = file.import_as("taskmq.compat.celery_submit", call)
+            work = (owner, ".call(", *comma_separated(arguments), ")", *after)
+            parts = rewritten_call(file, call, (submit,), [work, ("task_id=", file.whole(task_id))])
+        elif plain:
             parts = rewritten_call(file, call, (owner, ".submit"), [*arguments, *chosen])
         else:
-            after = (".options(", *comma_separated(chosen), ")") if chosen else ()
             parts = rewritten_call(file, call, (owner, ".call"), arguments, (*after, ".submit()"))
         is_unsure = has_unknown_instant(file, given)
         site = file.convert_at(
             call,
             "eta must be an aware datetime" if is_unsure else "a native call",
             file.replace(file.span(call), *parts),
+            imports=imports,
             safety=Safety.UNSAFE if is_unsure else None,
         )
-        stage = Stage.CALL if _needs_only_id(file, call) else Stage.APP
+        stage = Stage.CALL if task_id is None and _needs_only_id(file, call) else Stage.APP
         return replace(site, stage=stage, task=task_named(file, method.value) or "")
 
 

@@ -25,10 +25,10 @@ class Programs(TextRule):
     words = ("celery", "CELERY_BIN")
     page = Page(
         why="Native workers are started with the taskmq command. The rule adds --no-scheduler "
-        "and -Q to keep Celery's defaults: no scheduler without -B, and only the default "
-        "queue without -Q. It removes the options for gossip, events and prefetching.",
-        risk="The conversion needs --unsafe if the app is not found in this repository, if the "
-        "default queue is computed, if a pid file is dropped, or if a gevent or eventlet pool "
+        "to a worker without -B. Without -Q, a converted app serves the same queues as before. "
+        "The options for gossip, events and prefetching are removed.",
+        risk="The conversion needs --unsafe if the app is not found in this repository, if a "
+        "pid file is dropped, or if a gevent or eventlet pool "
         "becomes threads. Log files, users and time limits are marked.",
         examples=(
             Example(
@@ -50,20 +50,20 @@ class Programs(TextRule):
                 before="services:\n  worker:\n    command:\n      - celery\n      - -A\n"
                 "      - shop.app\n      - worker\n      - --without-gossip\n      - -c4\n",
                 after="services:\n  worker:\n    command:\n      - taskmq\n      - -A\n"
-                "      - shop.app\n      - worker\n      - --no-scheduler\n      - -Q\n"
-                "      - celery\n      - --concurrency=4\n",
+                "      - shop.app\n      - worker\n      - --no-scheduler\n"
+                "      - --concurrency=4\n",
             ),
             *in_files(
                 OPTION_ORDER.kinds - {Kind.PROCFILE, Kind.YAML},
                 "/srv/bin/celery -A shop.app worker -Ofair -l INFO",
-                "/srv/bin/taskmq -A shop.app worker --no-scheduler -Q celery --log-level info",
+                "/srv/bin/taskmq -A shop.app worker --no-scheduler --log-level info",
             ),
             Example(
                 "manage.py",
                 before='import subprocess\n\nsubprocess.run(["celery", "-A", "shop.app", "worker", '
                 '"-B", "-c", str(n)])\n',
                 after='import subprocess\n\nsubprocess.run(["taskmq", "-A", "shop.app", "worker", '
-                '"-Q", "celery", "-c", str(n)])\n',
+                '"-c", str(n)])\n',
             ),
         ),
     )

@@ -6,20 +6,25 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.model import Edit, Example, NewImport, Page, Site, Target
-from taskmq_migrate.native.entries import Schedules, changed_later, entries_of
-from taskmq_migrate.native.schedules import CRONTAB, computed_crontab
+from taskmq_migrate.arguments import dict_items, is_literal
+from taskmq_migrate.model import Example, Page, Site, Target
+from taskmq_migrate.names import literal_text
+from taskmq_migrate.native.entries import Schedules
+from taskmq_migrate.native.schedules import CRONTAB, SCHEDULE, rule_of
+from taskmq_migrate.native.settingvalues import all_values
 from taskmq_migrate.native.signatures import references_to
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
-from taskmq_migrate.settingfacts import CONF, key_of, named_values, owner_of
+from taskmq_migrate.settingfacts import key_of, named_values
 
 __all__ = ["RULE"]
 
 NAMES = frozenset({"beat_schedule", "CELERYBEAT_SCHEDULE", "CELERY_BEAT_SCHEDULE"})
-AT_RUN_TIME = "taskmq.compat.celery_schedules"
-USED = "the beat schedule becomes a list of schedules; define all entries in one dict literal"
+RULES = (*CRONTAB, *SCHEDULE)
+OPTIONS = frozenset(
+    {"expire_seconds", "expires", "headers", "priority", "queue", "soft_time_limit", "time_limit"}
+)
 
 
 class BeatSchedule(PythonRule):
@@ -28,13 +33,15 @@ class BeatSchedule(PythonRule):
     targets = frozenset({Target.NATIVE})
     words = ("eat_schedule", "BEAT_SCHEDULE", "config_from_object", "crontab")
     page = Page(
-        why="A native schedule is a task name with a cron expression or an interval. Entries in "
-        "a settings module become a list, which the app reads (TMQ100). A crontab keeps the "
-        "app's time zone, and both of its day fields must match, as in Celery.",
+        why="A native schedule is a task name with a cron expression or an interval. A literal "
+        "dict on the app becomes a call of app.schedule. Any other beat schedule stays a dict, so "
+        "that other files can still change it: its crontabs become cron expressions, and the app "
+        "converts it at run time. A crontab keeps the app's time zone, and both of its day fields "
+        "must match, as in Celery. A task that the app does not define is sent as a Celery "
+        "message.",
         risk="Intervals are aligned to fixed times, not to when beat started. After missed runs, "
-        "the task runs once to catch up (see misfire=). Computed entries are converted at "
-        "run time by celery_schedules, which refuses priorities, routing keys and relative "
-        "intervals. Entries that another module changes are marked.",
+        "the task runs once to catch up (see misfire=). Routing keys and relative intervals are "
+        "marked.",
         examples=(
             Example(
                 "app.py",
@@ -51,163 +58,106 @@ class BeatSchedule(PythonRule):
                 after="from celery import Celery\nfrom taskmq.schedule import cron, every\n\n"
                 'app = Celery("shop")\n'
                 "app.schedule(\n"
-                '    cron("shop.report", "0 7 * * mon-fri", tz=app.config.timezone, '
-                'name="report", args=("daily",)),\n'
+                '    cron("shop.report", "0 7 * * mon-fri", name="report", args=("daily",)),\n'
                 '    every("shop.sweep", seconds=30.0, name="sweep"),\n'
                 ")\n",
             ),
             Example(
                 "shop/settings.py",
-                before="CELERY_BEAT_SCHEDULE = {\n"
-                '    "sweep": {"task": "shop.sweep", "schedule": 30.0},\n}\n',
-                after="from taskmq.schedule import every\n\nCELERY_BEAT_SCHEDULE = [\n"
-                '    every("shop.sweep", seconds=30.0, name="sweep"),\n]\n',
-                others={
-                    "shop/celery.py": "from celery import Celery\n\n"
-                    'app = Celery("shop")\n'
-                    'app.config_from_object("django.conf:settings", namespace="CELERY")\n'
-                },
-            ),
-            Example(
-                "late.py",
-                before="from celery import Celery\n\n"
-                'app = Celery("shop")\napp.conf.beat_schedule = entries()\n',
-                after="from celery import Celery\nfrom taskmq.compat import celery_schedules\n\n"
-                'app = Celery("shop")\n'
-                "app.schedule(*celery_schedules(entries()), default_tz=app.config.timezone)\n",
+                before="from celery.schedules import crontab\nCELERY_BEAT_SCHEDULE = {\n"
+                '    "sweep": {"task": "shop.sweep", "schedule": crontab(minute=30)},\n}\n',
+                after="CELERY_BEAT_SCHEDULE = {\n"
+                '    "sweep": {"task": "shop.sweep", "schedule": "30 * * * *"},\n}\n',
             ),
         ),
     )
 
     def sites(self, file: PythonFile) -> Iterator[Site]:
-        found = [(node, value) for node, name, value in named_values(file) if name in NAMES]
-        is_wrapped = any(_is_wrapped(file, value) for _, value in found)
-        if is_wrapped or all(isinstance(value, cst.List) for _, value in found):
-            yield from _crontabs(file)
-        if is_wrapped:
-            return
-        on_app = [node for node, _ in found if owner_of(file, node, "") == CONF]
-        for node, value in found:
-            try:
-                if node in on_app:
-                    yield from _on_app(file, node, value, len(on_app))
-                elif not isinstance(value, cst.List):
-                    yield _in_settings(file, node, value)
-            except Unclear as problem:
-                yield file.mark_at(node, str(problem))
-        defined = {node for node, _ in found}
-        if all(isinstance(value, cst.List) for _, value in found):
-            for node in file.references() if "_SCHEDULE" in file.text.upper() else ():
-                if node not in defined and _is_used_as_dict(file, node):
-                    yield file.mark_at(node, USED)
+        assigned = [
+            (node, value)
+            for node, name, value in named_values(file)
+            if name in NAMES and isinstance(node, cst.Attribute) and file.is_conf(node.value)
+        ]
+        moved = _on_app(file, *assigned[0]) if len(assigned) == 1 else None
+        if moved is not None:
+            yield moved
+            return  # Other entries in this file are converted when the rule is applied again.
+        for call in file.nodes(cst.Call):
+            if file.is_(call.func, *RULES) and _is_timing(file, call):
+                yield _timing(file, call)
+        for entry in (*file.nodes(cst.Dict), *file.nodes(cst.Call)):
+            fields = dict_items(entry) or {}
+            if {"task", "schedule"} <= fields.keys() and (problem := _entry_problem(fields)):
+                yield file.mark_at(entry, problem)
 
 
-def _is_wrapped(file: PythonFile, value: cst.BaseExpression) -> bool:
-    return isinstance(value, cst.Call) and file.is_(value.func, AT_RUN_TIME)
-
-
-def _crontabs(file: PythonFile) -> Iterator[Site]:
-    """Convert the crontabs of the entries that stay dicts."""
-    for node, name, value in named_values(file) if "crontab" in file.text else ():
-        if name == "schedule" and isinstance(value, cst.Call) and file.is_(value.func, *CRONTAB):
-            try:
-                rule = computed_crontab(file, value)
-            except Unclear as problem:
-                yield file.mark_at(node, str(problem))
-                continue
-            edit = file.replace(file.span(value), *rule.when)
-            yield file.convert_at(
-                value, "a cron expression", edit, imports=rule.imports, released=rule.released
-            )
-
-
-def _at_run_time(file: PythonFile, holder: cst.CSTNode, value: cst.BaseExpression) -> Site:
-    """Keep the code that builds the entries, and convert its result."""
-    function, imports = _converter(file, value)
-    uses = references_to(file, holder) if isinstance(holder, cst.Name) else []
-    if len(uses) < 2:
-        edit = file.replace(file.whole(value), f"{function}(", file.whole(value), ")")
-        return file.convert_at(holder, "a list of schedules", edit, imports=imports)
-    at_top = file.parent(file.statement(holder)) is file.module
-    if not at_top or any(file.enclosing(each, cst.FunctionDef) for each in uses):
-        raise Unclear(USED)
-    last = max(file.span(each).end for each in uses)
-    end = next(span.end for each in file.module.body if (span := file.span(each)).end >= last)
-    end = next((each for each in file.line_starts if each > end), len(file.text))
-    gap = file.newline * (1 if file.text[:end].endswith(("\n", "\r")) else 2)
-    name = file.code(holder)
-    edit = file.insert(end, f"{gap}{name} = {function}({name}){file.newline}")
-    return file.convert_at(holder, "a list of schedules", edit, imports=imports)
-
-
-def _converter(file: PythonFile, value: cst.BaseExpression) -> tuple[str, tuple[NewImport, ...]]:
-    """The name of ``celery_schedules`` here, if the value will still be a dict."""
-    if any(name in file.code(value) for name in NAMES if name.isupper()):
-        raise Unclear(USED)
-    return file.import_as(AT_RUN_TIME, value)
-
-
-def _is_used_as_dict(file: PythonFile, node: cst.Name | cst.Attribute) -> bool:
-    is_method = isinstance(node, cst.Attribute) and key_of(node.value) in NAMES
-    named = node.value if isinstance(node, cst.Attribute) and is_method else node
-    if key_of(named) not in NAMES or (
-        isinstance(named, cst.Attribute) and key_of(named.value) == "conf"  # TMQ101
-    ):
-        return False
-    around = file.parent(node)
-    return not isinstance(around, cst.Arg) or (around.keyword is not node and around.star != "*")
-
-
-def _on_app(
-    file: PythonFile, target: cst.CSTNode, value: cst.BaseExpression, count: int
-) -> Iterator[Site]:
-    if not isinstance(target, cst.Attribute | cst.Subscript):
-        return  # an argument, which TMQ100 converts
-    conf, assign = target.value, file.enclosing(target, cst.Assign)
-    if not isinstance(conf, cst.Attribute) or assign is None or len(assign.targets) > 1:
-        raise Unclear("assign the beat schedule to app.conf.beat_schedule alone")
-    if count > 1:
-        raise Unclear("the beat schedule is assigned more than once; keep one assignment")
-    app = file.code(conf.value)
-    if entries_of(value) is None:
-        function, imports = _converter(file, value)
-        ending = f"), default_tz={app}.config.timezone)"
-        edit = file.swap(assign, f"{app}.schedule(*{function}(", value, ending)
-        yield file.convert_at(assign, "the app's schedules", edit, imports=imports)
-        return
-    made = Schedules.of(file, value, f"{app}.config.timezone")
-    yield file.convert_at(
+def _on_app(file: PythonFile, target: cst.Attribute, value: cst.BaseExpression) -> Site | None:
+    """``app.schedule(...)`` in place of the only beat schedule, if it is all written out."""
+    assign, names = file.enclosing(target, cst.Assign), all_values(file.facts, "beat_schedule")
+    is_read = any(
+        key_of(each) in NAMES and each is not target for each in file.nodes(cst.Attribute)
+    )
+    if assign is None or len(assign.targets) > 1 or len(names) > 1 or is_read:
+        return None
+    if file.parent(file.statement(assign)) is not file.module:  # A factory may run several times.
+        return None
+    try:
+        made = Schedules.of(file, value)
+    except Unclear:
+        return None
+    app = file.code(cst.ensure_type(target.value, cst.Attribute).value)
+    return file.convert_at(
         assign,
         "the app's schedules",
-        file.swap(assign, f"{app}.schedule({made.lines(_newline(file, assign))})"),
+        file.swap(assign, f"{app}.schedule({made.lines(file.newline)})"),
         imports=tuple(made.imports),
         released=tuple(made.released),
     )
 
 
-def _in_settings(file: PythonFile, holder: cst.CSTNode, value: cst.BaseExpression) -> Site:
-    entries = entries_of(value)
-    changes: list[Edit] | None = []
-    if entries is not None and isinstance(holder, cst.Name):
-        changes = changed_later(file, holder, entries)
-    if entries is None or changes is None:
-        return _at_run_time(file, holder, value)
-    made = Schedules.of(file, value, "", entries)
+def _is_timing(file: PythonFile, node: cst.CSTNode) -> bool:
+    """Whether a value is only used as the ``schedule`` of beat entries."""
+    holder = file.parent(node)
+    if isinstance(holder, cst.IfExp) and holder.test is not node:
+        return _is_timing(file, holder)
+    if isinstance(holder, cst.DictElement):
+        return literal_text(holder.key) == "schedule"
+    if isinstance(holder, cst.Arg):
+        call = file.parent(holder)
+        is_dict = isinstance(call, cst.Call) and file.is_(call.func, "builtins.dict")
+        return is_dict and key_of(holder.keyword) == "schedule"
+    if not isinstance(holder, cst.Assign):
+        return False
+    target = holder.targets[0].target
+    if not isinstance(target, cst.Name):
+        return isinstance(target, cst.Subscript) and key_of(target) == "schedule"
+    uses = references_to(file, target) if not isinstance(node, cst.Name) else []
+    reads = [each for each in uses if not isinstance(file.parent(each), cst.AssignTarget)]
+    return bool(reads) and all(_is_timing(file, each) for each in reads)
+
+
+def _timing(file: PythonFile, value: cst.Call) -> Site:
+    """Convert the ``schedule`` of an entry that stays a dict."""
+    try:
+        rule = rule_of(file, value)
+    except Unclear as problem:
+        return file.mark_at(value, str(problem))
+    first, *rest = rule.when
+    when = (first.removeprefix("seconds=") if isinstance(first, str) else first, *rest)
+    edit = file.replace(file.span(value), *when)
     return file.convert_at(
-        holder,
-        "a list of schedules",
-        file.swap(value, f"[{made.lines(_newline(file, holder))}]"),
-        *changes,
-        imports=tuple(made.imports),
-        released=tuple(made.released),
+        value, "a native timing", edit, imports=rule.imports, released=rule.released
     )
 
 
-def _newline(file: PythonFile, node: cst.CSTNode) -> str:
-    """A line break with the indentation of the node's line."""
-    start = file.span(node).start
-    line = file.text[file.line_start(start) : start]
-    return file.newline + line[: len(line) - len(line.lstrip())]
+def _entry_problem(fields: dict[str, cst.BaseExpression]) -> str:
+    if "relative" in fields and not is_literal(fields["relative"], "False"):
+        return "taskmq has no relative intervals; use a crontab"
+    options = (dict_items(fields.get("options")) or {}).keys()
+    ignored = {"exchange", "routing_key"} if "queue" in options else set()
+    if unknown := options - OPTIONS - ignored:
+        return f"the option {min(unknown)} cannot be converted; use taskmq.schedule.cron or every"
+    return ""
 
 
 RULE = BeatSchedule()

@@ -47,7 +47,7 @@ class AddPeriodicTask(PythonRule):
                 "@app.task\ndef check(x): ...\n\n\n"
                 "def set_up(sender, **kwargs):\n"
                 '    sender.schedule(every(check.name, seconds=10.0, args=(1,), name="often"))\n'
-                '    sender.schedule(cron(check.name, "* 7 * * *", tz=sender.config.timezone, '
+                '    sender.schedule(cron(check.name, "* 7 * * *", '
                 "args=(2,), name='daily'))\n"
                 "\n\nset_up(app)\n",
             ),
@@ -188,12 +188,10 @@ class _Schedule:
         rule = rule_of(file, given["schedule"])
         function, imports = file.import_as(f"taskmq.schedule.{rule.function}", call)
         indent = _indent(file, call)
-        when = rule.arguments(file, "")
+        when = rule.arguments(file)
         if indent:
             when = when.replace(file.newline, file.newline + file.module.default_indent)
         arguments: list[Parts] = [(file.whole(method.value), ".name"), (when,)]
-        if rule.function == "cron":
-            arguments.append((f"tz={file.code(app)}.config.timezone",))
         arguments += _arguments(file, made, given)
         if "name" in given and not is_literal(given["name"], "None"):
             arguments.append(("name=", file.whole(given["name"])))

@@ -100,7 +100,9 @@ def _site(file: PythonFile, call: cst.Call, receiver: cst.BaseExpression) -> Ite
             raise Unclear("write its arguments out, without * or **")
         arguments = spread(file, given.pop("args", None))
         arguments += spread_keywords(file, given.pop("kwargs", None))[0]
-        options = [(f"{name}=", *value) for name, value in options_of(file, given).items()]
+        options = [
+            (f"{name}=", *value) for name, value in options_of(file, given, is_stored=False).items()
+        ]
         after = (".options(", *comma_separated(options), ")") if options else ()
         callee = (file.whole(receiver), ".call")
         work = wrapped_call(file, callee, arguments, after, indent, WIDTH - len(indent))

@@ -5,10 +5,11 @@ from __future__ import annotations
 import ssl
 from collections.abc import Mapping, Sequence
 from typing import Any
-from urllib.parse import parse_qsl, quote, unquote, urlencode
+from urllib.parse import parse_qsl, unquote, urlencode
 from weakref import WeakValueDictionary
 
 from taskmq import ConfigError
+from taskmq.support.celery_urls import CERTIFICATES, redis_address, sentinel_url
 from taskmq.support.urls import CLUSTER_SCHEMES, normalized, without_passwords
 from taskmq_celery.wire.mode import DATABASE_SCHEMES, first_url
 
@@ -49,16 +50,6 @@ STORES = {
 BROKERS = {"amqp": "amqp", "pyamqp": "amqp", "librabbitmq": "amqp", "amqps": "amqps"}
 """Brokers that only deliver. Their jobs are stored elsewhere (``?state=sqlite:///…``)."""
 
-RENAMED = {
-    "virtual_host": "db",
-    "socket_connect_timeout": "connect_timeout",
-    "health_check_interval": None,
-    "socket_timeout": "timeout",
-}
-"""Options that kombu reads from a Redis URL, and the engine's name for them, if it has one."""
-
-CERTIFICATES = {"cert_required": "required", "cert_optional": "optional", "cert_none": "none"}
-
 
 class UnsupportedBroker(ConfigError):
     """The engine does not support the broker URL's scheme."""
@@ -84,7 +75,7 @@ def broker_url(
         return _sentinels(url, options)
     if url.partition(":")[0] in CLUSTER_SCHEMES:
         scheme, _, rest = normalized(url).partition("://")
-        return f"{scheme}://{_redis(rest)}"
+        return f"{scheme}://{redis_address(rest)}"
     url, *others = url.split(";")
     scheme, separator, rest = url.partition("://")
     if not separator:
@@ -104,21 +95,8 @@ def broker_url(
     if native == "sqlite":
         return f"sqlite://{unquote(rest)}"
     if native in ("redis", "rediss", "unix"):
-        return f"{native}://{_redis(rest)}"
+        return f"{native}://{redis_address(rest)}"
     return f"{native}://{rest}"
-
-
-def _redis(rest: str) -> str:
-    """The part of a URL after ``redis://``, with kombu's options renamed to the engine's."""
-    address, mark, query = rest.partition("?")
-    if not mark:
-        return address
-    given = {}
-    for name, value in parse_qsl(query, keep_blank_values=True):
-        engine_name = RENAMED.get(name, name)
-        if engine_name is not None:
-            given[engine_name] = CERTIFICATES.get(value.lower(), value)
-    return f"{address}?{urlencode(given)}" if given else address
 
 
 def _sentinels(url: str, options: Mapping[str, Any]) -> str:
@@ -129,20 +107,7 @@ def _sentinels(url: str, options: Mapping[str, Any]) -> str:
             f"{url.partition('@')[2] or url}: name the master that the sentinels monitor: "
             "broker_transport_options={'master_name': 'mymaster'}"
         )
-    addresses, login, database = [], "", ""
-    for each in url.split(";"):
-        address, _, path = each.partition("://")[2].partition("/")
-        given, at, address = address.rpartition("@")
-        login, database = login or given + at, database or path
-        addresses.append(address)
-    query = ""
-    password = (options.get("sentinel_kwargs") or {}).get("password")
-    if password:
-        query = f"?{urlencode({'sentinel_password': password})}"
-    return (
-        f"redis+sentinel://{login}{','.join(addresses)}/{quote(name)}/{database}".rstrip("/")
-        + query
-    )
+    return sentinel_url(url, name, options.get("sentinel_kwargs"))
 
 
 def store_of_results(results: Any) -> str | None:

@@ -6,10 +6,11 @@ from collections.abc import Mapping
 from typing import Any
 
 from taskmq import ConfigError
+from taskmq.support.celery_urls import TRANSPORT_OPTIONS
 from taskmq_celery.wire.mode import broker_kind, first_url
 
 from .catalog import SETTINGS
-from .cluster_urls import TRANSPORT_OPTIONS, applies_settings
+from .cluster_urls import applies_settings
 
 __all__ = ["NOT_USED", "PREFORK_ONLY", "check_settings", "unused_settings"]
 

@@ -1,32 +1,16 @@
-"""Read the URLs of a Redis Cluster, and apply Celery's ``broker_*`` settings to them."""
+"""Read the URLs of a Redis Cluster."""
 
 from __future__ import annotations
 
-import ssl
-from collections.abc import Mapping
 from typing import Any
-from urllib.parse import parse_qsl, urlencode, urlsplit
+from urllib.parse import parse_qsl, urlsplit
 
 from taskmq import ConfigError
 from taskmq.support.urls import CLUSTER_SCHEMES, normalized, without_passwords
 from taskmq_celery.wire.mode import first_url
 
-__all__ = ["TRANSPORT_OPTIONS", "applies_settings", "is_cluster", "split_nodes", "with_settings"]
+__all__ = ["applies_settings", "is_cluster", "split_nodes"]
 
-TRANSPORT_OPTIONS = {
-    "global_keyprefix": "key_prefix",
-    "lua": "lua",
-    "max_batch": "max_batch",
-    "socket_connect_timeout": "connect_timeout",
-    "socket_timeout": "timeout",
-}
-"""The keys of ``broker_transport_options`` that apply to a cluster, and their URL options."""
-CERT_REQS = {
-    None: "none",
-    ssl.CERT_NONE: "none",
-    ssl.CERT_OPTIONAL: "optional",
-    ssl.CERT_REQUIRED: "required",
-}
 DEFAULT_PORT = 6379
 
 
@@ -40,25 +24,9 @@ def is_cluster(urls: Any) -> bool:
 
 
 def applies_settings(urls: Any) -> bool:
-    """Whether `with_settings` applies. With ``?cluster=1`` the URL alone has always named the keys,
+    """Whether the ``broker_*`` settings apply. With ``?cluster=1`` the URL alone names the keys,
     and a key prefix from the settings would hide the stored jobs."""
     return first_url(urls).partition(":")[0] in CLUSTER_SCHEMES
-
-
-def with_settings(url: str, transport_options: Mapping[str, Any] | None, use_ssl: Any) -> str:
-    """Add the settings to an engine URL. The URL's own options take precedence."""
-    address, _, query = url.partition("?")
-    given = transport_options or {}
-    options = {option: given.get(name) for name, option in TRANSPORT_OPTIONS.items()}
-    if use_ssl:
-        address = f"rediss://{address.partition('://')[2]}"
-    if isinstance(use_ssl, Mapping):
-        options |= use_ssl
-        if "ssl_cert_reqs" in use_ssl:
-            wanted = use_ssl["ssl_cert_reqs"]
-            options["ssl_cert_reqs"] = CERT_REQS.get(wanted) or str(wanted).lower().split("_")[-1]
-    options = {name: value for name, value in options.items() if value is not None}
-    return f"{address}?{urlencode(options | dict(parse_qsl(query)))}"
 
 
 def split_nodes(url: str) -> tuple[str, list[tuple[str, int]]]:

@@ -7,11 +7,12 @@ import os
 from typing import Any
 
 from taskmq import Config, ConfigError
+from taskmq.support.celery_urls import with_settings
 from taskmq.support.environment import variable_value
 from taskmq_celery.wire.mode import broker_kind, first_url
 
 from .broker_urls import UnsupportedBroker, broker_url
-from .cluster_urls import applies_settings, with_settings
+from .cluster_urls import applies_settings
 
 __all__ = [
     "SettingsError",

@@ -59,7 +59,7 @@ def dev(arguments: argparse.Namespace) -> int:
     url = without_passwords(app.config.transport)
     _note(f"taskmq {__version__}, development: one worker on {url} for {tasks}")
     _note("Ctrl-C stops it" + ("" if arguments.reload else "; --reload restarts it on each edit"))
-    return _run(app, arguments, arguments.queues)
+    return _run(app, arguments, arguments.queues or app.queues())
 
 
 def _supervise() -> int | None:

@@ -1,5 +1,6 @@
 """Celery's behaviour for code that ``taskmq-migrate`` has converted. It does not need Celery."""
 
+from .app import ConvertedApp
 from .canvas import celery_chain, celery_options
 from .control import CeleryInspect, celery_ping
 from .inline import InlineResult, celery_apply
@@ -21,6 +22,7 @@ from .states import (
     SUCCESS,
     UNREADY_STATES,
 )
+from .task_ids import celery_submit
 from .task_logging import TaskFormatter, get_task_logger
 
 __all__ = [
@@ -40,6 +42,7 @@ __all__ = [
     "CeleryGroupResult",
     "CeleryInspect",
     "CeleryResult",
+    "ConvertedApp",
     "InlineResult",
     "SignalMiddleware",
     "TaskFormatter",
@@ -50,6 +53,7 @@ __all__ = [
     "celery_ping",
     "celery_result",
     "celery_schedules",
+    "celery_submit",
     "get_task_logger",
     "on_signal",
 ]

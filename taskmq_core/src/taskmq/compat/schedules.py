@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 from datetime import timedelta
-from typing import Any
+from typing import Any, Protocol, runtime_checkable
 
 from taskmq.errors import ConfigError
 from taskmq.schedule import Schedule, cron, every
@@ -18,11 +18,33 @@ ITEM = re.compile(r"(?:\*|(?P<start>\w+)-(?P<end>\w+))(?:/(?P<step>0*[1-9]\d*))?
 ENTRY_KEYS = frozenset({"task", "schedule", "args", "kwargs", "options", "relative"})
 OPTIONS = {
     "expires": "expires",
+    "expire_seconds": "expires",
     "headers": "headers",
+    "priority": "priority",
     "queue": "queue",
     "soft_time_limit": "timeout",
     "time_limit": "hard_timeout",
 }
+MAX_PRIORITY = 9
+
+
+@runtime_checkable
+class Crontab(Protocol):
+    """Celery's ``crontab``, which settings outside the repository may still use."""
+
+    minute: set[int]
+    hour: set[int]
+    day_of_week: set[int]
+    day_of_month: set[int]
+    month_of_year: set[int]
+
+
+@runtime_checkable
+class Interval(Protocol):
+    """Celery's ``schedule``."""
+
+    run_every: timedelta
+    relative: bool
 
 
 def celery_crontab(
@@ -46,16 +68,20 @@ def celery_crontab(
     )
 
 
-def celery_schedules(entries: Mapping[str, Mapping[str, Any]]) -> list[Schedule]:
-    """The schedules for a ``beat_schedule`` dict. An entry's ``schedule`` is a number of seconds,
-    a ``timedelta`` or the result of `celery_crontab`. Raises `ConfigError`.
+def celery_schedules(
+    entries: Mapping[str, Mapping[str, Any]], *, reverse_priorities: bool = False
+) -> list[Schedule]:
+    """The schedules for a ``beat_schedule`` dict. An entry's ``schedule`` is a number of seconds, a
+    ``timedelta``, a cron expression, or Celery's ``crontab`` or ``schedule``. With
+    ``reverse_priorities`` 0 is the highest, as on Redis. Raises `ConfigError`.
 
     >>> app.schedule(*celery_schedules({"sweep": {"task": "shop.sweep", "schedule": 30}}))
     """
-    return [_schedule(name, entry) for name, entry in entries.items()]
+    sign = -1 if reverse_priorities else 1
+    return [_schedule(name, entry, sign) for name, entry in entries.items()]
 
 
-def _schedule(name: str, entry: Mapping[str, Any]) -> Schedule:
+def _schedule(name: str, entry: Mapping[str, Any], priority_sign: int) -> Schedule:
     if not {"task", "schedule"} <= entry.keys() <= ENTRY_KEYS:
         raise ConfigError(
             f"schedule {name!r}: an entry has task and schedule, and may have args, kwargs and "
@@ -66,6 +92,10 @@ def _schedule(name: str, entry: Mapping[str, Any]) -> Schedule:
     options = {
         key: value for key, value in (entry.get("options") or {}).items() if value is not None
     }
+    if "queue" in options:  # It decides, whatever these say.
+        options = {key: options[key] for key in options.keys() - {"exchange", "routing_key"}}
+    if "priority" in options:
+        options["priority"] = priority_sign * min(options["priority"], MAX_PRIORITY)
     if unknown := options.keys() - OPTIONS.keys():
         raise ConfigError(
             f"schedule {name!r}: the option {min(unknown)} cannot be converted; define this "
@@ -77,7 +107,7 @@ def _schedule(name: str, entry: Mapping[str, Any]) -> Schedule:
         "kwargs": entry.get("kwargs") or {},
         "options": {OPTIONS[key]: value for key, value in options.items()},
     }
-    when = entry["schedule"]
+    when = _plain(entry["schedule"])
     if isinstance(when, str):
         return cron(entry["task"], when, **fields)
     if isinstance(when, timedelta):
@@ -87,6 +117,17 @@ def _schedule(name: str, entry: Mapping[str, Any]) -> Schedule:
     raise ConfigError(
         f"schedule {name!r}: expected seconds, a timedelta or celery_crontab(...), got {when!r}"
     )
+
+
+def _plain(when: object) -> object:
+    if isinstance(when, Interval) and not when.relative:
+        return when.run_every
+    if not isinstance(when, Crontab):
+        return when
+    fields = (when.minute, when.hour, when.day_of_week, when.day_of_month, when.month_of_year)
+    sizes = (60, 24, 7, 31, 12)
+    specs = ["*" if len(each) == size else each for each, size in zip(fields, sizes, strict=True)]
+    return celery_crontab(*specs)
 
 
 def _field(field: Field, spec: Spec) -> str:

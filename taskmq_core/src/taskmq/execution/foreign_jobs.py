@@ -23,6 +23,9 @@ T_co = TypeVar("T_co", covariant=True)
 class ForeignJobs(Protocol[T_co]):
     """Jobs that another front end wrote, and that need its code to run."""
 
+    def prepare(self) -> None:
+        """Get ready to run jobs. It is called after the app has imported its tasks."""
+
     def open_transport(self) -> Transport | None:
         """The app's store together with the front end's queues; ``None`` if it has none there."""
 

@@ -11,7 +11,7 @@ from taskmq.app import App
 from taskmq.call import Call
 from taskmq.client.capability_checks import check_jobs
 from taskmq.envelope import Envelope, Sealed
-from taskmq.errors import ConfigError, TaskmqError, TransportError
+from taskmq.errors import ConfigError, TaskmqError, TransportError, UnknownTask
 from taskmq.model.limits import Capacity
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.schedule import Schedule
@@ -78,7 +78,12 @@ def template_of(app: App, schedule: Schedule) -> Template:
 
 
 def _call_of(app: App, schedule: Schedule) -> Call[Any]:
-    task = app.tasks.resolve(schedule.task)
+    try:
+        task = app.tasks.resolve(schedule.task)
+    except UnknownTask:
+        if (foreign := app.foreign_task(schedule.task)) is None:
+            raise
+        task = foreign
     try:
         return task.call(*schedule.args, **schedule.kwargs).options(**schedule.options)
     except TypeError as error:

@@ -6,11 +6,13 @@ import logging
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timezone
+from typing import Any
 
 import msgspec
 
 from taskmq.app import App
 from taskmq.client.enqueue import submitted_event
+from taskmq.envelope import Envelope, Sealed
 from taskmq.errors import (
     IdempotencyConflict,
     QueueFull,
@@ -21,6 +23,8 @@ from taskmq.errors import (
 )
 from taskmq.schedule import At, Schedule, runs_due
 from taskmq.states import TERMINAL
+from taskmq.tasks import Task
+from taskmq.transport import Enqueued
 
 from .storage import Entry, Journal, Run, ScheduleRecord, ScheduleStore
 from .template import RunRefused, ScheduledJob, Template, job_of
@@ -227,7 +231,7 @@ def enqueue(
     Middleware is not told of the errors in ``retried``, which the caller retries."""
     sealed = [job.sealed for job in jobs]
     try:
-        stored = app.transport.enqueue(sealed)
+        stored = _store(app, sealed)
     except retried:
         raise
     except BaseException as error:
@@ -243,6 +247,29 @@ def enqueue(
     if lost:
         logger.debug("%d runs were already enqueued", lost)
     return [known.job_id for known in stored]
+
+
+def _store(app: App, sealed: Sequence[Sealed]) -> list[Enqueued]:
+    """Store the native jobs first: their keys make it safe to repeat that after an error."""
+    foreign = [app.foreign_task(job.envelope.task) for job in sealed]
+    native = [job for job, task in zip(sealed, foreign, strict=True) if task is None]
+    stored = iter(app.transport.enqueue(native) if native else ())
+    return [
+        next(stored) if task is None else _send(app, task, job.envelope)
+        for job, task in zip(sealed, foreign, strict=True)
+    ]
+
+
+def _send(app: App, task: Task[..., Any], envelope: Envelope) -> Enqueued:
+    args, kwargs = app.arguments_of(app.fetch(envelope))
+    expires_at = envelope.expires_at
+    call = task.call(*args, **kwargs).options(
+        id=envelope.id,
+        queue=envelope.queue,
+        priority=envelope.priority or None,
+        expires=None if expires_at is None else expires_at - envelope.enqueued_at,
+    )
+    return Enqueued(call.submit().id, created=True)
 
 
 def processed_until(entry: Entry, journal: Journal | None, now: float) -> float:

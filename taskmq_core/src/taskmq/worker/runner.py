@@ -66,7 +66,9 @@ class Worker:
         self.app = app
         self.config = config or app.config
         self.name = name or f"{socket.gethostname()}-{os.getpid()}-{secrets.token_hex(2)}"
-        self.queues = app.queues() if queues is None else tuple(dict.fromkeys(queues))
+        self.queues = tuple(
+            dict.fromkeys(app.default_worker_queues() if queues is None else queues)
+        )
         if not self.queues or not all(self.queues):
             raise ConfigError(
                 f"a worker needs at least one queue, and names must not be empty; got {queues!r}"

@@ -50,7 +50,13 @@ def _app_in(module: ModuleType, path: str, *importers: Callable[..., Any]) -> An
         except ModuleNotFoundError as error:
             if error.name != submodule:
                 raise
-    for value in list(vars(module).values()):
+    values = list(vars(module).values())
+    for value in values:
         if isinstance(value, Celery):
+            return value
+    from taskmq import App  # importing the engine is slow, and a Celery app does not need it yet
+
+    for value in values:
+        if isinstance(value, App):
             return value
     raise AttributeError(f"Module {path!r} has no attribute 'celery'")

@@ -14,46 +14,62 @@ from taskmq_celery.message import MESSAGE
 
 from .counterpart import register_counterpart
 
-__all__ = ["CeleryJobs"]
+__all__ = ["CeleryJobs", "is_celery_job"]
+
+
+def is_celery_job(envelope: Envelope) -> bool:
+    """Whether a Celery app has sent a job."""
+    return MESSAGE in envelope.headers or envelope.codec.startswith(PREFIX)
 
 
 class CeleryJobs:
     """The engine's `ForeignJobs`: a private Celery app with a counterpart of each native task."""
 
-    def __init__(self, app: App) -> None:
+    def __init__(self, app: App, celery: Celery) -> None:
         self._app = app
+        self.celery = celery
+
+    @classmethod
+    def of(cls, app: App) -> CeleryJobs:
+        """The jobs of an app, with the Celery settings that its config implies."""
         config = app.config
         # taskmq.integrations.django.results writes those rows, for Celery's messages too.
         backend = config.celery_result_backend
-        backend = None if backend == "django-db" else backend
-        self._celery = celery = Celery(set_as_current=False, fixups=[])
+        celery = Celery(set_as_current=False, fixups=[])
         celery.conf.update(
             broker_read_url=config.transport,
             broker_write_url=config.transport,
-            result_backend=backend,
+            result_backend=None if backend == "django-db" else backend,
             result_expires=config.result_ttl,
             task_default_queue=config.default_queue,
             task_ignore_result=not config.store_results,
         )
-        celery.finalize()
-        app.add_codec(JsonCodec())
+        return cls(app, celery)
+
+    def prepare(self) -> None:
+        self.celery.finalize()
+        if JsonCodec.name not in self._app.codecs:
+            self._app.add_codec(JsonCodec())
 
     def open_transport(self) -> Transport | None:
         url = self._app.config.transport
-        if not url.startswith(("redis://", "rediss://")):
+        if url.startswith("amqp"):
+            from taskmq_celery.wire.broker import open_transport  # most workers never need it
+
+            return open_transport(self.celery)
+        if not url.startswith(("redis", "unix")):
             return None
         from taskmq_celery.wire.redis import open_lists  # needs redis-py
 
-        transport: Transport | None = open_lists(self._celery, url)
-        return transport
+        return open_lists(self.celery, url)
 
     def task_for(self, envelope: Envelope) -> Task[..., Any] | None:
-        if MESSAGE not in envelope.headers and not envelope.codec.startswith(PREFIX):
+        if not is_celery_job(envelope):
             return None
         for task in self._app.tasks:  # All of them: a canvas goes on to other tasks.
-            if task.name not in self._celery.tasks:
-                register_counterpart(self._celery, task)
-        engine = engine_for(self._celery)
+            if task.name not in self.celery.tasks:
+                register_counterpart(self.celery, task)
+        engine = engine_for(self.celery)
         job = engine.tasks.find(envelope.task)
         return None if job is None else _InEngine(job, engine)
 

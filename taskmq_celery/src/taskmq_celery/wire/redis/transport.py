@@ -54,7 +54,8 @@ def open_transport(app: CeleryApp) -> Transport:
 def open_lists(app: CeleryApp, url: str) -> RedisWire:
     """The store at one of the engine's Redis URLs, together with kombu's lists there."""
     options = parse(url)
-    app.conf.broker_transport_options = {"global_keyprefix": options.key_prefix}
+    given = app.conf.broker_transport_options or {}
+    app.conf.broker_transport_options = {**given, "global_keyprefix": options.key_prefix}
     return RedisWire(app, options)
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from .connections import manage_connections
+from .converted_app import ConvertedDjangoApp
 from .lazy_app import DjangoApp
 from .project import get_app
 
@@ -17,7 +18,7 @@ if TYPE_CHECKING:
 
     app: DjangoApp
 
-__all__ = ["DjangoApp", "get_app", "manage_connections"]
+__all__ = ["ConvertedDjangoApp", "DjangoApp", "get_app", "manage_connections"]
 
 
 def __getattr__(name: str) -> Any:

@@ -5,9 +5,8 @@ from __future__ import annotations
 import logging
 import os
 import sys
-import threading
 from collections.abc import Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import Any, TypeVar
 
 import django
 from django.apps import apps
@@ -16,13 +15,14 @@ from django.core.checks import run_checks
 from django.core.signals import setting_changed
 from django.utils.module_loading import autodiscover_modules
 
-from taskmq import App, Config
+from taskmq import Config
 from taskmq.call import Call
 from taskmq.client.decorators import TaskBase
 from taskmq.client.prepared_submit import PreparedSubmit
-from taskmq.client.routing import Router, Routing
+from taskmq.client.routing import Router
 from taskmq.client.step_hooks import AfterCommit
 from taskmq.errors import TransportError
+from taskmq.lazy_app import LazyApp
 from taskmq.model import aliases
 from taskmq.result import Result
 from taskmq.schedule import Schedule
@@ -37,23 +37,8 @@ R = TypeVar("R")
 
 logger = logging.getLogger("taskmq.django")
 
-CONFIGURED = (
-    "config",
-    "clock",
-    "codecs",
-    "new_id",
-    "offload",
-    "routing",
-    "schedules",
-    "spool",
-    "_eager",
-    "_envelope_builder",
-    "_wants_foreign",
-)
-"""The attributes of an app that depend on the settings."""
 
-
-class DjangoApp(App):
+class DjangoApp(LazyApp):
     """The app of a Django project. It takes every app-less ``@task``.
 
     ``config``, ``include``, ``router`` and ``schedules`` are functions, called on first use: the
@@ -80,50 +65,17 @@ class DjangoApp(App):
         discover: bool = True,
         atomic: bool = False,
     ) -> None:
-        super().__init__(Config(), adopt=True, setup=self._set_up, base=base)
-        self._read_config = config
-        self._read_include = include
-        self._read_router = router
-        self._read_schedules = schedules
+        super().__init__(config, include=include, router=router, schedules=schedules, base=base)
         self._discovers = discover
         self.is_atomic = atomic
-        self._routes: Router | None = None
-        self._reading = threading.RLock()
         self._is_extended = False
-        for name in CONFIGURED:
-            delattr(self, name)
-
-    if not TYPE_CHECKING:  # Type checkers should still report unknown attributes.
-
-        def __getattr__(self, name: str) -> Any:
-            if name in CONFIGURED:
-                with self._reading:
-                    if "config" not in vars(self):
-                        self._read_settings()
-            return object.__getattribute__(self, name)
 
     def _read_settings(self) -> None:
-        config, schedules = self._read_config(), self._read_schedules()
-        self._read_routes()
-        self.schedules = []
-        self.schedule(*schedules, default_tz=config.timezone)
-        self._from_settings = config
-        self._configure(config)
+        super()._read_settings()
         setting_changed.connect(self._on_setting_changed)
 
-    def _read_routes(self) -> None:
-        routes = self._read_router() or None
-        if "routing" not in vars(self) or routes != self._routes:
-            self._routes, self.routing = routes, Routing(routes)
-
     def _on_setting_changed(self, **_: object) -> None:
-        self._read_routes()
-        config = self._read_config()
-        if config != self._from_settings:  # Other changes leave `testing.set_eager` in effect.
-            self._from_settings = config
-            self.close()
-            vars(self).pop("store_name", None)
-            self._configure(config)
+        self._follow_settings()
 
     @property
     def display_timezone(self) -> str:
@@ -145,14 +97,17 @@ class DjangoApp(App):
             django.setup()
             if not os.environ.get("CELERY_SKIP_CHECKS"):
                 run_checks()  # They import the URLconf, and so the tasks that views define.
-        if self._discovers and apps.ready:
-            autodiscover_modules("tasks")
+        self._discover()
         included = list(self._read_include())
         self.include(*included)
         for backend in self._task_backends():
             backend.discover(
                 [*(f"{each.name}.tasks" for each in apps.get_app_configs()), *included]
             )
+
+    def _discover(self) -> None:
+        if self._discovers and apps.ready:
+            autodiscover_modules("tasks")
 
     def _task_backends(self) -> list[Any]:
         """The ``django.tasks`` backends that store their jobs through this app."""

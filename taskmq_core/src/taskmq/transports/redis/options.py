@@ -137,7 +137,7 @@ def parse(url: str) -> Options:
         max_batch=batch_limit(given.get("max_batch"), _shown(url)),
         lua=lua_option(given.get("lua"), _shown(url)),
         protocol=_protocol(url, given.get("protocol", "3")),
-        tls_options={name: given[name] for name in TLS if name in given},
+        tls_options={name: _tls_value(name, given[name]) for name in TLS if name in given},
     )
     if cluster and options.db:
         raise ConfigError(f"{_shown(url)}: a cluster has database 0 only")
@@ -179,6 +179,11 @@ def _options(url: str, query: str) -> dict[str, str]:
                 f"(available: {', '.join(KNOWN)})"
             )
     return given
+
+
+def _tls_value(name: str, text: str) -> str:
+    """``CERT_NONE`` and its like are accepted too, since Celery's URLs spell them so."""
+    return text.lower().removeprefix("cert_") if name == "ssl_cert_reqs" else text
 
 
 def _addresses(url: str, places: str, port: int) -> tuple[Address, ...]:

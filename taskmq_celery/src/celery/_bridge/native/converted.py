@@ -1,0 +1,119 @@
+"""The Celery app that a `ConvertedApp` keeps for the tasks and results that are not its own."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from kombu.exceptions import OperationalError
+
+from celery import Celery, states
+from celery.backends.base import DisabledBackend
+from taskmq import App, Call
+from taskmq.client.adoption import adopter
+from taskmq.compat import ConvertedApp
+from taskmq.compat.broker import store_url
+from taskmq.compat.celery_messages import StoredOutcome
+from taskmq.envelope import load
+from taskmq.errors import MessageError, TransportUnavailable
+from taskmq.records import JobRecord
+from taskmq_celery.codec import PREFIX
+
+from .drain import CeleryJobs, is_celery_job
+from .options import call_options
+
+__all__ = ["celery_jobs", "current_celery_app"]
+
+DJANGO_TASK = "celery.contrib.django.task:DjangoTask"
+DJANGO_ROWS = "django-db"
+"""taskmq.integrations.django.results writes and reads those rows, for Celery's messages too."""
+
+
+def celery_jobs(app: App) -> CeleryJobs:
+    """The entry point ``taskmq.foreign_jobs``."""
+    return ConvertedMessages(app) if isinstance(app, ConvertedApp) else CeleryJobs.of(app)
+
+
+def current_celery_app() -> Celery | None:
+    """The Celery app of the process's `ConvertedApp`, if it has one."""
+    app = adopter()
+    messages = app.celery_messages if isinstance(app, ConvertedApp) else None
+    return messages.celery if isinstance(messages, ConvertedMessages) else None
+
+
+class ConvertedMessages(CeleryJobs):
+    """The engine's `CeleryMessages`. It reads no setting before its first use."""
+
+    def __init__(self, app: ConvertedApp) -> None:
+        task_class = DJANGO_TASK if os.environ.get("DJANGO_SETTINGS_MODULE") else None
+        celery = Celery(app.main, set_as_current=False, fixups=[], task_cls=task_class)
+        if os.environ.get("CELERY_RESULT_BACKEND") == DJANGO_ROWS:
+            celery.backend_cls = "disabled"
+        celery.config_from_object(_Settings(app))
+        super().__init__(app, celery)
+
+    def send_task(self, name: str, *args: Any, **options: Any) -> Any:
+        return self.celery.send_task(name, *args, **options)
+
+    def send_call(self, call: Call[Any]) -> str:
+        options = call_options(self.celery, call.with_)
+        if options.get("queue") == self._app.config.default_queue:
+            del options["queue"]  # A library's task may name its own.
+        signature = self.celery.signature(call.task.name, call.args, dict(call.kwargs))
+        try:
+            return str(signature.apply_async(**options).id)
+        except OperationalError as error:
+            raise TransportUnavailable(str(error)) from error
+
+    def may_own(self, record: JobRecord) -> bool:
+        if not record.envelope:  # It has succeeded.
+            return record.result is None or record.result.codec.startswith(PREFIX)
+        try:
+            return is_celery_job(load(record.envelope))
+        except MessageError:
+            return True
+
+    def outcome(self, task_id: str) -> StoredOutcome | None:
+        backend = self.celery.backend
+        if (
+            isinstance(backend, DisabledBackend)
+            or str(self.celery.conf.result_backend)[:3] == "rpc"
+        ):
+            return None  # Only its sender could read an rpc:// result.
+        meta = backend.get_task_meta(task_id, cache=False)
+        if meta["status"] == states.PENDING:
+            return None
+        return StoredOutcome(meta["status"], meta["result"], meta.get("traceback"))
+
+    def revoke(self, task_id: str, *, terminate: bool) -> None:
+        self.celery.control.revoke(task_id, terminate=terminate)
+
+
+class _Settings(Mapping[str, Any]):
+    """A live view of the converted app's settings, with the values that Celery expects."""
+
+    def __init__(self, app: ConvertedApp) -> None:
+        self._conf = app.conf
+
+    def __getitem__(self, name: str) -> Any:
+        if name == "beat_schedule" or not name.islower():
+            raise KeyError(name)
+        if name == "taskmq_wire" and store_url(self._conf).startswith("amqp"):
+            return (
+                "celery"  # With a store, the default is native jobs. Other services need messages.
+            )
+        if name == "timezone":
+            return self._conf.timezone
+        value = self._conf.given(name, self)
+        if value is self or (name == "result_backend" and value == DJANGO_ROWS):
+            raise KeyError(name)
+        if name == "task_queues" and value and all(isinstance(each, str) for each in value):
+            return value if isinstance(value, Mapping) else {each: {} for each in value}
+        return value
+
+    def __iter__(self) -> Iterator[str]:
+        return iter([name for name in self._conf.written().values() if name in self])
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)

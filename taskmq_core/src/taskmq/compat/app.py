@@ -1,0 +1,234 @@
+"""`ConvertedApp`: the native app that takes the place of ``Celery(...)``."""
+
+from __future__ import annotations
+
+import importlib.util
+import logging
+import os
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from functools import cached_property
+from typing import Any, cast
+
+from taskmq.client.adoption import set_adopter
+from taskmq.client.decorators import TaskBase, apply_default_base
+from taskmq.errors import ConfigError
+from taskmq.execution.foreign_jobs import ForeignJobs, celery_jobs
+from taskmq.lazy_app import LazyApp
+from taskmq.result import Result
+from taskmq.schedule import Schedule
+from taskmq.tasks import Task as NativeTask
+from taskmq.transport import Transport
+
+from .broker import NO_BROKER, reverses_priorities
+from .celery_messages import CeleryMessages, ForeignTask, StoredOutcome
+from .config import config_of, warnings_about
+from .handover import HandoverResult
+from .routes import declared_queues, router_of
+from .schedules import celery_schedules
+from .settings import CelerySettings
+
+__all__ = ["ConvertedApp"]
+
+logger = logging.getLogger("taskmq.app")
+
+Packages = Iterable[str] | Callable[[], Iterable[str]]
+
+
+class ConvertedApp(LazyApp):
+    """A native app that is configured with Celery's settings, and has Celery's defaults.
+
+    The settings are translated on first use, and again when `conf` changes. One that cannot be
+    honoured raises `ConfigError` then, and `load` logs those that have no effect.
+    ``taskmq_<field>`` sets a field of `Config` directly.
+
+    While taskmq's ``celery`` package is installed, workers also run Celery messages, `result` also
+    reads Celery's result backend, and tasks that the app does not define are sent as messages.
+
+    >>> app = ConvertedApp("shop", broker="redis://localhost")
+    >>> app.config_from_object("shop.celeryconfig")
+    """
+
+    def __init__(
+        self,
+        main: str | None = None,
+        *,
+        broker: str | None = None,
+        backend: str | None = None,
+        config_source: object = None,
+        namespace: str | None = None,
+        task_cls: TaskBase | None = None,
+        **settings: Any,
+    ) -> None:
+        self.main = main
+        self.conf = CelerySettings(self._on_change, namespace)
+        """The settings, under Celery's names."""
+        self._packages: list[tuple[Packages, str | None]] = []
+        self._added_schedules: list[Schedule] = []
+        self._is_loaded = False
+        super().__init__(
+            lambda: config_of(self.conf),
+            include=self._task_modules,
+            router=lambda: router_of(self.conf),
+            schedules=self._all_schedules,
+            base=task_cls,
+        )
+        given = {"broker_url": broker, "result_backend": backend, **settings}
+        self.conf.update({name: value for name, value in given.items() if value is not None})
+        if config_source is not None:
+            self.config_from_object(config_source)
+
+    # -- settings ----------------------------------------------------------------------------
+
+    def config_from_object(
+        self, obj: object, silent: bool = False, force: bool = False, namespace: str | None = None
+    ) -> None:
+        """Read settings from a mapping, an object, or the import path of one.
+
+        With ``namespace="CELERY"``, ``broker_url`` is ``CELERY_BROKER_URL``. With ``silent``, a
+        path need not exist. With ``force``, it is imported at once.
+        """
+        self.conf.set_source(obj, namespace, is_optional=silent)
+        if force:
+            self.conf.written()
+
+    def config_from_envvar(
+        self, variable_name: str, silent: bool = False, force: bool = False
+    ) -> None:
+        """`config_from_object` with the path in a variable. Raises `ConfigError`."""
+        if path := os.environ.get(variable_name):
+            self.config_from_object(path, silent, force)
+        elif not silent:
+            raise ConfigError(f"set {variable_name} to the name of the settings module")
+
+    def _on_change(self) -> None:
+        with self._reading:
+            if self._has_read_settings:
+                self._follow_settings()
+                self._set_schedules(self.config)
+
+    def _open(self) -> Transport:
+        if self.config.transport == NO_BROKER and not self.is_eager:
+            raise ConfigError("no broker is set: set broker_url, or the variable CELERY_BROKER_URL")
+        return super()._open()
+
+    def default_worker_queues(self) -> tuple[str, ...]:
+        """The queues of ``task_queues``, or else the default queue alone, as in Celery."""
+        self.load()
+        return tuple(declared_queues(self.conf)) or (self.config.default_queue,)
+
+    def queues(self) -> tuple[str, ...]:
+        return tuple(dict.fromkeys((*super().queues(), *declared_queues(self.conf))))
+
+    # -- tasks -------------------------------------------------------------------------------
+
+    @property
+    def Task(self) -> TaskBase:  # noqa: N802  # Celery's name
+        """The default base class. Assigning one also applies it to the existing tasks."""
+        return self._base or NativeTask
+
+    @Task.setter
+    def Task(self, base: TaskBase) -> None:  # noqa: N802  # Celery's name
+        self._base = base
+        for each in self.tasks:
+            apply_default_base(each, base)
+
+    def set_default(self) -> None:
+        """Take the app-less tasks back from an app that was created later."""
+        set_adopter(self)
+
+    set_current = set_default
+
+    def autodiscover_tasks(
+        self,
+        packages: Packages | None = None,
+        related_name: str | None = "tasks",
+        force: bool = False,
+    ) -> None:
+        """Make `load` import the module ``related_name`` of each package that has one. With
+        ``force``, they are imported at once."""
+        self._packages.append((packages or self._default_packages, related_name))
+        if force:
+            self.include(*self._task_modules())
+
+    def _default_packages(self) -> Iterable[str]:
+        return ()
+
+    def _task_modules(self) -> Iterator[str]:
+        for modules in (self.conf.imports, self.conf.include):
+            yield from [modules] if isinstance(modules, str) else modules or ()
+        for packages, related_name in self._packages:
+            for package in packages() if callable(packages) else packages:
+                name = f"{package}.{related_name}" if related_name else package
+                if _exists(name):
+                    yield name
+
+    def load(self) -> None:
+        super().load()
+        if not self._is_loaded:
+            self._is_loaded = True
+            self._on_change()  # The imported modules may have added to the routes or the schedule.
+            for warning in warnings_about(self.conf):
+                logger.warning("%s", warning)
+
+    # -- schedules ---------------------------------------------------------------------------
+
+    def schedule(self, *schedules: Schedule, default_tz: str = "UTC") -> None:
+        """Define schedules. A cron schedule without a zone follows the ``timezone`` setting."""
+        schedules = tuple(each.with_default_tz(default_tz) for each in schedules)
+        with self._reading:
+            if self._has_read_settings:
+                super().schedule(*schedules, default_tz=self.config.timezone)
+            self._added_schedules += schedules
+
+    def _all_schedules(self) -> list[Schedule]:
+        entries = self.conf.beat_schedule or ()
+        if isinstance(entries, Mapping):
+            entries = celery_schedules(entries, reverse_priorities=reverses_priorities(self.conf))
+        return [*entries, *self._added_schedules]
+
+    # -- Celery messages ---------------------------------------------------------------------
+
+    @cached_property
+    def celery_messages(self) -> CeleryMessages | None:
+        """``None`` without taskmq's ``celery`` package."""
+        if importlib.util.find_spec("celery") is None:
+            return None
+        return cast("CeleryMessages | None", celery_jobs(self))
+
+    def _foreign_jobs(self) -> ForeignJobs[NativeTask[..., Any]] | None:
+        return self.celery_messages
+
+    def send_task(self, name: str, *args: Any, **options: Any) -> Any:
+        """Send a Celery message, with the arguments and the result of ``Celery.send_task``. Raises
+        `ConfigError` without taskmq's ``celery`` package."""
+        if self.celery_messages is None:
+            raise ConfigError(
+                f"send_task({name!r}) needs taskmq's celery package: install it, or use "
+                "app.call(name, ...).submit() if a native worker runs this task"
+            )
+        return self.celery_messages.send_task(name, *args, **options)
+
+    def foreign_task(self, name: str) -> NativeTask[..., Any] | None:
+        if self.foreign is None or self.tasks.find(name) or self.celery_messages is None:
+            return None
+        return ForeignTask(self, name, self.celery_messages.send_call)
+
+    def result(self, job_id: str) -> Result[Any]:
+        """The handle of a job, or of a task that was sent before the app was converted."""
+        if self.is_eager:
+            return super().result(job_id)
+        messages = self.celery_messages if self.config.drain_celery else None
+        return HandoverResult(self, job_id, messages, self._stored_outcome)
+
+    def _stored_outcome(self, task_id: str) -> StoredOutcome | None:
+        messages = self.celery_messages if self.config.drain_celery else None
+        return messages.outcome(task_id) if messages else None
+
+
+def _exists(module: str) -> bool:
+    try:
+        return importlib.util.find_spec(module) is not None
+    except ModuleNotFoundError as error:
+        if error.name is None or not f"{module}.".startswith(f"{error.name}."):
+            raise  # one of the package's own imports
+        return False

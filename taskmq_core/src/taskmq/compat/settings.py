@@ -1,0 +1,165 @@
+"""`CelerySettings`: the ``conf`` of a converted app."""
+
+from __future__ import annotations
+
+import copy
+import importlib
+import os
+import pkgutil
+import sys
+from collections.abc import Callable, Iterator, Mapping, MutableMapping
+from pathlib import Path
+from typing import Any
+
+from taskmq.errors import ConfigError
+
+from .setting_names import HONOURED, NEW_NAMES, old_name
+
+__all__ = ["CelerySettings"]
+
+ABSENT: Any = object()
+FROM_ENVIRONMENT = ("broker_url", "broker_read_url", "broker_write_url", "result_backend")
+"""A variable such as ``CELERY_BROKER_URL`` overrides each of these."""
+
+
+class CelerySettings(MutableMapping[str, Any]):
+    """Settings under Celery's names, as items and as attributes.
+
+    A value that is set here wins over the source, which is a mapping, an object or the import path
+    of one. The source is imported when the first setting is read. ``changed`` is called after each
+    change.
+    """
+
+    _values: dict[str, Any]
+    _source: object
+    _is_optional: bool
+    _prefix: str
+    _changed: Callable[[], None]
+
+    def __init__(self, changed: Callable[[], None], namespace: str | None = None) -> None:
+        prefix = f"{namespace}_" if namespace else ""
+        vars(self).update(_values={}, _changed=changed, _prefix=prefix, _is_optional=False)
+        vars(self)["_source"] = os.environ.get("CELERY_CONFIG_MODULE") or None
+
+    def set_source(self, source: object, namespace: str | None, *, is_optional: bool) -> None:
+        """Replace the source. If it is optional, a path that cannot be imported is ignored."""
+        prefix = f"{namespace}_" if namespace else self._prefix
+        vars(self).update(_source=source, _prefix=prefix, _is_optional=is_optional)
+        self._changed()
+
+    def given(self, name: str, default: Any = None) -> Any:
+        """The value that the project gives to a setting, ignoring Celery's default."""
+        if name in FROM_ENVIRONMENT and (value := os.environ.get(f"CELERY_{name.upper()}")):
+            return value
+        spellings = self._spellings(name)
+        for source, keys in ((self._values, (name, *spellings)), (self._loaded(), spellings)):
+            for key in keys:
+                if (value := _read(source, key)) is not ABSENT:
+                    return value
+        return default
+
+    def written(self) -> dict[str, str]:
+        """The key of each value that may be meant for Celery, with the name that it stands for."""
+        source = self._loaded()
+        keys = list(source) if isinstance(source, Mapping) else dir(source) if source else []
+        if self._prefix:
+            keys = [key for key in keys if key in NEW_NAMES or key.startswith(self._prefix)]
+        return {key: self._name(key) for key in (*keys, *self._values) if key[:1] != "_"}
+
+    def update(self, other: Any = (), /, **settings: Any) -> None:
+        """Set several settings as one change."""
+        for key, value in dict(other, **settings).items():
+            self._values[self._name(key)] = value
+        self._changed()
+
+    def setdefault(self, key: str, default: Any = None, /) -> Any:
+        if self.given(self._name(key), ABSENT) is ABSENT:
+            self[key] = default
+        return self[key]
+
+    def __getitem__(self, key: str) -> Any:
+        name = self._name(key)
+        value = self.given(name, ABSENT)
+        if name == "timezone" and value in (ABSENT, None):
+            value = _read(self._loaded(), "TIME_ZONE")
+            value = self._values.get("TIME_ZONE", value)
+        elif name in ("broker_read_url", "broker_write_url") and value in (ABSENT, None):
+            value = self["broker_url"]
+        if value is not ABSENT:
+            return value
+        default = HONOURED[name]
+        if isinstance(default, dict):  # The caller may add entries to it.
+            default = self._values[name] = copy.copy(default)
+        return default
+
+    def __setitem__(self, key: str, value: Any) -> None:
+        self.update({key: value})
+
+    def __delitem__(self, key: str) -> None:
+        del self._values[self._name(key)]
+        self._changed()
+
+    def __iter__(self) -> Iterator[str]:
+        names = dict.fromkeys((*HONOURED, *self.written().values()))
+        return iter([name for name in names if name in self])
+
+    def __len__(self) -> int:
+        return sum(1 for _ in self)
+
+    def __getattr__(self, name: str) -> Any:
+        value = ABSENT if name.startswith("_") else self.get(name, ABSENT)
+        if value is ABSENT:
+            raise AttributeError(f"the setting {name} is not set")
+        return value
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        self[name] = value
+
+    def __delattr__(self, name: str) -> None:
+        if self._name(name) not in self._values:
+            raise AttributeError(f"the setting {name} is not set")
+        del self[name]
+
+    def _name(self, key: str) -> str:
+        if key in NEW_NAMES:
+            return NEW_NAMES[key]
+        if self._prefix and key.startswith(self._prefix):
+            return key.removeprefix(self._prefix).lower()
+        return key
+
+    def _spellings(self, name: str) -> tuple[str, ...]:
+        prefixed = self._prefix + (name.upper() if self._prefix.isupper() else name)
+        return (prefixed, old_name(name)) if name.islower() else (prefixed, name)
+
+    def _loaded(self) -> object:
+        if isinstance(path := self._source, str):
+            try:
+                vars(self)["_source"] = _imported(path)
+            except ImportError as error:
+                if not self._is_optional:
+                    raise ConfigError(f"cannot import the settings {path!r}: {error}") from error
+                vars(self)["_source"] = None
+        return self._source
+
+
+def _read(source: object, key: str) -> Any:
+    if isinstance(source, Mapping):
+        return source.get(key, ABSENT)
+    return getattr(source, key, ABSENT)
+
+
+def _imported(path: str) -> object:
+    """A module, or an attribute of one. The working directory is searched too."""
+    sys.path.append(folder := str(Path.cwd()))
+    try:
+        if ":" not in path:
+            try:
+                return importlib.import_module(path)
+            except ModuleNotFoundError as error:
+                if error.name != path or "." not in path:
+                    raise
+        return pkgutil.resolve_name(path)
+    except AttributeError as error:
+        raise ImportError(str(error)) from error
+    finally:
+        del sys.path[len(sys.path) - 1 - sys.path[::-1].index(folder)]

@@ -1,0 +1,38 @@
+"""`ConvertedDjangoApp`: the native app that takes the place of a Django project's Celery app."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from django.apps import apps
+
+from taskmq.compat.app import ConvertedApp
+from taskmq.compat.celery_messages import StoredOutcome
+
+from .lazy_app import DjangoApp
+
+__all__ = ["ConvertedDjangoApp"]
+
+RESULTS_APP = "taskmq.integrations.django.results"
+
+
+class ConvertedDjangoApp(ConvertedApp, DjangoApp):
+    """A `ConvertedApp` that is also a `DjangoApp`. It follows ``override_settings``.
+
+    >>> app = ConvertedDjangoApp("shop")
+    >>> app.config_from_object("django.conf:settings", namespace="CELERY")
+    >>> app.autodiscover_tasks()
+    """
+
+    def _discover(self) -> None:
+        """Only `autodiscover_tasks` imports the tasks of installed apps."""
+
+    def _default_packages(self) -> Iterable[str]:
+        return [each.name for each in apps.get_app_configs()] if apps.ready else []
+
+    def _stored_outcome(self, task_id: str) -> StoredOutcome | None:
+        if self.conf.result_backend != "django-db" or not apps.is_installed(RESULTS_APP):
+            return super()._stored_outcome(task_id)
+        from .results.outcomes import stored_outcome  # models need Django's setup
+
+        return stored_outcome(task_id)

@@ -1,0 +1,102 @@
+"""`LazyApp`: an app that reads its configuration on first use."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterable
+from typing import TYPE_CHECKING, Any
+
+from .app import App
+from .client.decorators import TaskBase
+from .client.routing import Router, Routing
+from .config import Config
+
+if TYPE_CHECKING:
+    from .schedule import Schedule
+
+__all__ = ["LazyApp"]
+
+CONFIGURED = (
+    "config",
+    "clock",
+    "codecs",
+    "new_id",
+    "offload",
+    "routing",
+    "schedules",
+    "spool",
+    "_eager",
+    "_envelope_builder",
+    "_wants_foreign",
+)
+"""The attributes of an app that depend on the settings."""
+
+
+class LazyApp(App):
+    """An app that can be created before its settings exist. It takes every app-less ``@task``.
+
+    ``config``, ``include``, ``router`` and ``schedules`` are functions, called on first use. Cron
+    schedules use the config's time zone by default.
+    """
+
+    def __init__(
+        self,
+        config: Callable[[], Config],
+        *,
+        include: Callable[[], Iterable[str]] = tuple,
+        router: Callable[[], Router | None] = dict,
+        schedules: Callable[[], Iterable[Schedule]] = tuple,
+        base: TaskBase | None = None,
+    ) -> None:
+        super().__init__(Config(), adopt=True, setup=self._set_up, base=base)
+        self._read_config = config
+        self._read_include = include
+        self._read_router = router
+        self._read_schedules = schedules
+        self._routes: Router | None = None
+        self._reading = threading.RLock()
+        for name in CONFIGURED:
+            delattr(self, name)
+
+    if not TYPE_CHECKING:  # Type checkers should still report unknown attributes.
+
+        def __getattr__(self, name: str) -> Any:
+            if name in CONFIGURED:
+                with self._reading:
+                    if not self._has_read_settings:
+                        self._read_settings()
+            return object.__getattribute__(self, name)
+
+    @property
+    def _has_read_settings(self) -> bool:
+        return "config" in vars(self)
+
+    def _read_settings(self) -> None:
+        config = self._read_config()
+        self._read_routes()
+        self._set_schedules(config)
+        self._from_settings = config
+        self._configure(config)
+
+    def _set_schedules(self, config: Config) -> None:
+        schedules = self._read_schedules()
+        self.schedules = []
+        App.schedule(self, *schedules, default_tz=config.timezone)
+
+    def _read_routes(self) -> None:
+        routes = self._read_router() or None
+        if "routing" not in vars(self) or routes != self._routes:
+            self._routes, self.routing = routes, Routing(routes)
+
+    def _follow_settings(self) -> None:
+        """Read the config and the router again, after a setting has changed."""
+        self._read_routes()
+        config = self._read_config()
+        if config != self._from_settings:  # Other changes leave `testing.set_eager` in effect.
+            self._from_settings = config
+            self.close()
+            vars(self).pop("store_name", None)
+            self._configure(config)
+
+    def _set_up(self) -> None:
+        self.include(*self._read_include())
