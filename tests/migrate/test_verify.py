@@ -235,3 +235,57 @@ def test_a_retry_limit_outside_the_decorator_is_no_difference(call, broker, kind
     assert b"@app.task" not in (call.folder / "shop.py").read_bytes()
     assert call("verify", "--json") == 0, (call.output, call.errors)
     assert json.loads(call.output)["after"]["tasks"]["shop.send"]["retry.attempts"] == 2
+
+
+HIDDEN_TASKS = """
+from celery import Celery
+import kit.tasks
+
+app = Celery("shop", broker="{broker}")
+
+def job(function):
+    def inner():
+        return function()
+    return app.task(name="wrapped")(inner)
+
+@job
+def wrapped(): ...
+
+class Pack(app.Task):
+    def run(self): ...
+
+app.register_task(Pack)
+
+def hidden(): ...
+
+vars(type(app))["task"](app, hidden)
+"""
+
+
+def test_tasks_that_the_plan_misses_are_named(call, broker, monkeypatch, tmp_path_factory):
+    library = tmp_path_factory.mktemp("library") / "kit"
+    library.mkdir()
+    (library / "tasks.py").write_text("import celery\n@celery.shared_task\ndef mail(): ...\n")
+    monkeypatch.setenv("PYTHONPATH", str(library.parent))
+    call.write("shop.py", HIDDEN_TASKS.format(broker=broker))
+    commit(call)
+    assert call("verify") == 0
+    assert call.output.decode().splitlines()[:4] == [
+        "`plan` does not find these tasks. Convert them by hand before the last step:",
+        "  shop.hidden (shop.py)",
+        "These tasks come from installed libraries, and stay Celery tasks:",
+        "  kit.tasks.mail (kit.tasks)",
+    ]
+
+
+def test_a_native_task_that_skips_the_apps_own_task_method_differs(call, broker):
+    code = (
+        "import celery\nclass App(celery.Celery):\n"
+        "    def task(self, *args, **more): return super().task(*args, **more)\n"
+        f"app = App(broker={broker!r})\n@app.task\ndef pack(): ...\n"
+    )
+    call.write("shop.py", code)
+    commit(call)
+    call.write("shop.py", code.replace("@app.task", "@app.engine.task"))
+    assert call("verify", "-A", "shop") == 1
+    assert b"skips_app_task_method: false -> true" in call.output

@@ -28,6 +28,7 @@ class Settings:
     strict: bool = False
     jobs: int = 0
     source: str = ""
+    app: str = ""
 
 
 def load(root: Path) -> Settings:

@@ -2,31 +2,29 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Mapping
 from functools import cached_property
 
-from .moduleindex import FOREIGN, ConfigSource, ModuleFacts, ModuleIndex, SettingFact
+from .appindex import APP_CLASSES, APP_OPTION, NATIVE_APPS, AppIndex
+from .decoratorforms import DecoratorForm
+from .kinds import is_test_file
+from .moduleindex import FOREIGN, ConfigSource, ModuleFacts, SettingFact
 
-__all__ = ["FOREIGN", "UNKNOWN", "ConfigSource", "Facts", "ModuleFacts", "SettingFact"]
+__all__ = [
+    "APP_CLASSES",
+    "APP_OPTION",
+    "FOREIGN",
+    "NATIVE_APPS",
+    "QUEUE_PACKAGES",
+    "TASK_CLASSES",
+    "UNKNOWN",
+    "UNTRACED_MAKER",
+    "ConfigSource",
+    "Facts",
+    "ModuleFacts",
+    "SettingFact",
+]
 
-APP_CLASSES = frozenset({"celery.Celery", "celery.app.Celery", "celery.app.base.Celery"})
-NATIVE_APPS = frozenset(
-    {
-        "taskmq.compat.ConvertedApp",
-        "taskmq.integrations.django.ConvertedDjangoApp",
-        "taskmq.integrations.django.DjangoApp",
-    }
-)
-"""The subclasses of ``taskmq.App``."""
-APP_OBJECTS = frozenset(
-    {
-        "celery.current_app",
-        "celery._state.current_app",
-        "celery.app.default_app",
-        "celery.app.app_or_default",
-        "celery.app.current_app",
-    }
-)
 TASK_DECORATORS = frozenset(
     {
         "celery.shared_task",
@@ -48,10 +46,12 @@ BROKERS = {
     **dict.fromkeys(("amqp", "amqps", "amqp+state", "pyamqp", "librabbitmq"), "amqp"),
 }
 UNKNOWN = "<unknown>"
+UNTRACED_MAKER = "<untraced>.task"
+"""``task`` of an object whose origin cannot be seen, such as a parameter."""
 QUEUE_PACKAGES = ("billiard", "celery", "kombu", "taskmq")
 
 
-class Facts(ModuleIndex):
+class Facts(AppIndex):
     """The facts of all modules. Immutable once built, and sent to every process."""
 
     def __init__(
@@ -60,39 +60,57 @@ class Facts(ModuleIndex):
         *,
         skips_tests: bool = False,
         sent_indirectly: Iterable[str] = (),
+        library_members: Mapping[str, frozenset[str]] | None = None,
+        forms: Iterable[DecoratorForm] = (),
     ) -> None:
         """With ``skips_tests``, files are parsed without the tests that no rule can match.
-        ``sent_indirectly`` are the tasks with callers that `send_methods` does not see."""
+        ``sent_indirectly`` are the tasks with callers that `send_methods` does not see.
+        ``library_members`` are those of `installed.library_members`."""
         super().__init__(modules)
         self.sent_indirectly = frozenset(sent_indirectly)
         self.skips_tests = skips_tests
-        self._makers: dict[tuple[str, str], bool] = {}
+        self.library_members = library_members or {}
+        self.forms = {each.name: each for each in forms}
+        self._wrapped: dict[tuple[str, str], list[tuple[str, str]]] = {}
         self._offers: dict[str, frozenset[str]] = {}
         self._tasks: dict[tuple[str, str], bool] = {}
 
     def __getstate__(self) -> dict[str, object]:
         """Pickle the facts without the caches."""
-        return {**self.__dict__, "_canonical": {}, "_places": {}, "_makers": {}, "_tasks": {}}
+        caches = ("_canonical", "_places", "_makers", "_tasks", "_wrapped")
+        return {**self.__dict__, **{name: {} for name in caches}}
 
-    # -- classifying names --------------------------------------------------------------------
+    def with_forms(self, forms: Iterable[DecoratorForm]) -> Facts:
+        """The same facts with other forms of the project's decorators."""
+        return Facts(
+            self.modules.values(),
+            skips_tests=self.skips_tests,
+            library_members=self.library_members,
+            forms=forms,
+        )
 
-    def is_app(self, name: str, near: str = "") -> bool:
-        """Whether a name is a Celery app."""
-        name = self.canonical(name, near)
-        if name in APP_OBJECTS:
-            return True
-        found = self.locate(name, near)
-        if found is None or found[2]:
-            return False
-        module, inner, _ = found
-        return any(self.makes_app(each, module.path) for each in module.results.get(inner, ()))
+    def for_tests(self, sent_indirectly: Iterable[str]) -> Facts:
+        """The same facts, for a trial that parses test files completely."""
+        return Facts(
+            self.modules.values(),
+            sent_indirectly=sent_indirectly,
+            library_members=self.library_members,
+            forms=self.forms.values(),
+        )
 
-    def makes_app(self, name: str, near: str = "") -> bool:
-        """Whether calling a name gives a Celery app: the class, a subclass, a factory."""
-        if (name, near) not in self._makers:
-            makers = self.reachable(name, near, _bases_and_results)
-            self._makers[name, near] = any(each in APP_CLASSES for each, _ in makers)
-        return self._makers[name, near]
+    def app_members(self, name: str, near: str = "") -> frozenset[str]:
+        """The members of Celery's class that an app's own class, or an assignment, may replace."""
+        app = self.canonical(name, near)
+        members = set(self.library_members.get(app, ()))
+        members.update(*(self.members(*each) for each in self.origins(app, near)))
+        return frozenset(members | ({"task"} if app in self._replaced_makers else set()))
+
+    @cached_property
+    def _replaced_makers(self) -> frozenset[str]:
+        modules = [each for each in self.modules.values() if not is_test_file(each.path)]
+        return frozenset(
+            self.canonical(name, each.path) for each in modules for name in each.replaced_makers
+        )
 
     def is_task_decorator(self, name: str, near: str = "") -> bool:
         """Whether decorating with a name makes a task: ``shared_task``, ``app.task``."""
@@ -106,6 +124,77 @@ class Facts(ModuleIndex):
         """Whether a task of the project is registered under this name."""
         is_given = any(name in module.task_names for module in self.modules.values())
         return is_given or self.is_task(name, near)
+
+    def is_wrapper(self, name: str, near: str = "") -> bool:
+        """Whether a name is a project's own decorator that makes Celery tasks."""
+        return not self.is_task_decorator(name, near) and any(
+            maker == UNTRACED_MAKER
+            or self.is_task_decorator(maker, path)
+            or (maker.endswith(".task") and self.makes_app(maker.removesuffix(".task"), path))
+            for maker, path in self._makers_behind(name, near)
+        )
+
+    def is_native_wrapper(self, name: str, near: str = "") -> bool:
+        """Whether a name is a project's own decorator that makes only native tasks."""
+        makers = self._makers_behind(name, near)
+        is_native = any(self._is_native_decorator(*each) for each in makers)
+        return is_native and not self.is_wrapper(name, near)
+
+    def _makers_behind(self, name: str, near: str) -> list[tuple[str, str]]:
+        """The callables that a decorator may hand its function to, directly or through others."""
+        if (name, near) not in self._wrapped:
+            found = list(dict.fromkeys(self._delegates(name, near)))
+            for each in found:  # The list grows while it is read.
+                found += [one for one in dict.fromkeys(self._delegates(*each)) if one not in found]
+            self._wrapped[name, near] = found
+        return self._wrapped[name, near]
+
+    def _delegates(self, name: str, near: str) -> Iterator[tuple[str, str]]:
+        name = self.canonical(name, near)
+        found = self.locate(name, near)
+        if found is None:
+            return
+        module, inner, method = found
+        places = [(module, inner)]
+        if method:
+            owner = name.removesuffix(method)
+            classes = [*self.origins(owner, near), *self.lineage(owner, near)]
+            places = [each for one in classes if (each := self.bound_in(*one)) is not None]
+        for module, inner in places:
+            yield from ((each, module.path) for each in module.wrappers.get(inner + method, ()))
+
+    @cached_property
+    def own_decorators(self) -> list[tuple[str, str]]:
+        """The file and name of each global wrapper, and of each alias of ``app.task``."""
+        return [
+            (module.path, name)
+            for module in self.modules.values()
+            for name in sorted({*module.wrappers, *module.aliases} & module.names)
+            for full in [f"{module.module}.{name}"]
+            if (name in module.wrappers and self.is_wrapper(full, module.path))
+            or (
+                self.is_task_decorator(full, module.path)
+                and self.canonical(full, module.path) not in TASK_DECORATORS
+            )
+        ]
+
+    @cached_property
+    def maker_names(self) -> frozenset[str]:
+        """The last part of every name that may make Celery tasks."""
+        return frozenset({"task", "shared_task"}).union(
+            name.rpartition(".")[2]
+            for module in self.modules.values()
+            for name in {*module.wrappers, *module.aliases, *module.bindings}
+            for full in [f"{module.module}.{name}"]
+            if self.is_wrapper(full, module.path) or self.is_task_decorator(full, module.path)
+        )
+
+    def form(self, name: str, near: str = "") -> DecoratorForm | None:
+        """The form of a project's own decorator, or of an alias of ``app.task``."""
+        if not self.forms:
+            return None
+        own = self.forms.get(self.defined_as(name, near))
+        return own or self.forms.get(self.canonical(name, near))
 
     def is_task(self, name: str, near: str = "") -> bool:
         """Whether a name is a task: a decorated function, or an instance that an app registers.
@@ -125,6 +214,8 @@ class Facts(ModuleIndex):
         if any(
             self.is_task_decorator(each, module.path)
             or self._is_native_decorator(each, module.path)
+            or self.is_wrapper(each, module.path)
+            or self.is_native_wrapper(each, module.path)
             for each in decorators
         ):
             return True
@@ -141,9 +232,8 @@ class Facts(ModuleIndex):
             return False
         if owner.endswith(".engine") and self.is_app(owner.removesuffix(".engine"), near):
             return True
-        found = self.locate(owner, near) if owner != "taskmq" else None
-        return owner == "taskmq" or (
-            found is not None and "taskmq.App" in found[0].results.get(found[1], ())
+        return owner == "taskmq" or any(
+            each == "taskmq.App" for each, _ in self.origins(owner, near)
         )
 
     def is_task_class(self, name: str, near: str = "") -> bool:
@@ -158,7 +248,7 @@ class Facts(ModuleIndex):
     def offers(self, module: ModuleFacts) -> frozenset[str]:
         """A module's names for apps, tasks, task classes and Celery's own objects."""
         if module.path not in self._offers:
-            tests = (self.is_app, self.makes_app, self.is_task, self.is_task_class)
+            tests = (self.is_app, self.makes_app, self.is_task, self.is_task_class, self._has_maker)
             self._offers[module.path] = frozenset(
                 name
                 for name in module.names
@@ -168,6 +258,15 @@ class Facts(ModuleIndex):
                 or any(test(full, module.path) for test in tests)
             )
         return self._offers[module.path]
+
+    def _has_maker(self, name: str, near: str) -> bool:
+        """Whether a name is a wrapper, or an object with a method that is one."""
+        classes = [each for one in self.origins(name, near) if (each := self.bound_in(*one))]
+        methods = [each for module, inner in classes for each in module.methods.get(inner, ())]
+        return any(
+            self.is_wrapper(each, near) or self.is_native_wrapper(each, near)
+            for each in (name, *(f"{name}.{method}" for method in methods))
+        )
 
     def is_watched(self, path: str, name: str) -> bool:
         """Whether a file's global name may lead to something that a module `offers`."""
@@ -185,55 +284,6 @@ class Facts(ModuleIndex):
         modules = [each for each in self.modules.values() if self.offers(each)]
         return frozenset(part for each in modules for part in each.module.split("."))
 
-    def app_path(self, spec: str) -> str | None:
-        """``module:name`` of the app that ``celery -A`` takes for a text; None if it is not seen.
-
-        The search order is Celery's: the name that is given, then ``app`` and ``celery`` in the
-        module, then the same in its module ``celery``, then any other name.
-        """
-        name, _, attribute = spec.partition(":")
-        if attribute:
-            return spec if self.is_app(f"{name}.{attribute}") else None
-        owner, _, last = name.rpartition(".")
-        module = self.module(name)
-        if module is None:
-            holder = self.module(owner) if owner else None
-            if holder is not None and self.is_app(f"{owner}.{last}", holder.path):
-                return f"{owner}:{last}"
-            return None
-        inner = self.module(f"{name}.celery", module.path)
-        for one, path in ((module, name), (inner, f"{name}.celery")):
-            for each in ("app", "celery") if one is not None else ():
-                if one is not None and self._holds_app(one, each):
-                    return f"{path}:{each}"
-        others = sorted(each for each in module.names if self._holds_app(module, each))
-        return f"{name}:{others[0]}" if others else None
-
-    def _holds_app(self, module: ModuleFacts, name: str) -> bool:
-        return name in module.names and self.is_app(f"{module.module}.{name}", module.path)
-
-    @cached_property
-    def only_app(self) -> str | None:
-        """Full name of the one app that the project makes, outside of its tests and templates.
-
-        Native ones count too, so that a second run recognizes converted code.
-        """
-        found = [
-            f"{module.module}.{name}"
-            for module in self.modules.values()
-            if "test" not in module.path and "template" not in module.path
-            for name in sorted(module.results)
-            if "taskmq.App" in module.results[name]
-            or self.is_app(f"{module.module}.{name}", module.path)
-        ]
-        return found[0].removeprefix("src.") if len(found) == 1 else None
-
-    def app_import_name(self, path: str) -> str | None:
-        """The dotted name by which the file ``path`` imports the project's only app."""
-        owner, _, name = (self.only_app or "").rpartition(".")
-        module = self.module(owner) if owner else None
-        return None if module is None else f"{self.import_name(module, path)}.{name}"
-
     @cached_property
     def send_methods(self) -> dict[str, set[str]]:
         """The native methods through which each task's visible callers will submit it."""
@@ -248,7 +298,7 @@ class Facts(ModuleIndex):
     def default_task_members(self) -> frozenset[str]:
         """What the apps' default task classes define. It includes `UNKNOWN` if one of them, or a
         base, is not in the project."""
-        members: set[str] = set()
+        members: set[str] = {UNKNOWN} if self.library_apps else set()
         for module in self.modules.values():
             members |= module.default_members
             for base in module.default_bases:
@@ -274,24 +324,9 @@ class Facts(ModuleIndex):
         return any(
             self.canonical(each, module.path) in TASK_DECORATORS | {"taskmq.task"}
             for module in self.modules.values()
-            for decorators in module.decorated.values()
+            for decorators in (*module.decorated.values(), *module.wrappers.values())
             for each in decorators
         )
-
-    @cached_property
-    def app_stands_alone(self) -> bool:
-        """Whether the only app's module imports nothing from the project at import time, so that
-        any module can import it without a cycle."""
-        if self.only_app is None:
-            return False
-        module = self.module(self.only_app.rpartition(".")[0])
-        if module is None:
-            return False
-        imported = {each for names in module.bindings.values() for each in names} | {*module.stars}
-        roots = {each.partition(".")[0] for each in imported}
-        if "." not in self.only_app.rpartition(".")[0]:
-            return roots <= FOREIGN
-        return module.module.removeprefix("src.").partition(".")[0] not in roots
 
     # -- configuration ------------------------------------------------------------------------
 
@@ -325,7 +360,3 @@ class Facts(ModuleIndex):
                     paths.add(found.path)
                     queue.append(found.path)
         return frozenset(paths)
-
-
-def _bases_and_results(module: ModuleFacts, name: str) -> tuple[str, ...]:
-    return module.classes.get(name, ()) + module.factories.get(name, ())

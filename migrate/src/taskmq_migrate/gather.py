@@ -14,6 +14,8 @@ from .names import dotted, literal_text
 from .native.sending import sends_in
 from .pythonfile import PythonFile
 from .settingfacts import key_of, named_values, setting_facts
+from .taskmakers import callee, has_function_argument, wrappers_in
+from .workercommands import apps_in_commands
 
 __all__ = ["gather", "gather_text"]
 
@@ -23,15 +25,16 @@ DJANGO_SETTINGS = ("django.conf:settings", "django.conf.settings")
 TRACKS_STARTED = re.compile(r"(?im)^[^#\n]*(?:task|celery)_track_started\W*[=:](?!\s*False)")
 
 
-def gather(file: PythonFile) -> ModuleFacts:
+def gather(file: PythonFile, depth: int = 1) -> ModuleFacts:
     """Gather a file's facts. Names are resolved through its own imports only."""
-    return _Gatherer(file).facts()
+    return _Gatherer(file).facts(depth)
 
 
 def gather_text(path: str, text: str) -> ModuleFacts | None:
-    """The facts of a file that is not Python: its brokers, if any."""
-    brokers = brokers_in_text(text)
-    return ModuleFacts(path, "<text>", brokers=brokers) if brokers else None
+    """The facts of a file that is not Python: the brokers and apps that it names, if any."""
+    brokers, apps = brokers_in_text(text), apps_in_commands(text)
+    found = ModuleFacts(path, "<text>", brokers=brokers, started_apps=apps)
+    return found if brokers or apps else None
 
 
 class _Gatherer:
@@ -50,11 +53,9 @@ class _Gatherer:
         for node in file.nodes(cst.Return):
             self.returns[file.enclosing(node, cst.FunctionDef)].append(node)
 
-    def facts(self) -> ModuleFacts:
+    def facts(self, depth: int) -> ModuleFacts:
         for statement in _flat(self.file.module.body):
             self._statement(statement)
-        for name in set(self._configured()) & self.results.keys():
-            self.results[name] += (APP,)
         default_bases, default_members = self._default_task_classes()
         return ModuleFacts(
             path=self.file.path,
@@ -69,6 +70,10 @@ class _Gatherer:
             classes=self.classes,
             attributes=self.attributes,
             methods=self.methods,
+            wrappers=wrappers_in(self.file),
+            configured=frozenset(self._configured()).intersection(self.results),
+            started_apps=apps_in_commands(self.file.text),
+            replaced_makers=tuple(self._replaced_makers()),
             configuration=tuple(self._configuration()),
             django_settings=tuple(self._django_settings()),
             settings=tuple(setting_facts(self.file)),
@@ -79,7 +84,13 @@ class _Gatherer:
             sends=frozenset(sends_in(self.file)),
             default_bases=tuple(default_bases),
             default_members=frozenset(default_members),
+            depth=depth,
         )
+
+    def _replaced_makers(self) -> Iterable[str]:
+        for target in self.file.nodes(cst.AssignTarget):
+            if isinstance(target.target, cst.Attribute) and target.target.attr.value == "task":
+                yield from self._full(target.target.value)
 
     def _default_task_classes(self) -> tuple[list[str], list[str]]:
         """The classes in ``task_cls=`` and ``app.Task = ...``, and the members of local ones."""
@@ -112,7 +123,7 @@ class _Gatherer:
             self._import(node)
         elif isinstance(node, cst.FunctionDef):
             self.names.add(node.name.value)
-            decorators = [self._callee(each.decorator) for each in node.decorators]
+            decorators = [callee(each.decorator) for each in node.decorators]
             self.decorated[node.name.value] = tuple(
                 name for each in decorators for name in self._full(each)
             )
@@ -129,9 +140,6 @@ class _Gatherer:
                 self._assignment(target.target, node.value)
         elif isinstance(node, cst.AnnAssign) and node.value is not None:
             self._assignment(node.target, node.value)
-
-    def _callee(self, node: cst.BaseExpression) -> cst.BaseExpression:
-        return node.func if isinstance(node, cst.Call) else node
 
     def _import(self, node: cst.Import | cst.ImportFrom) -> None:
         if isinstance(node.names, cst.ImportStar):
@@ -158,17 +166,19 @@ class _Gatherer:
         name = target.value
         self.names.add(name)
         if isinstance(value, cst.Call):
-            made = [
-                "taskmq.App" if each in NATIVE_APPS else each for each in self._full(value.func)
-            ]
+            made = self._made_by(value)
             self.results[name] = (*self.results.get(name, ()), *made)
-        elif isinstance(value, cst.Subscript) and key_of(value.value) == "extensions":
-            if key_of(value) == "celery":  # where a Flask app keeps it
-                self.results[name] = (APP,)
+            if has_function_argument(value):  # `send = app.task(function)`
+                self.decorated[name] = (*self.decorated.get(name, ()), *self._full(callee(value)))
+        elif _is_flask_extension(value):
+            self.results[name] = (APP,)
         elif isinstance(value, cst.Name | cst.Attribute):
             full = self._full(value)
             if len(full) == 1 and not full[0].startswith("builtins."):
                 self.aliases[name] = (*self.aliases.get(name, ()), *full)
+
+    def _made_by(self, call: cst.Call) -> list[str]:
+        return ["taskmq.App" if each in NATIVE_APPS else each for each in self._full(call.func)]
 
     def _returned(self, function: cst.FunctionDef) -> tuple[str, ...]:
         """The callables whose results a function returns, by its annotation or its return
@@ -181,7 +191,9 @@ class _Gatherer:
             if isinstance(value, cst.Name):
                 value, _ = self.file.bound_to(value)
             if isinstance(value, cst.Call):
-                found += self._full(value.func)
+                found += self._made_by(value)
+            elif _is_flask_extension(value):
+                found.append(APP)
         return tuple(found)
 
     def _task_names(self) -> Iterable[str]:
@@ -266,6 +278,12 @@ class _Gatherer:
                 value = literal_text(assign.value)
                 if key == "DJANGO_SETTINGS_MODULE" and value:
                     yield value
+
+
+def _is_flask_extension(node: cst.CSTNode | None) -> bool:
+    """Whether this is ``extensions["celery"]``, where a Flask app keeps its Celery app."""
+    is_item = isinstance(node, cst.Subscript) and key_of(node.value) == "extensions"
+    return is_item and key_of(node) == "celery"
 
 
 def _bound(node: cst.ClassDef) -> Iterable[str]:

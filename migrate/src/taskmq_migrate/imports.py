@@ -57,7 +57,7 @@ def change_imports(
             continue
         if len(aliases) < len(names):
             accept(_without(file, names, aliases))
-        elif (edit := _for_side_effects(file, statement)) is not None:
+        elif (edit := _for_side_effects(file, statement, missing)) is not None:
             accept((edit,))
         else:
             removed.append(statement)
@@ -91,7 +91,9 @@ def _replace_statements(
         accept((_removed(file, statement),))
 
 
-def _for_side_effects(file: PythonFile, statement: cst.Import | cst.ImportFrom) -> Edit | None:
+def _for_side_effects(
+    file: PythonFile, statement: cst.Import | cst.ImportFrom, added: Sequence[NewImport]
+) -> Edit | None:
     """Keep the last import of a project's module: running it may create or configure the app."""
     if isinstance(statement, cst.Import):
         modules = [each.evaluated_name for each in statement.names]
@@ -104,7 +106,11 @@ def _for_side_effects(file: PythonFile, statement: cst.Import | cst.ImportFrom) 
         and file.resolver.imported_module(each) in modules
         for each in file.nodes(cst.ImportFrom)
     )
-    if not is_own or is_imported_again:
+    replacing = {
+        file.facts.module(each.module, file.path) is file.facts.module(modules[0], file.path)
+        for each in added
+    }
+    if not is_own or is_imported_again or (len(modules) == 1 and any(replacing)):
         return None
     line, span = file.parent(statement), file.span(statement)
     ends_line = isinstance(line, cst.SimpleStatementLine) and line.body[-1] is statement

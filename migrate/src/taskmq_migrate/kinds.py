@@ -7,7 +7,7 @@ from pathlib import PurePosixPath
 
 from .model import Kind
 
-__all__ = ["is_test_file", "kind_of"]
+__all__ = ["is_test_file", "kind_of", "sample_folder"]
 
 REQUIREMENTS = re.compile(
     r"(?i)(^|[-_.])(requirements?|constraints?|deps|dependencies)([-_.].*)?\.(txt|in|pip)$"
@@ -41,6 +41,16 @@ BY_NAME = {
 TEST_FILE = re.compile(
     r"(?:^|/)(?:(?:unit|\w+_)?tests?/|(?:tests?|test_\w+)\.py$|conftest\.py$|\w+_tests?\.py$)"
 )
+SAMPLE_FOLDER = re.compile(
+    r"(?:^|/)(?:(?:test|example|demo|sample)s?(?:[-_]?(?:app|proj|project|site)s?)?"
+    r"|docs?|sandbox|testing|(?:\w+[-_])?templates?)/"
+)
+
+
+def sample_folder(path: str) -> str:
+    """The folder of tests, examples or templates that holds a file; empty if there is none."""
+    found = SAMPLE_FOLDER.search(path)
+    return path[: found.end()] if found else ""
 
 
 def is_test_file(path: str) -> bool:

@@ -137,7 +137,7 @@ class Site:
     released: tuple[Span, ...] = ()
     safety: Safety | None = None  # set if the site is less safe than its rule
     stage: Stage | None = None  # set if it differs from the rule's stage
-    task: str = ""  # the full name of the task that a site of `Stage.CALL` calls
+    task: str = ""  # the full name of the task that the site calls, or of its decorator
     notice: str = ""  # a difference that the conversion makes, for the summary of the run
 
     def marked(self, why: str) -> Site:

@@ -71,6 +71,14 @@ class ModuleFacts:
     """Classes and the names that their bodies bind."""
     methods: dict[str, tuple[str, ...]] = field(default_factory=dict)
     """Classes and the methods that they define."""
+    wrappers: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    """Names and ``Class.method`` that may be task decorators; see `taskmakers.wrappers_in`."""
+    configured: frozenset[str] = frozenset()
+    """Names on which the file calls a method that only a Celery app has."""
+    started_apps: tuple[str, ...] = ()
+    """The values of ``-A`` in the file's commands."""
+    replaced_makers: tuple[str, ...] = ()
+    """The objects whose attribute ``task`` the file assigns to."""
     configuration: tuple[ConfigSource, ...] = ()
     django_settings: tuple[str, ...] = ()
     """Modules that are named as ``DJANGO_SETTINGS_MODULE``."""
@@ -129,6 +137,12 @@ class ModuleIndex:
         if not found:
             return None
         return max(found, key=lambda each: (_shared(each.path, near), each.module == name))
+
+    def bound_in(self, name: str, near: str = "") -> tuple[ModuleFacts, str] | None:
+        """The module of the project that binds a name, and the name in that module."""
+        found = self.locate(self.defined_as(name, near), near)
+        is_bound = found is not None and not found[2] and found[1] in found[0].names
+        return found[:2] if found is not None and is_bound else None
 
     def is_own_package(self, name: str) -> bool:
         """Whether a top-level module or package is the project's, not a dependency."""

@@ -9,7 +9,7 @@ import libcst as cst
 from .facts import Facts
 from .scopes import Assignment, Scope
 
-__all__ = ["Names", "dotted", "literal_text", "module_of", "root_name"]
+__all__ = ["LOCAL", "Names", "dotted", "literal_text", "module_of", "root_name"]
 
 LOCAL = "<local>"
 NONE: frozenset[str] = frozenset()

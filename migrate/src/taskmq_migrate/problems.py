@@ -1,6 +1,6 @@
 """The codemod's exceptions. Each message says what is wrong, where, and what to do."""
 
-__all__ = ["Refused", "Unclear", "Unreadable"]
+__all__ = ["NoTasks", "Refused", "Unclear", "Unreadable"]
 
 
 class Unreadable(Exception):
@@ -13,3 +13,7 @@ class Refused(Exception):
 
 class Unclear(Exception):
     """A rule cannot convert a site. The message becomes the text of its marker."""
+
+
+class NoTasks(Refused):
+    """The planner finds no task to convert, or not the app that was named."""

@@ -8,14 +8,16 @@ from pathlib import Path
 
 from .discovery import Filter, find_files
 from .engine import Finding, Outcome, rewrite, unmark
-from .facts import Facts, ModuleFacts
+from .facts import APP_OPTION, Facts, ModuleFacts
 from .gather import gather_text
+from .installed import library_members
 from .model import Kind, Stage, Status, Target
 from .planning.plan import Plan
 from .planning.planner import Planner, has_native_app
+from .problems import NoTasks
 from .registry import find_rule, select
 from .rule import AnyRule
-from .scanning import Progress, gather_facts, process_pool, silent
+from .scanning import Progress, decorator_forms, gather_facts, process_pool, silent
 
 __all__ = ["Change", "Result", "Run", "run"]
 
@@ -34,6 +36,10 @@ class Run:
     planned: bool = True
     """Convert to the native API only what keeps the project working. Without it every rule is
     applied wherever it matches."""
+    app: str = ""
+    """The app, as ``celery -A`` names it."""
+    lists_all_blockers: bool = False
+    """Try the last step on the tests even if other code blocks it."""
 
     @property
     def needs_plan(self) -> bool:
@@ -96,13 +102,26 @@ def run(plan: Run, progress: Progress = silent) -> Result:
     with process_pool(plan.jobs, len(files.relevant)) as spread:
         facts = Facts()
         if not plan.clean_markers:
-            facts, more = gather_facts(plan.root, python, files.other, spread, progress)
-            facts = Facts([*facts.modules.values(), *files.text_facts], skips_tests=plan.needs_plan)
+            named = (
+                [ModuleFacts(APP_OPTION, "<text>", started_apps=(plan.app,))] if plan.app else []
+            )
+            texts = [*files.text_facts, *named]
+            facts, more = gather_facts(plan.root, python, files.other, texts, spread, progress)
+            if plan.app and (plan.needs_plan or plan.paths == (plan.root,)):
+                _check_app(plan.app, facts)
+            facts = Facts(
+                facts.modules.values(),
+                skips_tests=plan.needs_plan,
+                library_members=library_members(plan.root, facts),
+            )
             files.relevant += [(name, Kind.PYTHON) for name in more]
+            facts = facts.with_forms(decorator_forms(plan.root, facts))
         files.relevant.sort()
         ids = tuple(each.id for each in plan.rules)
         if plan.needs_plan and not has_native_app(facts):
-            planner = Planner(plan.root, facts, ids, plan.unsafe, spread, progress)
+            planner = Planner(
+                plan.root, facts, ids, plan.unsafe, spread, progress, plan.lists_all_blockers
+            )
             result.plan, done = planner.convert(files.relevant, files.other, chosen)
         else:
             work = partial(_rewrite, plan.root, facts, ids, plan.unsafe, plan.clean_markers)
@@ -118,6 +137,20 @@ def run(plan: Run, progress: Progress = silent) -> Result:
     result.outcomes.sort(key=lambda each: each.path)
     result.changes.sort(key=lambda each: each.path)
     return result
+
+
+def _check_app(spec: str, facts: Facts) -> None:
+    """Raises `NoTasks` if ``--app`` names nothing that the project defines or imports."""
+    package = spec.replace(":", ".").partition(".")[0]
+    imports = (name for module in facts.modules.values() for name in module.imports)
+    is_library = facts.module(package) is None and not facts.is_own_package(package)
+    if is_library and any(name.partition(".")[0] == package for name in imports):
+        return
+    if facts.app_path(spec) is None and not has_native_app(facts):
+        raise NoTasks(
+            f"--app {spec}: the project has no such app. Write it as for `celery -A`, such as "
+            "shop.celery:app, and check that neither --exclude nor .gitignore hides its module"
+        )
 
 
 def _sort_out(

@@ -9,6 +9,7 @@ from typing import Any, TypeVar
 
 import libcst as cst
 
+from .decoratorforms import DecoratorForm
 from .document import Document
 from .facts import Facts
 from .kinds import is_test_file
@@ -230,6 +231,20 @@ class PythonFile(Document):
             and node.attr.value == "task"
             and self.is_app(node.value)
         )
+
+    def app_members(self, node: cst.CSTNode) -> frozenset[str]:
+        """What the class of the app in an expression defines on top of Celery's."""
+        names = self.resolver.raw(node)
+        return frozenset[str]().union(*(self.facts.app_members(each, self.path) for each in names))
+
+    def is_wrapper(self, node: cst.CSTNode) -> bool:
+        """Whether an expression is a project's own decorator that makes Celery tasks."""
+        return any(self.facts.is_wrapper(each, self.path) for each in self.resolver.raw(node))
+
+    def form(self, node: cst.CSTNode) -> DecoratorForm | None:
+        """The form of the project's decorator that an expression names, if it has one."""
+        names = self.resolver.raw(node)
+        return self.facts.form(min(names), self.path) if len(names) == 1 else None
 
     def is_conf(self, node: cst.CSTNode) -> bool:
         """Whether an expression is ``conf`` of a Celery app."""

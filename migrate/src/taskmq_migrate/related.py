@@ -87,8 +87,14 @@ def _words_in_imports(path: str, raw: bytes) -> set[bytes]:
 
 
 def _needs(facts: Facts, module: ModuleFacts) -> Iterator[str]:
-    """The settings, task decorators and base classes that a module takes from others."""
+    """The apps, settings, task decorators and base classes that a module takes from others."""
     yield from module.django_settings
+    for spec in module.started_apps:
+        yield from (spec.partition(":")[0], f"{spec}.celery")
+        name = spec.replace(":", ".")
+        for each in (name, f"{name}.app", f"{name}.celery"):
+            yield facts.canonical(each, module.path)
+            yield from (origin for origin, _ in facts.origins(each, module.path))
     yield from module.stars
     for source in module.configuration:
         reference = source.reference.replace(":", ".")

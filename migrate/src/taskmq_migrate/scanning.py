@@ -7,21 +7,22 @@ import multiprocessing
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import contextmanager
-from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Protocol, TypeVar
 
+from .decoratorforms import DecoratorForm
 from .discovery import read
 from .facts import Facts, ModuleFacts
 from .gather import gather
 from .model import Kind
+from .native.decorators import form_of
 from .problems import Unreadable
 from .pythonfile import PythonFile
 from .related import UnreadFiles, package_depth
 from .textcoding import decode
 
-__all__ = ["Progress", "Spread", "gather_facts", "process_pool", "silent"]
+__all__ = ["Progress", "Spread", "decorator_forms", "gather_facts", "process_pool", "silent"]
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -89,21 +90,34 @@ def gather_facts(
     root: Path,
     python: list[str],
     rest: list[str],
+    texts: Sequence[ModuleFacts],
     spread: Spread,
     progress: Progress,
 ) -> tuple[Facts, list[str]]:
-    """The facts, and the files among ``rest`` that were found relevant because of them."""
+    """The facts, and the files among ``rest`` that were found relevant because of them.
+    ``texts`` are the facts of the files that are not Python."""
     modules: list[ModuleFacts] = []
     unread = UnreadFiles(root, rest)
     wave, more = python, list[str]()
-    while wave:
+    while True:
         for number, found in enumerate(spread(partial(_gather, root), wave), 1):
             progress("gathering facts", number, len(wave))
             if found is not None:
                 modules.append(found)
-        wave = unread.take_related(Facts(modules))
+        facts = Facts([*modules, *texts])
+        if not (wave := unread.take_related(facts)):
+            return facts, more
         more += wave
-    return Facts(modules), more
+
+
+def decorator_forms(root: Path, facts: Facts) -> Iterator[DecoratorForm]:
+    """Describe the project's own task decorators."""
+    for path, name in facts.own_decorators:
+        try:
+            text, _ = decode(read(root / path), Kind.PYTHON)
+            yield form_of(PythonFile(path, text, facts), name)
+        except Unreadable:  # It has changed since its facts were gathered.
+            continue
 
 
 def _gather(root: Path, name: str) -> ModuleFacts | None:
@@ -112,6 +126,6 @@ def _gather(root: Path, name: str) -> ModuleFacts | None:
         text, _ = decode(read(root / name), Kind.PYTHON)
         file = PythonFile(name, text, Facts(skips_tests=True))
         file.keep_syntax()
-        return replace(gather(file), depth=package_depth(root, name))
+        return gather(file, package_depth(root, name))
     except Unreadable:
         return None

@@ -7,6 +7,7 @@
 from __future__ import annotations
 
 import sys
+from dataclasses import replace
 from enum import IntEnum
 from functools import partial
 from pathlib import Path
@@ -31,7 +32,7 @@ from taskmq_migrate.verification.stepwise import Stepwise
 from taskmq_migrate.writing import refuse_dirty, write
 from taskmq_migrate.writing import undo as undo_last
 
-from .options import RunOptions, common
+from .options import RunOptions, app_option, common
 from .progress import watched
 from .rules import explain, rules
 from .stdin import from_stdin
@@ -72,7 +73,7 @@ cli.add_command(verify)
 
 
 def _options_of(options: dict[str, Any], **more: Any) -> RunOptions:
-    names = ("paths", "to", "only", "skip", "exclude", "unsafe", "strict", "jobs", "source")
+    names = ("paths", "to", "only", "skip", "exclude", "unsafe", "strict", "jobs", "source", "app")
     return RunOptions(**{name: options[name] for name in names}, **more)
 
 
@@ -200,6 +201,7 @@ def _apply_at_once(plan: Conversion) -> Result:
 
 
 @cli.command("plan")
+@app_option
 @click.option("--exclude", multiple=True, metavar="GLOB", help="Exclude these files.")
 @click.option(
     "--unsafe/--no-unsafe", default=None, help="Include conversions that may change behaviour."
@@ -210,7 +212,7 @@ def _apply_at_once(plan: Conversion) -> Result:
 def show_plan(as_json: bool, **options: Any) -> Exit:
     """Show the progress to the native API, the order of the files, and what blocks them."""
     asked, _ = RunOptions(paths=(), only=(), skip=(), strict=None, **options).plan()
-    result = _run(asked)
+    result = _run(replace(asked, lists_all_blockers=True))
     if as_json:
         click.echo(plan_as_json(result.plan))
     else:

@@ -17,10 +17,13 @@ from taskmq_migrate.model import Target
 from taskmq_migrate.problems import Refused
 from taskmq_migrate.registry import select
 
-__all__ = ["RunOptions", "common"]
+__all__ = ["RunOptions", "app_option", "common", "cores"]
 
 F = TypeVar("F", bound=Callable[..., Any])
 TARGETS = [each.value for each in Target]
+app_option = click.option(
+    "-A", "--app", metavar="APP", help="The app, as for a worker (default: detected)."
+)
 
 
 @dataclass(frozen=True)
@@ -38,6 +41,7 @@ class RunOptions:
     clean_markers: bool = False
     doctor: bool = False
     source: str | None = None
+    app: str | None = None
 
     def plan(self) -> tuple[Conversion, bool]:
         """Return the run, and whether remaining markers are an error. Raises `Refused`."""
@@ -61,14 +65,16 @@ class RunOptions:
             rules=rules,
             unsafe=settings.unsafe if self.unsafe is None else self.unsafe,
             exclude=(*settings.exclude, *self.exclude),
-            jobs=self.jobs or settings.jobs or _cores(),
+            jobs=self.jobs or settings.jobs or cores(),
             clean_markers=self.clean_markers,
+            app=self.app or settings.app,
             source=parse_source(source, root) if source else None,
         )
         return plan, settings.strict if self.strict is None else self.strict
 
 
-def _cores() -> int:
+def cores() -> int:
+    """How many CPUs this process may use."""
     try:
         return len(os.sched_getaffinity(0))
     except AttributeError:  # not on every system
@@ -80,6 +86,7 @@ def common(command: F) -> F:
     decorators = [
         click.argument("paths", nargs=-1, type=click.Path()),
         click.option("--to", type=click.Choice(TARGETS), help="Celery's API or taskmq's."),
+        app_option,
         click.option("--source", metavar="FOLDER|URL", help="taskmq's wheel folder or git URL."),
         click.option("--only", multiple=True, metavar="RULE", help="Only this rule; repeatable."),
         click.option("--skip", multiple=True, metavar="RULE", help="Not this rule; repeatable."),

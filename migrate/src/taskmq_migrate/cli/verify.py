@@ -14,20 +14,28 @@ from typing import Any
 
 import click
 
+from taskmq_migrate.configuration import load
 from taskmq_migrate.problems import Refused
 from taskmq_migrate.verification.apps import locate_app
 from taskmq_migrate.verification.comparison import FIELDS, Difference, compare
+from taskmq_migrate.verification.registry import MissedTask, missed_tasks
 from taskmq_migrate.verification.snapshots import ImportFailed, Probe, Snapshot, default_python
 from taskmq_migrate.verification.trees import old_tree, working_tree
+
+from .options import app_option, cores
 
 __all__ = ["verify"]
 
 SAME, DIFFERENT, IMPORT_FAILED = 0, 1, 2
 LISTED = 5
+MISSED_TITLES = {
+    False: "`plan` does not find these tasks. Convert them by hand before the last step:",
+    True: "These tasks come from installed libraries, and stay Celery tasks:",
+}
 
 
 @click.command()
-@click.option("-A", "--app", metavar="APP", help="The app, as for a worker (default: detected).")
+@app_option
 @click.option("--before", metavar="REF", help="The git revision to compare with (default: HEAD).")
 @click.option("--python", metavar="PATH", help="The interpreter of the project's environment.")
 @click.option("--before-python", metavar="PATH", help="Another interpreter for the old version.")
@@ -43,6 +51,8 @@ LISTED = 5
 @click.option("--json", "as_json", is_flag=True, help="The report as JSON.")
 def verify(as_json: bool, ignore: tuple[str, ...], **options: Any) -> int:
     """Import the project before and after; exit 1 if tasks or schedules differ."""
+    settings = load(Path.cwd())
+    options["app"] = options["app"] or settings.app or None
     try:
         label, before, after = _snapshots(**options)
     except ImportFailed as error:
@@ -51,15 +61,18 @@ def verify(as_json: bool, ignore: tuple[str, ...], **options: Any) -> int:
         click.echo(f"taskmq-migrate: {error}", err=True)
         return IMPORT_FAILED
     differences = compare(before, after, ignore)
+    missed = missed_tasks(Path.cwd(), options["app"] or "", after, settings.jobs or cores())
     if as_json:
         report = {
             "same": not differences,
             "differences": [asdict(each) for each in differences],
-            "before": asdict(before),
-            "after": asdict(after),
+            "missed": [asdict(each) for each in missed],
+            "before": {"tasks": before.tasks, "schedules": before.schedules},
+            "after": {"tasks": after.tasks, "schedules": after.schedules},
         }
         click.echo(json.dumps(report, indent=2))
     else:
+        _print_missed(missed)
         _print(differences)
         click.echo(
             f"Compared {len(before.tasks)} tasks and {len(before.schedules)} schedules of {label} "
@@ -111,6 +124,15 @@ def _print(differences: list[Difference]) -> None:
         click.echo(title if title.isprintable() else ascii(title))
         for each in group:
             click.echo(f"  {_change(each)}")
+
+
+def _print_missed(missed: list[MissedTask]) -> None:
+    for in_library, title in MISSED_TITLES.items():
+        lines = [
+            f"  {each.name} ({each.source})" for each in missed if each.in_library == in_library
+        ]
+        for line in [title, *lines] if lines else ():
+            click.echo(line if line.isprintable() else ascii(line))
 
 
 def _change(difference: Difference) -> str:

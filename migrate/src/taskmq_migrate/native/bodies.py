@@ -9,6 +9,7 @@ import libcst as cst
 from taskmq_migrate.arguments import Arguments, is_literal
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.taskmakers import callee
 
 from .taskclasses import methods, task_classes
 from .taskoptions import decorator_options
@@ -46,8 +47,12 @@ def bound_parameter(file: PythonFile, function: cst.FunctionDef) -> cst.Param | 
         call = each.decorator
         if not isinstance(call, cst.Call):
             continue
-        is_task = file.is_task_decorator(call.func) or _is_native(file, function, call.func)
-        if is_task and is_literal(_options(file, call).get("bind"), "True"):
+        form = file.form(call.func)
+        if form is not None and form.is_expanded and form.expansion is not None:
+            continue  # Its body is converted once all of its options can be seen.
+        if _makes_task(file, function, call.func) and is_literal(
+            _options(file, call).get("bind"), "True"
+        ):
             parameters = [*function.params.posonly_params, *function.params.params]
             return parameters[0] if parameters else None
     return None
@@ -62,15 +67,21 @@ def _options(file: PythonFile, call: cst.Call) -> dict[str, cst.BaseExpression]:
 
 def is_task_function(file: PythonFile, function: cst.FunctionDef) -> bool:
     """Whether a function is a Celery task or a native one."""
-    decorators = [each.decorator for each in function.decorators]
-    makers = [each.func if isinstance(each, cst.Call) else each for each in decorators]
-    return any(file.is_task_decorator(each) or _is_native(file, function, each) for each in makers)
+    makers = [callee(each.decorator) for each in function.decorators]
+    return any(_makes_task(file, function, each) for each in makers)
+
+
+def _makes_task(file: PythonFile, function: cst.FunctionDef, maker: cst.CSTNode) -> bool:
+    is_celerys = file.is_task_decorator(maker) or file.is_wrapper(maker)
+    return is_celerys or _is_native(file, function, maker)
 
 
 def _is_native(file: PythonFile, function: cst.FunctionDef, decorator: cst.CSTNode) -> bool:
     """Whether a function was a Celery task before its decorator was converted."""
     is_native = file.is_(decorator, "taskmq.task") or is_engine_decorator(file, decorator)
-    return is_native and file.is_task(function.name)
+    names = file.resolver.raw(decorator)
+    is_own = any(file.facts.is_native_wrapper(each, file.path) for each in names)
+    return (is_native or is_own) and file.is_task(function.name)
 
 
 def uses_of_self(file: PythonFile) -> Iterator[tuple[cst.FunctionDef, cst.Attribute]]:

@@ -43,7 +43,8 @@ def with_options(
     given = old.args if isinstance(old, cst.Call) else ()
     before = _before(file, given[0]) if given else "@"
     start = file.span(old).start
-    indent = file.text[file.line_start(start) : start].partition("@")[0]
+    line = file.text[file.line_start(start) : start]
+    indent = line.removesuffix(line.lstrip())
     closing = f"{file.newline}{indent})"
     if before.strip():  # The options are on the line of the decorator.
         width = max(WIDTH, len(file.code(old).splitlines()[0]) + 1)

@@ -40,7 +40,7 @@ def app_at(file: PythonFile, at: cst.CSTNode) -> AppReference:
     """The project's app: by a name that the file has, through a task, or by a new import that makes
     no import cycle. Raises `Unclear`."""
     facts = file.facts
-    if sum("test" not in name for name in _apps(facts)) > 1:
+    if len(_apps(facts, samples=False)) > 1:
         raise Unclear("the project has several apps")
     is_deferred = file.enclosing(at, cst.FunctionDef) is not None
     for binding in file.global_scope.assignments:
@@ -83,14 +83,14 @@ def _is_safe_to_import(facts: Facts, app: str, near: str) -> bool:
     return owner.partition(".")[0] not in roots if "." in owner else roots <= FOREIGN | {"taskmq"}
 
 
-@lru_cache(maxsize=2)
-def _apps(facts: Facts) -> frozenset[str]:
+@lru_cache(maxsize=4)
+def _apps(facts: Facts, samples: bool = True) -> frozenset[str]:
     return frozenset(
         f"{module.module}.{name}"
         for module in facts.modules.values()
-        if "template" not in module.path
         for name, makers in module.results.items()
         if "taskmq.App" in makers or facts.is_app(f"{module.module}.{name}", module.path)
+        if samples or not facts.is_sample(module.path)
     )
 
 

@@ -10,7 +10,15 @@ from taskmq_migrate.names import literal_text
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 
-__all__ = ["DROPPED", "NATIVE", "RENAMED", "SAME", "decorator_options"]
+__all__ = [
+    "DROPPED",
+    "IGNORED_BY_CELERY",
+    "NATIVE",
+    "RENAMED",
+    "SAME",
+    "decorator_options",
+    "unpacked",
+]
 
 SAME = frozenset({"name", "bind", "queue", "expires", "throws"})
 NATIVE = frozenset(
@@ -30,6 +38,7 @@ DROPPED = frozenset(
     }
 )
 """Options that mean nothing to a native app. They still matter while the app is Celery's."""
+IGNORED_BY_CELERY = "Celery ignores this option, and a native task would not"
 UNREADABLE = "write the options as keywords, or unpack a dict that is written out in this file"
 
 
@@ -37,10 +46,10 @@ def decorator_options(file: PythonFile, call: cst.Call) -> dict[str, cst.BaseExp
     """The options of a decorator call by name. Raises `Unclear` if some cannot be seen."""
     if any(each.keyword is None and each.star != "**" for each in call.args):
         raise Unclear(UNREADABLE)
-    return _unpacked(file, [(each.keyword, each.value) for each in call.args])
+    return unpacked(file, [(each.keyword, each.value) for each in call.args])
 
 
-def _unpacked(
+def unpacked(
     file: PythonFile, items: Sequence[tuple[cst.BaseExpression | None, cst.BaseExpression]]
 ) -> dict[str, cst.BaseExpression]:
     """The options, with each ``**DEFAULTS`` replaced by the items of that constant dict."""
@@ -58,7 +67,7 @@ def _unpacked(
         keys = [each.key if isinstance(each, cst.DictElement) else None for each in bound.elements]
         if any(isinstance(each, cst.Name) for each in keys):
             raise Unclear(UNREADABLE)
-        found |= _unpacked(
+        found |= unpacked(
             file, list(zip(keys, (each.value for each in bound.elements), strict=True))
         )
     return found

@@ -9,14 +9,16 @@ from itertools import chain
 
 from taskmq_migrate.engine import Finding
 from taskmq_migrate.facts import UNKNOWN, Facts
+from taskmq_migrate.kinds import is_test_file
 from taskmq_migrate.model import Status
 from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
 from taskmq_migrate.native.taskattributes import OF_NATIVE
 
-from .hints import Hints
+from .hints import Hints, Mock
 from .plan import PlannedTask, TaskState
 from .survey import Definition, Survey
 from .uses import CALLED, PASSED, REQUEST_ID, STORED, Use
+from .wrappers import Group, groups_of
 
 __all__ = ["STAYS", "Decisions", "decide"]
 
@@ -59,6 +61,7 @@ class Decisions:
     """The blockers that TMQ172 converts or marks, if it is given the whole file."""
     sent_indirectly: set[str] = field(default_factory=set)
     """Tasks that submit themselves, or that are used through a variable or parameter."""
+    groups: list[Group] = field(default_factory=list)
 
 
 def decide(surveys: Sequence[Survey], hints: Hints, facts: Facts) -> Decisions:
@@ -76,17 +79,10 @@ def decide(surveys: Sequence[Survey], hints: Hints, facts: Facts) -> Decisions:
         decisions.blockers.append(_marker(hints.early_ack, hints.early_ack_line, message))
     for each in surveys:
         for task in each.definitions:
-            own = [*uses[task.name], *_mocks(task, hints)]
-            state, reason = task.state, task.reason
-            if state in (TaskState.READY, TaskState.WITH_APP):
-                reasons = chain(
-                    _project_reasons(task, hints, facts, has_app),
-                    _use_reasons(task, own, has_app, hints),
-                )
-                if first := next(reasons, ""):
-                    state, reason = TaskState.BLOCKED, first
-                    decisions.blockers.append(_marker(each.path, task.line, STAYS + reason))
-            decisions.tasks.append(PlannedTask(each.path, task.line, task.name, state, reason))
+            own = [*uses[task.name], *_mocks(task, hints, facts)]
+            decisions.tasks.append(
+                _planned(each.path, task, _reasons(task, own, hints, facts, has_app), decisions)
+            )
             if keeps_calls or task.base_members is not None or any(use.replaced for use in own):
                 decisions.kept_calls.add(task.name)
             if task.sends_itself or any(use.is_indirect for use in own):
@@ -94,18 +90,61 @@ def decide(surveys: Sequence[Survey], hints: Hints, facts: Facts) -> Decisions:
             if has_last_step:
                 decisions.blockers += _last_step_blockers(task, own)
                 decisions.movable_patches.update(_movable_patches(task, own, facts))
+    decisions.groups = groups_of(surveys, decisions.tasks, facts)
+    for group in decisions.groups:
+        waiting = {(each.path, each.line): each for each in group.waiting(has_last_step)}
+        decisions.tasks = [waiting.get((each.path, each.line), each) for each in decisions.tasks]
+        decisions.blockers += [
+            _marker(each.path, each.line, STAYS + each.reason)
+            for each in waiting.values()
+            if each.state is TaskState.BLOCKED
+        ]
     return decisions
 
 
-def _mocks(task: Definition, hints: Hints) -> Iterator[Use]:
+def _reasons(
+    task: Definition, uses: Sequence[Use], hints: Hints, facts: Facts, has_app: bool
+) -> list[str]:
+    """Every reason against converting a task that no rule can see in the task's own file."""
+    if task.state is TaskState.NATIVE:
+        return []
+    reasons = chain(
+        [] if task.is_marked else [task.reason],
+        _project_reasons(task, hints, facts, has_app),
+        _use_reasons(task, uses, has_app, hints),
+    )
+    return list(dict.fromkeys(reasons))
+
+
+def _planned(path: str, task: Definition, reasons: list[str], decisions: Decisions) -> PlannedTask:
+    """The first reason gets the task's marker; the plan lists the others too."""
+    if task.state is TaskState.BLOCKED and task.is_marked:
+        return PlannedTask(path, task.line, task.name, task.state, task.reason, tuple(reasons))
+    if not reasons:
+        return PlannedTask(path, task.line, task.name, task.state, task.reason)
+    first, *others = reasons
+    decisions.blockers.append(_marker(path, task.line, STAYS + first))
+    return PlannedTask(path, task.line, task.name, TaskState.BLOCKED, first, tuple(others))
+
+
+def _mocks(task: Definition, hints: Hints, facts: Facts) -> Iterator[Use]:
     *_, module, function = ("", *task.name.split("."))
     home = "." + task.name.rpartition(".")[0]
     for mock in hints.mocks.get(function, ()):
-        if not home.endswith(f".{mock.owner}"):  # The module may share the task's name.
+        if _may_name(mock, task, hints, facts):
             yield Use(task.name, mock.path, mock.line, mock.attribute, replaced=True)
     for mock in hints.mocks.get(module, ()):
         if not mock.attribute and (module != function or home.endswith(f".{mock.owner}")):
             yield Use(task.name, mock.path, mock.line, PASSED, replaced=True)
+
+
+def _may_name(mock: Mock, task: Definition, hints: Hints, facts: Facts) -> bool:
+    """Whether a patch's target may be the task, and not a module or a function of the same name."""
+    module_name, _, name = mock.owner.rpartition(".")
+    module = facts.module(module_name, mock.path) if module_name else None
+    if module is not None and name in module.names:
+        return facts.canonical(mock.owner, mock.path) == task.name or name in module.results
+    return not module_name or hints.modules.module(mock.owner, mock.path) is None
 
 
 def _project_reasons(task: Definition, hints: Hints, facts: Facts, has_app: bool) -> Iterator[str]:
@@ -113,6 +152,8 @@ def _project_reasons(task: Definition, hints: Hints, facts: Facts, has_app: bool
         yield f"{hints.early_ack} may switch task_acks_late off; set it on each task instead"
     if hints.custom_names:
         yield f"{hints.custom_names} overrides gen_task_name; give each task a name= instead"
+    if any("gen_task_name" in each for each in facts.library_members.values()):
+        yield "the app's class overrides gen_task_name, and a native task would get another name"
     if not has_app and facts.module("celeryconfig") is not None:
         yield "the project uses Celery's default app; create one with Celery(...)"
     if task.retries and "retry" in hints.class_mocks:
@@ -147,7 +188,7 @@ def _needs_default_app(task: Definition, use: Use, hints: Hints) -> bool:
     """Whether a use works in Celery without any app, through the default one."""
     if use.attribute in SENDING:
         is_mocked = task.name.rpartition(".")[2] in hints.mocks or bool(hints.class_mocks)
-        return use.replaced or is_mocked or "test" in use.path
+        return use.replaced or is_mocked or is_test_file(use.path)
     return use.attribute not in NATIVE and (use.attribute not in DIRECT or task.uses_request)
 
 

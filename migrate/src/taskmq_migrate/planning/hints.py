@@ -6,12 +6,21 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
+from taskmq_migrate.moduleindex import ModuleIndex
+
 __all__ = ["Hints", "Mock", "find_hints"]
 
 DOTTED_STRING = re.compile(rb"""["']([\w.]+)["']""")
 EARLY_ACK = re.compile(rb"""(?i)(?:task|celery)_acks_late["']?\]?\s*[=:](?!=)\s*(?!\s|True)""")
 CUSTOM_NAMES = re.compile(rb"def gen_task_name\b")
 CLASS_MOCK = re.compile(rb"""\bTask(?:\.(\w+)["']|,\s*["'](\w+)["'])""")
+PATCHES = re.compile(rb"(?<![a-z])(?:monkey)?patch(?![a-z])")
+DOTTED_TARGET = re.compile(
+    rb"(?:(?:(?<![a-z])patch|\.setattr)\(\s*(?:#.*\s*)*(?:target=)?|\n[ \t]*\w+[ \t]*=\s*\(?\s*)\Z"
+)
+"""Before the first argument of ``patch``, or before a constant such as ``TARGET = "shop.send"``."""
+ATTRIBUTE_TARGET = re.compile(rb"(?:patch\.object|\.setattr|\.spy)\([^(),]+,\s*(?:attribute=)?\Z")
+"""Before the second argument of ``patch.object`` and the like."""
 LOOK_BEHIND_BYTES = 200
 
 
@@ -42,6 +51,8 @@ class Hints:
     """The file that overrides how tasks are named."""
     stored_conflicts: dict[str, str] = field(default_factory=dict)
     """See `stored.conflicts_of`."""
+    modules: ModuleIndex = field(default_factory=ModuleIndex)
+    """All Python files, also those that were not parsed."""
 
 
 def find_hints(files: Iterable[tuple[str, bytes]], names: frozenset[str]) -> Hints:
@@ -52,7 +63,7 @@ def find_hints(files: Iterable[tuple[str, bytes]], names: frozenset[str]) -> Hin
             hints.early_ack, hints.early_ack_line = path, raw.count(b"\n", 0, found.start()) + 1
         if b"elery" in raw:
             hints.custom_names = path if CUSTOM_NAMES.search(raw) else hints.custom_names
-        if b"patch" in raw:
+        if b"patch" in raw and PATCHES.search(raw):
             _find_mocks(path, raw, names, hints)
     return hints
 
@@ -62,8 +73,8 @@ def _find_mocks(path: str, raw: bytes, names: frozenset[str], hints: Hints) -> N
         hints.class_mocks.update((one or other).decode() for one, other in CLASS_MOCK.findall(raw))
     for match in DOTTED_STRING.finditer(raw):
         parts = match.group(1).decode().split(".")
-        before = raw[max(0, match.start() - LOOK_BEHIND_BYTES) : match.start()]
-        if names.isdisjoint(parts) or not _is_in_patch_call(before):
+        before = b"\n" + raw[max(0, match.start() - LOOK_BEHIND_BYTES) : match.start()]
+        if names.isdisjoint(parts) or not _is_patch_target(before, is_dotted=len(parts) > 1):
             continue
         line = raw.count(b"\n", 0, match.start()) + 1
         index = max(at for at, part in enumerate(parts) if part in names)
@@ -72,9 +83,8 @@ def _find_mocks(path: str, raw: bytes, names: frozenset[str], hints: Hints) -> N
         hints.mocks.setdefault(parts[index], []).append(Mock(path, line, attribute, owner))
 
 
-def _is_in_patch_call(before: bytes) -> bool:
-    """Whether a string may be a patch target: not an argument of some other call."""
-    head, bracket, arguments = before.rpartition(b"(")
-    if not bracket or b")" in arguments:
-        return before.rstrip().endswith(b"=")  # TARGET = "shop.tasks.send"
-    return head.endswith((b"patch", b"patch.object", b"setattr", b"spy"))
+def _is_patch_target(before: bytes, is_dotted: bool) -> bool:
+    """Whether the text before a string makes it the target of a mock."""
+    if is_dotted:
+        return DOTTED_TARGET.search(before) is not None
+    return ATTRIBUTE_TARGET.search(before) is not None

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from taskmq_migrate.discovery import read
 from taskmq_migrate.facts import Facts
-from taskmq_migrate.problems import Refused
+from taskmq_migrate.problems import NoTasks
 
 __all__ = ["refuse_without_tasks"]
 
@@ -16,7 +16,7 @@ DECORATOR = re.compile(rb"(?m)^[ \t]*(@[\w.]*task)\b")
 
 
 def refuse_without_tasks(root: Path, facts: Facts, paths: Sequence[str]) -> None:
-    """Raise `Refused`, unless the project does not use Celery, has task classes or only sends."""
+    """Raise `NoTasks`, unless the project does not use Celery, has task classes or only sends."""
     modules = facts.modules.values()
     importers = [
         module.path
@@ -30,14 +30,14 @@ def refuse_without_tasks(root: Path, facts: Facts, paths: Sequence[str]) -> None
     for path, raw in texts.items():
         if found := DECORATOR.search(raw):
             line = raw.count(b"\n", 0, found.start()) + 1
-            raise Refused(
+            raise NoTasks(
                 f"{start}: {found[1].decode()} at {path}:{line} cannot be traced to a Celery app. "
-                "Run from the folder that holds the app's module, or use @shared_task"
+                "Name the app with --app MODULE:NAME, or run from the folder that holds its module"
             )
     classes = (f"{module.module}.{name}" for module in modules for name in module.classes)
     sends = any(b"send_task" in raw or b"signature(" in raw for raw in texts.values())
     if not sends and not any(map(facts.is_task_class, classes)):
-        raise Refused(
+        raise NoTasks(
             f"{start}: no function has @shared_task or @app.task. Run from the folder that holds "
             "the tasks, and check that neither --exclude nor .gitignore hides them"
         )

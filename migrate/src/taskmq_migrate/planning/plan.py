@@ -31,6 +31,8 @@ class PlannedTask:
     name: str
     state: TaskState
     reason: str = ""
+    more_reasons: tuple[str, ...] = ()
+    """What else blocks it, apart from the markers inside its definition."""
 
 
 @dataclass(frozen=True)

@@ -29,12 +29,19 @@ from .stored import conflicts_of
 from .survey import Survey, survey
 from .trial import Allowed, Trial, try_file
 from .uses import STORED, Callees
+from .wrappers import with_expansions
 
 __all__ = ["Planner", "has_native_app"]
 
 T = TypeVar("T")
 R = TypeVar("R")
 APP_RULE = "TMQ100"
+PRESET_RULE = "TMQ123"
+SEVERAL_APPS = "the project creates several Celery apps; keep one, and import it everywhere"
+LIBRARY_APP = (
+    "this app does not come from a Celery(...) call of the project, so its class and settings "
+    "cannot be converted; create it with Celery(...), and move what the library adds to task_cls="
+)
 PATCH_WAITS = "the last step converts this patch, or marks it if it cannot"
 APP_WAITS = "the app is converted last, once nothing needs Celery: see `taskmq-migrate plan`"
 
@@ -47,7 +54,7 @@ def has_native_app(facts: Facts) -> bool:
         for makers in (*module.results.values(), *module.factories.values())
         for maker in makers
     ]
-    is_native = any(maker == "taskmq.App" for _, maker in made)
+    is_native = any(maker == "taskmq.App" for _, maker in made) and not facts.library_apps
     return is_native and not any(facts.makes_app(maker, path) for path, maker in made)
 
 
@@ -61,6 +68,7 @@ class Planner:
     unsafe: bool
     spread: Spread
     progress: Progress
+    lists_all_blockers: bool = False
 
     def convert(
         self, files: Sequence[tuple[str, Kind]], other: Sequence[str], selected: set[str]
@@ -70,13 +78,32 @@ class Planner:
         ``files`` are those that rules may apply to, ``other`` the remaining Python files.
         """
         python = [name for name, kind in files if kind is Kind.PYTHON]
-        surveys, decisions = self._decide(python, other)
+        planner = self
+        while True:
+            surveys, decisions = planner._decide(python, other)
+            has_last_step = any(each.has_project_app for each in surveys)
+            expanded = with_expansions(planner.facts, decisions.groups, has_last_step)
+            if expanded is None:
+                break
+            planner = replace(planner, facts=expanded)
         if not decisions.tasks:
             refuse_without_tasks(self.root, self.facts, python)
-        apps = [(each.path, line) for each in surveys for line in each.apps]
-        home = next((each for each in surveys if each.has_project_app), None)
+        return planner._convert(files, _with_groups(selected, decisions), surveys, decisions)
+
+    def _convert(
+        self,
+        files: Sequence[tuple[str, Kind]],
+        selected: set[str],
+        surveys: Sequence[Survey],
+        decisions: Decisions,
+    ) -> tuple[Plan, list[tuple[bytes, Outcome]]]:
+        started = {
+            found[0].path for each in self.facts.started if (found := self.facts.bound_in(*each))
+        }
+        homes = [each for each in surveys if each.has_project_app]
+        home = max(homes, key=lambda each: (bool(each.apps), each.path in started), default=None)
         app = None if home is None else home.path
-        known = [*decisions.blockers, *(self._app_blockers(apps) if home else ())]
+        known = [*decisions.blockers, *(_app_blockers(surveys) if home else ())]
         allowed = self._allowed(decisions, selected)
         waiting = [
             each
@@ -93,9 +120,8 @@ class Planner:
         # Tests keep working with the Celery app, so they change once all else is ready.
         are_tests_due = is_due and not any(each.blockers for each in trials.values())
         unmovable = [each for each in known if each not in decisions.movable_patches]
-        if are_tests_due and self._has_all_rules():
-            facts = Facts(self.facts.modules.values(), sent_indirectly=decisions.sent_indirectly)
-            thorough = replace(self, facts=facts)
+        if (are_tests_due or (is_due and self.lists_all_blockers)) and self._has_all_rules():
+            thorough = replace(self, facts=self.facts.for_tests(decisions.sent_indirectly))
             trials |= thorough._try(tests, unmovable, allowed)
         else:
             movable = [replace(each, message=PATCH_WAITS) for each in decisions.movable_patches]
@@ -107,7 +133,7 @@ class Planner:
         )
         finished = is_due and not is_stuck and self._has_all_rules()
         if home is not None and is_due and is_stuck and APP_RULE in self.rules:
-            path, line = home.path, home.apps[0]
+            path, line = home.path, (*home.apps, *home.library_apps)[0]
             if not any(each.rule == APP_RULE and each.status is Status.MARKED for each in blockers):
                 note = Finding(path, line, 1, APP_RULE, APP_WAITS, Status.MARKED)
                 trials |= self._try({path: Kind.PYTHON}, [*known, note], allowed)
@@ -139,13 +165,15 @@ class Planner:
             for name in module.names
             if facts.is_task(f"{module.module}.{name}", module.path)
         )
-        callees = Callees(self.root, facts, module_index(self.root, other))
+        modules = module_index(self.root, sorted({*python, *other}))
+        callees = Callees(self.root, facts, modules)
         rules = frozenset(self.rules)
         work = partial(_survey, self.root, facts, callees, rules, names, self.unsafe)
         surveys = self._map("planning", work, python)
         stems = {task.name.split(".")[-2] for each in surveys for task in each.definitions}
         texts = ((name, read(self.root / name)) for name in sorted({*python, *other}))
         hints = find_hints(texts, names | stems)
+        hints.modules = modules
         storing = {use.path for each in surveys for use in each.uses if use.attribute == STORED}
         hints.stored_conflicts = conflicts_of(
             storing, sorted({*python, *other}), lambda name: read(self.root / name)
@@ -158,6 +186,11 @@ class Planner:
             for each in decisions.tasks
             if each.state is TaskState.READY and each.path in selected
         }
+        tasks |= {
+            each.form.name
+            for each in decisions.groups
+            if any(one.name in tasks for one in each.tasks)
+        }
         native = {each.name for each in decisions.tasks if each.state is TaskState.NATIVE}
         return Allowed(
             rules=frozenset(self.rules),
@@ -166,11 +199,6 @@ class Planner:
             tasks=frozenset(tasks),
             calls=frozenset((tasks | native) - decisions.kept_calls),
         )
-
-    def _app_blockers(self, apps: list[tuple[str, int]]) -> list[Finding]:
-        message = "the project creates several Celery apps; keep one, and import it everywhere"
-        several = apps if len(apps) > 1 else []
-        return [Finding(path, line, 1, APP_RULE, message, Status.MARKED) for path, line in several]
 
     def _has_all_rules(self) -> bool:
         """Whether every rule is selected. Otherwise the trial would miss some remaining uses."""
@@ -195,6 +223,22 @@ class Planner:
         return results
 
 
+def _with_groups(selected: set[str], decisions: Decisions) -> set[str]:
+    """Selecting one file of a project's decorator selects its definition and all of its tasks."""
+    ready = {each.name for each in decisions.tasks if each.state is TaskState.READY}
+    groups = [each.paths for each in decisions.groups if each.tasks[0].name in ready]
+    while more := {path for each in groups if each & selected for path in each} - selected:
+        selected = selected | more
+    return selected
+
+
+def _app_blockers(surveys: Sequence[Survey]) -> list[Finding]:
+    apps = [(each.path, line, SEVERAL_APPS) for each in surveys for line in each.apps]
+    places = [(each.path, line, LIBRARY_APP) for each in surveys for line in each.library_apps]
+    places += apps if len(apps) > 1 else []
+    return [Finding(path, line, 1, APP_RULE, why, Status.MARKED) for path, line, why in places]
+
+
 def _survey(
     root: Path,
     facts: Facts,
@@ -204,14 +248,16 @@ def _survey(
     unsafe: bool,
     path: str,
 ) -> Survey:
-    """After the rules that update old Celery code, which may turn a function into a task."""
+    """After the rules that update old Celery code, which may turn a function into a task, and
+    after the options of the project's own decorators are written out."""
     rules = [each for each in select(Target.NATIVE) if Kind.PYTHON in each.kinds]
     updates = [each for each in rules if each.stage_of() is Stage.ANY and each.id in selected]
+    expands = [each for each in rules if each.id == PRESET_RULE and each.id in selected]
     try:
         text, _ = decode(read(root / path), Kind.PYTHON)
         updates = [each for each in updates if any(word in text for word in each.words)]
         original = open_document(path, Kind.PYTHON, text, facts)
-        file = settle(original, updates, unsafe, lambda *_: True).file
+        file = settle(original, [*updates, *expands], unsafe, lambda *_: True).file
         if not isinstance(file, PythonFile):
             return Survey(path)
         file.keep_syntax()

@@ -3,22 +3,34 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 import libcst as cst
 
 from taskmq_migrate.arguments import Arguments
+from taskmq_migrate.decoratorforms import DecoratorForm
 from taskmq_migrate.document import Document
 from taskmq_migrate.engine import drops_directive, is_unsafe
+from taskmq_migrate.facts import APP_CLASSES
 from taskmq_migrate.model import Action, Site, Span, Stage
-from taskmq_migrate.names import dotted
 from taskmq_migrate.native.bodies import is_task_function, uses_of_self
 from taskmq_migrate.native.helpers import self_as_value
+from taskmq_migrate.native.makers import (
+    decorated_by,
+    is_template,
+    maker_references,
+    owner_of,
+)
+from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
 from taskmq_migrate.native.taskclasses import members_of
+from taskmq_migrate.native.taskoptions import IGNORED_BY_CELERY, NATIVE
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import AnyRule
+from taskmq_migrate.settingfacts import key_of
+from taskmq_migrate.taskmakers import callee
 
+from .irregular import irregular_tasks
 from .markers import line_map
 from .plan import TaskState
 from .uses import Callees, Use, uses_in
@@ -26,7 +38,11 @@ from .uses import Callees, Use, uses_in
 __all__ = ["Definition", "Survey", "extent", "survey"]
 
 LATE_ACK = re.compile(r"\backs_late\s*=(?!\s*False\b)|\*\*\w+[\s,)]")
-SAMPLE = re.compile(r"(?:^|[/_])(?:conftest|test|example|demo|docs?/|sandbox)")
+WRAPPER_RULES = frozenset({"TMQ110", "TMQ124"})
+UNSEEN_LIBRARY = (
+    "the app's class is not installed here; `taskmq-migrate verify` checks that it does not "
+    "replace task()"
+)
 
 
 @dataclass(frozen=True)
@@ -37,13 +53,17 @@ class Definition:
     line: int
     state: TaskState
     reason: str
-    uses_request: bool
-    retries: bool
-    sends_itself: bool
-    acks_late: bool
+    uses_request: bool = False
+    retries: bool = False
+    sends_itself: bool = False
+    acks_late: bool = False
     """Whether its decorator may turn ``acks_late`` on."""
-    base_members: frozenset[str] | None
+    base_members: frozenset[str] | None = None
     """What its ``base=`` class defines; None if it has no such option."""
+    wrapper: str = ""
+    """The project's own decorator that it has, if that has a `DecoratorForm`."""
+    is_marked: bool = True
+    """Whether a rule marks the reason of a blocked task."""
 
 
 @dataclass(frozen=True)
@@ -56,23 +76,24 @@ class Survey:
     apps: tuple[int, ...] = ()
     has_global_app: bool = False
     """Whether importing the file creates one."""
-
-    @property
-    def has_project_app(self) -> bool:
-        """An app of tests or examples is not the one that a reusable package's tasks run in."""
-        return bool(self.apps) and not SAMPLE.search(self.path)
+    library_apps: tuple[int, ...] = ()
+    """The lines that bind an app which does not visibly come from ``Celery(...)``."""
+    has_project_app: bool = False
+    """An app of tests or examples is not the one that a reusable package's tasks run in."""
+    wrappers_as_values: tuple[str, ...] = ()
+    """The project's decorators that the file uses other than on a function."""
 
     def by_lines_of(self, original: Document, surveyed: Document) -> Survey:
         """With the line numbers of the text that ``surveyed`` was made from."""
         if original is surveyed:
             return self
         move = line_map(surveyed, original)
-        return Survey(
-            self.path,
-            tuple(replace(each, line=move(each.line)) for each in self.definitions),
-            tuple(replace(each, line=move(each.line)) for each in self.uses),
-            tuple(map(move, self.apps)),
-            self.has_global_app,
+        return replace(
+            self,
+            definitions=tuple(replace(each, line=move(each.line)) for each in self.definitions),
+            uses=tuple(replace(each, line=move(each.line)) for each in self.uses),
+            apps=tuple(map(move, self.apps)),
+            library_apps=tuple(map(move, self.library_apps)),
         )
 
 
@@ -86,7 +107,11 @@ def survey(
 ) -> Survey:
     """``rules`` are those that convert a task, ``selected`` the ids of the rules of this run, and
     ``names`` the names under which modules offer tasks."""
-    functions = [each for each in file.nodes(cst.FunctionDef) if is_task_function(file, each)]
+    functions = [
+        each
+        for each in file.nodes(cst.FunctionDef)
+        if is_task_function(file, each) and not is_template(file, each)
+    ]
     sites = []
     if functions:
         sites = [(rule, site) for rule in rules for site in rule.sites(file)]  # type: ignore[arg-type]  # Python rules
@@ -97,35 +122,86 @@ def survey(
         span = extent(file, function)
         inside = [each for each in sites if span.start <= each[1].span.start < span.end]
         state, reason = _state(file, function, inside, selected, unsafe)
+        forms = [file.form(callee(each.decorator)) for each in function.decorators]
+        form = next((each for each in forms if each is not None), None)
+        clash = _native_option(function, form) if state is not TaskState.BLOCKED else ""
+        has_base = _has_base(function) or (form is not None and "base" in form.options)
         own = {name for owner, name in asked if owner is function}
         options = file.source(Span(span.start, file.span(function.name).start))
         definitions.append(
             Definition(
                 name=f"{file.resolver.module}.{function.name.value}",
                 line=file.position(span.start)[0],
-                state=state,
-                reason=reason,
+                state=TaskState.BLOCKED if clash else state,
+                reason=clash or reason,
                 uses_request=bool(own & {"request", "retry", "update_state"})
                 or function in passing,
-                retries="retry" in own or "retr" in options.partition("def ")[0],
+                retries="retry" in own
+                or "retr" in options.partition("def ")[0]
+                or (form is not None and bool(form.options & RETRY_OPTIONS)),
                 sends_itself=bool(own & {"call", "delay", "submit"}),
-                acks_late=LATE_ACK.search(options) is not None,
-                base_members=members_of(file, function) if _has_base(function) else None,
+                acks_late=LATE_ACK.search(options) is not None
+                or (form is not None and "acks_late" in form.options),
+                base_members=members_of(file, function) if has_base else None,
+                wrapper="" if form is None else form.name,
+                is_marked=not clash,
             )
         )
-    apps = [
-        call
-        for call in file.nodes(cst.Call)
-        for maker in [call.func.value if isinstance(call.func, cst.Subscript) else call.func]
-        if dotted(maker).endswith("Celery") and file.makes_app(maker)
+    references = list(maker_references(file))
+    for node, name, reason in irregular_tasks(file, references):
+        line = _line(file, node)
+        full = f"{file.resolver.module}.{key_of(name) or f'line_{line}'}"
+        definitions.append(Definition(full, line, TaskState.BLOCKED, reason))
+    apps = [call for call in file.nodes(cst.Call) if _creates_app(file, call)]
+    library_apps = [
+        _line(file, binding.node)
+        for path, name in file.facts.library_apps.values()
+        for binding in (file.global_scope[name][:1] if path == file.path else ())
+        if binding.node is not None
     ]
     return Survey(
         file.path,
         tuple(definitions),
         tuple(uses_in(file, names, callees)),
-        tuple(file.position(file.span(call).start)[0] for call in apps),
-        any(file.enclosing(call, cst.FunctionDef) is None for call in apps),
+        tuple(_line(file, call) for call in apps),
+        bool(library_apps) or any(file.enclosing(call, cst.FunctionDef) is None for call in apps),
+        tuple(library_apps),
+        bool(apps or library_apps) and not file.facts.is_sample(file.path),
+        tuple(_wrappers_as_values(file, references)),
     )
+
+
+def _line(file: PythonFile, node: cst.CSTNode) -> int:
+    return file.position(file.span(node).start)[0]
+
+
+def _creates_app(file: PythonFile, call: cst.Call) -> bool:
+    """Whether this calls ``Celery`` or a subclass, and not a factory."""
+    maker = call.func.value if isinstance(call.func, cst.Subscript) else call.func
+    names = file.resolver.raw(maker) if file.makes_app(maker) else ()
+    return any(file.facts.derives_from(each, APP_CLASSES, file.path) for each in names)
+
+
+def _wrappers_as_values(
+    file: PythonFile, references: Sequence[cst.Name | cst.Attribute]
+) -> Iterator[str]:
+    for node in references:
+        form, function = file.form(node), decorated_by(file, node)
+        is_task = function is not None and not is_template(file, function)
+        is_alias = isinstance(file.parent(node), cst.Assign) and not file.enclosing(
+            node, cst.IndentedBlock
+        )
+        if form is not None and not is_task and not is_alias and owner_of(file, node) != form.name:
+            yield form.name
+
+
+def _native_option(function: cst.FunctionDef, form: DecoratorForm | None) -> str:
+    """TMQ110 cannot tell such an option of a project's decorator from one that it has written."""
+    call = function.decorators[0].decorator
+    if form is None or not isinstance(call, cst.Call):
+        return ""
+    clashing = Arguments.of(call).keywords.keys() & NATIVE - form.parameters
+    return f"{min(clashing)}: {IGNORED_BY_CELERY}" if clashing else ""
 
 
 def extent(file: PythonFile, function: cst.FunctionDef) -> Span:
@@ -145,9 +221,8 @@ def _state(
     selected: frozenset[str],
     unsafe: bool,
 ) -> tuple[TaskState, str]:
-    makers = [each.decorator for each in function.decorators]
-    makers = [each.func if isinstance(each, cst.Call) else each for each in makers]
-    if not any(file.is_task_decorator(each) for each in makers):
+    makers = [callee(each.decorator) for each in function.decorators]
+    if not any(file.is_task_decorator(each) or file.is_wrapper(each) for each in makers):
         return TaskState.NATIVE, ""
     for rule, site in sites:
         if site.action is Action.MARK and rule.stage_of(site) is Stage.TASK:
@@ -159,11 +234,23 @@ def _state(
                 return TaskState.BLOCKED, f"it needs --unsafe: {site.message}"
             if drops_directive(file, site):
                 return TaskState.BLOCKED, "a comment for a tool is inside the code to be replaced"
+    form = file.form(makers[0])
+    if form is not None and (missing := WRAPPER_RULES - selected):
+        return TaskState.BLOCKED, f"it needs the rule {min(missing)}, which is not selected"
+    if form is not None and form.needs_app:
+        return TaskState.WITH_APP, "an option of its decorator needs the Celery app"
     body = file.span(function.name).start
     for rule, site in sites:
         if site.span.start < body and site.action is Action.CONVERT:
             is_ready = rule.stage_of(site) is Stage.TASK
-            return (
-                (TaskState.READY, site.notice) if is_ready else (TaskState.WITH_APP, site.message)
-            )
+            notice = site.notice or _library_notice(file, makers[0])
+            return (TaskState.READY, notice) if is_ready else (TaskState.WITH_APP, site.message)
+    if form is not None and not form.is_expanded:
+        return TaskState.READY, ""  # Only the decorator's definition changes.
     return TaskState.BLOCKED, "its decorator is not one that can be converted"
+
+
+def _library_notice(file: PythonFile, maker: cst.BaseExpression) -> str:
+    apps = file.names(maker.value) if isinstance(maker, cst.Attribute) else frozenset[str]()
+    unseen = apps & file.facts.library_apps.keys() - file.facts.library_members.keys()
+    return UNSEEN_LIBRARY if unseen else ""

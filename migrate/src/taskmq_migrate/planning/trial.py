@@ -38,14 +38,14 @@ class Allowed:
     paths: frozenset[str]
     """The files to convert."""
     tasks: frozenset[str]
-    """The tasks to convert."""
+    """The tasks, and the project's own decorators, to convert."""
     calls: frozenset[str]
     """The tasks whose calls may be converted."""
 
     def __call__(self, file: Document, rule: AnyRule, site: Site) -> bool:
         stage = rule.stage_of(site)
         if stage is Stage.TASK and isinstance(file, PythonFile):
-            return any(
+            return site.task in self.tasks or any(
                 f"{file.resolver.module}.{function.name.value}" in self.tasks
                 and (span := extent(file, function)).start <= site.span.start < span.end
                 for function in file.nodes(cst.FunctionDef)

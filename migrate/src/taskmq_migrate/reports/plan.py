@@ -95,12 +95,14 @@ def _last_step_sections(plan: Plan, blocked: list[PlannedTask]) -> list[tuple[st
     title = f"The last step ({plan.app}) waits for:"
     if not code:
         return [(title, tests)]
-    return [(title, code), ("After that, in tests, which keep working until then:", tests)]
+    return [(title, code), ("And in tests, which keep working until then:", tests)]
 
 
 def _task_groups(tasks: list[PlannedTask]) -> list[str]:
     places = [
-        (each.reason, f"{each.name.rpartition('.')[2]} ({each.path}:{each.line})") for each in tasks
+        (reason, f"{each.name.rpartition('.')[2]} ({each.path}:{each.line})")
+        for each in tasks
+        for reason in (each.reason, *each.more_reasons)
     ]
     return _groups(places, "task")
 

@@ -294,6 +294,9 @@ def _own_app(file: PythonFile, function: cst.FunctionDef, node: cst.Attribute) -
     """``self.app`` becomes the Celery app by its name. TMQ118 then sees how it is used."""
     decorator = function.decorators[0].decorator
     maker = decorator.func if isinstance(decorator, cst.Call) else decorator
+    if file.is_wrapper(maker):
+        yield file.mark_at(node, f"app: {WHY_NOT['app']}")
+        return
     if not file.is_task_decorator(maker):
         return  # A native task already.
     imports: tuple[NewImport, ...] = ()

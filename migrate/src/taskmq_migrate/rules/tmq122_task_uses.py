@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 import libcst as cst
@@ -20,6 +21,7 @@ NATIVE = frozenset(
 """The attributes of a task that work in a native app."""
 CELERY_ONLY = frozenset({"apply_async", "apply_async_on_commit", "delay_on_commit", "si"})
 """Method names that reveal a task, even where its origin cannot be followed."""
+POOL = re.compile(r"(?:(?:^|[._])(?:thread|process)?pool|Pool|POOL)\d*$")
 
 
 class TaskUses(PythonRule):
@@ -62,7 +64,7 @@ class TaskUses(PythonRule):
 def _is_known(node: cst.BaseExpression) -> bool:
     """Whether it is a process pool, which has ``apply_async`` too, or a task's ``self``."""
     name = dotted(node.func if isinstance(node, cst.Call) else node)
-    return "pool" in name.lower() or name == "self"
+    return POOL.search(name) is not None or name == "self"
 
 
 RULE = TaskUses()

@@ -7,22 +7,19 @@ from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
 from taskmq_migrate.discovery import find_files
-from taskmq_migrate.kinds import kind_of
+from taskmq_migrate.kinds import is_test_file, kind_of
 from taskmq_migrate.model import Kind
 from taskmq_migrate.problems import Refused
+from taskmq_migrate.workercommands import apps_in_commands
 
 from .trees import Tree
 
 __all__ = ["AppLocation", "locate_app"]
 
-IN_COMMAND = re.compile(
-    r"""(?m)^[^#\n]*\b(?:celery|taskmq)\b.*?[\s"'](?:-A|--app)[\s="',]+([A-Za-z_][\w.:]*)"""
-)
 CREATES_APP = re.compile(
     r"(?m)^[ \t]*\w+(?:\s*:\s*[\w.]+)?\s*=\s*"
     r"(?:(?:celery\.)?Celery|taskmq\.App|(?P<bare>(?:Django)?App))\("
 )
-TEST_FILE = re.compile(r"(^|/)(tests?/|test_|conftest\.py)")
 
 
 @dataclass(frozen=True)
@@ -49,7 +46,7 @@ def locate_app(tree: Tree, name: str | None) -> AppLocation:
 
 def _in_commands(root: Path, files: list[str], modules: list[str]) -> list[AppLocation]:
     commands = [each for each in files if kind_of(each) not in (None, Kind.PYTHON)]
-    names = {name for each in commands for name in IN_COMMAND.findall(_read(root / each))}
+    names = {name for each in commands for name in apps_in_commands(_read(root / each))}
     found = [
         AppLocation(name, root / folder)
         for name in sorted(names, key=lambda each: (-len(each), each))
@@ -63,7 +60,7 @@ def _in_commands(root: Path, files: list[str], modules: list[str]) -> list[AppLo
 def _in_modules(root: Path, modules: list[str]) -> list[AppLocation]:
     found = []
     for name in modules:
-        text = "" if TEST_FILE.search(name) else _read(root / name)
+        text = "" if is_test_file(name) else _read(root / name)
         if any(not each["bare"] or "taskmq" in text for each in CREATES_APP.finditer(text)):
             folder = (root / name).parent
             while (folder / "__init__.py").exists() and folder != folder.parent:

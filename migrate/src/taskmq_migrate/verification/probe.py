@@ -9,6 +9,7 @@ Usage: ``python probe.py REQUEST``, where the JSON request is built by `snapshot
 from __future__ import annotations
 
 import ast
+import contextlib
 import copy
 import importlib
 import inspect
@@ -21,7 +22,7 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
-from types import CodeType, ModuleType
+from types import CodeType, FunctionType, ModuleType
 from typing import Any
 
 Fields = dict[str, Any]
@@ -184,7 +185,11 @@ def task_fields(task: Any, retry: Fields, **fields: Any) -> Fields:
     is_default = (retry["attempts"], retry["delays"]) == CELERY_DEFAULT_RETRY and not retry["on"]
     if is_default and not calls_retry(body_of(task)):
         retry = NO_RETRY  # Every Celery task has these values, whether or not it retries.
-    return {**fields, **{f"retry.{name}": value for name, value in retry.items()}}
+    return {
+        "skips_app_task_method": False,
+        **fields,
+        **{f"retry.{name}": value for name, value in retry.items()},
+    }
 
 
 def native_task(task: Any, queue: str) -> Fields:
@@ -198,6 +203,12 @@ def native_task(task: Any, queue: str) -> Fields:
         rate_limit=rate_text(policy.rate_limit, policy.rate_scope),
         ack="before the run" if policy.ack == "on_receipt" else "after the run",
     )
+
+
+def replaces_task_method(app: Any) -> bool:
+    """Whether ``app.task`` is not Celery's own, which ``app.engine.task`` does not call."""
+    owners = [each for each in type(app).__mro__ if "task" in vars(each)]
+    return "task" in vars(app) or not owners[0].__module__.startswith("celery.")
 
 
 def celery_task(app: Any, task: Any) -> Fields:
@@ -214,6 +225,9 @@ def celery_task(app: Any, task: Any) -> Fields:
         return task_fields(task, celery_retry(task), **fields)
     # A native task in a Celery app has its own retry policy and follows the app in the rest.
     policy = task.native.policy
+    fields["skips_app_task_method"] = (
+        replaces_task_method(app) and vars(native).get("_app") is app.engine
+    )
     if policy.rate_scope != "worker":
         fields["rate_limit"] = (
             rate_text(policy.rate_limit, policy.rate_scope) or fields["rate_limit"]
@@ -305,7 +319,29 @@ def native_schedules(app: Any, now: datetime) -> list[Fields]:
 # ----------------------------------------------------------------------------------------- apps
 
 
+def origins_of(task: Any, root: Path) -> list[tuple[str, str, str]]:
+    """The module, name and project file of a task's class, and of the functions that it wraps."""
+    native = getattr(task, "native", None)
+    body = body_of(native if has_base(native, "taskmq.", "Task") else task)
+    found: list[Any] = [type(task), getattr(body, "__func__", body)]
+    for each in found:  # The list grows while it is read.
+        inner = [getattr(each, "__wrapped__", None)] if inspect.isfunction(each) else []
+        for cell in (each.__closure__ or ()) if inspect.isfunction(each) else ():
+            with contextlib.suppress(ValueError):  # An empty cell.
+                inner.append(cell.cell_contents)
+        found += [one for one in inner if type(one) is FunctionType and one not in found]
+
+    def path(module: str) -> str:
+        file = getattr(sys.modules.get(module), "__file__", None)
+        is_own = file is not None and in_tree(file, root)
+        return Path(str(file)).resolve().relative_to(root).as_posix() if is_own else ""
+
+    named = [each for each in found if inspect.isclass(each) or inspect.isfunction(each)]
+    return [(each.__module__, each.__name__, path(each.__module__)) for each in named]
+
+
 def describe_celery(app: Any, now: datetime) -> Fields:
+    root = Path.cwd().resolve()
     app.loader.import_default_modules()
     app.finalize()
     schedules = [
@@ -320,7 +356,8 @@ def describe_celery(app: Any, now: datetime) -> Fields:
     ]
     names = [name for name in app.tasks if not name.startswith(BUILT_IN)]
     tasks = {name: celery_task(app, app.tasks[name]) for name in names}
-    return {"tasks": tasks, "schedules": schedules}
+    origins = {name: origins_of(app.tasks[name], root) for name in names}
+    return {"tasks": tasks, "schedules": schedules, "origins": origins}
 
 
 def describe_native(app: Any, now: datetime) -> Fields:
@@ -333,7 +370,7 @@ def describe_native(app: Any, now: datetime) -> Fields:
         return fields
 
     tasks = {each.name: describe(each) for each in app.tasks if not each.name.startswith(BUILT_IN)}
-    return {"tasks": tasks, "schedules": native_schedules(app, now)}
+    return {"tasks": tasks, "schedules": native_schedules(app, now), "origins": {}}
 
 
 def in_tree(path: str, tree: Path) -> bool:

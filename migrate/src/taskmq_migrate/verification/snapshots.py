@@ -8,7 +8,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from pathlib import Path
 from typing import Any
@@ -16,7 +16,7 @@ from typing import Any
 from .apps import AppLocation
 from .trees import Tree
 
-__all__ = ["ImportFailed", "Probe", "Snapshot", "default_python"]
+__all__ = ["ImportFailed", "Origin", "Probe", "Snapshot", "default_python"]
 
 SCRIPT = Path(__file__).with_name("probe.py")
 ERROR_LINES = 15
@@ -28,11 +28,22 @@ class ImportFailed(Exception):
 
 
 @dataclass(frozen=True)
+class Origin:
+    """A function or class behind a task. ``path`` is empty if it is not in the project."""
+
+    module: str
+    name: str
+    path: str
+
+
+@dataclass(frozen=True)
 class Snapshot:
     """The fields of each task by name, and of each schedule by the call that it makes."""
 
     tasks: dict[str, Fields]
     schedules: dict[str, Fields]
+    origins: dict[str, list[Origin]] = field(default_factory=dict, compare=False)
+    """By the name of each task of a Celery app."""
 
 
 @dataclass(frozen=True)
@@ -61,7 +72,8 @@ class Probe:
                 heading = f"{app.name} cannot be imported from {tree.label} with {python}:"
                 raise ImportFailed("\n".join([heading, *lines, problem]).strip())
             found = json.loads(output.read_text("utf-8"))
-        return Snapshot(found["tasks"], _by_call(found["schedules"]))
+        origins = {name: [Origin(*one) for one in each] for name, each in found["origins"].items()}
+        return Snapshot(found["tasks"], _by_call(found["schedules"]), origins)
 
     def _run(self, command: list[str], folder: Path, log: Path) -> str:
         with log.open("wb") as file:

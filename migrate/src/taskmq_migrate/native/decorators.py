@@ -1,0 +1,228 @@
+"""Convert the definition of a project's own task decorator, for all of its tasks at once."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field, replace
+
+import libcst as cst
+
+from taskmq_migrate.arguments import Arguments, Parts
+from taskmq_migrate.decoratorforms import DecoratorForm
+from taskmq_migrate.model import Edit, NewImport
+from taskmq_migrate.names import literal_text
+from taskmq_migrate.problems import Unclear
+from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.taskmakers import callee, outermost_call
+
+from .expansion import expansion_of
+from .flows import method_call
+from .layout import Option, with_options
+from .makers import decorated_by, maker_references, options_call, owner_of
+from .optionrewrite import WITH_APP, as_text, check_maker, native_maker, native_options
+from .retrying import OPTIONS as RETRY_OPTIONS
+from .taskhooks import HOOKS
+from .taskoptions import NATIVE, RENAMED, SAME, unpacked
+
+__all__ = ["Rewrite", "form_of", "rewrite_definition"]
+
+
+@dataclass
+class Rewrite:
+    """The edits that make a decorator native, and what its tasks need to know about it."""
+
+    edits: list[Edit] = field(default_factory=list)
+    imports: list[NewImport] = field(default_factory=list)
+    released: list[cst.CSTNode] = field(default_factory=list)
+    options: set[str] = field(default_factory=set)
+    parameters: set[str] = field(default_factory=set)
+    forwards: bool = False
+
+
+def form_of(file: PythonFile, name: str) -> DecoratorForm:
+    """Describe the decorator, or the alias of ``app.task``, that has a global name in a file."""
+    full = f"{file.resolver.module}.{name}"
+    form = DecoratorForm(full, file.path, expansion=expansion_of(file, name))
+    if file.facts.is_task_decorator(full, file.path):
+        return replace(form, problem="write this decorator as @app.task", is_expanded=True)
+    try:
+        made = rewrite_definition(file, name)
+    except Unclear as problem:
+        return replace(form, problem=str(problem), is_expanded=form.expansion is not None)
+    return replace(
+        form,
+        options=frozenset(made.options),
+        parameters=frozenset(made.parameters),
+        forwards=made.forwards,
+        needs_app=bool(made.options & WITH_APP),
+    )
+
+
+def rewrite_definition(file: PythonFile, name: str) -> Rewrite:
+    """Raises `Unclear` if the decorator may depend on Celery's options or task objects."""
+    bindings = file.global_scope[name]
+    definition = bindings[0].node if len(bindings) == 1 else None
+    if not isinstance(definition, cst.FunctionDef | cst.Name):
+        raise Unclear("it is not one plain function or assignment")
+    function = definition if isinstance(definition, cst.FunctionDef) else None
+    if function is not None and function.decorators:
+        raise Unclear("it has a decorator itself")
+    owner = f"{file.resolver.module}.{name}"
+    makers = [
+        each
+        for each in maker_references(file)
+        if owner_of(file, each) == owner and not file.is_(each, owner)
+    ]
+    if not makers:
+        raise Unclear("it does not call @shared_task or @app.task itself")
+    made = Rewrite()
+    for maker in makers:
+        _convert_maker(file, maker, function, made)
+    if function is not None:
+        named = (*function.params.params, *function.params.kwonly_params)
+        made.parameters.update(each.name.value for each in named)
+        made.edits += _convert_keywords(file, function, makers, made)
+    return made
+
+
+def _convert_maker(
+    file: PythonFile, maker: cst.BaseExpression, function: cst.FunctionDef | None, made: Rewrite
+) -> None:
+    check_maker(file, maker)
+    call = options_call(file, maker)
+    is_partial = call is not None and call.func is not maker
+    _check_only_returned(file, call if call is not None and is_partial else maker, function)
+    arguments = list(call.args[is_partial:]) if call is not None else []
+    positional = [each for each in arguments if each.keyword is None and each.star != "**"]
+    forwarded = [each for each in arguments if _is_own_keywords(file, each.value, function)]
+    fixed = [each for each in arguments if each not in (*positional, *forwarded)]
+    given = unpacked(file, [(each.keyword, each.value) for each in fixed])
+    if unusable := sorted(given.keys() & {*NATIVE, *HOOKS}):
+        raise Unclear(f"{unusable[0]}: set this option on each task")
+    if any(_is_local(file, given[each]) for each in given.keys() & RETRY_OPTIONS):
+        raise Unclear("it computes retry options; set them on each task")
+    options, imports = native_options(file, maker, given, None, asks_for_retry=False)
+    made.options.update(given)
+    made.forwards |= is_partial or bool(forwarded)
+    text, more, released = native_maker(file, maker)
+    made.imports += (*imports, *more)
+    made.released += released
+    # The decorator may change arguments, and it does not know its tasks' annotations.
+    options = [*_kept(file, positional), *options, Option(("convert=False",))]
+    options += _kept(file, forwarded)
+    head: Parts = text
+    if call is not None and is_partial:
+        head, options = (file.whole(call.func),), [Option(text), *options]
+    where = call or maker
+    shown = with_options(file, where, head, options)
+    made.edits.append(file.replace(file.span(where), *as_text(file, where, shown)))
+
+
+def _kept(file: PythonFile, arguments: list[cst.Arg]) -> list[Option]:
+    return [Option((each.star, file.whole(each.value))) for each in arguments]
+
+
+def _is_local(file: PythonFile, value: cst.BaseExpression) -> bool:
+    span = file.span(value)
+    return any(
+        binding.scope.kind == "function"
+        for name in file.nodes(cst.Name)
+        if span.start <= file.span(name).start < span.end
+        for binding in file.resolver.assignments(name)
+    )
+
+
+def _is_own_keywords(file: PythonFile, node: cst.CSTNode, function: cst.FunctionDef | None) -> bool:
+    own = None if function is None else function.params.star_kwarg
+    bound = file.resolver.assignments(node) if isinstance(node, cst.Name) else []
+    return own is not None and [each.node for each in bound] == [own]
+
+
+def _check_only_returned(
+    file: PythonFile, node: cst.BaseExpression, function: cst.FunctionDef | None
+) -> None:
+    """Raises `Unclear` if the decorator does more with the task than to return it."""
+    inner = decorated_by(file, node)
+    value = outermost_call(file, node)
+    parent = file.parent(value)
+    if inner is not None and inner.decorators[0] is parent:
+        _check_variable(file, inner.name, function)
+    elif isinstance(parent, cst.Assign) and function is not None:
+        _check_variable(file, parent.targets[0].target, function)
+    elif isinstance(parent, cst.IfExp) and parent.test is not value:
+        _check_only_returned(file, parent, function)
+    elif isinstance(parent, cst.Return | cst.Lambda):
+        _check_local_calls(file, parent, function)
+    elif function is not None or not isinstance(parent, cst.Assign | cst.AnnAssign):
+        raise Unclear("it uses the task that it makes, or passes it on")
+
+
+def _check_variable(
+    file: PythonFile, variable: cst.CSTNode, function: cst.FunctionDef | None
+) -> None:
+    bound = file.resolver.assignments(variable) if isinstance(variable, cst.Name) else []
+    if len(bound) != 1 or bound[0].scope.kind != "function" or not bound[0].references:
+        raise Unclear("it does not return the task that it makes")
+    for use in bound[0].references:
+        if file.parent(variable) in [*file.ancestors(use)]:  # The inner function calls its task.
+            raise Unclear("it uses the task that it makes, or passes it on")
+        _check_only_returned(file, use, function)
+
+
+def _check_local_calls(
+    file: PythonFile, returned: cst.CSTNode, function: cst.FunctionDef | None
+) -> None:
+    """The same for the callers of the nested function that returns the task."""
+    holder = file.enclosing(returned, cst.FunctionDef)
+    if holder is None or holder is function:
+        return
+    uses = [use for each in file.resolver.assignments(holder.name) for use in each.references]
+    if not uses:
+        raise Unclear("it does not return the task that it makes")
+    for use in uses:
+        if holder not in file.ancestors(use):
+            _check_only_returned(file, use, function)
+
+
+def _convert_keywords(
+    file: PythonFile,
+    function: cst.FunctionDef,
+    makers: list[cst.Name | cst.Attribute],
+    made: Rewrite,
+) -> Iterator[Edit]:
+    """Follow ``**options``, whose keys will be native ones. Raises `Unclear`."""
+    own = function.params.star_kwarg
+    calls = [options_call(file, each) for each in makers]
+    for binding in file.resolver.assignments(own.name) if own is not None else ():
+        for use in binding.references:
+            argument = file.parent(use)
+            if isinstance(argument, cst.Arg) and argument.star == "**":
+                call = cst.ensure_type(file.parent(argument), cst.Call)
+                if call in calls or _calls_itself(file, call, function):
+                    continue
+            yield from _convert_key(file, use, made)
+
+
+def _calls_itself(file: PythonFile, call: cst.Call, function: cst.FunctionDef) -> bool:
+    is_partial = file.is_(call.func, "functools.partial")
+    target = call.args[0].value if is_partial else callee(call)
+    named = {each.name.value for each in (*function.params.params, *function.params.kwonly_params)}
+    is_own = Arguments.of(call).keywords.keys() <= named
+    return is_own and file.names(target) == file.names(function.name)
+
+
+def _convert_key(file: PythonFile, use: cst.Name, made: Rewrite) -> Iterator[Edit]:
+    method, call = method_call(file, use) or ("", None)
+    key = call.args[0].value if call is not None and call.args else None
+    name = literal_text(key)
+    if call is None or key is None or name is None or method not in ("get", "pop", "setdefault"):
+        raise Unclear(f"it reads or changes {use.value}, whose keys are Celery's options")
+    if method == "pop" and name not in NATIVE:
+        made.parameters.add(name)
+    elif name in RENAMED:
+        made.options.add(name)
+        yield file.swap(key, f'"{RENAMED[name]}"')
+    elif name in (*SAME, "base"):
+        made.options.update([name] if method == "setdefault" else [])
+    else:
+        raise Unclear(f"it reads or sets {name}, which a native task spells differently")

@@ -1,0 +1,184 @@
+"""Translate a call of ``app.task`` or ``shared_task``: the callable and each option."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import libcst as cst
+
+from taskmq_migrate.arguments import Parts, is_literal, number, operand
+from taskmq_migrate.model import NewImport
+from taskmq_migrate.names import literal_text
+from taskmq_migrate.problems import Unclear
+from taskmq_migrate.pythonfile import PythonFile
+
+from .layout import Option
+from .priorities import priority_of
+from .retrying import OPTIONS as RETRY_OPTIONS
+from .retrying import ceiling_in_body, check_own_retries, policy_of
+from .taskclasses import is_known_base, policy_options
+from .taskhooks import HOOKS
+from .taskoptions import DROPPED, NATIVE, RENAMED, SAME
+
+__all__ = [
+    "WITH_APP",
+    "are_native",
+    "as_text",
+    "check_maker",
+    "native_maker",
+    "native_options",
+    "option_problems",
+]
+
+WHY_NOT = {
+    "base": "this class cannot be converted; a native task's base derives from taskmq.Task",
+    "compression": 'write "zlib", "gzip", "bzip2" or "lzma"; a native task has no other method',
+    "exchange": "native tasks have no exchanges; use queue=",
+    "routing_key": "native tasks have no routing keys; use queue=",
+    "taskmq": "a native task takes these options as keywords; its canvases must become workflows",
+    "pydantic": "annotate the parameters; a native task converts arguments to their annotations",
+}
+WITH_APP = DROPPED - {"task_track_started", "trail"} | {"serializer"}
+"""Options that keep a task a Celery task until the app is converted."""
+COMPRESSIONS = ("zlib", "gzip", "bzip2", "lzma")
+COMPRESSION_ALIASES = {"bzip": "bzip2", "xz": "lzma"}
+TRUE_BY_DEFAULT = ("acks_late", "acks_on_failure_or_timeout", "reject_on_worker_lost", "typing")
+"""Options whose value ``True`` is how every native task behaves."""
+
+
+def check_maker(file: PythonFile, maker: cst.BaseExpression) -> None:
+    """Raises `Unclear` unless this is Celery's own ``shared_task`` or ``task`` method."""
+    if file.is_(maker, "celery.shared_task"):
+        return
+    if (
+        not isinstance(maker, cst.Attribute)
+        or not file.is_app(maker.value)
+        or maker.attr.value != "task"
+    ):
+        raise Unclear("write this decorator as @shared_task or @app.task")
+    if "task" in file.app_members(maker.value):
+        raise Unclear(
+            "the app replaces Celery's task(), which a native task would bypass; move that code "
+            "to a task class, and pass it as task_cls="
+        )
+
+
+def native_maker(
+    file: PythonFile, maker: cst.BaseExpression
+) -> tuple[Parts, tuple[NewImport, ...], tuple[cst.CSTNode, ...]]:
+    """The native decorator, its imports, and the references that it takes away."""
+    if file.is_(maker, "celery.shared_task"):
+        text, imports = file.import_as("taskmq.task", maker)
+        return (text,), imports, (maker,)
+    if file.keeps_celery_app and isinstance(maker, cst.Attribute):
+        return (file.whole(maker.value), ".engine.task"), (), ()
+    return (file.whole(maker),), (), ()
+
+
+def option_problems(file: PythonFile, given: dict[str, cst.BaseExpression]) -> Iterator[str]:
+    """Why each option that cannot be converted is refused."""
+    for name, value in given.items():
+        try:
+            _option(file, name, value, given)
+        except Unclear as problem:
+            yield str(problem)
+
+
+def native_options(
+    file: PythonFile,
+    at: cst.CSTNode,
+    given: dict[str, cst.BaseExpression],
+    function: cst.FunctionDef | None,
+    asks_for_retry: bool,
+) -> tuple[list[Option], tuple[NewImport, ...]]:
+    """The native options for Celery's. ``function`` is the task, if they are those of one task.
+    Raises `Unclear`."""
+    imports: tuple[NewImport, ...] = ()
+    found: list[Option] = []
+    for name, value in given.items():
+        groups = _option(file, name, value, given)
+        found += [Option(each, frozenset({name})) for each in groups]
+    policy = None
+    if function is not None and (ceiling := ceiling_in_body(file, function)) is not None:
+        given = {**given, "max_retries": ceiling}
+    own = given.keys() & RETRY_OPTIONS
+    inherited = policy_options(file, given["base"]) if "base" in given else frozenset()
+    if own and not inherited <= own:
+        # A decorator's options add to those of a base; a policy takes their place.
+        raise Unclear("the base has retry options too; write one retry=Retry(...)")
+    if "retry" not in given and (own or not inherited):
+        if function is not None:
+            check_own_retries(file, function, given)
+        policy = policy_of(file, given, asks_for_retry)
+    if policy is not None:
+        text, imports = file.import_as("taskmq.Retry", at)
+        found.append(Option((f"retry={text}",), RETRY_OPTIONS, policy.parts))
+    return found, imports
+
+
+def _option(
+    file: PythonFile,
+    name: str,
+    value: cst.BaseExpression,
+    given: dict[str, cst.BaseExpression],
+) -> list[Parts]:
+    if name in (*RENAMED, "expires") and (number(value) == 0 or isinstance(value, cst.Call)):
+        raise Unclear(f"{name}: a native task needs a positive number of seconds")
+    if name in (*SAME, *NATIVE, *HOOKS) or (name == "base" and is_known_base(file, value)):
+        return [(f"{name}=", file.whole(value))]
+    if name in RENAMED:
+        return [(f"{RENAMED[name]}=", file.whole(value))]
+    if name == "rate_limit" and "rate_scope" in given:
+        return [("rate_limit=", file.whole(value))]
+    if name in DROPPED or name in RETRY_OPTIONS:
+        return []
+    return _special(file, name, value)
+
+
+def _special(file: PythonFile, name: str, value: cst.BaseExpression) -> list[Parts]:
+    if name in TRUE_BY_DEFAULT and is_literal(value, "True"):
+        return []
+    if name == "acks_late" and is_literal(value, "False"):
+        return [('ack="on_receipt"',)]
+    if name == "ignore_result" and is_literal(value, "True", "False"):
+        return [(f"store_result={is_literal(value, 'False')}",)]
+    if name == "ignore_result":
+        return [("store_result=not ", *operand(file, value))]
+    if name == "rate_limit" and "/" in (literal_text(value) or ""):
+        return [("rate_limit=", file.whole(value)), ('rate_scope="worker"',)]
+    if name == "priority":
+        return [("priority=", *priority_of(file, value))]
+    if name == "compression" and (alias := COMPRESSION_ALIASES.get(literal_text(value) or "")):
+        return [(f'compression="{alias}"',)]
+    if name == "compression" and _is_native_compression(value):
+        return [("compression=", file.whole(value))]
+    if name == "serializer" and literal_text(value) == "json":
+        return []
+    why = WHY_NOT.get(name, "a native task has no such option, or not with this value")
+    raise Unclear(f"{name}: {why}")
+
+
+def _is_native_compression(value: cst.BaseExpression) -> bool:
+    return literal_text(value) in COMPRESSIONS or is_literal(value, "None")
+
+
+def as_text(file: PythonFile, where: cst.CSTNode, parts: Parts) -> Parts:
+    """An edit can keep only spans inside itself, so those from elsewhere are copied."""
+    own = file.span(where)
+    return tuple(
+        each if isinstance(each, str) or own.start <= each.start < own.end else file.source(each)
+        for each in parts
+    )
+
+
+def are_native(file: PythonFile, given: dict[str, cst.BaseExpression]) -> bool:
+    """Whether a native task takes these options as they are."""
+    if "priority" in given and len(priority_of(file, given["priority"])) > 1:
+        return False
+    if "rate_limit" in given and "rate_scope" not in given:
+        return False
+    if "base" in given and not is_known_base(file, given["base"]):
+        return False
+    if "compression" in given and not _is_native_compression(given["compression"]):
+        return False
+    return given.keys() <= SAME | NATIVE | {*HOOKS, "base", "compression", "priority", "rate_limit"}

@@ -1,0 +1,132 @@
+"""A project's own task decorators, and other ways of making a task without ``@app.task``."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import replace
+
+import libcst as cst
+
+from taskmq_migrate.decoratorforms import DecoratorForm
+from taskmq_migrate.model import Example, Page, Site, Stage, Target
+from taskmq_migrate.native.decorators import rewrite_definition
+from taskmq_migrate.native.makers import (
+    decorated_by,
+    is_in_wrapper,
+    is_template,
+    is_unknown_app,
+    maker_references,
+    owner_of,
+)
+from taskmq_migrate.problems import Unclear
+from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.rule import PythonRule
+from taskmq_migrate.taskmakers import callee
+
+__all__ = ["RULE"]
+
+AS_DECORATOR = "this makes Celery tasks; write it as the decorator of a top-level function"
+UNTRACED = "if this is the Celery app, import the app here, and move the task to the top level"
+UNKNOWN = "if this is a Celery app, name it with --app; otherwise add an ignore comment"
+APP = {"shop/app.py": 'from celery import Celery\n\napp = Celery("shop")\n'}
+
+
+class OwnDecorators(PythonRule):
+    id = "TMQ124"
+    title = "a project's own task decorators are converted or marked"
+    targets = frozenset({Target.NATIVE})
+    native_stage = Stage.TASK
+    words = ("elery", "taskmq", ".task(", ".task\n", ".task\r")
+    page = Page(
+        why="A preset, a partial or a function that calls app.task or shared_task is converted "
+        "once, together with all of its tasks. Every other use of these decorators is marked and "
+        "holds the last step back, because a native app refuses Celery's options.",
+        risk="Other repositories that use a converted decorator must pass native options.",
+        examples=(
+            Example(
+                "shop/jobs.py",
+                before="from shop.app import app\n\n\ndef job(**options):\n"
+                "    return app.task(soft_time_limit=60, **options)\n",
+                after="from shop.app import app\n\n\ndef job(**options):\n"
+                "    return app.task(timeout=60, convert=False, **options)\n",
+                others=APP,
+            ),
+            Example(
+                "shop/late.py",
+                before="from shop.app import app\nfrom shop.mail import send\n\n"
+                "send_later = app.task(send)\n",
+                after="from shop.app import app\nfrom shop.mail import send\n\n"
+                f"# TODO(taskmq-migrate TMQ124): app.task: {AS_DECORATOR}\n"
+                "send_later = app.task(send)\n",
+                others=APP,
+            ),
+        ),
+    )
+
+    def sites(self, file: PythonFile) -> Iterator[Site]:
+        references = list(maker_references(file))
+        definitions: dict[str, cst.BaseExpression] = {}
+        for node in references:
+            function, owner = decorated_by(file, node), owner_of(file, node)
+            is_traced = file.is_task_decorator(node) or file.is_wrapper(node)
+            if function is not None and not is_template(file, function):
+                if not is_traced:  # TMQ110 has the others.
+                    yield file.mark_at(node, f"{file.code(node)}: {UNTRACED}")
+            elif file.facts.is_native_wrapper(owner, file.path) or _is_alias(file, node):
+                continue
+            elif not is_in_wrapper(file, node):
+                yield file.mark_at(node, f"{file.code(node)}: {AS_DECORATOR}")
+            elif not file.is_(node, owner):
+                definitions.setdefault(owner, node)
+        for owner, maker in definitions.items():
+            yield _definition(file, owner, maker, file.facts.forms.get(owner))
+        for maker in (callee(each.decorator) for each in file.nodes(cst.Decorator)):
+            if isinstance(maker, cst.Attribute) and maker.attr.value == "task":
+                is_known = maker in references or file.is_app(maker.value)
+                if not is_known and is_unknown_app(file, maker.value):
+                    yield file.mark_at(maker, f"{file.code(maker)}: {UNKNOWN}")
+
+
+def _is_alias(file: PythonFile, node: cst.BaseExpression) -> bool:
+    """Whether this is the value of a global name, whose uses are then seen as its own."""
+    parent = file.parent(node)
+    if not isinstance(parent, cst.Assign | cst.AnnAssign) or parent.value is not node:
+        return False
+    targets = (
+        [each.target for each in parent.targets]
+        if isinstance(parent, cst.Assign)
+        else [parent.target]
+    )
+    is_global = file.resolver.scope(node) is file.global_scope or isinstance(
+        file.parent(file.statement(node)), cst.Module
+    )
+    return (
+        is_global
+        and all(isinstance(each, cst.Name) for each in targets)
+        and (file.names(targets[0]) == file.names(node))
+    )
+
+
+def _definition(
+    file: PythonFile, owner: str, maker: cst.BaseExpression, form: DecoratorForm | None
+) -> Site:
+    name = owner.removeprefix(f"{file.resolver.module}.")
+    try:
+        if form is None:
+            raise Unclear("its tasks cannot be followed; use @app.task or @shared_task on them")
+        made = rewrite_definition(file, name)
+    except Unclear as problem:
+        is_replaced = form is not None and form.is_expanded
+        advice = "remove it once its tasks are native" if is_replaced else problem
+        return file.mark_at(maker, f"the decorator {name} makes Celery tasks: {advice}")
+    site = file.convert_at(
+        maker,
+        "a decorator of native tasks",
+        *made.edits,
+        imports=tuple(made.imports),
+        released=tuple(made.released),
+    )
+    return replace(site, stage=Stage.APP if form.needs_app else Stage.TASK, task=owner)
+
+
+RULE = OwnDecorators()
