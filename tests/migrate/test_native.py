@@ -116,9 +116,8 @@ def test_names_that_are_shadowed_or_mean_something_else_stay() -> None:
             Pool().apply_async()
             other.chain(1, 2).delay()
         """
-    marker, _, rest = native(text).partition("\n")
-    assert markers(marker) == ["190"]  # the unused import
-    assert rest == textwrap.dedent(text).lstrip("\n")
+    unused_import = "from celery import shared_task\n"
+    assert native(text) == textwrap.dedent(text).lstrip("\n").replace(unused_import, "")
 
 
 def test_periodic_tasks_that_are_added_by_a_receiver_are_schedules() -> None:
@@ -268,7 +267,8 @@ def test_the_converted_program_does_what_it_did(program: ModuleType) -> None:
     ("broker", "given", "converted"),
     [
         ("redis://db", "7", "-7"),
-        ("redis://db", "LOW", "-LOW"),
+        ("redis://db", "LOW", "-min(LOW or 0, 9)"),
+        ("amqp://host", "a if b else c", "min((a if b else c) or 0, 9)"),
         ("redis://db", "0", "0"),
         ("amqp://host", "7", "7"),
     ],

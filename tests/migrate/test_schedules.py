@@ -30,13 +30,14 @@ def set_up(sender, **kwargs):
 @pytest.mark.parametrize(
     ("when", "after"),
     [
-        ("15 * 60", "every(check.name, seconds=15 * 60)"),
-        ("EVERY", "every(check.name, seconds=EVERY)"),
+        ("15 * 60", "every(check.name, seconds=15 * 60, from_last_run=True)"),
+        ("EVERY", "every(check.name, seconds=EVERY, from_last_run=True)"),
         (
             "timedelta(minutes=MINUTES)",
-            "every(check.name, seconds=timedelta(minutes=MINUTES).total_seconds())",
+            "every(check.name, seconds=timedelta(minutes=MINUTES).total_seconds(), "
+            "from_last_run=True)",
         ),
-        ("timedelta(minutes=2)", "every(check.name, seconds=120)"),
+        ("timedelta(minutes=2)", "every(check.name, seconds=120, from_last_run=True)"),
         (
             "crontab(hour=at // 60, minute=at % 60)",
             "cron(check.name, celery_crontab(hour=at // 60, minute=at % 60))",

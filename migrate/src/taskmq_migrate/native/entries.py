@@ -56,6 +56,7 @@ class Schedules:
         rule = rule_of(file, fields["schedule"])
         function, imports = file.import_as(f"taskmq.schedule.{rule.function}", fields["task"])
         arguments = [file.source(file.whole(fields["task"])), rule.arguments(file)]
+        arguments += rule.options()
         arguments.append(f"name={json.dumps(name, ensure_ascii=False)}")
         given = [key for key in ("args", "kwargs", "options") if key in fields]
         arguments += [

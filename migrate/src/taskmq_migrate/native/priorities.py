@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Parts, number
+from taskmq_migrate.arguments import Parts, number, operand
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 
@@ -29,7 +29,10 @@ def priority_of(file: PythonFile, value: cst.BaseExpression) -> Parts:
         raise Unclear(f"priority: {WHY_NOT}")
     if written is not None and written > LIMIT:
         raise Unclear(f"priority: {LIMIT} is the highest")
-    if broker == "amqp" or written == 0:
-        return (file.whole(value),)
-    plain = written is not None or value.lpar or isinstance(value, cst.Name | cst.Attribute)
-    return ("-", file.whole(value)) if plain else ("-(", file.whole(value), ")")
+    sign = () if broker == "amqp" or written == 0 else ("-",)
+    constant = number(file.bound_to(value)[0])
+    is_in_range = written is not None or (constant is not None and constant <= LIMIT)
+    if is_in_range or (not sign and file.code(value).endswith(f" or 0, {LIMIT})")):
+        return (*sign, file.whole(value))
+    # Celery takes None and any number; a native job would be refused.
+    return (*sign, "min(", *operand(file, value), f" or 0, {LIMIT})")

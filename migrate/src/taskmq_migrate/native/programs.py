@@ -44,6 +44,7 @@ LONG = {
     "-l": "--loglevel",
     "-n": "--hostname",
     "-q": "--quiet",
+    "-s": "--schedule",
     "--maxmemperchild": "--max-memory-per-child",
     "--maxtasksperchild": "--max-tasks-per-child",
     "--events": "--task-events",
@@ -80,9 +81,7 @@ DROPPED = {
             "--without-mingle",
         }
     ),
-    "beat": frozenset(
-        {"--max-interval", "--no-color", "--quiet", "--schedule", "--skip-checks", "-s"}
-    ),
+    "beat": frozenset({"--max-interval", "--no-color", "--quiet", "--skip-checks"}),
 }
 SHORT = {"-n": "--name"}
 """Options with the same short form in both programs, but different long forms."""
@@ -92,6 +91,7 @@ RENAMED = {
     "--loglevel": "--log-level",
     "--max-tasks-per-child": "--max-jobs-per-child",
     "--queues": "--queues",
+    "--schedule": "--celery-beat-file",
 }
 WHY_NOT = {
     "--broker": "set CELERY_BROKER_URL instead",

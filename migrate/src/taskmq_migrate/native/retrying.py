@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass, field
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Part, dict_items, is_literal, number, operand
+from taskmq_migrate.arguments import Arguments, Part, Parts, dict_items, is_literal, number, operand
 from taskmq_migrate.model import Span
 from taskmq_migrate.names import dotted
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
+
+from .changed_arguments import argument_with_progress
+from .sources import all_values
 
 __all__ = [
     "OPTIONS",
@@ -19,6 +23,7 @@ __all__ = [
     "check_own_retries",
     "own_option",
     "policy_of",
+    "redelivers_on_crash",
     "written_out",
 ]
 
@@ -36,6 +41,7 @@ OPTIONS = frozenset(
 )
 ONLY_AUTOMATIC = frozenset({"retry_backoff", "retry_backoff_max", "retry_jitter", "retry_kwargs"})
 """Options that have no effect without ``autoretry_for``."""
+CELERYS_ATTEMPTS = ("4",)
 DELAY = "180"  # seconds: Celery's default_retry_delay
 MAX_DELAY = 600  # seconds; the default in both Celery and taskmq
 
@@ -68,10 +74,11 @@ def policy_of(
             raise Unclear("retry_kwargs must be a dict literal with only max_retries and countdown")
         extra = found
     policy = Policy()
-    policy.add("max_attempts", *_attempts(file, extra.get("max_retries", given.get("max_retries"))))
+    attempts = _attempts(file, given.get("max_retries"), CELERYS_ATTEMPTS, "None")
+    policy.add("max_attempts", *_attempts(file, extra.get("max_retries"), attempts, *attempts))
     automatic = "autoretry_for" in given
     backoff = given.get("retry_backoff") if automatic else None
-    if backoff is not None and not is_literal(backoff, "False"):
+    if backoff is not None and not _is_off(backoff):
         _exponential(file, policy, backoff, given)
     else:
         _fixed(file, policy, extra.get("countdown", given.get("default_retry_delay")))
@@ -79,6 +86,22 @@ def policy_of(
     if "dont_autoretry_for" in given:
         policy.add("give_up_on", *_classes(file, given["dont_autoretry_for"]))
     return policy
+
+
+def redelivers_on_crash(file: PythonFile, options: dict[str, cst.BaseExpression]) -> bool:
+    """Whether a task's own options make Celery run it again after its child process died. That
+    takes both ``acks_late`` and ``reject_on_worker_lost``, each from the task or from the app."""
+
+    def is_on(name: str) -> bool:
+        if name in options:
+            return is_literal(options[name], "True")
+        may_be_inherited = name == "acks_late" and "base" in options
+        return may_be_inherited or any(
+            each not in ("False", "None") for each in all_values(file.facts, f"task_{name}")
+        )
+
+    names = ("acks_late", "reject_on_worker_lost")
+    return any(name in options for name in names) and all(map(is_on, names))
 
 
 def ceiling_in_body(file: PythonFile, function: cst.FunctionDef) -> cst.BaseExpression | None:
@@ -124,12 +147,18 @@ def _is_constant(
 def check_own_retries(
     file: PythonFile, function: cst.FunctionDef, given: dict[str, cst.BaseExpression]
 ) -> None:
-    """Raises `Unclear` if automatic retries and ``self.retry`` would need two policies."""
+    """Raises `Unclear` if automatic retries and ``self.retry`` would need two policies, or if a
+    retry needs the arguments as the task has changed them."""
     calls = _own_retries(file, function)
+    if (calls or "autoretry_for" in given) and (name := argument_with_progress(file, function)):
+        raise Unclear(
+            f"the task changes {name}, and Celery retries it with the changed value; a native "
+            "retry gets the original. Change a copy, or record the progress with request.step"
+        )
     if not calls or "autoretry_for" not in given:
         return
     extra = dict_items(given.get("retry_kwargs")) or {}
-    has_backoff = not is_literal(given.get("retry_backoff", cst.Name("False")), "False")
+    has_backoff = "retry_backoff" in given and not _is_off(given["retry_backoff"])
     if "max_retries" in extra:
         raise Unclear("self.retry and autoretry_for have different limits; use max_retries=")
     lacks_delay = any("countdown" not in Arguments.of(each).keywords for each in calls)
@@ -152,16 +181,27 @@ def _own_retries(file: PythonFile, function: cst.FunctionDef) -> list[cst.Call]:
     ]
 
 
-def _attempts(file: PythonFile, retries: cst.BaseExpression | None) -> tuple[Part, ...]:
-    """Celery counts retries; taskmq also counts the first run."""
+def _attempts(
+    file: PythonFile, retries: cst.BaseExpression | None, unset: Parts, *for_none: Part
+) -> Parts:
+    """Celery counts retries; taskmq also counts the first run. ``None`` means no limit as a task's
+    option, and the task's limit in ``retry_kwargs``."""
     if retries is None:
-        return ("4",)
+        return unset
     if is_literal(retries, "None"):
-        return ("None",)
+        return for_none
     value = number(retries)
     if value is not None:
         return (str(int(value) + 1),)
-    return (*operand(file, retries), " + 1")
+    written = operand(file, retries)
+    if not re.search(r"\bNone\b", file.code(file.bound_to(retries)[0] or retries)):
+        return (*written, " + 1")
+    code = "".join(each if isinstance(each, str) else file.source(each) for each in written)
+    return (f"{code} + 1 if {code} is not None else ", *for_none)
+
+
+def _is_off(backoff: cst.BaseExpression) -> bool:
+    return is_literal(backoff, "False") or number(backoff) == 0
 
 
 def _exponential(
@@ -171,10 +211,11 @@ def _exponential(
     given: dict[str, cst.BaseExpression],
 ) -> None:
     if not is_literal(backoff, "True"):
-        constant, _ = file.bound_to(backoff)
-        if number(backoff) is None and (number(constant) or 0) < 1:
+        factor = number(backoff) or number(file.bound_to(backoff)[0])
+        if not factor:
             raise Unclear("retry_backoff must be True, a number, or a constant of this module")
-        policy.add("base", file.whole(backoff))
+        used = int(max(1, factor))  # by Celery
+        policy.add("base", file.whole(backoff) if used == factor else str(used))
     if "retry_backoff_max" in given:
         policy.add("max_delay", file.whole(given["retry_backoff_max"]))
     jitter = given.get("retry_jitter")

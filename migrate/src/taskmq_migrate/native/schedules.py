@@ -43,6 +43,10 @@ class Rule:
         """The timing argument as code."""
         return "".join(each if isinstance(each, str) else file.source(each) for each in self.when)
 
+    def options(self) -> list[str]:
+        """The further arguments that make the schedule behave as in Celery."""
+        return ["from_last_run=True"] if self.function == "every" else []
+
 
 def rule_of(file: PythonFile, node: cst.BaseExpression) -> Rule:
     """Translate the ``schedule`` value of a beat entry. Raises `Unclear`."""

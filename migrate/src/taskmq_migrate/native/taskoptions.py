@@ -23,7 +23,7 @@ __all__ = [
 SAME = frozenset({"name", "bind", "queue", "expires", "throws"})
 NATIVE = frozenset(
     {"ack", "convert", "hard_timeout", "rate_scope", "retry", "store_result", "timeout"}
-    | {"max_deliveries"}
+    | {"max_deliveries", "redeliver_on_crash"}
 )
 RENAMED = {"soft_time_limit": "timeout", "time_limit": "hard_timeout"}
 DROPPED = frozenset(

@@ -15,6 +15,8 @@ from taskmq_migrate.model import Status
 from taskmq_migrate.planning.decisions import STAYS
 from taskmq_migrate.planning.plan import Plan, PlannedTask, TaskState
 
+from .differences import AFTER_LAST_STEP
+
 __all__ = ["plan_as_json", "print_plan", "summary_of"]
 
 PLACES_SHOWN = 3
@@ -34,7 +36,13 @@ def summary_of(plan: Plan) -> str:
 
 def _last_step(plan: Plan) -> str:
     if plan.finished:
-        return "This includes the last step: the app, its settings and the command lines."
+        return "\n".join(
+            [
+                "These things differ from Celery after the last step:",
+                *(f"- {each}" for each in AFTER_LAST_STEP),
+                "This includes the last step: the app, its settings and the command lines.",
+            ]
+        )
     if plan.app is None:
         return "The project has no app of its own, so code that needs a Celery app stays."
     return "The app stays a Celery app for now. `taskmq-migrate plan` shows what is left."

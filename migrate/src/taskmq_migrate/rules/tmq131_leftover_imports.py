@@ -15,13 +15,13 @@ from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]
 
-CONVERTED = frozenset({*KINDS, *CLASSES, "celery.states", "celery.signals"})
-CONVERTED_MODULES = ("celery.states", "celery.signals")
+CONVERTED = frozenset({*KINDS, *CLASSES, "celery.shared_task", "celery.states", "celery.signals"})
+CONVERTED_MODULES = ("celery.schedules", "celery.states", "celery.signals")
 
 
 class LeftoverImports(PythonRule):
     id = "TMQ131"
-    title = "unused imports of canvases, results, states and signals are removed"
+    title = "unused imports of canvases, results, schedules, states and signals are removed"
     targets = frozenset({Target.NATIVE})
     words = ("celery", "taskmq.workflow")
     strict_words = True

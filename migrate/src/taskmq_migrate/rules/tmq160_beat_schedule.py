@@ -39,9 +39,8 @@ class BeatSchedule(PythonRule):
         "converts it at run time. A crontab keeps the app's time zone, and both of its day fields "
         "must match, as in Celery. A task that the app does not define is sent as a Celery "
         "message.",
-        risk="Intervals are aligned to fixed times, not to when beat started. After missed runs, "
-        "the task runs once to catch up (see misfire=). Routing keys and relative intervals are "
-        "marked.",
+        risk="The scheduler continues from the last runs in Celery's schedule file, so stop "
+        "Celery's beat before you start it. Routing keys and relative intervals are marked.",
         examples=(
             Example(
                 "app.py",
@@ -59,7 +58,7 @@ class BeatSchedule(PythonRule):
                 'app = Celery("shop")\n'
                 "app.schedule(\n"
                 '    cron("shop.report", "0 7 * * mon-fri", name="report", args=("daily",)),\n'
-                '    every("shop.sweep", seconds=30.0, name="sweep"),\n'
+                '    every("shop.sweep", seconds=30.0, from_last_run=True, name="sweep"),\n'
                 ")\n",
             ),
             Example(

@@ -46,7 +46,8 @@ class AddPeriodicTask(PythonRule):
                 'app = Celery("shop")\n\n\n'
                 "@app.task\ndef check(x): ...\n\n\n"
                 "def set_up(sender, **kwargs):\n"
-                '    sender.schedule(every(check.name, seconds=10.0, args=(1,), name="often"))\n'
+                '    sender.schedule(every(check.name, seconds=10.0, from_last_run=True, '
+                'args=(1,), name="often"))\n'
                 '    sender.schedule(cron(check.name, "* 7 * * *", '
                 "args=(2,), name='daily'))\n"
                 "\n\nset_up(app)\n",
@@ -192,6 +193,7 @@ class _Schedule:
         if indent:
             when = when.replace(file.newline, file.newline + file.module.default_indent)
         arguments: list[Parts] = [(file.whole(method.value), ".name"), (when,)]
+        arguments += [(each,) for each in rule.options()]
         arguments += _arguments(file, made, given)
         if "name" in given and not is_literal(given["name"], "None"):
             arguments.append(("name=", file.whole(given["name"])))

@@ -1,0 +1,18 @@
+"""What a project does differently after the last step. `make last-step` finds these."""
+
+__all__ = ["AFTER_LAST_STEP"]
+
+AFTER_LAST_STEP = (
+    "A task that Celery would lose with its worker runs again from the start, unless it had "
+    "acks_late=False.",
+    "A retry gets the arguments as they were sent, without the task's changes to them.",
+    "A chord fails as soon as a member fails, with that member's exception. A chain fails if a "
+    "step expires.",
+    "Every job has a state, also with ignore_result. An id can be revoked only once it is sent.",
+    "On Redis, each priority from 0 to 9 has its own rank; Celery has four.",
+    "A crontab time that the clocks skip runs at the end of the gap, and an hourly one runs in "
+    "both repeated hours.",
+    "Some mistakes show at another time or not at all: a step's wrong arguments, a soft limit "
+    "above the hard one, get() in a task, an undeclared queue, a set or dataclass as a value.",
+    "With eager propagation, retries run before the error is raised.",
+)

@@ -1,0 +1,82 @@
+"""Retry and acknowledgement options keep the meaning that Celery gives them."""
+
+import pytest
+from tests.migrate.tools import migrate
+
+HEAD = "from celery import shared_task\n\nUNLIMITED = None\nHALF = 0.5\n\n\n"
+
+
+def policy(options, settings=""):
+    files = {"tasks.py": f"{HEAD}@shared_task({options})\ndef work(): ...\n"}
+    files["conf.py"] = f"import celery\n{settings}"
+    text = migrate(files, to="native", only=("TMQ110",)).files["tasks.py"]
+    namespace = {"__name__": "tasks"}
+    exec(text, namespace)  # noqa: S102  # written by the test
+    return namespace["work"].policy
+
+
+@pytest.mark.parametrize(
+    ("options", "attempts"),
+    [
+        ("max_retries=None", None),
+        ("max_retries=UNLIMITED", None),
+        ("max_retries=None if HALF > 1 else 2", 3),
+        ("retry_kwargs={'max_retries': None}", 4),
+        ("retry_kwargs={'max_retries': None}, max_retries=7", 8),
+        ("retry_kwargs={'max_retries': UNLIMITED}, max_retries=7", 8),
+        ("retry_kwargs={'max_retries': 1}, max_retries=None", 2),
+    ],
+)
+def test_none_is_unlimited_only_as_the_tasks_own_limit(options, attempts):
+    assert policy(f"autoretry_for=(OSError,), {options}").retry.max_attempts == attempts
+
+
+@pytest.mark.parametrize(
+    ("backoff", "delays"), [("0", [180, 180]), ("0.1", [1, 2]), ("HALF", [1, 2]), ("2.9", [2, 4])]
+)
+def test_a_backoff_factor_is_a_whole_number_and_zero_is_no_backoff(backoff, delays):
+    retry = policy(f"autoretry_for=(OSError,), retry_backoff={backoff}, retry_jitter=False").retry
+    assert [retry.delay_after(attempt, OSError()) for attempt in (1, 2)] == delays
+
+
+@pytest.mark.parametrize(
+    ("options", "settings", "expected"),
+    [
+        ("acks_late=True, reject_on_worker_lost=True", "", True),
+        ("reject_on_worker_lost=True", "CELERY_TASK_ACKS_LATE = True\n", True),
+        ("acks_late=True", "CELERY_TASK_REJECT_ON_WORKER_LOST = True\n", True),
+        ("acks_late=True", "", None),
+        ("reject_on_worker_lost=True", "", None),
+    ],
+)
+def test_a_crash_is_redelivered_only_with_both_of_celerys_options(options, settings, expected):
+    assert policy(options, settings).redeliver_on_crash is expected
+
+
+@pytest.mark.parametrize(
+    ("line", "is_marked"),
+    [
+        ("ids.remove(1)", True),
+        ("ids.pop(0)", True),
+        ("del ids[0]", True),
+        ("ids['tries'] += 1", True),
+        ("ids['done'].append(1)", True),
+        ("ids.pop('token')", False),
+        ("ids['token'] = 1", False),
+        ("ids = list(ids); ids.pop()", False),
+        ("[].append(ids[0])", False),
+    ],
+)
+def test_a_retried_task_that_keeps_its_progress_in_an_argument_is_marked(line, is_marked):
+    def convert(options):
+        files = {"tasks.py": f"{HEAD}@shared_task({options})\ndef work(ids):\n    {line}\n"}
+        return migrate(files, to="native", only=("TMQ110",)).text
+
+    assert ("the task changes ids" in convert("autoretry_for=(OSError,)")) is is_marked
+    assert "TODO" not in convert("")
+
+
+def test_time_limits_may_be_equal_and_a_larger_soft_one_is_marked():
+    assert policy("soft_time_limit=5, time_limit=5").timeout == 5
+    files = {"tasks.py": f"{HEAD}@shared_task(soft_time_limit=6, time_limit=5)\ndef work(): ...\n"}
+    assert "must not exceed" in migrate(files, to="native", only=("TMQ110",)).text
