@@ -266,7 +266,10 @@ class CodecRegistry:
 
     def _encode_typed(self, values: tuple[Any, ...]) -> tuple[str, list[bytes]]:
         escaped = [self._escape(value) for value in values]
-        encoded = list(map(self._tagged, escaped))
+        try:
+            encoded = list(map(self._tagged, escaped))
+        except UnicodeEncodeError:
+            encoded = [self._tagged(_with_tagged_text(value)) for value in escaped]
         for value, data in zip(escaped, encoded, strict=True):
             if b"null" in data:  # NaN inside a dataclass or struct gets no tag
                 refuse_non_finite(value)
@@ -339,6 +342,15 @@ class CodecRegistry:
         if name not in self._decoders:
             raise DecodeError(f"type {name!r} is not registered in this app")
         return self._decoders[name](inner)
+
+
+def _with_tagged_text(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {key: _with_tagged_text(item) for key, item in value.items()}
+    if isinstance(value, (list, tuple)):
+        return list(map(_with_tagged_text, value))
+    tagged = typed_values.tag_of_text(value) if isinstance(value, str) else None
+    return value if tagged is None else {TAG: tagged[0], VALUE: tagged[1]}
 
 
 def _encode_custom(codec: Codec, value: Any) -> bytes:

@@ -222,6 +222,20 @@ class Config:
     """The ``timeout`` of tasks that set none."""
     task_hard_timeout: float | None = None
     """The ``hard_timeout`` of tasks that set none. Only the processes pool enforces it."""
+    retry_hard_timeouts: bool = True
+    """Whether a task's retry policy applies to a job that was killed at its ``hard_timeout``."""
+    redeliver_on_crash: bool = True
+    """Whether a job runs again after its child process died, up to ``max_deliveries``. Otherwise it
+    fails with `WorkerLost`. A task can override this. It does not apply to a lost worker."""
+    times_from_ready: bool = False
+    """In a workflow, an ``eta`` or ``expires`` in seconds counts from when the job's dependencies
+    have finished, not from when the workflow was submitted."""
+    wait_for_store: bool = False
+    """``taskmq worker`` and ``taskmq beat`` wait for an unavailable store at start-up, instead of
+    exiting."""
+    ignore_repeated_sigterm: bool = False
+    """A stopping ``taskmq worker`` keeps waiting for its jobs after a second SIGTERM. SIGINT and
+    SIGQUIT still end the wait."""
     store_results: bool = True
     """Whether to store return values; the state is always stored. A task can override this."""
     result_ttl: float = DAY
@@ -281,6 +295,8 @@ class Config:
     taskmq's ``celery`` package. For the time after an app was converted."""
     celery_result_backend: str | None = None
     """With ``drain_celery``: the ``result_backend`` that those messages expect."""
+    celery_beat_file: str = "celerybeat-schedule"
+    """With ``drain_celery``: the file of Celery's beat. Schedules continue from its last runs."""
     plugins: tuple[str, ...] = ()
     """Modules with plugins that are loaded with the app (`taskmq.plugins`)."""
     require: tuple[str, ...] = ()
@@ -575,6 +591,11 @@ _CHECKS: dict[str, Check] = {
     "shutdown_timeout": not_negative,
     "task_timeout": optional(positive),
     "task_hard_timeout": optional(positive),
+    "retry_hard_timeouts": boolean,
+    "redeliver_on_crash": boolean,
+    "times_from_ready": boolean,
+    "wait_for_store": boolean,
+    "ignore_repeated_sigterm": boolean,
     "store_results": boolean,
     "result_ttl": not_negative,
     "key_ttl": positive,
@@ -605,6 +626,7 @@ _CHECKS: dict[str, Check] = {
     "job_log_bytes": count,
     "drain_celery": boolean,
     "celery_result_backend": optional(name_of),
+    "celery_beat_file": text,
     "plugins": _names,
     "require": _capabilities,
 }

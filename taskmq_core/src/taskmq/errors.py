@@ -256,8 +256,8 @@ class SoftTimeLimit(Interrupted):
 class HardTimeLimit(Interrupted):
     """The task exceeded ``hard_timeout`` and its process was killed. ``seconds`` is the limit.
 
-    The attempt fails and the retry policy applies. The error is never raised inside the task; its
-    hooks receive it in the worker process.
+    The attempt fails, and the retry policy applies unless ``Config.retry_hard_timeouts`` is off.
+    The error is never raised inside the task; its hooks receive it in the worker process.
     """
 
     def __init__(self, message: str, seconds: float = 0.0) -> None:
@@ -271,8 +271,9 @@ class HardTimeLimit(Interrupted):
 class WorkerLost(Interrupted):
     """The process that ran the task died.
 
-    This counts as a reclaim, not an attempt. The job runs again until ``max_deliveries``; then its
-    failure hook receives this error in the worker process.
+    This counts as a reclaim, not an attempt. The job runs again until ``max_deliveries``, or not at
+    all if ``redeliver_on_crash`` is off; then its failure hook receives this error in the worker
+    process.
     """
 
 

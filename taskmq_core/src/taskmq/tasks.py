@@ -106,6 +106,7 @@ class Task(Generic[P, R]):
     ack: ClassVar[AckPolicy] = "on_success"
     expires: ClassVar[float | None] = None
     max_deliveries: ClassVar[int] = 5
+    redeliver_on_crash: ClassVar[bool | None] = None
     store_result: ClassVar[bool | None] = None
     result_ttl: ClassVar[float | None] = None
     codec: ClassVar[str | None] = None
@@ -160,8 +161,8 @@ class Task(Generic[P, R]):
 
     def on_lost(self, ctx: TaskContext, error: BaseException) -> None:
         """Called in the worker process after the job's process died; ``error`` is a `WorkerLost`.
-        The job runs again unless it has reached ``max_deliveries``; then `on_failure` is called
-        too."""
+        The job runs again unless it has reached ``max_deliveries`` or ``redeliver_on_crash`` is
+        off; then `on_failure` is called too."""
 
     def after_return(self, ctx: TaskContext, state: JobState) -> None:
         """Called last, for every outcome. ``state`` is about to be stored."""

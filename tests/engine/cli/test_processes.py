@@ -181,6 +181,16 @@ def test_a_second_signal_releases_running_jobs_and_logs_it(project: Project) -> 
     assert "Traceback" not in err
 
 
+def test_sigquit_releases_running_jobs_at_once(project: Project) -> None:
+    worker = project.start("worker", "-c", "1")
+    project.submit("tasks.slow", "--args", "[600]")
+    wait_for((project.folder / "started").exists)
+    worker.send_signal(signal.SIGQUIT)
+    _, err = worker.communicate(timeout=PATIENCE)
+    assert worker.returncode == 130
+    assert "released 1 running job, to run again" in err
+
+
 def test_dev_serves_every_queue_that_its_tasks_name(project: Project) -> None:
     project.submit("tasks.send", "--args", '["a@b.com"]')
     ran = project.run("dev", "--until-idle")

@@ -1,11 +1,15 @@
 """Celery's view of a native job."""
 
+from datetime import datetime, timezone
+from decimal import Decimal
 from unittest import mock
+from uuid import UUID
 
 import pytest
 
 from taskmq import App, Config, ResultTimeout, Retry, compat, current_task
 from taskmq.compat.exceptions import rebuild
+from taskmq.model.failures import describe
 from taskmq.records import Failure
 
 pytestmark = pytest.mark.unit
@@ -50,3 +54,25 @@ def test_only_imported_exception_classes_are_called(name):
     error = rebuild(Failure(type=name, message="text", traceback="", args=("<object>",)))
     assert (type(error).__bases__, type(error).__name__) == ((Exception,), name.split(".")[1])
     assert str(error) == "text"
+
+
+def test_an_exceptions_arguments_keep_the_types_that_celery_keeps():
+    when = datetime(2030, 1, 2, tzinfo=timezone.utc)
+    kept = (UUID(int=5), Decimal("1.10"), when, when.date(), when.time(), {"a": [1]})
+    assert rebuild(describe(KeyError(*kept, range(3)))).args == (*kept, "range(0, 3)")
+    assert rebuild(describe(ValueError("x" * 5000))).args == ("x" * 5000,)
+
+
+def test_a_job_without_attempts_left_fails_under_celerys_name():
+    app = App(Config(eager=True))
+
+    @app.task(retry=Retry(max_attempts=1))
+    def work():
+        raise current_task().retry()
+
+    assert type(compat.celery_result(work.delay()).result).__name__ == "MaxRetriesExceededError"
+
+
+def test_typed_values_keep_text_that_utf8_cannot_hold():
+    app, value = App(Config(eager=True, serializer="typed")), {"names": ["\udc80", "\xe9"]}
+    assert app.task(name="echo")(lambda value: value).delay(value).get() == value

@@ -54,8 +54,8 @@ def test_beat_entries_become_schedules():
     }
     assert celery_schedules(entries) == [
         cron("t", "*/10 * * * *", name="a", args=(1,)),
-        every("t", seconds=3600, name="b", options={"hard_timeout": 5}),
-        every("t", seconds=30, name="c", options={"queue": "q"}),
+        every("t", seconds=3600, from_last_run=True, name="b", options={"hard_timeout": 5}),
+        every("t", seconds=30, from_last_run=True, name="c", options={"queue": "q"}),
     ]
 
 

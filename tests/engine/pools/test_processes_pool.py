@@ -515,6 +515,56 @@ def test_a_hard_limit_kills_the_child_and_only_its_job(bench: MakeBench) -> None
     assert len([s for s in b.settled(3) if isinstance(s, Ack)]) == 1
 
 
+def test_a_hard_limit_is_final_without_retry_hard_timeouts(bench: MakeBench) -> None:
+    b = bench(retry_hard_timeouts=False)
+
+    @b.app.task(hard_timeout=0.1, retry=Retry(base=0))
+    def hang() -> None:
+        time.sleep(PATIENCE)
+
+    @b.app.task(timeout=0.1, retry=Retry(base=0))
+    def interrupted() -> None:
+        time.sleep(PATIENCE)
+
+    b.start()
+    b.run(hang)
+    (dead,) = b.settled()
+    assert isinstance(dead, DeadLetter)
+    assert (dead.reason, dead.failure.type) == ("error", "taskmq.errors.HardTimeLimit")
+    b.run(interrupted)
+    assert isinstance(b.settled(2)[1], RetryLater)
+
+
+@pytest.mark.parametrize(
+    ("of_app", "of_task", "fails"), [(False, None, True), (False, True, False), (True, False, True)]
+)
+def test_redeliver_on_crash_decides_whether_a_crash_fails_the_job(
+    bench: MakeBench, of_app: bool, of_task: bool | None, fails: bool
+) -> None:
+    b, sink = bench(redeliver_on_crash=of_app), CollectingSink()
+    b.app.add_sink(sink)
+    told: list[str] = []
+
+    @b.app.task(
+        redeliver_on_crash=of_task,
+        retry=Retry(base=0),
+        on_lost=lambda task, ctx, error: told.append("lost"),
+        on_failure=lambda task, ctx, error: told.append("failure"),
+    )
+    def crash() -> None:
+        os.kill(os.getpid(), signal.SIGKILL)
+
+    b.start()
+    b.run(crash)
+    (settlement,) = b.settled()
+    assert isinstance(settlement, DeadLetter if fails else Nack)
+    assert told == (["lost", "failure"] if fails else ["lost"])
+    failures = [each for each in sink.events if isinstance(each, JobFailed)]
+    assert [(each.error_type, each.will_retry) for each in failures] == [
+        ("taskmq.errors.WorkerLost", not fails)
+    ]
+
+
 def test_stop_starts_nothing_more(bench: MakeBench) -> None:
     b = bench(concurrency=1)
 

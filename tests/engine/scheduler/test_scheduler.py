@@ -20,6 +20,7 @@ from taskmq.transports.memory import MemoryTransport
 
 pytestmark = pytest.mark.unit
 
+UTC = timezone.utc
 NOW = 1_700_000_000.0  # 22:13:20 UTC
 
 
@@ -321,3 +322,56 @@ def test_a_newer_format_is_refused_and_left_as_it_is(app, kind):
     with pytest.raises(SchemaMismatch, match=r"format version 2.*upgrade taskmq"):
         Scheduler(app).step()
     assert [document.data for document in app.transport.documents(kind)] == [newer]
+
+
+def test_an_interval_from_the_last_run_starts_anew_after_a_catch_up(app: App) -> None:
+    app.schedule(every("note", seconds=60, from_last_run=True))
+    scheduler = Scheduler(app)
+    scheduler.step()
+    run_all(app, 70, scheduler)
+    assert due_of(app) == [NOW + 60]
+    run_all(app, 220, Scheduler(app), step=220)  # after an outage, 10 s before a multiple of 60
+    assert due_of(app) == [NOW + 60, NOW + 240]
+    next_run = Schedules(app).get("note").next_run
+    assert next_run == Schedules(app).upcoming("note")[0] == datetime.fromtimestamp(NOW + 350, UTC)
+    run_all(app, 60, scheduler)
+    assert due_of(app) == [NOW + 60, NOW + 240, NOW + 350]
+
+
+def test_only_an_interval_counts_from_the_last_run() -> None:
+    with pytest.raises(ConfigError, match="from_last_run is only for intervals"):
+        cron("note", "* * * * *", from_last_run=True)
+
+
+@pytest.mark.parametrize(
+    ("schedule", "hours_ago", "due"),
+    [
+        (cron("note", "0 20 * * *"), 2, []),
+        (cron("note", "0 20 * * *"), 26, [NOW - 8000]),
+        (cron("note", "0 20 * * *"), -5, []),
+        (every("note", seconds=3660, from_last_run=True), 1, [NOW + 60]),
+        (every("note", seconds=7200, from_last_run=True), 3, [NOW - 3600]),
+    ],
+)
+def test_a_schedule_continues_from_an_inherited_run(
+    app: App, schedule: Schedule, hours_ago: int, due: list[float]
+) -> None:
+    app.schedule(schedule)
+    Scheduler(app).run_once()
+    for is_new in (True, False):
+        assert Schedules(app).inherit_run("note", NOW - hours_ago * 3600) is is_new
+        scheduler = Scheduler(app)
+        run_all(app, 100, scheduler)
+        scheduler.run_once()
+        assert due_of(app) == due
+
+
+def test_runs_of_another_scheduler_during_a_rollback_are_not_repeated(app: App) -> None:
+    app.schedule(cron("note", "15 * * * *"))
+    scheduler = Scheduler(app)
+    run_all(app, 200, scheduler)
+    scheduler.run_once()
+    run_all(app, 3600, step=3600)
+    Schedules(app).inherit_run("note", NOW + 3700)
+    Scheduler(app).run_once()
+    assert due_of(app) == [NOW + 100]

@@ -59,5 +59,5 @@ def test_runtime_time_limits_can_be_cleared_and_are_validated(
     worker.limit_time("limits", 1.0)
     worker.limit_time("limits")
     assert app.tasks["limits"].submit().get(PATIENCE) == [None, None]
-    with pytest.raises(ConfigError, match="must be less than hard_timeout"):
+    with pytest.raises(ConfigError, match="must not exceed hard_timeout"):
         worker.limit_time("limits", 5.0, 1.0)

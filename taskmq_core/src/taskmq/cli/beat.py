@@ -21,6 +21,7 @@ from .app_loading import open_store, program_of, run_front_end
 from .exits import Exit
 from .logging_setup import set_up_logging
 from .schedule_source import load_schedules
+from .store_wait import wait_for_store
 from .systemd import ServiceManager
 from .values import counted
 
@@ -49,6 +50,8 @@ def beat(arguments: argparse.Namespace) -> int:
     else:
         app, others = open_store(arguments), {}
     set_up_logging(app, arguments)
+    if not arguments.once:
+        wait_for_store(app)
     if not app.transport.capabilities.shared:
         sys.stderr.write(
             f"taskmq: warning: {app.store_name} is local to this process: no worker gets these "
@@ -56,7 +59,11 @@ def beat(arguments: argparse.Namespace) -> int:
         )
     with app:
         scheduler = Scheduler(
-            app, program=program_of(arguments), others=others, poll=arguments.poll
+            app,
+            program=program_of(arguments),
+            others=others,
+            poll=arguments.poll,
+            celery_beat_file=arguments.celery_beat_file,
         )
         _announce(app)
         if arguments.once:
@@ -106,8 +113,8 @@ class EmbeddedScheduler(WorkerHook):
     """Runs a scheduler in a thread for the lifetime of a worker. Call `stop` when the worker begins
     to stop, to release leadership early."""
 
-    def __init__(self, app: App, program: str) -> None:
-        self._scheduler = Scheduler(app, program=program)
+    def __init__(self, app: App, program: str, celery_beat_file: str | None = None) -> None:
+        self._scheduler = Scheduler(app, program=program, celery_beat_file=celery_beat_file)
 
     def on_ready(self, worker: Worker) -> None:
         _announce(self._scheduler.app)

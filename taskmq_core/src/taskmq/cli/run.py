@@ -19,6 +19,7 @@ from taskmq.worker import Worker
 from .app_loading import open_app, program_of, run_front_end
 from .beat import EmbeddedScheduler
 from .logging_setup import set_up_logging
+from .store_wait import wait_for_store
 from .systemd import ServiceManager
 from .worker_process import WorkerProcess
 
@@ -78,8 +79,17 @@ def _run(app: App, arguments: argparse.Namespace, queues: Sequence[str] | None) 
         ServiceManager.from_env(),
         grace=config.shutdown_timeout,
         stuck_after=arguments.stuck_after,
+        ignore_repeated_sigterm=config.ignore_repeated_sigterm,
     )
-    made = Worker(app, queues=queues, name=arguments.name, config=config, hook=worker_process)
+    made = Worker(
+        app,
+        queues=queues,
+        name=arguments.name,
+        config=config,
+        hook=worker_process,
+        start_retries=None if config.wait_for_store else 0,
+    )
+    wait_for_store(app)
     if arguments.health_socket is not None or arguments.health_port is not None:
         from .probe import servers_for  # imported lazily: it loads socketserver
 
@@ -100,7 +110,7 @@ def _scheduler(
     if arguments.no_scheduler or arguments.until_idle:
         yield
         return
-    beside = EmbeddedScheduler(app, program_of(arguments))
+    beside = EmbeddedScheduler(app, program_of(arguments), arguments.celery_beat_file)
     app.add_hook(beside)
     worker_process.on_stopping = beside.stop
     try:

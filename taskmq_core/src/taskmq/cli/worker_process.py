@@ -18,6 +18,7 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from functools import reduce
 from types import FrameType
 from typing import TYPE_CHECKING
 
@@ -36,7 +37,7 @@ __all__ = ["WorkerProcess"]
 
 logger = logging.getLogger("taskmq.worker")
 
-SIGNALS = (signal.SIGTERM, signal.SIGINT)
+SIGNALS = tuple(each for each in signal.Signals if each.name in ("SIGINT", "SIGQUIT", "SIGTERM"))
 WAKE_UP, STOP_THREAD = 0, 255
 """Bytes that wake the thread, besides signal numbers. No signal has these numbers."""
 FOREVER = float("inf")
@@ -66,11 +67,13 @@ class WorkerProcess(WorkerHook):
         grace: float,
         stuck_after: float = 30.0,
         end_process: Callable[[int], object] = os._exit,
+        ignore_repeated_sigterm: bool = False,
     ) -> None:
         self._manager = manager
         self._grace = grace
         self._stuck_after = stuck_after
         self._end_process = end_process
+        self._ignores_repeated_sigterm = ignore_repeated_sigterm
         self._worker: Worker
         self.probes: list[HealthServer] = []
         self.on_stopping: Callable[[], object] = lambda: None
@@ -95,7 +98,7 @@ class WorkerProcess(WorkerHook):
 
     @contextmanager
     def managing(self, worker: Worker) -> Iterator[None]:
-        """Stop the worker on SIGTERM or SIGINT, and answer health probes."""
+        """Stop the worker on SIGTERM or SIGINT, or at once on SIGQUIT, and answer health probes."""
         self._worker = worker
         previous = {number: signal.signal(number, self._trap) for number in SIGNALS}
         try:
@@ -132,9 +135,17 @@ class WorkerProcess(WorkerHook):
     # -- signals -----------------------------------------------------------------------------
 
     def _trap(self, number: int, frame: FrameType | None) -> None:
-        self._seen_by_handler += 1
+        self._seen_by_handler = self._count(self._seen_by_handler, number)
         self._request_stop()
         self._wake_thread(WAKE_UP)
+
+    def _count(self, seen: int, number: int) -> int:
+        """The count after a signal. From 2, the worker does not wait for its jobs."""
+        if number == signal.SIGTERM and self._ignores_repeated_sigterm:
+            return max(seen, 1)
+        if number in (signal.SIGTERM, signal.SIGINT):
+            return seen + 1
+        return seen + 2 if number in SIGNALS else seen
 
     def _request_stop(self) -> None:
         if self._signals > 1:
@@ -159,7 +170,7 @@ class WorkerProcess(WorkerHook):
                 received = b""
             if STOP_THREAD in received:
                 return
-            self._seen_by_thread += sum(number in SIGNALS for number in received)
+            self._seen_by_thread = reduce(self._count, received, self._seen_by_thread)
             self._request_stop()
             if self._signals > self._signals_handled:
                 self._signals_handled = self._signals

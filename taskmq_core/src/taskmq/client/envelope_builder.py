@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import datetime
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -24,6 +25,7 @@ from taskmq.envelope import (
 )
 from taskmq.errors import DecodeError, MalformedEnvelope
 from taskmq.model.ids import new_id, new_ids, new_uuid, new_uuids
+from taskmq.model.options import FROM_READY
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.model.task_limits import depends_on_arguments
 
@@ -83,7 +85,7 @@ class EnvelopeBuilder:
                         break
                     if call.workflow != workflow or call.run_if != run_if:
                         break
-                    if call.fail_fast != fail_fast:
+                    if call.fail_fast != fail_fast or bool(call.after) != bool(first.after):
                         break
                     stop += 1
             if stop == start + 1:
@@ -181,6 +183,12 @@ class EnvelopeBuilder:
             dedup = dedup_of(call)
         unique, eta = None, None if options.eta is None else instant("eta", options.eta, now)
         expires_at = None if expires is None else instant("expires", expires, now)
+        headers = dict(options.headers) if options.headers else {}
+        if config.times_from_ready and call.after and call.workflow is not None:
+            if eta is not None and not isinstance(options.eta, datetime.datetime):
+                headers[FROM_READY["eta"]], eta = eta - now, None
+            if expires_at is not None and not isinstance(expires, datetime.datetime):
+                headers[FROM_READY["expires"]], expires_at = expires_at - now, None
         if policy.unique is not None or options.unique is not None:
             from .unique_calls import unique_of  # most programs have no unique tasks
 
@@ -214,7 +222,7 @@ class EnvelopeBuilder:
             dedup_ttl=DAY if dedup is None else self._dedup_ttl(call),
             compression=policy.compression,
             trace=dict(options.trace) if options.trace else {},
-            headers=dict(options.headers) if options.headers else {},
+            headers=headers,
         )
         capacity = None if declared is None or declared.capacity is None else declared.room
         return Pattern(policy, options, pattern, capacity)

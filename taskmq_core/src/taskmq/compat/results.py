@@ -6,7 +6,7 @@ import time
 from collections.abc import Iterator
 from typing import Any, Generic, TypeVar
 
-from taskmq.errors import JobRevoked, JobSkipped, ResultError, ResultTimeout, UnknownJob
+from taskmq.errors import JobRevoked, JobSkipped, ResultError, ResultTimeout, UnknownJob, WorkerLost
 from taskmq.records import JobRecord
 from taskmq.result import Result
 from taskmq.states import TERMINAL, JobState
@@ -147,7 +147,7 @@ class CeleryResult(_View[Result[Any]]):
             return error if culprit is None else self._outcome(culprit)
         except ResultError as error:
             if record.failure is None:
-                return error
+                return WorkerLost(str(error)) if record.dead_reason == "worker_lost" else error
             original = rebuild(record.failure)
             original.__cause__ = error
             return original

@@ -111,9 +111,9 @@ def _schedule(name: str, entry: Mapping[str, Any], priority_sign: int) -> Schedu
     if isinstance(when, str):
         return cron(entry["task"], when, **fields)
     if isinstance(when, timedelta):
-        return every(entry["task"], seconds=when.total_seconds(), **fields)
+        return every(entry["task"], seconds=when.total_seconds(), from_last_run=True, **fields)
     if isinstance(when, int | float):
-        return every(entry["task"], seconds=when, **fields)
+        return every(entry["task"], seconds=when, from_last_run=True, **fields)
     raise ConfigError(
         f"schedule {name!r}: expected seconds, a timedelta or celery_crontab(...), got {when!r}"
     )

@@ -46,6 +46,7 @@ from taskmq.middleware import Run
 from taskmq.model.dependency_inputs import inject
 from taskmq.model.documents import job_kind
 from taskmq.model.failures import describe
+from taskmq.model.options import FROM_READY
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.states import JobState
 from taskmq.support.to_thread import in_thread
@@ -65,6 +66,7 @@ from taskmq.transport import (
 from .dedup import Dedup, skipped
 from .injected_calls import await_injected, call_injected
 from .outcomes import OUTAGE_DELAY, OutcomeResolver, call_hook, state_after
+from .ready_times import before_first_run
 
 if TYPE_CHECKING:
     from taskmq.app import App
@@ -198,6 +200,8 @@ class Executor:
         if envelope.expires_at is not None and self._has_expired(delivery, envelope.expires_at):
             self._drop(delivery, "expired", envelope)
             return Outcome(Expire(delivery))
+        if envelope.after and envelope.headers and (untimely := self._untimely(delivery, envelope)):
+            return untimely
         task = self._find(envelope.task) if self._app.foreign is None else self._task_of(envelope)
         if task is None:
             return self._park(delivery, "unknown_task", envelope)
@@ -226,6 +230,19 @@ class Executor:
         if task.shares_context:
             return then(delivery, envelope, task, args, kwargs)
         return copy_context().run(then, delivery, envelope, task, args, kwargs)
+
+    def _untimely(self, delivery: Delivery, envelope: Envelope) -> Outcome | None:
+        """The outcome of a job that has to wait after its dependencies, or has waited too long."""
+        if envelope.headers.keys().isdisjoint(FROM_READY.values()):
+            return None
+        try:
+            store = None if self._app.capabilities is None else self._app.transport
+            settlement = before_first_run(delivery, envelope, store, self._clock.now())
+        except TransportError as error:
+            return self._defer_for_outage(delivery, envelope, error)
+        if isinstance(settlement, Expire):
+            self._drop(delivery, "expired", envelope)
+        return None if settlement is None else Outcome(settlement)
 
     def _has_expired(self, delivery: Delivery, expires_at: float) -> bool:
         """The store has removed the expiry of a job that has recorded a step."""

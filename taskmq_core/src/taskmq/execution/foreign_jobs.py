@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 if TYPE_CHECKING:
@@ -31,6 +32,9 @@ class ForeignJobs(Protocol[T_co]):
 
     def task_for(self, envelope: Envelope) -> T_co | None:
         """The task that runs a foreign job; ``None`` for a native job."""
+
+    def last_runs(self, beat_file: str) -> Mapping[str, float]:
+        """When the front end's scheduler last ran the app's schedules, as epoch seconds by name."""
 
 
 def celery_jobs(app: object) -> ForeignJobs[Any] | None:

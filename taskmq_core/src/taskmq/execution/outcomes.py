@@ -19,6 +19,7 @@ from taskmq.envelope import Envelope, Sealed
 from taskmq.errors import (
     ControlSignal,
     EncodeError,
+    HardTimeLimit,
     JobCancelled,
     JobSuspended,
     MessageTooLarge,
@@ -222,6 +223,8 @@ class OutcomeResolver:
         context: TaskContext,
     ) -> Settlement:
         policy = _retry_of(task, envelope)
+        if isinstance(error, HardTimeLimit) and not self._app.config.retry_hard_timeouts:
+            policy = None
         failure = self._app.failure_of(error, envelope)
         if isinstance(error, task.policy.throws):
             failure = replace(failure, expected=True)
@@ -240,9 +243,14 @@ class OutcomeResolver:
         envelope: Envelope,
         task: Task[..., Any],
         context: TaskContext,
-    ) -> tuple[Settlement, JobState]:
-        """The settlement of a job whose process died, and the state that the store will give it."""
+    ) -> tuple[Settlement, JobState | None]:
+        """The settlement of a job whose process died. For a `Nack`, also the state that the store
+        will give the job."""
         call_hook(task, "on_lost", context, error)
+        redelivers = task.policy.redeliver_on_crash
+        if not (self._app.config.redeliver_on_crash if redelivers is None else redelivers):
+            call_hook(task, "on_failure", context, error)
+            return DeadLetter(delivery, "worker_lost", self._app.failure_of(error, envelope)), None
         settlement = Nack(delivery, detail=str(error))
         if envelope.ack != "on_receipt" and delivery.reclaims + 1 < envelope.max_deliveries:
             return settlement, JobState.QUEUED

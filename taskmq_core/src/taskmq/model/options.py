@@ -25,10 +25,13 @@ from taskmq.support.validation import (
     text_map,
 )
 
-__all__ = ["NO_OPTIONS", "OPTION_NAMES", "Options", "When", "instant"]
+__all__ = ["FROM_READY", "NO_OPTIONS", "OPTION_NAMES", "Options", "When", "instant"]
 
 When = Union[float, datetime.timedelta, datetime.datetime]  # noqa: UP007  # evaluated on 3.10
 """Seconds from now, or an instant (a timezone-aware datetime)."""
+
+FROM_READY = {"eta": "taskmq.eta_from_ready", "expires": "taskmq.expires_from_ready"}
+"""The headers that hold these options as seconds after a job's dependencies have finished."""
 
 
 def instant(name: str, when: When, now: float) -> float:

@@ -31,9 +31,10 @@ __all__ = ["TaskPolicy"]
 class TaskPolicy:
     """How a task's jobs are queued, run and retried, unless a call overrides it.
 
-    ``queue`` and ``store_result`` default to the app's configuration. ``timeout`` is a cooperative
-    deadline in seconds; the processes pool interrupts the task at it, and kills its process at
-    ``hard_timeout``. ``max_deliveries`` is how many lost workers make a job a dead letter.
+    ``queue``, ``store_result`` and ``redeliver_on_crash`` default to the app's configuration.
+    ``timeout`` is a cooperative deadline in seconds; the processes pool interrupts the task at it,
+    and kills its process at ``hard_timeout``.
+    ``max_deliveries`` is how many lost workers make a job a dead letter.
     ``retry="default"`` means ``Retry()``. ``compression`` (``"zlib"``, ``"gzip"``, ``"bzip2"`` or
     ``"lzma"``) compresses the stored arguments. ``throws`` are expected errors: they fail the job
     like any other, but are logged as INFO, without a traceback.
@@ -65,6 +66,7 @@ class TaskPolicy:
     ack: AckPolicy = "on_success"
     expires: float | None = None
     max_deliveries: int = 5
+    redeliver_on_crash: bool | None = None
     store_result: bool | None = None
     result_ttl: float | None = None
     codec: str | None = None
@@ -137,6 +139,7 @@ _CHECKS: dict[str, Check] = {
     "ack": one_of(*get_args(AckPolicy)),
     "expires": optional(positive),
     "max_deliveries": count,
+    "redeliver_on_crash": optional(boolean),
     "store_result": optional(boolean),
     "result_ttl": optional(not_negative),
     "codec": optional(name_of),

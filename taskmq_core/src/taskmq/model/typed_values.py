@@ -14,7 +14,7 @@ from uuid import UUID
 
 from .standard_types import plain_scalar
 
-__all__ = ["DECODERS", "json_key", "simplified", "tag_of"]
+__all__ = ["DECODERS", "json_key", "simplified", "tag_of", "tag_of_text"]
 
 _ENCODERS: tuple[tuple[type, str, Callable[[Any], str]], ...] = (
     (datetime, "$datetime", datetime.isoformat),  # before date, its base class
@@ -32,6 +32,7 @@ DECODERS: dict[str, Callable[[str], Any]] = {
     "$uuid": UUID,
     "$bytes": base64.b64decode,
     "$float": float,
+    "$text": lambda text: base64.b64decode(text).decode(errors="surrogatepass"),
 }
 
 
@@ -42,6 +43,15 @@ def tag_of(value: object) -> tuple[str, str] | None:
     for kind, tag, encode in _ENCODERS:
         if isinstance(value, kind):
             return tag, encode(value)
+    return None
+
+
+def tag_of_text(text: str) -> tuple[str, str] | None:
+    """The tag and the form of text that UTF-8 cannot hold, such as an undecodable file name."""
+    try:
+        text.encode()
+    except UnicodeEncodeError:
+        return "$text", base64.b64encode(text.encode(errors="surrogatepass")).decode()
     return None
 
 

@@ -10,7 +10,7 @@ from typing import Any, Literal, get_args
 import msgspec
 
 from taskmq.errors import ConfigError
-from taskmq.support.validation import Check, count, name_of, not_negative, one_of, optional
+from taskmq.support.validation import Check, boolean, count, name_of, not_negative, one_of, optional
 
 from .rules import At, Cron, Every, Rule
 
@@ -36,7 +36,10 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     before ``start`` or after ``end`` (aware datetimes).
 
     A run that would be enqueued more than ``grace`` seconds late is skipped. The default is 60 s
-    with ``misfire="skip"``, and no limit otherwise. Raises `ConfigError`.
+    with ``misfire="skip"``, and no limit otherwise.
+
+    With ``from_last_run``, an interval counts from the previous run, or from when the schedule was
+    first stored, and not from its anchor. Raises `ConfigError`.
     """
 
     name: str
@@ -52,6 +55,7 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     grace: float | None = None
     most: int = 100
     overlap: Overlap = "allow"
+    from_last_run: bool = False
 
     def __post_init__(self) -> None:
         for field, check in _CHECKS.items():
@@ -64,6 +68,8 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             raise ConfigError(
                 f"schedule {self.name!r}: option {option!r} is set by the scheduler; remove it"
             )
+        if self.from_last_run and not isinstance(self.rule, Every):
+            raise ConfigError(f"schedule {self.name!r}: from_last_run is only for intervals")
         if self.start is not None and self.end is not None and self.end < self.start:
             raise ConfigError(f"schedule {self.name!r}: end is before start")
 
@@ -73,6 +79,12 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             instant = self.start - self.start.resolution
         found = self.rule.next_after(instant)
         return None if found is None or (self.end is not None and found > self.end) else found
+
+    def after_run_at(self, instant: datetime) -> Schedule:
+        """This schedule with the due times that follow a run at ``instant`` (aware)."""
+        if not (self.from_last_run and isinstance(self.rule, Every)):
+            return self
+        return msgspec.structs.replace(self, rule=Every(self.rule.seconds, instant))
 
     def with_default_tz(self, tz: str) -> Schedule:
         """This schedule in the zone ``tz``, if it is a cron schedule in the default zone."""
@@ -160,5 +172,6 @@ _CHECKS: dict[str, Check] = {
     "misfire": one_of(*get_args(Misfire)),
     "grace": optional(not_negative),
     "most": count,
+    "from_last_run": boolean,
     "overlap": one_of(*get_args(Overlap)),
 }

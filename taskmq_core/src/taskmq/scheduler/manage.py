@@ -15,7 +15,7 @@ from taskmq.support.validation import nearest
 
 from .storage import Entry, Journal, Run, ScheduleRecord, ScheduleStore
 from .template import extra_job_of, template_of
-from .tick import JOURNAL_RUNS, enqueue, processed_until
+from .tick import JOURNAL_RUNS, current_schedule, enqueue, processed_until
 
 __all__ = ["ScheduleInfo", "Schedules"]
 
@@ -75,10 +75,13 @@ class Schedules:
     def upcoming(self, name: str, count: int = 10) -> list[datetime]:
         """The next ``count`` due times at most, even if the schedule is paused."""
         entry = self._readable(self._record(name))
-        instant: datetime | None = datetime.fromtimestamp(self._app.clock.now(), UTC)
+        journal, _ = self._schedules.journals([name]).get(name, (None, None))
+        now = self._app.clock.now()
+        schedule = current_schedule(entry, journal, now)
+        instant: datetime | None = datetime.fromtimestamp(now, UTC)
         found: list[datetime] = []
         while len(found) < count and instant is not None:
-            instant = entry.schedule.next_after(instant)
+            instant = schedule.next_after(instant)
             if instant is not None:
                 found.append(instant)
         return found
@@ -154,6 +157,25 @@ class Schedules:
             ),
         )
 
+    def inherit_run(self, name: str, at: float) -> bool:
+        """Continue a schedule from the last run of another scheduler, at epoch second ``at``.
+
+        Runs that were due since then count as missed, and earlier ones as done. Return false if
+        that run is known already.
+        """
+        journal, _ = self._schedules.journals([name]).get(name, (None, None))
+        has_run = journal is not None and not journal.is_unused
+        now = self._app.clock.now()
+
+        def change(entry: Entry) -> Entry | None:
+            if entry.inherited_run is not None and at <= entry.inherited_run:
+                return None
+            known = min(at, now)  # The other scheduler's clock may be ahead.
+            since = max(known, entry.since) if has_run else known
+            return msgspec.structs.replace(entry, since=since, inherited_run=at)
+
+        return self._change(name, change)
+
     def run(self, name: str) -> str:
         """Enqueue an extra run now, even if paused, and return its job id. The run counts for the
         overlap policy."""
@@ -208,9 +230,10 @@ def _info(record: ScheduleRecord, journal: Journal | None, now: float) -> Schedu
     broken, entry = record.broken, record.entry
     if entry is not None and entry.is_active:
         try:
-            following = entry.schedule.next_after(datetime.fromtimestamp(now, UTC))
+            schedule = current_schedule(entry, journal, now)
+            following = schedule.next_after(datetime.fromtimestamp(now, UTC))
             seen = min(processed_until(entry, journal, now), now)
-            overdue = entry.schedule.next_after(datetime.fromtimestamp(seen, UTC))
+            overdue = schedule.next_after(datetime.fromtimestamp(seen, UTC))
         except Exception as error:  # one broken schedule must not hide the others
             broken = f"its next run cannot be computed: {error}"
     if overdue is not None and overdue.timestamp() > now - OVERDUE_AFTER:

@@ -6,15 +6,17 @@ import logging
 import threading
 import time
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from taskmq.app import App
-from taskmq.errors import SchemaMismatch, StoreCorrupt, TransportError
+from taskmq.errors import ConfigError, SchemaMismatch, StoreCorrupt, TransportError, UnknownSchedule
 from taskmq.schedule import Schedule
 from taskmq.support.bounded_waits import wait_interruptibly
 from taskmq.transport import Listener
 
 from .leader import RENEW, Leadership
+from .manage import Schedules
 from .publish import publish, restore
 from .storage import SCHEDULES, ScheduleRecord, ScheduleStore
 from .tick import Tick
@@ -49,7 +51,7 @@ class Scheduler:
     start wins. Schedules that ``program`` used to define and no longer does are deleted; with an
     empty ``program`` none are. ``others`` are further schedules, by the program that defines them.
     With ``poll``, schedules are also reloaded at that interval in seconds. `run` and `run_once`
-    also poll the app's ``schedule_sources``.
+    also poll the app's ``schedule_sources``. ``celery_beat_file`` overrides that setting.
     """
 
     def __init__(
@@ -59,11 +61,13 @@ class Scheduler:
         program: str = "",
         others: Mapping[str, Sequence[Schedule]] | None = None,
         poll: float | None = None,
+        celery_beat_file: str | None = None,
     ) -> None:
         self.app = app
         self.program = program
         self._others = others or {}
         self._poll = poll
+        self._beat_file = celery_beat_file or app.config.celery_beat_file
         self._reloaded_at = 0.0
         self._lead = Leadership(app.transport, app.clock)
         self._schedules = ScheduleStore(app.transport)
@@ -226,12 +230,21 @@ class Scheduler:
             publish(self.app, self._schedules, self.program)
             for program, schedules in self._others.items():
                 publish(self.app, self._schedules, program, schedules)
+            self._inherit_runs()
             self._published = len(self.app.schedules)
             self._stale = True
         elif self._failing:
             restore(self.app, self._schedules, self.program)
             for program, schedules in self._others.items():
                 restore(self.app, self._schedules, program, schedules)
+
+    def _inherit_runs(self) -> None:
+        """Continue where Celery's beat has stopped."""
+        if self.app.foreign is None or not self.app.schedules:
+            return
+        for name, at in self.app.foreign.last_runs(self._beat_file).items():
+            with suppress(ConfigError, UnknownSchedule):  # another process has changed it
+                Schedules(self.app).inherit_run(name, at)
 
     def _listen(self) -> Listener:
         if self._listener is None:

@@ -32,6 +32,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     ``origin`` is ``code`` if ``program`` defines it, or ``added`` if the user ``by`` added it.
     ``at`` is the last write. ``since`` is when its rule was set; earlier due times are ignored.
     ``template`` is the job that each run copies; without one, ``disabled`` says why.
+    ``inherited_run`` is the last run by another scheduler, such as Celery's beat.
     """
 
     schedule: Schedule
@@ -41,6 +42,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     by: str = ""
     at: float = 0.0
     since: float = 0.0
+    inherited_run: float | None = None
     paused_by: str = ""
     paused_at: float | None = None
     disabled: str = ""
@@ -68,6 +70,11 @@ class Journal(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     seen: float
     runs: tuple[Run, ...] = ()
     skipped: int = 0
+
+    @property
+    def is_unused(self) -> bool:
+        """Whether no run has been enqueued or skipped."""
+        return not self.runs and not self.skipped
 
 
 class ScheduleRecord(msgspec.Struct, kw_only=True):

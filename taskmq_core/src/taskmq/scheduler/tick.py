@@ -29,7 +29,7 @@ from taskmq.transport import Enqueued
 from .storage import Entry, Journal, Run, ScheduleRecord, ScheduleStore
 from .template import RunRefused, ScheduledJob, Template, job_of
 
-__all__ = ["JOURNAL_RUNS", "Tick", "enqueue", "processed_until"]
+__all__ = ["JOURNAL_RUNS", "Tick", "current_schedule", "enqueue", "processed_until"]
 
 logger = logging.getLogger("taskmq.scheduler")
 
@@ -90,8 +90,9 @@ class Tick:
             try:
                 seen = processed_until(entry, journal, now)
                 after = datetime.fromtimestamp(min(seen, now), UTC)
-                instants = runs_due(entry.schedule, after, instant)
-                following = entry.schedule.next_after(instant)
+                instants = runs_due(entry.schedule.after_run_at(after), after, instant)
+                last = instant if instants else after
+                following = entry.schedule.after_run_at(last).next_after(instant)
             except Exception as error:  # a rule that cannot be computed must not stop the others
                 self._disable(record, f"its next run cannot be computed: {error}")
                 continue
@@ -100,7 +101,7 @@ class Tick:
             elif _is_finished(entry, journal, now) and not instants:
                 self._remove(record)
                 continue
-            if instants or journal is None or seen > now:
+            if instants or seen > now or (journal is None and not entry.schedule.from_last_run):
                 journal = journal or Journal(seen=now)
                 due.append(_Due(record, entry, entry.template, journal, revision, instants))
         self._forget_orphans(records, journals)
@@ -278,9 +279,15 @@ def processed_until(entry: Entry, journal: Journal | None, now: float) -> float:
     rule = entry.schedule.rule
     if isinstance(rule, At):  # a one-off run may already be due when it is added
         return rule.instant.timestamp() - 1.0 if journal is None else journal.seen
-    if journal is None:
+    if journal is None or (entry.since == entry.inherited_run and journal.is_unused):
         return min(entry.since, now)
     return max(journal.seen, entry.since) if entry.since <= now else journal.seen
+
+
+def current_schedule(entry: Entry, journal: Journal | None, now: float) -> Schedule:
+    """The entry's schedule, with the due times that follow its last run."""
+    seen = min(processed_until(entry, journal, now), now)
+    return entry.schedule.after_run_at(datetime.fromtimestamp(seen, UTC))
 
 
 def _is_finished(entry: Entry, journal: Journal | None, now: float) -> bool:

@@ -71,10 +71,10 @@ def positive(name: str, value: object) -> None:
 
 
 def limits_in_order(timeout: float | None, hard_timeout: float | None) -> None:
-    """The soft time limit must be less than the hard one."""
-    if timeout is not None and hard_timeout is not None and timeout >= hard_timeout:
+    """The soft time limit must not exceed the hard one."""
+    if timeout is not None and hard_timeout is not None and timeout > hard_timeout:
         raise ConfigError(
-            f"timeout ({timeout:g} s) must be less than hard_timeout ({hard_timeout:g} s): the "
+            f"timeout ({timeout:g} s) must not exceed hard_timeout ({hard_timeout:g} s): the "
             "task is asked to stop before it is killed"
         )
 

@@ -22,7 +22,7 @@ from taskmq_celery.wire.mode import wire_of
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ["LastRuns", "Run"]
+__all__ = ["LastRuns", "Run", "stored_runs"]
 
 KIND = "celery-beat"
 FORMAT = 1
@@ -116,6 +116,11 @@ class LastRuns:
         )
         with translated():
             return bool(self._documents.write([change])[0])
+
+
+def stored_runs(store: Documents) -> dict[str, float]:
+    """The time of each last run in a store, by `LastRuns.name_of`."""
+    return {document.name: _run(document).at for document in store.documents(KIND)}
 
 
 def _run(document: Any) -> Run:

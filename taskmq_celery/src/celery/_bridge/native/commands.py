@@ -31,6 +31,8 @@ NATIVE_FLAGS = {
     "concurrency": "--concurrency",
     "hostname": "--name",
     "max_tasks_per_child": "--max-jobs-per-child",
+    "schedule": "--celery-beat-file",
+    "schedule_filename": "--celery-beat-file",
     "taskmq_health_socket": "--health-socket",
     "taskmq_health_port": "--health-port",
     "taskmq_stuck_after": "--stuck-after",
@@ -47,7 +49,7 @@ NATIVE_ONLY = (
 )
 WITHOUT_EFFECT = frozenset(
     {"optimization", "without_gossip", "without_mingle", "without_heartbeat", "beat"}
-    | {"heartbeat_interval", "schedule_filename", "schedule", "max_interval", "prefetch_multiplier"}
+    | {"heartbeat_interval", "max_interval", "prefetch_multiplier"}
 )
 """Celery's options that a native worker or scheduler has no use for."""
 DEFAULT_SCHEDULER = "celery.beat:PersistentScheduler"

@@ -63,6 +63,11 @@ class CeleryJobs:
 
         return open_lists(self.celery, url)
 
+    def last_runs(self, beat_file: str) -> dict[str, float]:
+        from .beat_history import last_runs  # only a scheduler needs Celery's beat
+
+        return last_runs(self._app, beat_file)
+
     def task_for(self, envelope: Envelope) -> Task[..., Any] | None:
         if not is_celery_job(envelope):
             return None

@@ -50,6 +50,7 @@ def task_options(app: Celery, policy: TaskPolicy) -> dict[str, Any]:
         "throws": policy.throws or None,
         "compression": policy.compression,
         "acks_late": False if policy.ack == "on_receipt" else None,
+        "reject_on_worker_lost": policy.redeliver_on_crash,
         "ignore_result": None if policy.store_result is None else not policy.store_result,
         "rate_limit": policy.rate_limit if policy.rate_scope == "worker" else None,
     }

@@ -86,6 +86,7 @@ def _worker_arguments(parser: argparse.ArgumentParser, *, log_level: str) -> Non
     parser.add_argument(
         "--no-scheduler", action="store_true", help="do not run the scheduler in this worker"
     )
+    _celery_beat_file(parser)
     parser.add_argument(
         "--events",
         metavar="WHERE",
@@ -159,6 +160,7 @@ def _beat_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="SECONDS",
         help="also reload the schedules at this interval (default: only when they change)",
     )
+    _celery_beat_file(parser)
     parser.add_argument("--state", help=argparse.SUPPRESS)  # refused with an explanation
     parser.add_argument(
         "--log-level",
@@ -216,3 +218,11 @@ def _health_arguments(parser: argparse.ArgumentParser) -> None:
 def _log_level(text: str) -> str:
     """Accept the names that `logging` accepts, in any case."""
     return {"warn": "warning", "fatal": "critical"}.get(text.lower(), text.lower())
+
+
+def _celery_beat_file(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
+        "--celery-beat-file",
+        metavar="PATH",
+        help="with drain_celery: continue from the last runs in this file of Celery's beat",
+    )

@@ -24,7 +24,7 @@ def _stored(info: ScheduleInfo) -> dict[str, Any]:
     entry, instant, upcoming = info.entry, info.next_run, list[float]()
     while entry is not None and instant is not None and len(upcoming) < UPCOMING:
         upcoming.append(instant.timestamp())
-        instant = entry.schedule.next_after(instant)
+        instant = entry.schedule.after_run_at(instant).next_after(instant)
     last = info.journal.runs[-1] if info.journal is not None and info.journal.runs else None
     state, detail = _state(info)
     return {

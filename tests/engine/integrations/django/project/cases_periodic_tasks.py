@@ -9,7 +9,7 @@ from django.contrib.auth.models import User
 from django.core.exceptions import ValidationError
 from django.core.management import call_command
 from django.db import OperationalError, connection
-from django.test import Client
+from django.test import Client, override_settings
 
 from taskmq import Middleware
 from taskmq.integrations.django import app
@@ -192,3 +192,55 @@ def test_results_are_shown_in_the_admin_until_they_expire(client):
     assert list(TaskResult.objects.all()) == [new]
     for page in ("", f"{new.pk}/change/"):
         assert b"PENDING" in client.get(f"/admin/django_celery_results/taskresult/{page}").content
+
+
+def test_a_schedule_in_code_continues_from_its_row(poll):
+    now = datetime.now(timezone.utc)
+    app.schedule(every("reports.report", seconds=3600, from_last_run=True, name="continued"))
+    Scheduler(app).run_once()
+    add("continued", last_run_at=now - timedelta(minutes=20))
+    poll()
+    assert Schedules(app).get("continued").next_run == now + timedelta(minutes=40)
+
+
+@pytest.mark.parametrize("zone", ["Asia/Shanghai", "America/Chicago"])
+@pytest.mark.parametrize("is_tz_aware", [True, False])
+def test_naive_times_are_in_utc_only_without_tz_aware(poll, zone, is_tz_aware):
+    def naive(instant, tz=None):
+        tz = tz or (ZoneInfo(zone) if is_tz_aware else timezone.utc)
+        return instant.astimezone(tz).replace(tzinfo=None)
+
+    def ran(**delta):
+        return sorted(call.with_.headers["periodic_task_name"] for call in poll(**delta))
+
+    with override_settings(USE_TZ=False, TIME_ZONE=zone, DJANGO_CELERY_BEAT_TZ_AWARE=is_tz_aware):
+        hourly = models.IntervalSchedule.objects.create(every=1, period="hours")
+        half = naive(START + timedelta(minutes=30))
+        clocked = models.ClockedSchedule.objects.create(clocked_time=half)
+        for name, fields in {
+            "hourly": {"interval": hourly, "last_run_at": naive(START)},
+            "starts": {"interval": hourly, "start_time": half, "one_off": True},
+            "expires": {"interval": hourly, "expires": half},
+            "clocked": {"clocked": clocked, "one_off": True},
+        }.items():
+            PeriodicTask.objects.create(name=name, task="reports.report", **fields)
+        PeriodicTask.objects.update(date_changed=naive(START, ZoneInfo(zone)))
+        assert ran(minutes=29) == []
+        assert ran(minutes=30) == ["clocked", "starts"]
+        for hours in range(1, 12):
+            assert ran(hours=hours, minutes=-1) == []
+            assert ran(hours=hours) == ["hourly"]
+        last = PeriodicTask.objects.get(name="hourly").last_run_at
+        assert last == naive(START + timedelta(hours=11))
+
+
+@pytest.mark.parametrize("zone", ["Asia/Shanghai", "America/Chicago"])
+def test_a_last_run_that_an_earlier_release_wrote_in_local_time_is_kept(poll, zone):
+    local = START.astimezone(ZoneInfo(zone)).replace(tzinfo=None)
+    with override_settings(USE_TZ=False, TIME_ZONE=zone, DJANGO_CELERY_BEAT_TZ_AWARE=False):
+        hourly = models.IntervalSchedule.objects.create(every=1, period="hours")
+        PeriodicTask.objects.create(
+            name="row", task="reports.report", interval=hourly, last_run_at=local
+        )
+        assert not poll(minutes=59)
+        assert poll(hours=1)

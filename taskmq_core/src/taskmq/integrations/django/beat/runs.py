@@ -14,14 +14,43 @@ from taskmq.scheduler import SCHEDULE
 
 from .models import NO_SOLAR, PeriodicTask
 
-__all__ = ["call_of", "in_utc", "next_run", "schedule_in_code"]
+__all__ = ["call_of", "in_utc", "last_run", "next_run", "run_fields", "schedule_in_code"]
 
 MAX_PRIORITY = 9
+NAIVE_TIME_ERROR = timedelta(hours=2)
+"""More than a daylight saving change can shift a naive time."""
+
+
+def _is_tz_aware() -> bool:
+    return bool(getattr(settings, "DJANGO_CELERY_BEAT_TZ_AWARE", True))
 
 
 def in_utc(instant: datetime) -> datetime:
-    """Without ``USE_TZ``, times are naive, in the zone that Django gives the process."""
+    """Without ``USE_TZ``, a row's times are naive. They are in the zone that Django gives the
+    process, or in UTC if ``DJANGO_CELERY_BEAT_TZ_AWARE`` is false."""
+    if instant.tzinfo is None and not _is_tz_aware():
+        return instant.replace(tzinfo=timezone.utc)
     return instant.astimezone(timezone.utc)
+
+
+def run_fields(now: datetime) -> dict[str, datetime]:
+    """The fields that record a run at ``now`` (UTC), as django-celery-beat writes them."""
+    if settings.USE_TZ:
+        return {"last_run_at": now}
+    local = now.astimezone().replace(tzinfo=None)
+    if _is_tz_aware():
+        return {"last_run_at": local}
+    return {"last_run_at": now.replace(tzinfo=None), "date_changed": local}
+
+
+def last_run(row: PeriodicTask) -> datetime:
+    """When the row last ran, or else when it was last saved."""
+    changed: datetime = row.date_changed.astimezone(timezone.utc)
+    if row.last_run_at is None:
+        return changed
+    ran = in_utc(row.last_run_at)
+    # A run in UTC is saved together with date_changed. taskmq 0.2 wrote local time, alone.
+    return ran if ran <= changed + NAIVE_TIME_ERROR else row.last_run_at.astimezone(timezone.utc)
 
 
 def schedule_in_code(app: App, row: PeriodicTask) -> Schedule | None:
@@ -39,7 +68,7 @@ def schedule_in_code(app: App, row: PeriodicTask) -> Schedule | None:
 def next_run(row: PeriodicTask, app_timezone: str) -> datetime | None:
     """The first due time after the row's last run, which may be in the past. Raises
     `ConfigError`."""
-    previous = in_utc(row.last_run_at or row.date_changed)
+    previous = last_run(row)
     start = in_utc(row.start_time) if row.start_time else None
     if row.last_run_at and start and start <= previous:
         start = None
@@ -48,7 +77,7 @@ def next_run(row: PeriodicTask, app_timezone: str) -> datetime | None:
         return start or previous + duration
     if row.crontab:
         rule: Cron = row.crontab.rule()
-        if not getattr(settings, "DJANGO_CELERY_BEAT_TZ_AWARE", True):
+        if not _is_tz_aware():
             rule = Cron(rule.expression, app_timezone)
         return rule.next_after(start - start.resolution if start else previous)
     if row.clocked:

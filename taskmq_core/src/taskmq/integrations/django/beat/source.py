@@ -6,7 +6,6 @@ import logging
 from contextlib import suppress
 from datetime import datetime, timezone
 
-from django.conf import settings
 from django.db import Error, connections, reset_queries, router
 from django.db.models import F, Q, Value
 from django.db.models.functions import Concat
@@ -17,7 +16,7 @@ from taskmq.scheduler import DUE_AT, Schedules
 from taskmq.scheduler.template import KEY_TTL
 
 from .models import RULES, PeriodicTask
-from .runs import call_of, in_utc, next_run, schedule_in_code
+from .runs import call_of, in_utc, last_run, next_run, run_fields, schedule_in_code
 
 __all__ = ["PeriodicTaskSource"]
 
@@ -39,6 +38,7 @@ class PeriodicTaskSource:
     def __init__(self, app: App) -> None:
         self._app = app
         self._problems: dict[str, str] = {}
+        self._inherited: set[str] = set()
 
     def poll(self, now: float) -> float:
         reset_queries()  # With DEBUG, Django keeps their text.
@@ -66,6 +66,8 @@ class PeriodicTaskSource:
                 if schedule := schedule_in_code(self._app, row):
                     if not row.enabled:
                         disabled.add(schedule.name)
+                    else:
+                        self._inherit_run(schedule.name, row)
                 elif row.enabled and (due := self._process(row, now)):
                     upcoming.append(due.timestamp())
             except Exception as error:  # also those of routers and middleware
@@ -96,9 +98,19 @@ class PeriodicTaskSource:
         if row.one_off or row.clocked:
             _disable(row)
             return None
-        row.last_run_at = now if settings.USE_TZ else now.astimezone().replace(tzinfo=None)
-        unchanged.update(last_run_at=row.last_run_at, total_run_count=F("total_run_count") + 1)
+        fields = run_fields(now)
+        unchanged.update(**fields, total_run_count=F("total_run_count") + 1)
+        for name, value in fields.items():
+            setattr(row, name, value)
         return next_run(row, self._app.config.timezone)
+
+    def _inherit_run(self, name: str, row: PeriodicTask) -> None:
+        """Continue a schedule in code from the last run in its row."""
+        at = last_run(row).timestamp()
+        if name not in self._inherited:
+            with suppress(UnknownSchedule):  # The scheduler has not stored it yet.
+                Schedules(self._app).inherit_run(name, at)
+                self._inherited.add(name)
 
     def _pause_disabled(self, names: list[str], disabled: set[str]) -> None:
         """django-celery-beat copied the schedules in code to rows. The code defines such a
