@@ -35,7 +35,7 @@ ACCEPTED: dict[str, tuple[object, ...]] = {
     "worker_consumer": ("celery.worker.consumer:Consumer",),
     "worker_pool": ("prefork", "processes", "solo", "threads"),
     **dict.fromkeys(("result_serializer", "task_serializer"), ("json", "application/json")),
-    **dict.fromkeys(("task_acks_late", "task_reject_on_worker_lost"), (True,)),
+    "task_acks_late": (True,),
     **{f"task_acks_on_{each}": (True,) for each in ("failure", "failure_or_timeout", "timeout")},
     **dict.fromkeys(
         ("task_inherit_parent_priority", "worker_direct", "worker_disable_rate_limits"), (False,)
@@ -52,8 +52,6 @@ ADVICE = {
     "task_default_priority": "set priority= on each task",
     "task_default_rate_limit": "set rate_limit= on each task",
     "task_inherit_parent_priority": "pass priority= where a task submits a job",
-    "task_reject_on_worker_lost": "remove it, and give max_deliveries=1 to tasks that must not "
-    "run twice",
     "taskmq_lifespan": "use a WorkerHook, added with app.add_hook(...)",
     "worker_autoscaler": "use --autoscale",
     "worker_consumer": "use a WorkerHook",

@@ -14,5 +14,6 @@ AFTER_LAST_STEP = (
     "both repeated hours.",
     "Some mistakes show at another time or not at all: a step's wrong arguments, a soft limit "
     "above the hard one, get() in a task, an undeclared queue, a set or dataclass as a value.",
+    "A failed job keeps its arguments in the store until result_expires, also without a backend.",
     "With eager propagation, retries run before the error is raised.",
 )

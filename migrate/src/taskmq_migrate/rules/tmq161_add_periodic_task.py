@@ -46,7 +46,7 @@ class AddPeriodicTask(PythonRule):
                 'app = Celery("shop")\n\n\n'
                 "@app.task\ndef check(x): ...\n\n\n"
                 "def set_up(sender, **kwargs):\n"
-                '    sender.schedule(every(check.name, seconds=10.0, from_last_run=True, '
+                "    sender.schedule(every(check.name, seconds=10.0, from_last_run=True, "
                 'args=(1,), name="often"))\n'
                 '    sender.schedule(cron(check.name, "* 7 * * *", '
                 "args=(2,), name='daily'))\n"

@@ -24,6 +24,8 @@ __all__ = ["config_of", "warnings_about"]
 FOREVER = min(3650 * 86_400.0, threading.TIMEOUT_MAX / 2)
 UNREAD_RESULT_TTL = 60.0
 """Without a result backend, Celery keeps nothing of a finished task."""
+PARK_TTL = 1.0
+"""Celery fails a task at once if the worker does not know it, or its arguments do not fit."""
 MAX_BYTES = 500 * 1024 * 1024
 """Just under what Redis accepts as one value. Celery has no limit of its own."""
 POOLS = {"prefork": "processes", "processes": "processes", "solo": "solo", "threads": "threads"}
@@ -55,7 +57,13 @@ def config_of(conf: CelerySettings) -> Config:
         "task_timeout": _number(conf, "task_soft_time_limit"),
         "task_hard_timeout": _number(conf, "task_time_limit"),
         "unsupported_limits": "warn",
+        "retry_hard_timeouts": False,
+        "redeliver_on_crash": _redelivers_on_crash(conf),
+        "park_ttl": PARK_TTL,
+        "times_from_ready": True,
+        "wait_for_store": _waits_for_broker(conf),
         "shutdown_timeout": FOREVER,
+        "ignore_repeated_sigterm": True,
         "eager": is_eager,
         "eager_nested": is_eager,
         "eager_propagates": bool(conf.task_eager_propagates),
@@ -70,8 +78,19 @@ def config_of(conf: CelerySettings) -> Config:
         "max_message_bytes": MAX_BYTES,
         "max_result_bytes": MAX_BYTES,
         "drain_celery": "celery" in sys.modules or find_spec("celery") is not None,
+        "celery_beat_file": str(conf.beat_schedule_filename or "celerybeat-schedule"),
     }
     return Config(**fields | _native_fields(conf))
+
+
+def _redelivers_on_crash(conf: CelerySettings) -> bool:
+    is_rejected = conf.given("task_acks_late") and conf.task_reject_on_worker_lost
+    return bool(is_rejected or conf.task_retry_on_worker_lost)
+
+
+def _waits_for_broker(conf: CelerySettings) -> bool:
+    on_startup = conf.broker_connection_retry_on_startup
+    return bool(conf.broker_connection_retry if on_startup is None else on_startup)
 
 
 def warnings_about(conf: CelerySettings) -> Iterator[str]:
