@@ -14,7 +14,7 @@ from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 
 from .changed_arguments import argument_with_progress
-from .sources import all_values
+from .settingvalues import all_values
 
 __all__ = [
     "OPTIONS",

@@ -40,7 +40,8 @@ class Programs(TextRule):
                 after="web: gunicorn shop.wsgi\n"
                 "worker: taskmq -A shop.app worker --no-scheduler --log-level info -P processes "
                 "-Q mail,celery\n"
-                "beat: taskmq -A shop.app beat --log-level=info\n"
+                "beat: taskmq -A shop.app beat --log-level=info "
+                "--celery-beat-file /tmp/beat.db\n"
                 "# TODO(taskmq-migrate TMQ150): celery inspect cannot be converted: use "
                 "`taskmq status`, or `taskmq health --socket PATH` for probes\n"
                 "probe: celery -A shop.app inspect ping\n",
