@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from math import inf
 
 import libcst as cst
 
@@ -15,7 +16,7 @@ from taskmq_migrate.pythonfile import PythonFile
 from .layout import Option
 from .priorities import priority_of
 from .retrying import OPTIONS as RETRY_OPTIONS
-from .retrying import ceiling_in_body, check_own_retries, policy_of
+from .retrying import ceiling_in_body, check_own_retries, policy_of, redelivers_on_crash
 from .taskclasses import is_known_base, policy_options
 from .taskhooks import HOOKS
 from .taskoptions import DROPPED, NATIVE, RENAMED, SAME
@@ -43,7 +44,7 @@ WITH_APP = DROPPED - {"task_track_started", "trail"} | {"serializer"}
 COMPRESSIONS = ("zlib", "gzip", "bzip2", "lzma")
 COMPRESSION_ALIASES = {"bzip": "bzip2", "xz": "lzma"}
 TRUE_BY_DEFAULT = ("acks_late", "acks_on_failure_or_timeout", "reject_on_worker_lost", "typing")
-"""Options whose value ``True`` is how every native task behaves."""
+"""Options whose value ``True`` has no option of its own in a native task."""
 
 
 def check_maker(file: PythonFile, maker: cst.BaseExpression) -> None:
@@ -98,6 +99,10 @@ def native_options(
     for name, value in given.items():
         groups = _option(file, name, value, given)
         found += [Option(each, frozenset({name})) for each in groups]
+    if (number(given.get("soft_time_limit")) or 0) > (number(given.get("time_limit")) or inf):
+        raise Unclear("soft_time_limit: it must not exceed time_limit")
+    if redelivers_on_crash(file, given):
+        found.append(Option(("redeliver_on_crash=True",)))
     policy = None
     if function is not None and (ceiling := ceiling_in_body(file, function)) is not None:
         given = {**given, "max_retries": ceiling}
