@@ -186,6 +186,7 @@ _IRREGULAR = {
     "task_time_limit": "CELERYD_TASK_TIME_LIMIT",
     "worker_direct": "CELERY_WORKER_DIRECT",
     "worker_disable_rate_limits": "CELERY_DISABLE_RATE_LIMITS",
+    "worker_lost_wait": "CELERYD_WORKER_LOST_WAIT",
     "worker_redirect_stdouts": "CELERY_REDIRECT_STDOUTS",
     "worker_redirect_stdouts_level": "CELERY_REDIRECT_STDOUTS_LEVEL",
     "worker_send_task_events": "CELERY_SEND_EVENTS",

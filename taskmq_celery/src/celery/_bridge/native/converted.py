@@ -19,6 +19,7 @@ from taskmq.envelope import load
 from taskmq.errors import MessageError, TransportUnavailable
 from taskmq.records import JobRecord
 from taskmq_celery.codec import PREFIX
+from taskmq_celery.configuration.catalog import SETTINGS
 
 from .drain import CeleryJobs, is_celery_job
 from .options import call_options
@@ -113,7 +114,9 @@ class _Settings(Mapping[str, Any]):
         return value
 
     def __iter__(self) -> Iterator[str]:
-        return iter([name for name in self._conf.written().values() if name in self])
+        return iter(
+            [name for name in self._conf.written().values() if name in SETTINGS and name in self]
+        )
 
     def __len__(self) -> int:
         return sum(1 for _ in self)

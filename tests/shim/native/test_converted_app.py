@@ -1,0 +1,103 @@
+"""After the last step: old messages and results, and the tasks of libraries and other services."""
+
+import pytest
+from tests.real_celery import celery_folder
+
+pytestmark = pytest.mark.integration
+
+TASKS = """
+app.conf.update(include=["library"], broker_transport_options={options})
+
+@app.task
+def total(*numbers):
+    return sum(numbers)
+
+@app.task
+def fail():
+    raise KeyError("sku")
+"""
+BEFORE = "from celery import Celery\napp = Celery()\n" + TASKS
+AFTER = "from taskmq.compat import ConvertedApp\napp = ConvertedApp()\n" + TASKS
+LIBRARY = """
+from celery import shared_task
+
+@shared_task
+def deliver(text):
+    print(f"delivered {text}")
+    return text
+"""
+SCHEDULE = """
+app.conf.beat_schedule = {
+    "a": {"task": "library.deliver", "schedule": 1, "args": ["on time"]},
+    "b": {"task": "billing.charge", "schedule": 1, "args": [2], "options": {"queue": "billing"}},
+}
+"""
+BILLING = """
+from celery import Celery
+
+app = Celery()
+
+@app.task
+def charge(amount):
+    print(f"charged {amount}")
+    return amount
+"""
+STATUS = """
+import json
+from taskmq.compat import celery_result
+from proj import app
+
+def outcome(task_id):
+    result = celery_result(app.result(task_id))
+    return [repr(result.get(timeout=40, propagate=False)), result.state]
+"""
+
+
+@pytest.fixture(params=["redis", "rabbitmq"])
+def options(request, program, redis_url):
+    """The transport options. The program has its broker, and Redis as the result backend."""
+    url = request.getfixturevalue(f"{request.param}_url")
+    program.environment |= {"CELERY_BROKER_URL": url, "CELERY_RESULT_BACKEND": redis_url}
+    program.write(LIBRARY, "library.py")
+    return {"state": redis_url} if request.param == "rabbitmq" else {"global_keyprefix": "shop:"}
+
+
+def test_nothing_is_left_behind_by_the_switch(program, options):
+    real = {"PYTHONPATH": str(celery_folder())}
+    old_options = {name: value for name, value in options.items() if name != "state"}
+    program.write(BEFORE.format(options=old_options))
+    program.write(f"{BILLING}app.conf.broker_transport_options = {old_options}\n", "billing.py")
+    billing = program.worker("-P", "solo", "-Q", "billing", app="billing", **real)
+    shim_environment, program.environment = program.environment, program.environment | real
+    ids = program.ask("""
+        import json
+        from proj import app, fail, total
+        app.backend.mark_as_done("earlier", [1])
+        app.backend.store_result("running", {"done": 3}, "PROGRESS")
+        print(json.dumps(["earlier", total.delay(20, 22).id, fail.delay().id]))
+    """)
+    program.environment = shim_environment
+
+    program.write(AFTER.format(options=options) + SCHEDULE)
+    worker = program.taskmq("-A", "proj", "worker", "-c", "1")
+    seen = program.ask(f"""{STATUS}
+from library import deliver
+from proj import total
+running = celery_result(app.result("running"))
+sent = [deliver.delay("now"), app.send_task("billing.charge", [1], queue="billing")]
+print(json.dumps([
+    *map(outcome, [*{ids}, total.delay(1).id]),
+    [running.state, running.info],
+    [each.get(timeout=40) for each in sent],
+]))
+""")
+    assert seen == [
+        ["[1]", "SUCCESS"],
+        ["42", "SUCCESS"],
+        ["KeyError('sku')", "FAILURE"],
+        ["1", "SUCCESS"],
+        ["PROGRESS", {"done": 3}],
+        ["now", 1],
+    ]
+    worker.wait_for("delivered on time")
+    billing.wait_for("charged 2")
