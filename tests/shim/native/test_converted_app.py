@@ -28,6 +28,7 @@ def deliver(text):
 """
 SCHEDULE = """
 app.conf.beat_schedule = {
+    "0": {"task": "library.deliver", "schedule": 1},
     "a": {"task": "library.deliver", "schedule": 1, "args": ["on time"]},
     "b": {"task": "billing.charge", "schedule": 1, "args": [2], "options": {"queue": "billing"}},
 }
@@ -101,3 +102,4 @@ print(json.dumps([
     ]
     worker.wait_for("delivered on time")
     billing.wait_for("charged 2")
+    worker.wait_for("schedule '0': a run was rejected .* missing 1 required")

@@ -31,7 +31,8 @@ class CeleryMessages(ForeignJobs[Task[..., Any]], Protocol):
         """``Celery.send_task``."""
 
     def send_call(self, call: Call[Any]) -> str:
-        """Publish a call as a Celery message, and return its id. Raises `TransportError`."""
+        """Publish a call as a Celery message, and return its id. Raises `TransportError` and
+        `MessageError`."""
 
     def may_own(self, record: JobRecord) -> bool:
         """Whether a Celery app may have sent a job."""

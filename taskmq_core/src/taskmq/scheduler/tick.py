@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from datetime import datetime, timezone
 from typing import Any
 
@@ -12,9 +13,10 @@ import msgspec
 
 from taskmq.app import App
 from taskmq.client.enqueue import submitted_event
-from taskmq.envelope import Envelope, Sealed
+from taskmq.envelope import Envelope
 from taskmq.errors import (
     IdempotencyConflict,
+    MessageError,
     QueueFull,
     SchemaMismatch,
     TaskmqError,
@@ -34,7 +36,7 @@ __all__ = ["JOURNAL_RUNS", "Tick", "current_schedule", "enqueue", "processed_unt
 logger = logging.getLogger("taskmq.scheduler")
 
 UTC = timezone.utc
-REJECTIONS = (QueueFull, IdempotencyConflict, SchemaMismatch, UnknownDependency)
+REJECTIONS = (QueueFull, IdempotencyConflict, MessageError, SchemaMismatch, UnknownDependency)
 """Errors that concern one job, not the whole store. A schema that the schedules were just read from
 can only be too old for one of a job's options."""
 REJECTED_RETRY_DELAY = 5.0
@@ -161,10 +163,12 @@ class Tick:
                 )
 
     def _store(self, batch: Sequence[tuple[_Due, datetime, ScheduledJob]]) -> list[str | None]:
-        try:
-            return list(enqueue(self._app, [job for *_, job in batch], retried=REJECTIONS))
-        except REJECTIONS:
-            return [self._store_one(one, job) for one, _, job in batch]
+        jobs = [job for *_, job in batch]
+        # A Celery message has no key, so it must not be sent again with the rest of a batch.
+        if not any(self._app.foreign_task(job.sealed.envelope.task) for job in jobs):
+            with suppress(*REJECTIONS):
+                return list(enqueue(self._app, jobs, retried=REJECTIONS))
+        return [self._store_one(one, job) for one, _, job in batch]
 
     def _store_one(self, one: _Due, job: ScheduledJob) -> str | None:
         """Store one schedule's runs, so that a rejection such as a full queue does not block the
@@ -232,7 +236,10 @@ def enqueue(
     Middleware is not told of the errors in ``retried``, which the caller retries."""
     sealed = [job.sealed for job in jobs]
     try:
-        stored = _store(app, sealed)
+        if len(sealed) == 1 and (foreign := app.foreign_task(sealed[0].envelope.task)):
+            stored: Sequence[Enqueued] = [_send(app, foreign, sealed[0].envelope)]
+        else:
+            stored = app.transport.enqueue(sealed)
     except retried:
         raise
     except BaseException as error:
@@ -248,17 +255,6 @@ def enqueue(
     if lost:
         logger.debug("%d runs were already enqueued", lost)
     return [known.job_id for known in stored]
-
-
-def _store(app: App, sealed: Sequence[Sealed]) -> list[Enqueued]:
-    """Store the native jobs first: their keys make it safe to repeat that after an error."""
-    foreign = [app.foreign_task(job.envelope.task) for job in sealed]
-    native = [job for job, task in zip(sealed, foreign, strict=True) if task is None]
-    stored = iter(app.transport.enqueue(native) if native else ())
-    return [
-        next(stored) if task is None else _send(app, task, job.envelope)
-        for job, task in zip(sealed, foreign, strict=True)
-    ]
 
 
 def _send(app: App, task: Task[..., Any], envelope: Envelope) -> Enqueued:

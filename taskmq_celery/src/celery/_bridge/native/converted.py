@@ -66,6 +66,8 @@ class ConvertedMessages(CeleryJobs):
             return str(signature.apply_async(**options).id)
         except OperationalError as error:
             raise TransportUnavailable(str(error)) from error
+        except Exception as error:  # a serializer, a router or the broker has refused it
+            raise MessageError(f"{call.task.name} was not sent: {error!r}") from error
 
     def may_own(self, record: JobRecord) -> bool:
         if not record.envelope:  # It has succeeded.

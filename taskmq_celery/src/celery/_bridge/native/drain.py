@@ -12,6 +12,7 @@ from taskmq.context import active_context, current_task
 from taskmq_celery.codec import PREFIX, JsonCodec
 from taskmq_celery.message import MESSAGE
 
+from .broker_reader import BrokerReader
 from .counterpart import register_counterpart
 
 __all__ = ["CeleryJobs", "is_celery_job"]
@@ -28,6 +29,7 @@ class CeleryJobs:
     def __init__(self, app: App, celery: Celery) -> None:
         self._app = app
         self.celery = celery
+        self._reader = BrokerReader(celery)
 
     @classmethod
     def of(cls, app: App) -> CeleryJobs:
@@ -48,15 +50,15 @@ class CeleryJobs:
 
     def prepare(self) -> None:
         self.celery.finalize()
+        if self._app.config.transport.startswith("amqp") and self._reader not in self._app.hooks:
+            self._app.add_hook(self._reader)
         if JsonCodec.name not in self._app.codecs:
             self._app.add_codec(JsonCodec())
 
     def open_transport(self) -> Transport | None:
         url = self._app.config.transport
         if url.startswith("amqp"):
-            from taskmq_celery.wire.broker import open_transport  # most workers never need it
-
-            return open_transport(self.celery)
+            return self._reader.open_transport()
         if not url.startswith(("redis", "unix")):
             return None
         from taskmq_celery.wire.redis import open_lists  # needs redis-py

@@ -1,0 +1,98 @@
+"""Let a native worker read Celery's queues on RabbitMQ."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection, Sequence
+from typing import TYPE_CHECKING, Any
+
+from taskmq.hooks import WorkerHook
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+    from taskmq import Transport
+    from taskmq.transport import Delivery
+    from taskmq.worker import Worker
+    from taskmq_celery.wire.broker.transport import QueueTransport
+
+__all__ = ["BrokerReader"]
+
+logger = logging.getLogger("taskmq.worker")
+
+
+class BrokerReader(WorkerHook):
+    """Starts a consumer for each worker, on the transport that it opened last."""
+
+    def __init__(self, celery: Celery) -> None:
+        self._celery = celery
+        self._queues: QueueTransport | None = None
+
+    def open_transport(self) -> Transport:
+        """The job store together with Celery's queues."""
+        from taskmq_celery.wire.broker import open_transport  # most workers never need it
+
+        transport = open_transport(self._celery)
+        self._queues = transport.queues
+        return transport
+
+    def on_ready(self, worker: Worker) -> None:
+        if self._queues is not None:
+            self._queues.consume(worker.name, _Link(self._celery, worker))
+
+
+class _Link:
+    """A `taskmq_celery.wire.broker.consumer.WorkerLink`."""
+
+    def __init__(self, celery: Celery, worker: Worker) -> None:
+        self._celery = celery
+        self._worker = worker
+
+    def queues(self) -> Collection[str]:
+        return () if self._worker.stopping else self._worker.queues
+
+    def is_stopping(self) -> bool:
+        return self._worker.stopping
+
+    def slots(self) -> int:
+        return self._worker.config.concurrency
+
+    def prefetch_multiplier(self) -> int | None:
+        return None
+
+    def has_own_strategies(self) -> bool:
+        return False
+
+    def started_jobs(self) -> Collection[str]:
+        return {job.delivery.job_id for job in self._worker.running()}
+
+    def prefetch_limit(self, default: int) -> int:
+        return default
+
+    def connect(self, is_stopped: Callable[[], bool]) -> Any:
+        def check() -> None:
+            if is_stopped():
+                raise _StoppedError
+
+        connection = self._celery.connection_for_read(heartbeat=self._celery.conf.broker_heartbeat)
+        try:
+            return connection.ensure_connection(callback=check, interval_max=4)
+        except _StoppedError:
+            return None
+
+    def on_error(self, error: Exception, *, is_recoverable: bool) -> bool:
+        if is_recoverable:
+            logger.warning("the connection to Celery's queues failed; reconnecting: %r", error)
+        else:
+            logger.critical("stopping, because Celery's queues cannot be read: %r", error)
+            self._worker.stop()
+        return is_recoverable
+
+    def on_waiting(self, deliveries: Sequence[Delivery]) -> None:
+        """A native worker sends no events for messages that wait."""
+
+    def has_revoke_request(self, task_id: str) -> bool:
+        return False
+
+
+class _StoppedError(BaseException):
+    """Ends kombu's retries, which would take an `Exception` for a connection error."""
