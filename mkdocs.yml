@@ -48,6 +48,7 @@ nav:
   - Converting a repository:
       - migrate/README.md
       - migrate/coexistence.md
+      - migrate/converted-app.md
       - migrate/environments.md
       - migrate/verify.md
       - migrate/applications.md
@@ -164,3 +165,4 @@ nav:
       - adr/0046-steps-follow-transactions.md
       - adr/0047-async-jobs-borrow-connections.md
       - adr/0048-a-merge-loses-no-call.md
+      - adr/0049-a-converted-app-reads-celerys-settings.md

@@ -291,8 +291,8 @@ class Config:
     job_log_bytes: int = 64 * 1024
     """The size of one job's log. The oldest lines are dropped."""
     drain_celery: bool = False
-    """Workers also run the Celery messages and canvases that wait in the same Redis, through
-    taskmq's ``celery`` package. For the time after an app was converted."""
+    """Workers also run the Celery messages and canvases that wait in the same Redis or
+    RabbitMQ, through taskmq's ``celery`` package. For the time after an app was converted."""
     celery_result_backend: str | None = None
     """With ``drain_celery``: the ``result_backend`` that those messages expect."""
     celery_beat_file: str = "celerybeat-schedule"

@@ -1,4 +1,4 @@
-"""Run the jobs that Celery left in an app's Redis (``Config.drain_celery``)."""
+"""Run the jobs that Celery left in an app's broker (``Config.drain_celery``)."""
 
 from __future__ import annotations
 
