@@ -38,8 +38,13 @@ LEFT = (
     "celery -A shop worker -P mine:Pool",
     "celery -A shop worker --loglevel=loud",
     "celery -A shop beat -S redbeat.RedBeatScheduler",
-    "celery -A shop inspect ping",
-    "celery -A shop flower",
+    "celery -A shop inspect active",
+    "celery -A shop inspect ping -d celery@other",
+    "celery -A shop flower --auth=.*@example.org",
+    "celery -A shop flower --certfile a.pem",
+    "celery -A shop flower --conf=settings.py",
+    'watchfiles celery.__main__.main --args "$ARGS"',
+    "pkill -9 celery",
     "celery multi start w1 -A shop",
     "celery -A shop worker -D",
     "celery -A shop worker -- worker.concurrency=4",
@@ -130,3 +135,63 @@ def test_every_form_of_file() -> None:
 def test_lines_that_are_continued_keep_their_form() -> None:
     after = moved("celery -A shop \\\n    worker \\\n    -E \\\n    -c 2")
     assert after == "taskmq -A shop:application \\\n    worker --no-scheduler \\\n    -c 2"
+
+
+APP_PATH = "-A shop:application"
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        (
+            """celery -A shop -b "$URL" flower --basic_auth="$A:$B c" --port 80 --debug""",
+            f"""taskmq {APP_PATH} web --flower-defaults --basic-auth="$A:$B c" --port 80""",
+        ),
+        (
+            "celery --broker=redis://db/1 flower --address=::1 --url_prefix=jobs",
+            "taskmq --transport=redis://db/1 web --flower-defaults --host=::1 --url-prefix=jobs",
+        ),
+        ("celery -A shop inspect ping", f"taskmq {APP_PATH} ping"),
+        (
+            "celery -A shop inspect -t 5 ping -d celery@$HOSTNAME",
+            f"taskmq {APP_PATH} ping --timeout 5 --local",
+        ),
+        (
+            "REMAP_SIGTERM=SIGQUIT celery -A shop worker -B -Q a",
+            f"REMAP_SIGTERM=SIGQUIT taskmq {APP_PATH} worker --shutdown-timeout 1 -Q a",
+        ),
+    ],
+)
+def test_other_commands_keep_their_options(before: str, after: str) -> None:
+    assert moved(before) == after
+    words = shlex.split(after)
+    build_parser().parse_args(words[words.index("taskmq") + 1 :])
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "watchfiles --filter python PROGRAM.__main__.main --args 'ARGS' src",
+        'watchfiles --args="ARGS" PROGRAM.__main__.main',
+        "watchgod PROGRAM.__main__.main --args ARGS",
+        "watchfiles 'PROGRAM ARGS' src",
+        "watchmedo auto-restart -d . -p '*.py' -R -- PROGRAM ARGS",
+        "watchmedo shell-command --command='PROGRAM ARGS' .",
+        'nodemon -e py --exec "PROGRAM ARGS"',
+    ],
+)
+def test_a_command_behind_a_file_watcher(line: str) -> None:
+    before = line.replace("PROGRAM", "celery").replace("ARGS", "-A shop beat -l INFO --max-interval 5")
+    after = line.replace("PROGRAM", "taskmq").replace("ARGS", f"{APP_PATH} beat --log-level info")
+    assert moved(before) == after
+
+
+def test_escaped_quotes_behind_a_file_watcher_stay() -> None:
+    line = 'watchfiles {}.__main__.main \\\n  --args \\\n  "{}=\\"$A:$B\\""'
+    before = line.format("celery", '-b \\"$URL\\" -A shop flower --basic_auth')
+    assert moved(before) == line.format("taskmq", f" {APP_PATH} web --flower-defaults --basic-auth")
+
+
+def test_a_command_in_a_python_string() -> None:
+    code = 'cmd = "{} beat"\nlog("celery worker started")\nrun_process(".", target=cmd)'
+    assert moved(code.format("celery -A shop"), "dev.py") == code.format(f"taskmq {APP_PATH}")

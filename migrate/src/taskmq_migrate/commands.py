@@ -11,12 +11,12 @@ import libcst as cst
 
 from .document import Document
 from .model import Edit, Kind, Span
-from .names import literal_text
+from .names import dotted, literal_text
 from .pythonfile import PythonFile
 from .tomlfile import TomlFile
 from .yamlfile import Scalar, YamlFile
 
-__all__ = ["Command", "Word", "commands", "moved"]
+__all__ = ["ENTRY_POINT", "Command", "Word", "commands", "moved"]
 
 TOKEN = re.compile(
     r"""
@@ -55,6 +55,12 @@ SHELLS = frozenset(
         "subprocess.run",
     }
 )
+ENTRY_POINT = "celery.__main__.main"
+"""File watchers call this function, with the words of their ``--args`` option."""
+QUOTED = re.compile(r"""(?s)(?:--?[\w-]+=)?(?:'(?P<single>[^']*)'|"(?P<double>(?:\\.|[^"\\])*)")""")
+IN_A_STRING = re.compile(r"(?:pkill|killall) .*celery|celery (?:.* )?(?:-A|--app)")
+"""How a string in Python code begins if it is a command."""
+RUNNERS = frozenset({"arun_process", "local", "run", "run_process", "split", "sudo"})
 UNSEEN = "{}"
 """The placeholder for a word that Python code computes at run time."""
 LEADERS = {
@@ -86,6 +92,29 @@ class Command:
 
 def commands(file: Document) -> Iterator[Command]:
     """Every command of a file, in order. Comments are skipped."""
+    for command in _commands(file):
+        yield _behind_watcher(file.text, command) or command
+
+
+def _behind_watcher(text: str, command: Command) -> Command | None:
+    """The entry point and its arguments, in a command of watchfiles or watchgod."""
+    words = command.words
+    values = [each.value for each in words]
+    option = next((n for n, each in enumerate(values) if each.partition("=")[0] == "--args"), None)
+    if ENTRY_POINT not in values or option is None:
+        return None
+    program = words[values.index(ENTRY_POINT)]
+    rest = words[option + (values[option] == "--args") :]
+    if not rest:
+        return None
+    if " " not in rest[0].value:  # watchgod takes the remaining words
+        return Command((program, *rest), command.listed)
+    region = _quoted(text, rest[0].span) or rest[0].span
+    inner = next(_split(text, region, folded=True), None)
+    return inner and Command((program, *inner.words))
+
+
+def _commands(file: Document) -> Iterator[Command]:
     if isinstance(file, YamlFile):
         yield from _in_template(file) if file.is_template else _in_yaml(file)
         return
@@ -150,10 +179,15 @@ def _split(text: str, region: Span, *, folded: bool = False) -> Iterator[Command
 
 
 def _inside(text: str, span: Span) -> Iterator[Command]:
-    source = text[span.start : span.end]
-    quote = source[0]
-    if quote in "'\"" and source.endswith(quote) and source.count(quote) == 2 and " " in source:
-        yield from _split(text, Span(span.start + 1, span.end - 1))
+    region = _quoted(text, span)
+    if region is not None and " " in text[region.start : region.end]:
+        yield from _split(text, region)
+
+
+def _quoted(text: str, word: Span) -> Span | None:
+    """What the quotes enclose in ``'…'`` or ``--option='…'``."""
+    found = QUOTED.fullmatch(text, word.start, word.end)
+    return found and Span(*found.span(found.lastgroup or 0))
 
 
 def _unquoted(source: str) -> str:
@@ -252,12 +286,7 @@ def _in_python(file: PythonFile) -> Iterator[Command]:
         starred = any(isinstance(each, cst.StarredElement) for each in node.elements)
         if len(words) > 1 and not starred:
             yield Command(tuple(words), listed=True)
-    for call in file.nodes(cst.Call):
-        if not call.args or SHELLS.isdisjoint(file.names(call.func)):
-            continue
-        value = call.args[0].value
-        if not isinstance(value, cst.SimpleString | cst.FormattedString):
-            continue
+    for value in _command_strings(file):
         span = file.span(value)
         source = file.source(span)
         quote = source.lstrip("rRbBuUfF")[0]
@@ -267,9 +296,39 @@ def _in_python(file: PythonFile) -> Iterator[Command]:
         yield from _split(file.text, Span(span.start + lead + 1, span.end - 1))
 
 
+def _command_strings(file: PythonFile) -> Iterator[cst.SimpleString | cst.FormattedString]:
+    for_shells = {
+        call.args[0].value
+        for call in file.nodes(cst.Call)
+        if call.args and not SHELLS.isdisjoint(file.names(call.func))
+    }
+    strings: list[cst.SimpleString | cst.FormattedString] = [*file.nodes(cst.SimpleString)]
+    for node in (*strings, *file.nodes(cst.FormattedString)):
+        first = node if isinstance(node, cst.SimpleString) else next(iter(node.parts), None)
+        text = ""
+        if isinstance(first, cst.SimpleString | cst.FormattedStringText):
+            text = first.raw_value if isinstance(first, cst.SimpleString) else first.value
+        if node in for_shells or (IN_A_STRING.match(text) and _may_be_run(file, node)):
+            yield node
+
+
+def _may_be_run(file: PythonFile, node: cst.CSTNode) -> bool:
+    """Whether a string is stored, split or passed to a runner, unlike a message."""
+    parent = file.parent(node)
+    call = file.parent(parent) if isinstance(parent, cst.Arg) else None
+    if isinstance(call, cst.Call):
+        return dotted(call.func).rpartition(".")[2] in RUNNERS
+    return isinstance(parent, cst.Assign | cst.AnnAssign | cst.Attribute | cst.Return)
+
+
 def moved(file: Document, command: Command, after: int, chosen: Sequence[int]) -> tuple[Edit, ...]:
     """Edits that move some words of a command to just after the word ``after``."""
     words = command.words
+    if not command.listed and words[after].value == ENTRY_POINT:  # its arguments are elsewhere
+        first = words[after + 1].span.start
+        text = "".join(f"{file.source(words[each].span)} " for each in chosen)
+        removed = [Edit(words[each - 1].span.end, words[each].span.end, ()) for each in chosen]
+        return (file.insert(first, text), *removed)
     if command.listed:
         rest = [each for each in range(after + 1, len(words)) if each not in chosen]
         order = [*chosen, *rest]

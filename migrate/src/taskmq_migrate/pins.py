@@ -36,6 +36,7 @@ EXTRAS = {
     "s3": {"boto3": ">=1.26.143"},
     "sqs": {"boto3": ">=1.26.143", "urllib3": ">=1.26.16"},
     "tblib": {"tblib": ">=1.7"},
+    "web": {"jinja2": ">=3.1", "starlette": ">=0.40", "uvicorn": ">=0.30"},
     "zstd": {"zstandard": ">=0.22"},
 }
 """The packages of extras that applications commonly pin themselves."""

@@ -1,15 +1,24 @@
-"""Find the ``celery`` program and its subcommand in a shell command."""
+"""Find the ``celery`` program, its subcommand, and installed packages in a shell command."""
 
 from __future__ import annotations
 
 import re
+from itertools import pairwise
 
-from .commands import Command
+from .commands import ENTRY_POINT, Command
 
-__all__ = ["GLOBAL_WITH_VALUE", "PROGRAM_NAME", "SUBCOMMANDS", "celery_at", "subcommand_at"]
+__all__ = [
+    "ENTRY_POINT",
+    "GLOBAL_WITH_VALUE",
+    "PROGRAM_NAME",
+    "SUBCOMMANDS",
+    "celery_at",
+    "packages_from",
+    "subcommand_at",
+]
 
 PROGRAM_NAME = "celery"
-PROGRAM = re.compile(r"(?:.*/)?celery|\$\{?CELERY(?:_BIN)?\}?")
+PROGRAM = re.compile(r"(?:.*/)?celery|celery\.__main__\.main|\$\{?CELERY(?:_BIN)?\}?")
 SUBCOMMANDS = frozenset(
     {
         "amqp",
@@ -55,3 +64,14 @@ def subcommand_at(command: Command, celery: int) -> int | None:
             return position if value in SUBCOMMANDS else None
         position += 2 if value in GLOBAL_WITH_VALUE else 1
     return None
+
+
+def packages_from(command: Command) -> int:
+    """The index of the first package in an install command; the word count in other commands."""
+    values = [each.value.rpartition("/")[2] for each in command.words]
+    for number, (one, other) in enumerate(pairwise(values)):
+        if other == "install" and (one.startswith("pip") or one == "pipenv"):
+            return number + 2
+        if other == "add" and one in ("uv", "poetry", "pdm"):
+            return number + 2
+    return len(values)

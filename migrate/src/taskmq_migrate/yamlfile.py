@@ -62,6 +62,13 @@ class YamlFile(Document):
         for root in self.roots:
             yield from self._walk(root, ())
 
+    def keys_at(self, *path: str) -> set[str]:
+        """The keys of the mapping at a path in the first document, with those that it merges."""
+        entries = _entries_of(self.roots[0]) if self.roots else {}
+        for key in path:
+            entries = _entries_of(entries[key]) if key in entries else {}
+        return set(entries)
+
     def _walk(self, node: Node, path: tuple[str | int, ...]) -> Iterator[Scalar]:
         if isinstance(node, ScalarNode):
             span = Span(node.start_mark.index, node.end_mark.index)
@@ -103,3 +110,15 @@ class YamlFile(Document):
         for root in self.roots:
             walk(root)
         return found
+
+
+def _entries_of(node: Node) -> dict[str, Node]:
+    """The entries of a mapping, or of a list of mappings as it follows ``<<``."""
+    if isinstance(node, SequenceNode):
+        return {key: value for each in node.value for key, value in _entries_of(each).items()}
+    own = (
+        {str(key.value): value for key, value in node.value}
+        if isinstance(node, MappingNode)
+        else {}
+    )
+    return _entries_of(own.pop("<<")) | own if "<<" in own else own

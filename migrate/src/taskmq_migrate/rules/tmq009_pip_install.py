@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from itertools import pairwise
 
 from taskmq_migrate.commandfiles import in_files
-from taskmq_migrate.commands import Command, commands
+from taskmq_migrate.commands import commands
 from taskmq_migrate.dependencies import SHIM, SHIM_VERSIONS, find_celery
 from taskmq_migrate.document import Document
 from taskmq_migrate.model import Example, Kind, Page, Site
 from taskmq_migrate.rule import TextRule
+from taskmq_migrate.shellwords import packages_from
 
 __all__ = ["RULE"]
 
@@ -41,7 +41,7 @@ class PipInstall(TextRule):
 
     def sites(self, file: Document) -> Iterator[Site]:
         for command in commands(file):
-            for number in range(_packages_from(command), len(command.words)):
+            for number in range(packages_from(command), len(command.words)):
                 word = command.words[number]
                 celery = find_celery(word.value)
                 if celery is not None:
@@ -53,17 +53,6 @@ class PipInstall(TextRule):
                         f"{word.value} is pinned to taskmq",
                         file.replace(word.span, text),
                     )
-
-
-def _packages_from(command: Command) -> int:
-    """The index of the first package in an install command; the word count in other commands."""
-    values = [each.value.rpartition("/")[2] for each in command.words]
-    for number, (one, other) in enumerate(pairwise(values)):
-        if other == "install" and (one.startswith("pip") or one == "pipenv"):
-            return number + 2
-        if other == "add" and one in ("uv", "poetry", "pdm"):
-            return number + 2
-    return len(values)
 
 
 RULE = PipInstall()

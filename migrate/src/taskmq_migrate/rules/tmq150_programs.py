@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from taskmq_migrate.commandfiles import in_files
-from taskmq_migrate.commands import commands
+from taskmq_migrate.commands import Command, commands
 from taskmq_migrate.document import Document
 from taskmq_migrate.model import Example, Kind, Page, Safety, Site, Span, Target
+from taskmq_migrate.native.flower import DEFAULTS
 from taskmq_migrate.native.programs import rewritten
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.rule import TextRule
@@ -16,17 +17,23 @@ from taskmq_migrate.shellwords import celery_at, subcommand_at
 
 __all__ = ["RULE"]
 
+LOCAL_ONLY = (
+    "unlike Flower, taskmq web serves other hosts only with authentication: pass --basic-auth, or "
+    "set TASKMQ_WEB_PASSWORD or FLOWER_BASIC_AUTH"
+)
+
 
 class Programs(TextRule):
     id = "TMQ150"
-    title = "celery worker and celery beat become taskmq worker and taskmq beat"
+    title = "celery worker, beat, flower and inspect ping become taskmq commands"
     targets = frozenset({Target.NATIVE})
     kinds = OPTION_ORDER.kinds
     words = ("celery", "CELERY_BIN")
     page = Page(
         why="Native workers are started with the taskmq command. The rule adds --no-scheduler "
         "to a worker without -B. Without -Q, a converted app serves the same queues as before. "
-        "The options for gossip, events and prefetching are removed.",
+        "The options for gossip, events and prefetching are removed. Flower becomes taskmq web, "
+        "with its port, address, prefix and users. Commands behind a file watcher are converted.",
         risk="The conversion needs --unsafe if the app is not found in this repository, if a "
         "pid file is dropped, or if a gevent or eventlet pool "
         "becomes threads. Log files, users and time limits are marked.",
@@ -36,15 +43,18 @@ class Programs(TextRule):
                 before="web: gunicorn shop.wsgi\n"
                 "worker: celery -A shop.app worker -l INFO -P prefork -Q mail,celery -E\n"
                 "beat: celery -A shop.app beat --loglevel=info -s /tmp/beat.db\n"
-                "probe: celery -A shop.app inspect ping\n",
+                "flower: celery -A shop.app flower --basic_auth=$USERS --persistent\n"
+                "probe: celery -A shop.app inspect ping\n"
+                "stats: celery -A shop.app inspect stats\n",
                 after="web: gunicorn shop.wsgi\n"
                 "worker: taskmq -A shop.app worker --no-scheduler --log-level info -P processes "
                 "-Q mail,celery\n"
-                "beat: taskmq -A shop.app beat --log-level=info "
-                "--celery-beat-file /tmp/beat.db\n"
+                "beat: taskmq -A shop.app beat --log-level=info --celery-beat-file /tmp/beat.db\n"
+                "flower: taskmq -A shop.app web --flower-defaults --basic-auth=$USERS\n"
+                "probe: taskmq -A shop.app ping\n"
                 "# TODO(taskmq-migrate TMQ150): celery inspect cannot be converted: use "
                 "`taskmq status`, or `taskmq health --socket PATH` for probes\n"
-                "probe: celery -A shop.app inspect ping\n",
+                "stats: celery -A shop.app inspect stats\n",
             ),
             Example(
                 "docker-compose.yml",
@@ -74,6 +84,7 @@ class Programs(TextRule):
             celery = celery_at(command)
             place = subcommand_at(command, celery) if celery is not None else None
             if celery is None or place is None:
+                yield from _remarks(file, command)
                 continue
             span = Span(command.words[celery].span.start, command.words[-1].span.end)
             try:
@@ -81,13 +92,26 @@ class Programs(TextRule):
             except Unclear as problem:
                 yield file.mark(span, str(problem))
                 continue
-            message = f"taskmq {command.words[place].value}"
+            message = f"celery {command.words[place].value} is converted"
             yield file.convert(
                 span,
                 f"{message}: {made.assumption}" if made.assumption else message,
                 *made.edits,
                 safety=Safety.UNSAFE if made.assumption else None,
             )
+
+
+def _remarks(file: Document, command: Command) -> Iterator[Site]:
+    """The sites of a command that does not run ``celery`` in a form that can be converted."""
+    values = [each.value for each in command.words]
+    named = [each.span for each in command.words if "celery" in each.value]
+    entry = next((each for each in command.words if each.value.startswith("celery.__main__")), None)
+    if entry is not None and file.kind is not Kind.PYTHON:
+        yield file.mark(entry.span, "call taskmq.__main__.main, with taskmq's arguments")
+    elif named and not {"pkill", "pgrep", "killall"}.isdisjoint(values):
+        yield file.mark(named[0], "this looks for a process named celery; it will be taskmq")
+    elif DEFAULTS in values and not any(each.startswith("--basic-auth") for each in values):
+        yield file.report(command.words[values.index(DEFAULTS)].span, LOCAL_ONLY)
 
 
 RULE = Programs()

@@ -123,15 +123,15 @@ class NoCounterpart(TextRule):
             ),
             Example(
                 "requirements.txt",
-                before="flower>=2\n",
-                after="# TODO(taskmq-migrate TMQ190): flower: run the dashboard with `taskmq web`, "
-                "then remove it\nflower>=2\n",
+                before="celery-once>=3\n",
+                after="# TODO(taskmq-migrate TMQ190): celery_once: this needs Celery; replace or "
+                "remove it\ncelery-once>=3\n",
             ),
             Example(
                 "pyproject.toml",
-                before='[project]\ndependencies = ["flower"]\n',
-                after="[project]\n# TODO(taskmq-migrate TMQ190): flower: run the dashboard with "
-                '`taskmq web`, then remove it\ndependencies = ["flower"]\n',
+                before='[project]\ndependencies = ["celery-once"]\n',
+                after="[project]\n# TODO(taskmq-migrate TMQ190): celery_once: this needs Celery; "
+                'replace or remove it\ndependencies = ["celery-once"]\n',
             ),
         ),
     )
@@ -143,7 +143,8 @@ class NoCounterpart(TextRule):
             return
         for line in file.lines():
             found = REQUIREMENT.search(file.source(line).partition("#")[0])
-            if found and not file.source(line).startswith("name"):
+            is_flower = found is not None and found[1].lower() == "flower"  # TMQ152
+            if found and not is_flower and not file.source(line).startswith("name"):
                 yield file.mark(line, _message([found[1].lower().replace("-", "_")]))
 
 

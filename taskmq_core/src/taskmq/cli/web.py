@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import os
 import pkgutil
 import signal
 import socket
@@ -13,14 +12,12 @@ from importlib.util import find_spec
 from typing import Any
 
 from taskmq import ConfigError, logs
-from taskmq.support.environment import variable_value
 
 from .app_loading import explain_import, open_store
 from .exits import Exit
+from .web_settings import PASSWORD, web_settings
 
 __all__ = ["serve"]
-
-PASSWORD = "TASKMQ_WEB_PASSWORD"  # noqa: S105  # the name of a variable
 
 
 def serve(arguments: argparse.Namespace) -> int:
@@ -37,17 +34,18 @@ def serve(arguments: argparse.Namespace) -> int:
     from taskmq.web import create_app
     from taskmq.web.access import is_loopback
     from taskmq.web.demo import running_demo
+    from taskmq.web.standalone import Standalone
 
-    # Quotes may be part of a password, but two quotes alone are an empty value.
-    password = os.environ[PASSWORD] if variable_value(os.environ, PASSWORD) else None
-    if password is None and (arguments.allowed_hosts or not is_loopback(arguments.host)):
+    settings = web_settings(arguments)
+    password = settings.password
+    if password is None and (arguments.allowed_hosts or not is_loopback(settings.host)):
         raise ConfigError(f"serving beyond loopback needs authentication: set {PASSWORD}")
     if arguments.demo and (arguments.app or arguments.transport):
         raise ConfigError("--demo brings its own app: leave out --app and --transport")
     # uvicorn raises the signal again after its shutdown; the demo's workers must still be stopped.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(Exit.OK))
     with ExitStack() as stack:
-        listener = stack.enter_context(_listen(arguments.host, arguments.port))
+        listener = stack.enter_context(_listen(settings.host, settings.port))
         app = stack.enter_context(running_demo()) if arguments.demo else open_store(arguments)
         dashboard = create_app(
             app,
@@ -57,12 +55,11 @@ def serve(arguments: argparse.Namespace) -> int:
             redact=_function(arguments.redact) if arguments.redact else None,
         )
         logs.configure("info", stream=sys.stderr)
-        host = f"[{arguments.host}]" if ":" in arguments.host else arguments.host
-        print(
-            f"Dashboard: http://{host}:{listener.getsockname()[1]}/ (Ctrl-C stops it)", flush=True
-        )
+        host = f"[{settings.host}]" if ":" in settings.host else settings.host
+        address = f"{host}:{listener.getsockname()[1]}{settings.url_prefix}"
+        print(f"Dashboard: http://{address}/ (Ctrl-C stops it)", flush=True)
         config = uvicorn.Config(
-            dashboard,
+            Standalone(dashboard, settings.url_prefix),
             root_path=arguments.root_path.rstrip("/"),
             log_level="warning",
             server_header=False,

@@ -6,7 +6,7 @@ import base64
 import inspect
 import ipaddress
 import secrets
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 
 from starlette.concurrency import run_in_threadpool
@@ -71,13 +71,16 @@ def is_loopback(host: str) -> bool:
 class AccessPolicy:
     """The access arguments of `create_app`. Raises `ConfigError` if they conflict."""
 
-    password: str | None
+    password: str | Mapping[str, str] | None
     authenticate: Authenticate | None
     allowed_hosts: Sequence[str]
     read_only: bool
 
     def __post_init__(self) -> None:
-        if self.password == "":
+        passwords = (
+            self.password.values() if isinstance(self.password, Mapping) else [self.password]
+        )
+        if not passwords or "" in passwords:
             raise ConfigError("the dashboard's password is empty: set one, or pass None")
         if self.password and self.authenticate:
             raise ConfigError("pass password or authenticate, not both")
@@ -157,13 +160,16 @@ def _sign_of_proxy(request: Request) -> str | None:
     return None
 
 
-def _basic_user(request: Request, password: str) -> User:
+def _basic_user(request: Request, passwords: str | Mapping[str, str]) -> User:
     scheme, _, encoded = request.headers.get("authorization", "").partition(" ")
     try:
         name, _, given = base64.b64decode(encoded).partition(b":")
     except ValueError:
         name = given = b""
-    if scheme.lower() != "basic" or not secrets.compare_digest(given, password.encode()):
+    user = name.decode(errors="replace")
+    password = passwords if isinstance(passwords, str) else passwords.get(user, "")
+    is_right = secrets.compare_digest(given, password.encode())
+    if scheme.lower() != "basic" or not password or not is_right:
         challenge = {"www-authenticate": 'Basic realm="taskmq", charset="UTF-8"'}
         raise HTTPException(401, "Sign in with your name and the dashboard's password.", challenge)
-    return User(name.decode(errors="replace")[:MAX_USER_NAME] or "anonymous")
+    return User(user[:MAX_USER_NAME] or "anonymous")

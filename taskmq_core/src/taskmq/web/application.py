@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from datetime import timezone
 from functools import partial
@@ -68,7 +68,7 @@ TITLES = {403: "Not allowed", 404: "Not found", 503: "The store is unavailable"}
 def create_app(
     app: object,
     *,
-    password: str | None = None,
+    password: str | Mapping[str, str] | None = None,
     authenticate: Authenticate | None = None,
     allowed_hosts: Sequence[str] = (),
     read_only: bool = False,
@@ -78,9 +78,10 @@ def create_app(
 
     >>> site.mount("/jobs", create_app(app, password=secret))
 
-    Without ``password`` (HTTP Basic) or ``authenticate``, it answers only direct requests from
-    this machine. ``allowed_hosts`` restricts the Host header. ``redact(task, field, value)``
-    filters job data before it is shown. Raises `ConfigError`.
+    ``password`` is for HTTP Basic: one for every name, or a mapping from names to passwords.
+    Without it or ``authenticate``, the dashboard answers only direct requests from this machine.
+    ``allowed_hosts`` restricts the Host header. ``redact(task, field, value)`` filters job data
+    before it is shown. Raises `ConfigError`.
     """
     engine = getattr(app, "__taskmq_app__", lambda: app)()
     if not isinstance(engine, App):

@@ -1,4 +1,4 @@
-"""Options of ``taskmq pause``, ``resume``, ``revoke``, ``revoked``, ``signal`` and ``run-now``."""
+"""Options of ``taskmq ping``, and of the commands that pause queues and control jobs."""
 
 from __future__ import annotations
 
@@ -11,12 +11,28 @@ from .common import (
     add_json,
     add_yes,
     count,
+    seconds,
 )
 
 __all__ = ["add_control_commands"]
 
 
 def add_control_commands(commands: Any, add: AddCommand) -> None:
+    ping = add(
+        commands,
+        "ping",
+        "ping.ping",
+        "check that a worker is alive, by its heartbeats",
+        "taskmq ping --local --timeout 10",
+    )
+    ping.add_argument("--local", action="store_true", help="only workers on this host")
+    ping.add_argument(
+        "--timeout",
+        type=seconds,
+        default=1.0,
+        metavar="SECONDS",
+        help="time to wait for a worker (default: 1)",
+    )
     pause = add(
         commands,
         "pause",

@@ -7,7 +7,7 @@ from typing import Any
 
 from .common import AddCommand, name_list
 
-__all__ = ["add_web_command"]
+__all__ = ["add_web_command", "port_number"]
 
 
 def add_web_command(commands: Any, add: AddCommand) -> None:
@@ -21,16 +21,26 @@ def add_web_command(commands: Any, add: AddCommand) -> None:
         "TASKMQ_WEB_PASSWORD=... taskmq web --transport redis://db --host 0.0.0.0 --read-only",
     )
     web.add_argument(
-        "--host",
-        default="127.0.0.1",
-        help="address to listen on (default: 127.0.0.1); others need TASKMQ_WEB_PASSWORD",
+        "--host", help="address to listen on (default: 127.0.0.1); others need authentication"
     )
-    web.add_argument("--port", type=_port, default=8555, help="port (default: 8555; 0 picks one)")
+    web.add_argument("--port", type=port_number, help="port (default: 8555; 0 picks one)")
+    web.add_argument(
+        "--basic-auth",
+        metavar="USER:PASSWORD",
+        help="who may sign in, separated by commas; replaces TASKMQ_WEB_PASSWORD",
+    )
     web.add_argument(
         "--allowed-hosts", type=name_list, metavar="NAMES", help="accept only these Host headers"
     )
     web.add_argument(
         "--root-path", default="", metavar="PATH", help="the prefix that a reverse proxy strips"
+    )
+    web.add_argument("--url-prefix", metavar="PATH", help="serve below this path")
+    web.add_argument(
+        "--flower-defaults",
+        action="store_true",
+        help="stand in for Flower: port 5555, every interface if there is authentication, and "
+        "FLOWER_ADDRESS, FLOWER_PORT, FLOWER_URL_PREFIX and FLOWER_BASIC_AUTH",
     )
     web.add_argument("--read-only", action="store_true", help="refuse every action")
     web.add_argument(
@@ -41,7 +51,8 @@ def add_web_command(commands: Any, add: AddCommand) -> None:
     )
 
 
-def _port(text: str) -> int:
+def port_number(text: str) -> int:
+    """The type of ``--port``."""
     if not text.isdecimal() or int(text) > 65535:
         raise argparse.ArgumentTypeError(f"expected a port from 0 to 65535, got {text!r}")
     return int(text)
