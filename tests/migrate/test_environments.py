@@ -200,3 +200,34 @@ def test_a_bad_source_is_refused(call, source):
     assert "--source" in call.errors
     assert "secret" not in call.errors
     assert path.read_text() == "celery\n"
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("kombu==5.2.4\nredis==4.5.4\n", "kombu>=5.3.4,<5.7\nredis==4.5.4\n"),
+        ("kombu>=5.4\nredis~=5.2\n", "kombu>=5.4,<5.7\nredis~=5.2\n"),
+        ("redis==5.2.1\n", "kombu>=5.3.4,<5.7\nredis==5.2.1\n"),
+        ("kombu==5.5.4\nredis==5.2.1\n", "kombu==5.5.4\nredis==5.2.1\n"),
+        ("kombu==5.2.4\nredis>=4.6\n", "kombu>=5.3.4\nredis>=4.6\n"),
+    ],
+)
+def test_kombu_stays_at_a_release_that_accepts_the_pinned_redis(before, after):
+    assert shim(f"celery\n{before}", "requirements.txt") == f"celery{PIN}\n{after}"
+
+
+def test_a_lifted_pin_is_named(call):
+    call.write("requirements.txt", "celery\nclick==7.1.2\n")
+    assert call("apply", "--to", "shim") == 0
+    assert b"requirements.txt:2:1: TMQ007 reported taskmq needs click>=8.1.2" in call.output
+
+
+def test_the_last_step_names_other_commands_and_the_stale_lock_file(call):
+    app = "from celery import Celery\n\napp = Celery(broker='redis://db')\n\n\n"
+    call.write("shop.py", f"{app}@app.task\ndef one(): ...\n")
+    call.write("package.json", '{"scripts": {\n"dev": "nodemon --exec celery -A shop worker"}}')
+    call.write("pyproject.toml", f'[project]\ndependencies = ["celery{PIN}", "flower"]\n')
+    call.write("uv.lock", "")
+    assert call("apply", "--to", "native") == 0, call.output
+    assert b"package.json:2:1: TMQ150 reported" in call.output
+    assert b"uv.lock:1:1: TMQ002 reported the requirements change" in call.output

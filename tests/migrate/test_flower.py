@@ -27,7 +27,8 @@ def converted(name, text):
         (
             "pyproject.toml",
             "[project]\ndependencies = [\n  'flower>=2',\n  'uvicorn',\n]\n",
-            "[project]\ndependencies = [\n  'jinja2>=3.1',\n  'starlette>=0.40',\n  'uvicorn',\n]\n",
+            "[project]\ndependencies = [\n  'jinja2>=3.1',\n  'starlette>=0.40',\n"
+            "  'uvicorn',\n]\n",
         ),
         (
             "pyproject.toml",

@@ -199,7 +199,7 @@ def _json_list(text: str, region: Span) -> Command | None:
     source = text[region.start : region.end]
     try:
         values = json.loads(source)
-    except ValueError:
+    except (ValueError, RecursionError):
         return None
     if not isinstance(values, list) or not all(isinstance(each, str) for each in values):
         return None

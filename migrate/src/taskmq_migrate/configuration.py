@@ -7,11 +7,9 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any
 
-import tomlkit
-from tomlkit.exceptions import TOMLKitError
-
 from .model import Target
-from .problems import Refused
+from .problems import Refused, Unreadable
+from .tomlfile import parse_toml
 
 __all__ = ["Settings", "load"]
 
@@ -37,8 +35,8 @@ def load(root: Path) -> Settings:
     if not path.exists():
         return Settings()
     try:
-        data: Any = tomlkit.parse(path.read_text("utf-8")).unwrap()
-    except (TOMLKitError, UnicodeDecodeError):
+        data: Any = parse_toml(path.read_text("utf-8")).unwrap()
+    except (Unreadable, RecursionError, UnicodeDecodeError):
         return Settings()  # the run reports it, like any unreadable file
     table = data.get("tool", {}).get("taskmq-migrate", {})
     known = {each.name: each.default for each in fields(Settings)}

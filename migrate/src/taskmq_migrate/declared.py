@@ -10,11 +10,11 @@ from packaging.utils import canonicalize_name
 
 from .dependencies import parsed
 from .document import Document
-from .model import Kind, Span
+from .model import Edit, Kind, Span
 from .requirementlists import Keys, arrays, configured, lines, tables
 from .tomlfile import TomlFile
 
-__all__ = ["Declared", "declared"]
+__all__ = ["Declared", "declared", "insert_before"]
 
 VERSIONS = re.compile(r"[\w.-]+\s*(?:\[[^\]]*\])?\s*(?P<versions>[^;]*?)\s*(?:;|$)")
 
@@ -53,6 +53,25 @@ def declared(file: Document) -> list[Declared]:
         return [*_in_arrays(file), *_in_tables(file)]
     found = lines(file) if file.kind is Kind.REQUIREMENTS else configured(file)
     return [each for text, span in found for each in _from_text(text, span, ())]
+
+
+def insert_before(file: Document, requirement: Declared, name: str, versions: str) -> Edit | None:
+    """An edit that adds a requirement before another, if the layout allows it."""
+    span = requirement.span(file)
+    if span is None:
+        return None
+    start = file.line_start(span.start)
+    before = file.text[start : span.start]
+    if requirement.is_table_entry:
+        key = before.partition("=")[0].strip(" \t\"'")
+        if key == "version" or "[" in key:
+            return None
+        return file.insert(start, f'{name} = "{versions}"{file.newline}')
+    if file.kind is Kind.TOML:
+        indent, quote = before[:-1], before[-1]
+        gap = " " if indent.strip() else f"{file.newline}{indent}"
+        return file.insert(span.start - 1, f"{quote}{name}{versions}{quote},{gap}")
+    return None if before.strip() else file.insert(start, f"{before}{name}{versions}{file.newline}")
 
 
 def _from_text(text: str, place: Span | Keys, group: Keys) -> Iterator[Declared]:

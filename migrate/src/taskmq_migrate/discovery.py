@@ -12,6 +12,7 @@ from .kinds import kind_of
 from .model import Kind
 from .problems import Refused
 from .rule import AnyRule
+from .textcoding import searchable
 
 __all__ = ["Candidate", "Filter", "find_files", "is_git_tree", "read"]
 
@@ -138,7 +139,7 @@ class Filter:
         return any(word in raw for word in self._words.get(kind, ()))
 
     def candidate(self, root: Path, name: str) -> tuple[Kind | None, bytes]:
-        """The kind and content of a file. The kind is None if no rule could apply."""
+        """The kind and `searchable` content of a file. The kind is None if no rule could apply."""
         kind = kind_of(name)
         if kind is None:
             if "." in name.rpartition("/")[2]:
@@ -149,4 +150,4 @@ class Filter:
                 return None, b""
         if kind not in self._words:
             return None, b""
-        return kind, (root / name).read_bytes()
+        return kind, searchable((root / name).read_bytes())

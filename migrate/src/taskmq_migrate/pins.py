@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from packaging.version import InvalidVersion, Version
 
-__all__ = ["EXTENSIONS", "EXTRAS", "REQUIRED", "conflicts"]
+__all__ = ["EXTENSIONS", "EXTRAS", "NEW_KOMBU", "REDIS_FOR_NEW_KOMBU", "REQUIRED", "conflicts"]
 
 REQUIRED = {
     "amqp": ">=5.1.1",
@@ -42,6 +42,8 @@ EXTRAS = {
 """The packages of extras that applications commonly pin themselves."""
 EXTENSIONS = {"flower": ">=1", "django-celery-results": ">=2"}
 """Older releases of these packages require Celery 4 or earlier."""
+NEW_KOMBU, REDIS_FOR_NEW_KOMBU = "5.7", ">=6.1"
+"""kombu checks this when it connects. Installers know of it only through kombu's redis extra."""
 CLAUSE = re.compile(r"(\^|~=|~|===?|=|[<>!]=|<|>)?\s*(\d[\w.*+!-]*)")
 
 

@@ -1,6 +1,8 @@
 """The codemod's exceptions. Each message says what is wrong, where, and what to do."""
 
-__all__ = ["NoTasks", "Refused", "Unclear", "Unreadable"]
+__all__ = ["TOO_DEEP", "NoTasks", "Refused", "Unclear", "Unreadable"]
+
+TOO_DEEP = "is nested too deeply to be parsed: simplify it, or leave it out with --exclude"
 
 
 class Unreadable(Exception):

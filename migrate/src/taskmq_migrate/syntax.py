@@ -12,12 +12,11 @@ from libcst import metadata
 from libcst.metadata.span_provider import SpanProvidingCodegenState
 
 from .model import Span
-from .problems import Unreadable
+from .nesting import is_too_deep
+from .problems import TOO_DEEP, Unreadable
 from .scopes import Tree
 
 __all__ = ["Gaps", "Syntax"]
-
-TOO_DEEP = "is nested too deeply to be parsed"
 
 
 class _Positions(metadata.ByteSpanPositionProvider):
@@ -46,6 +45,8 @@ class Syntax:
 
     def __init__(self, text: str) -> None:
         self._text = text
+        if is_too_deep(text):
+            raise Unreadable(TOO_DEEP)
         try:
             self.module = cst.parse_module(text)
         except cst.ParserSyntaxError as error:

@@ -10,7 +10,16 @@ from dataclasses import dataclass
 from .model import Kind
 from .problems import Unreadable
 
-__all__ = ["Coding", "decode"]
+__all__ = ["Coding", "decode", "searchable"]
+
+BOMS = {
+    codecs.BOM_UTF8: "utf-8",
+    codecs.BOM_UTF32_LE: "utf-32-le",  # it starts like that of UTF-16
+    codecs.BOM_UTF32_BE: "utf-32-be",
+    codecs.BOM_UTF16_LE: "utf-16-le",
+    codecs.BOM_UTF16_BE: "utf-16-be",
+}
+"""pip and uv read these. Windows PowerShell writes UTF-16 for ``pip freeze > requirements.txt``."""
 
 
 @dataclass(frozen=True)
@@ -18,12 +27,12 @@ class Coding:
     """How a file is encoded. Its line ends stay in the text as they are."""
 
     name: str
-    bom: bool
+    bom: bytes
 
     def encode(self, text: str) -> bytes:
         """Raises `Unreadable` if the text has characters that the file's encoding lacks."""
         try:
-            return (codecs.BOM_UTF8 if self.bom else b"") + text.encode(self.name)
+            return self.bom + text.encode(self.name)
         except UnicodeEncodeError as error:
             missing = text[error.start : error.end]
             raise Unreadable(f"{missing!r} cannot be written in {self.name}") from None
@@ -31,9 +40,9 @@ class Coding:
 
 def decode(raw: bytes, kind: Kind) -> tuple[str, Coding]:
     """Text and coding of a file; raises `Unreadable`."""
-    bom = raw.startswith(codecs.BOM_UTF8)
-    body = raw[len(codecs.BOM_UTF8) :] if bom else raw
-    name = _declared(raw) if kind is Kind.PYTHON else "utf-8"
+    bom = next((each for each in BOMS if raw.startswith(each)), b"")
+    body = raw[len(bom) :]
+    name = _declared(raw) if kind is Kind.PYTHON else BOMS.get(bom, "utf-8")
     try:
         text = body.decode(name)
     except UnicodeDecodeError as error:
@@ -45,6 +54,11 @@ def decode(raw: bytes, kind: Kind) -> tuple[str, Coding]:
     if coding.encode(text) != raw:
         raise Unreadable(f"its {name} does not survive decoding: save the file as UTF-8")
     return text, coding
+
+
+def searchable(raw: bytes) -> bytes:
+    """A file's bytes in a form in which ASCII words are found, also for UTF-16 and UTF-32."""
+    return raw.replace(b"\0", b"")
 
 
 def _declared(raw: bytes) -> str:

@@ -13,12 +13,28 @@ from tomlkit.exceptions import TOMLKitError
 from .document import Document
 from .facts import Facts
 from .model import Edit, Kind, Span
-from .problems import Unreadable
+from .problems import TOO_DEEP, Unreadable
 
-__all__ = ["TomlFile"]
+__all__ = ["TomlFile", "parse_toml"]
 
 PLACEHOLDER = "taskmq-migrate-placeholder"
+LONG_KEY = re.compile(
+    r"""(?m)(?:^|[{,])[\[ \t]*(?:(?:[\w-]+|"[^"\n]*"|'[^'\n]*')[ \t]*\.[ \t]*){40}"""
+)
+"""tomlkit's time grows steeply with the parts of a dotted key."""
 QUOTED = re.compile(r"""["](?:\\.|[^"\\\n])*"|'[^'\n]*'""")
+
+
+def parse_toml(text: str) -> tomlkit.TOMLDocument:
+    """Raises `Unreadable`."""
+    if LONG_KEY.search(text):
+        raise Unreadable(TOO_DEEP)
+    try:
+        return tomlkit.parse(text)
+    except TOMLKitError as error:
+        raise Unreadable(f"is not valid TOML: {error}") from None
+    except RecursionError:
+        raise Unreadable(TOO_DEEP) from None
 
 
 class TomlFile(Document):
@@ -29,10 +45,7 @@ class TomlFile(Document):
         self.data = self._parse()
 
     def _parse(self) -> tomlkit.TOMLDocument:
-        try:
-            data = tomlkit.parse(self.text)
-        except TOMLKitError as error:
-            raise Unreadable(f"is not valid TOML: {error}") from None
+        data = parse_toml(self.text)
         if tomlkit.dumps(data) != self.text:
             raise Unreadable("the parser cannot reproduce it exactly")
         return data

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from functools import cached_property
 from typing import Any
@@ -13,9 +14,16 @@ from ruamel.yaml.nodes import MappingNode, Node, ScalarNode, SequenceNode
 from .document import Document
 from .facts import Facts
 from .model import Kind, Span
-from .problems import Unreadable
+from .problems import TOO_DEEP, Unreadable
 
 __all__ = ["Scalar", "YamlFile"]
+
+MAX_DEPTH = 100
+OPEN_BRACKETS = re.compile(rf"(?:[\[{{][^\[\]{{}}\n]{{0,20}}){{{MAX_DEPTH}}}")
+"""The parser needs seconds to find out that these are too deep."""
+MAX_EXPANSION = 100_000
+"""The nodes that aliases may add. A short chain of them can stand for billions."""
+TOO_MANY_ALIASES = "its aliases expand to too many values: leave it out with --exclude"
 
 
 class Scalar:
@@ -48,8 +56,16 @@ class YamlFile(Document):
 
     @cached_property
     def roots(self) -> list[Node]:
+        if OPEN_BRACKETS.search(self.text):
+            raise Unreadable(TOO_DEEP)
         try:
-            return [each for each in YAML(typ="rt").compose_all(self.text) if each is not None]
+            roots = [each for each in YAML(typ="rt").compose_all(self.text) if each is not None]
+            sizes: dict[int, tuple[int, int]] = {}
+            if sum(_measure(each, sizes)[0] for each in roots) > len(self.text) + MAX_EXPANSION:
+                raise Unreadable(TOO_MANY_ALIASES)
+            return roots
+        except RecursionError:  # also for an alias inside its own anchor
+            raise Unreadable(TOO_DEEP) from None
         except YAMLError as error:
             mark: Any = getattr(error, "problem_mark", None)
             line = f"line {mark.line + 1}" if mark is not None else "it"
@@ -78,7 +94,7 @@ class YamlFile(Document):
                 yield from self._walk(each, (*path, number))
         elif isinstance(node, MappingNode):
             for key, value in node.value:
-                yield from self._walk(value, (*path, str(key.value)))
+                yield from self._walk(value, (*path, _key(key)))
 
     def statement_start(self, offset: int) -> int:
         """The line of the innermost key or item around an offset, in block style."""
@@ -112,13 +128,28 @@ class YamlFile(Document):
         return found
 
 
+def _measure(node: Node, known: dict[int, tuple[int, int]]) -> tuple[int, int]:
+    """The number of nodes and their depth, with aliases expanded. Raises `Unreadable`."""
+    if isinstance(node, ScalarNode):
+        return 1, 1
+    if id(node) not in known:
+        is_mapping = isinstance(node, MappingNode)
+        children = [each for pair in node.value for each in pair] if is_mapping else node.value
+        sizes = [_measure(each, known) for each in children]
+        depth = 1 + max((each[1] for each in sizes), default=0)
+        if depth > MAX_DEPTH:
+            raise Unreadable(TOO_DEEP)
+        known[id(node)] = 1 + sum(each[0] for each in sizes), depth
+    return known[id(node)]
+
+
 def _entries_of(node: Node) -> dict[str, Node]:
     """The entries of a mapping, or of a list of mappings as it follows ``<<``."""
     if isinstance(node, SequenceNode):
         return {key: value for each in node.value for key, value in _entries_of(each).items()}
-    own = (
-        {str(key.value): value for key, value in node.value}
-        if isinstance(node, MappingNode)
-        else {}
-    )
+    own = {_key(key): value for key, value in node.value} if isinstance(node, MappingNode) else {}
     return _entries_of(own.pop("<<")) | own if "<<" in own else own
+
+
+def _key(node: Node) -> str:
+    return str(node.value) if isinstance(node, ScalarNode) else ""

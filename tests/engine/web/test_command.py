@@ -92,7 +92,7 @@ def test_ping_succeeds_only_with_a_live_worker(tmp_path, capsys, host, age, code
             heartbeat_interval=5,
             host=host,
         )
-        app.transport.heartbeat(record)
+        app.transport.register(record)
     ping = ["ping", "--transport", url, "--timeout", "0.01"]
     assert [main(ping), main([*ping, "--local"])] == codes
     assert capsys.readouterr().out == "w1: OK, pong\n" * codes.count(0)

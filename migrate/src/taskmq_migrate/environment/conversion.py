@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
 
@@ -12,10 +14,13 @@ from taskmq_migrate.kinds import kind_of
 from taskmq_migrate.model import Kind, Status
 from taskmq_migrate.problems import Unreadable
 from taskmq_migrate.project import Change, Result, Run
-from taskmq_migrate.textcoding import decode
+from taskmq_migrate.textcoding import decode, searchable
 
+from .dockerfiles import with_wheel
+from .ignore_files import kept_by_docker, kept_by_git
 from .locks import LOCK_FILES, compile_advice, lock_advice
 from .manifests import add_source
+from .other_commands import lines_with_commands
 from .source import WHEEL, GitSource, Source, WheelSource
 from .upgrade import stale_source_advice, with_current_wheel
 
@@ -32,6 +37,11 @@ RULES = {
     Kind.YAML: "TMQ009",
 }
 """The rule under which findings are reported for each kind of file; skipping it skips them."""
+MANIFESTS = (Kind.REQUIREMENTS, Kind.TOML, Kind.INI, Kind.PYTHON)
+PACKAGES = ("TMQ007", "TMQ152", "TMQ185")
+"""The rules that change requirements other than that of ``celery``."""
+LIFTED = "the pin is changed, so test the code and the packages that use it"
+OTHER_COMMAND = "this file is not converted; if it starts celery, change that to taskmq"
 PIN = SHIM_VERSIONS.encode()
 GIT_HAS_NO_HASH = ". pip cannot check hashes for a git URL, so use a wheel folder as --source"
 
@@ -50,12 +60,20 @@ def prepare_environment(plan: Conversion, result: Result) -> Result:
     selected = {each.id for each in plan.rules}
     failed = {each.path for each in result.failed}
     update = _Update(plan, result)
-    for name in find_files(plan.root, plan.paths, plan.exclude):
+    names = [each for each in find_files(plan.root, plan.paths, plan.exclude) if each not in failed]
+    for name in names:
         kind = kind_of(name)
-        if kind is None or RULES.get(kind) not in selected or name in failed:
+        if kind is None or RULES.get(kind) not in selected:
             continue
         if kind is not Kind.PYTHON or PurePosixPath(name).name == "setup.py":
             update.visit(name, kind)
+    if isinstance(plan.source, WheelSource) and "TMQ009" in selected:
+        update.ship_wheel([each for each in names if kind_of(each) is Kind.DOCKERFILE], plan.source)
+    for each in result.findings:
+        if (each.rule, each.status) == ("TMQ007", Status.CONVERTED):
+            update.note(each.path, each.rule, f"{each.message}; {LIFTED}", line=each.line)
+    if any((each.rule, each.status) == ("TMQ100", Status.CONVERTED) for each in result.findings):
+        update.name_other_commands()
     result.outcomes = sorted(update.outcomes.values(), key=lambda each: each.path)
     result.changes = sorted(update.changes.values(), key=lambda each: each.path)
     return result
@@ -63,8 +81,12 @@ def prepare_environment(plan: Conversion, result: Result) -> Result:
 
 def lacks_source(plan: Conversion, result: Result) -> bool:
     """Whether the run pins taskmq without telling installers where to find it."""
-    is_pinned = any(PIN in each.after and PIN not in each.before for each in result.changes)
+    is_pinned = any(_has_pin(each.after) and not _has_pin(each.before) for each in result.changes)
     return is_pinned and plan.source is None
+
+
+def _has_pin(raw: bytes) -> bool:
+    return PIN in searchable(raw)
 
 
 class _Update:
@@ -73,67 +95,140 @@ class _Update:
         self.result = result
         self.outcomes = {each.path: each for each in result.outcomes}
         self.changes = {each.path: each for each in result.changes}
+        self.manifests: set[str] = set()
+        """The files that require taskmq, or will once they are compiled again."""
 
     def visit(self, name: str, kind: Kind) -> None:
-        try:
-            change = self.changes.get(name)
-            before = change.before if change else (self.plan.root / name).read_bytes()
-            after = change.after if change else before
-            if self.plan.source is not None and PIN in after:
-                self._add_source(Change(name, before, after), kind, self.plan.source)
-            if b"celery" in after:
-                self._upgrade(name, before, kind)
-            if kind is Kind.REQUIREMENTS and b"celery" in before:
-                self._check_compiled(name, decode(before, kind)[0])
+        with self._reading(name):
+            change = self._change(name)
+            words = searchable(change.after)
+            if kind in MANIFESTS and (PIN in words or WHEEL.encode() in words):
+                self.manifests.add(name)
+            if self.plan.source is not None and PIN in words:
+                self._add_source(change, kind, self.plan.source)
+            if b"celery" in words:
+                self._upgrade(name, kind)
+            if kind is Kind.REQUIREMENTS and b"celery" in searchable(change.before):
+                self._check_compiled(name, decode(change.before, kind)[0])
             elif kind is Kind.TOML:
                 self._check_locks(PurePosixPath(name))
+
+    def ship_wheel(self, dockerfiles: list[str], source: WheelSource) -> None:
+        """Bring the wheel into the repository and into the images."""
+        for name in dockerfiles:
+            with self._reading(name):
+                change = self._change(name)
+                if not self.manifests and not _has_pin(change.after):
+                    continue
+                text, coding = decode(change.after, Kind.DOCKERFILE)
+                access = with_wheel(name, text, self.manifests, source)
+                if access.text != text:
+                    after = coding.encode(access.text)
+                    self._rewrite(change, Kind.DOCKERFILE, after, "taskmq's wheel is copied")
+                for line, message in access.advice:
+                    self.note(name, "TMQ009", message, line=line)
+                if access.context is not None:
+                    for each in (f"{name}.dockerignore", access.context / ".dockerignore"):
+                        self._unignore(str(each), access.context, source, kept_by_docker)
+        is_used = self.manifests or any(_has_pin(each.after) for each in self.changes.values())
+        if is_used and source.wheel.is_relative_to(source.root):
+            for folder in PurePosixPath(source.wheel.relative_to(source.root)).parents:
+                self._unignore(str(folder / ".gitignore"), folder, source, kept_by_git)
+
+    def name_other_commands(self) -> None:
+        for name in find_files(self.plan.root, (self.plan.root,), self.plan.exclude):
+            with suppress(OSError):  # no rule needs the file
+                for line in lines_with_commands(self.plan.root, name):
+                    self.note(name, "TMQ150", OTHER_COMMAND, line=line)
+
+    @contextmanager
+    def _reading(self, name: str) -> Iterator[None]:
+        try:
+            yield
         except (OSError, Unreadable) as error:
             self.changes.pop(name, None)
             self.outcomes[name] = Outcome(name, error=f"cannot be read: {error}")
 
-    def _upgrade(self, name: str, before: bytes, kind: Kind) -> None:
-        change = self.changes.get(name, Change(name, before, before))
+    def _change(self, name: str) -> Change:
+        """The file as it was, and as the run leaves it so far."""
+        if name in self.changes:
+            return self.changes[name]
+        raw = (self.plan.root / name).read_bytes()
+        return Change(name, raw, raw)
+
+    def _unignore(
+        self,
+        name: str,
+        base: PurePosixPath,
+        source: WheelSource,
+        keep: Callable[[str, PurePosixPath], str],
+    ) -> None:
+        path = self.plan.root / name
+        if not path.is_file() or path.is_symlink():
+            return
+        with self._reading(name):
+            change = self._change(name)
+            text = change.after.decode("utf-8", "surrogateescape")
+            new = keep(text, PurePosixPath(source.wheel.relative_to(source.root / base)))
+            if new != text:
+                self.result.seen += name not in self.changes
+                after = new.encode("utf-8", "surrogateescape")
+                self._rewrite(change, Kind.DOCKERFILE, after, "taskmq's wheel is no longer ignored")
+
+    def _upgrade(self, name: str, kind: Kind) -> None:
+        change = self._change(name)
         text, coding = decode(change.after, kind)
         new = with_current_wheel(text)
         if new != text:
             self._rewrite(change, kind, coding.encode(new), "the wheel of taskmq is upgraded")
             if not isinstance(self.plan.source, WheelSource):
-                advice = f"put {WHEEL} beside the earlier wheel"
-                self._note(name, RULES[kind], advice, Status.REPORTED)
-        self._note(name, RULES[kind], stale_source_advice(new, self.plan.source), Status.REPORTED)
+                self.note(name, RULES[kind], f"put {WHEEL} beside the earlier wheel")
+        self.note(name, RULES[kind], stale_source_advice(new, self.plan.source))
 
     def _rewrite(self, change: Change, kind: Kind, after: bytes, message: str) -> None:
         name = change.path
         self.changes[name] = replace(change, after=after)
-        self._note(name, RULES[kind], message, Status.CONVERTED)
+        self.note(name, RULES[kind], message, Status.CONVERTED)
         self.outcomes[name] = replace(self.outcomes[name], after=after)
 
     def _add_source(self, change: Change, kind: Kind, source: Source) -> None:
+        if kind is Kind.DOCKERFILE and isinstance(source, WheelSource):
+            return  # see `ship_wheel`
         name = change.path
         text, coding = decode(change.after, kind)
         sourced = add_source(self.plan.root, name, kind, text, source)
         if sourced.text != text:
             after = coding.encode(sourced.text)
             self._rewrite(change, kind, after, "the source of taskmq is added")
-        self._note(name, RULES[kind], sourced.advice, Status.REPORTED)
+        self.note(name, RULES[kind], sourced.advice)
 
     def _check_compiled(self, name: str, text: str) -> None:
         advice = compile_advice(name, text, needs_links=isinstance(self.plan.source, WheelSource))
+        if advice:
+            self.manifests.add(name)
         if advice and "--hash" in text and isinstance(self.plan.source, GitSource):
             advice += GIT_HAS_NO_HASH
-        self._note(name, RULES[Kind.REQUIREMENTS], advice, Status.REPORTED)
+        self.note(name, RULES[Kind.REQUIREMENTS], advice)
 
     def _check_locks(self, manifest: PurePosixPath) -> None:
-        for lock, (made_from, _) in LOCK_FILES.items():
+        findings = self.outcomes.get(str(manifest), Outcome("")).findings
+        is_edited = any(
+            each.status is Status.CONVERTED and each.rule in PACKAGES for each in findings
+        )
+        for lock, (made_from, command) in LOCK_FILES.items():
             name = manifest.with_name(lock).as_posix()
             path = self.plan.root / name
             if made_from == manifest.name and path.is_file():
                 advice = lock_advice(name, path.read_text("utf-8", "replace"))
+                if is_edited and not advice:
+                    advice = f"the requirements change; after apply, run `{command}`"
                 self.result.seen += bool(advice)
-                self._note(name, RULES[Kind.TOML], advice, Status.REPORTED)
+                self.note(name, RULES[Kind.TOML], advice)
 
-    def _note(self, name: str, rule: str, message: str, status: Status) -> None:
+    def note(
+        self, name: str, rule: str, message: str, status: Status = Status.REPORTED, line: int = 1
+    ) -> None:
         if message:
             outcome = self.outcomes.get(name, Outcome(name))
-            findings = (*outcome.findings, Finding(name, 1, 1, rule, message, status))
+            findings = (*outcome.findings, Finding(name, line, 1, rule, message, status))
             self.outcomes[name] = replace(outcome, findings=tuple(sorted(findings)))

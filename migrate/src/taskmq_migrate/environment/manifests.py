@@ -15,6 +15,7 @@ from tomlkit.items import InlineTable
 from taskmq_migrate.dependencies import SHIM, SHIM_COMMENT, SHIM_VERSIONS, names_shim
 from taskmq_migrate.model import Kind
 from taskmq_migrate.requirementlists import arrays, tables
+from taskmq_migrate.tomlfile import parse_toml
 
 from .source import GitSource, Source, WheelSource
 
@@ -74,7 +75,7 @@ def _with_find_links(text: str, name: str, source: WheelSource) -> str:
 
 
 def _in_toml(root: Path, name: str, text: str, source: Source) -> Sourced:
-    data: Any = tomlkit.parse(text)
+    data: Any = parse_toml(text)
     folder = (root / name).parent
     tool = data.get("tool", {})
     uses_poetry = "poetry" in tool or (folder / "poetry.lock").exists()

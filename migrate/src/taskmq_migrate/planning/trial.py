@@ -18,7 +18,7 @@ from taskmq_migrate.problems import Unreadable
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.registry import select
 from taskmq_migrate.rule import AnyRule
-from taskmq_migrate.textcoding import decode
+from taskmq_migrate.textcoding import decode, searchable
 
 from .decisions import STAYS
 from .markers import relocate, with_markers
@@ -122,7 +122,7 @@ def _try(
     quiet = coding.encode(with_markers(partial.file, urgent))
     marked = coding.encode(with_markers(partial.file, remaining))
     finished = coding.encode(with_markers(final.file, left))
-    if not left and b"taskmq-migrate TMQ" in finished:  # The markers of earlier steps.
+    if not left and b"taskmq-migrate TMQ" in searchable(finished):  # The markers of earlier steps.
         finished = unmark(path, kind, finished).after or finished
     converted = [*partial.converted, *final.converted]
     return Trial(

@@ -9,6 +9,7 @@ from importlib.resources import files
 
 from taskmq_migrate.engine import Finding
 from taskmq_migrate.project import Change, Result
+from taskmq_migrate.textcoding import searchable
 
 from .summary import FileRow, rows, totals
 
@@ -90,8 +91,8 @@ def _file(row: FileRow, change: Change | None, findings: list[Finding]) -> str:
 
 
 def _side_by_side(change: Change) -> str:
-    before = change.before.decode("utf-8", "replace").splitlines()
-    after = change.after.decode("utf-8", "replace").splitlines()
+    before = searchable(change.before).decode("utf-8", "replace").splitlines()
+    after = searchable(change.after).decode("utf-8", "replace").splitlines()
     groups = SequenceMatcher(None, before, after, autojunk=False).get_grouped_opcodes(CONTEXT)
     lines = '<tr class="gap"><td colspan="4">⋯</td></tr>'.join(
         "".join(_row(*each) for each in _pairs(group, before, after)) for group in groups

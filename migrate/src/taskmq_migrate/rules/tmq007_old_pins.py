@@ -5,11 +5,18 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from taskmq_migrate.declared import Declared, declared
+from taskmq_migrate.declared import Declared, declared, insert_before
 from taskmq_migrate.dependencies import SHIM, needs_celery
 from taskmq_migrate.document import Document
 from taskmq_migrate.model import Example, Kind, Page, Site
-from taskmq_migrate.pins import EXTENSIONS, EXTRAS, REQUIRED, conflicts
+from taskmq_migrate.pins import (
+    EXTENSIONS,
+    EXTRAS,
+    NEW_KOMBU,
+    REDIS_FOR_NEW_KOMBU,
+    REQUIRED,
+    conflicts,
+)
 from taskmq_migrate.requirementlists import has_hashes
 from taskmq_migrate.rule import TextRule
 
@@ -29,7 +36,8 @@ class OldPins(TextRule):
     page = Page(
         why="An installer rejects a pin that excludes every version taskmq supports. Such a pin on "
         "a dependency of the celery package, or on redis with the redis extra, is replaced by the "
-        "supported range. Other conflicts get a marker that names the range.",
+        "supported range. Other conflicts get a marker that names the range. kombu is kept "
+        "below 5.7 beside a redis pin below 6.1, which kombu 5.7 refuses.",
         risk="Code that uses click, kombu or redis directly now runs on a newer release.",
         examples=(
             Example(
@@ -64,6 +72,9 @@ class OldPins(TextRule):
         has_celery = any(_implies_celery(each) for each in found)
         if not has_celery and not INCLUDE.search(file.text):
             return
+        if "redis" not in extras and (site := _cap_kombu(file, found, has_celery)) is not None:
+            yield site
+            found = [each for each in found if each.name != "kombu"]
         for each in found:
             required = needed.get(each.name)
             span = each.versions_span(file) if required and each.versions else None
@@ -80,6 +91,29 @@ class OldPins(TextRule):
                 yield file.convert(span, needs, file.replace(span, required))
             else:
                 yield file.mark(span, f"{needs}; upgrade this pin")
+
+
+def _cap_kombu(file: Document, found: list[Declared], has_celery: bool) -> Site | None:
+    """Keep kombu at a release that accepts the pinned redis-py."""
+    redis = next((each for each in found if each.name == "redis"), None)
+    kombu = next((each for each in found if each.name == "kombu"), None)
+    if redis is None or not conflicts(redis.versions, REDIS_FOR_NEW_KOMBU):
+        return None
+    cap, span = f"<{NEW_KOMBU}", (kombu or redis).versions_span(file)
+    versions = REQUIRED["kombu"]
+    if kombu is not None and not conflicts(kombu.versions, versions):
+        is_open = not conflicts(kombu.versions, f">={NEW_KOMBU}")
+        if not is_open or conflicts(kombu.versions, cap) or "redis" in kombu.extras:
+            return None
+        versions = kombu.versions if kombu.versions.startswith((">", "<", "~=")) else versions
+    if span is None:
+        return None
+    why = f"kombu {NEW_KOMBU} refuses redis{redis.versions}"
+    capped = f"{versions},{cap}"
+    edit = file.replace(span, capped) if kombu else insert_before(file, redis, "kombu", capped)
+    if edit is None or not has_celery:
+        return file.report(span, f"{why}; if they are installed together, require kombu{cap}")
+    return file.convert(span, why, edit)
 
 
 def _implies_celery(requirement: Declared) -> bool:

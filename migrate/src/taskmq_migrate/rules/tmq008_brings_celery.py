@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from taskmq_migrate.declared import Declared, declared
+from taskmq_migrate.declared import declared, insert_before
 from taskmq_migrate.dependencies import SHIM, SHIM_VERSIONS, needs_celery
 from taskmq_migrate.document import Document
-from taskmq_migrate.model import Edit, Example, Kind, Page, Site, Span
+from taskmq_migrate.model import Example, Kind, Page, Site
 from taskmq_migrate.requirementlists import has_hashes
 from taskmq_migrate.rule import TextRule
 
@@ -64,26 +64,11 @@ class BringsCelery(TextRule):
                 )
             elif each.group in pinned or not pinned.isdisjoint(ALWAYS_INSTALLED):
                 yield file.report(span, f"{each.name} needs celery; keep celery pinned to taskmq")
-            elif may_add and (edit := _pin_before(file, each, span)):
+            elif may_add and (edit := insert_before(file, each, SHIM, SHIM_VERSIONS)):
                 yield file.convert(span, f"{PIN} is added for {each.name}", edit)
                 return  # The next pass sees the new pin.
             else:
                 yield file.report(span, f"{each.name} needs celery; install it together with {PIN}")
-
-
-def _pin_before(file: Document, requirement: Declared, span: Span) -> Edit | None:
-    start = file.line_start(span.start)
-    before = file.text[start : span.start]
-    if requirement.is_table_entry:
-        key = before.partition("=")[0].strip(" \t\"'")
-        if key == "version" or "[" in key:
-            return None
-        return file.insert(start, f'{SHIM} = "{SHIM_VERSIONS}"{file.newline}')
-    if file.kind is Kind.TOML:
-        indent, quote = before[:-1], before[-1]
-        gap = " " if indent.strip() else f"{file.newline}{indent}"
-        return file.insert(span.start - 1, f"{quote}{PIN}{quote},{gap}")
-    return None if before.strip() else file.insert(start, f"{before}{PIN}{file.newline}")
 
 
 RULE = BringsCelery()
