@@ -4,6 +4,8 @@ import pytest
 from tests.migrate.converted import RULES, convert, outcome
 from tests.migrate.tools import migrate
 
+from taskmq import App, Config
+
 VIEW = """from celery.result import AsyncResult
 
 
@@ -92,3 +94,17 @@ def test_the_app_is_named_as_the_file_can_import_it(imports, app_imports, expect
 def test_started_is_reported_if_the_project_tracks_it():
     text = convert("CELERY_TASK_TRACK_STARTED = True\nprint(e.delay().state)")
     assert "compat.celery_result(e.delay(), track_started=True).state" in text
+
+
+@pytest.mark.parametrize("eager", [True, False])
+def test_a_check_for_an_eager_result_keeps_its_answer(eager):
+    text = (
+        "from celery.result import EagerResult\n\n\n"
+        "def check(task):\n    job = task.delay()\n    return isinstance(job, EagerResult)\n"
+    )
+    converted = migrate({"checks.py": text}, to="native").text
+    assert "TODO" not in converted
+    names = {}
+    exec(converted, names)  # noqa: S102  # the text above
+    with App(Config(eager=eager)) as app:
+        assert names["check"](app.task(name="one")(lambda: 1)) is eager

@@ -176,7 +176,9 @@ def _is_same(file: PythonFile, use: Use) -> bool:
         template = call.func.value if call.func.attr.value == "format" else call.args[0].value
         text = literal_text(template)
         return text is not None and not NOT_STR.search(text)
-    return file.is_(call.func, VIEW, "builtins.str", "builtins.print")
+    return file.is_(
+        call.func, VIEW, "taskmq.compat.is_eager_result", "builtins.str", "builtins.print"
+    )
 
 
 RULE = ResultUses()

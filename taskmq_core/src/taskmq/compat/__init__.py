@@ -3,7 +3,7 @@
 from .app import ConvertedApp
 from .canvas import celery_chain, celery_options
 from .control import CeleryInspect, celery_ping
-from .inline import InlineResult, celery_apply
+from .inline import InlineResult, celery_apply, is_eager_result
 from .results import CeleryGroupResult, CeleryResult, celery_result
 from .schedules import celery_crontab, celery_schedules
 from .signals import SignalMiddleware, on_signal
@@ -55,5 +55,6 @@ __all__ = [
     "celery_schedules",
     "celery_submit",
     "get_task_logger",
+    "is_eager_result",
     "on_signal",
 ]

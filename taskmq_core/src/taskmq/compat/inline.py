@@ -10,11 +10,12 @@ from taskmq.call import Call
 from taskmq.config import Config
 from taskmq.errors import JobRevoked
 from taskmq.middleware import Middleware, Run
+from taskmq.result import Result
 from taskmq.states import JobState
 
 from .states import FAILURE, SUCCESS
 
-__all__ = ["InlineResult", "celery_apply"]
+__all__ = ["InlineResult", "celery_apply", "is_eager_result"]
 
 
 @dataclass(frozen=True)
@@ -80,6 +81,11 @@ def celery_apply(call: Call[Any], *, throw: bool | None = None) -> InlineResult:
     if app.config.eager_propagates if throw is None else throw:
         raise error
     return InlineResult(job.job_id, FAILURE, error, failure.traceback if failure else None)
+
+
+def is_eager_result(handle: object) -> bool:
+    """Whether a handle is that of a job that ran in this process, like Celery's ``EagerResult``."""
+    return isinstance(handle, InlineResult) or (isinstance(handle, Result) and handle.app.is_eager)
 
 
 class _LastRun(Middleware):
