@@ -51,6 +51,7 @@ def config_of(conf: CelerySettings) -> Config:
         "transport": "memory://" if is_eager and url == NO_BROKER else url,
         "default_queue": conf.task_default_queue or "celery",
         "pool": POOLS[conf.worker_pool or "prefork"],
+        "start_method": "fork" if sys.platform == "linux" else None,
         "concurrency": int(_number(conf, "worker_concurrency") or os.cpu_count() or 1),
         "max_jobs_per_child": int(_number(conf, "worker_max_tasks_per_child") or 0) or None,
         "max_memory_per_child": memory and int(memory * 1024),
