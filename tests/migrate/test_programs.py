@@ -181,7 +181,9 @@ def test_other_commands_keep_their_options(before: str, after: str) -> None:
     ],
 )
 def test_a_command_behind_a_file_watcher(line: str) -> None:
-    before = line.replace("PROGRAM", "celery").replace("ARGS", "-A shop beat -l INFO --max-interval 5")
+    before = line.replace("PROGRAM", "celery").replace(
+        "ARGS", "-A shop beat -l INFO --max-interval 5"
+    )
     after = line.replace("PROGRAM", "taskmq").replace("ARGS", f"{APP_PATH} beat --log-level info")
     assert moved(before) == after
 
