@@ -210,6 +210,8 @@ def test_a_package_without_an_app_keeps_the_decorator_that_others_may_use():
             "@job.add()",
         ),
         (INNER, "@job(timeout=3)"),
+        (INNER.replace("label", "timeout"), "@job(time_limit=3, acks_late=True)"),
+        ('def job(**o):\n    o.setdefault("base", Once)\n    return app.task(**o)', "@job()"),
     ],
 )
 def test_a_decorator_that_cannot_be_converted_holds_the_last_step(definition, decorator):

@@ -1,5 +1,8 @@
 """A task is converted only if the way that the project uses it keeps working."""
 
+import subprocess
+import sys
+
 import pytest
 from click.testing import CliRunner
 from tests.migrate.test_plan import APP, CALLER, JOBS, PROJECT, convert
@@ -315,3 +318,36 @@ def test_early_acknowledgement_blocks_the_tasks_that_override_it(option, is_conv
     run = convert({**PROJECT, "jobs.py": jobs, "other.py": "task_acks_late = False\n"})
     assert is_native(run) == is_converted
     assert "a native app has no task_acks_late" in run.files["other.py"]
+
+
+FIXTURE_TEST = "from jobs import send\n\n\ndef test_it(mock_task):\n    mock_task(send)\n"
+
+
+@pytest.mark.parametrize("retries", [False, True])
+def test_a_fixture_that_gets_a_task_may_mock_it(retries):
+    jobs = JOBS if retries else LIMITED
+    run = convert({**PROJECT, "jobs.py": jobs, "test_web.py": FIXTURE_TEST})
+    assert ("@task(" in run.files["jobs.py"]) != retries
+    assert "send.apply_async(" in run.files["web.py"]
+    assert not run.result.plan.finished
+
+
+LIMITED = """from celery import shared_task
+
+
+@shared_task(soft_time_limit=3, time_limit=4, ignore_result=True)
+def send(to):
+    return to
+"""
+
+
+def test_options_and_the_function_can_be_read_from_a_converted_task(tmp_path):
+    reader = (
+        "import main\nfrom jobs import send\n"
+        "print(send.soft_time_limit, send.time_limit, send.ignore_result, send.__wrapped__(5))\n"
+    )
+    run = convert({**PROJECT, "jobs.py": LIMITED, "reader.py": reader})
+    assert "@task(" in run.files["jobs.py"]
+    for name, text in run.files.items():
+        (tmp_path / name).write_text(text)
+    assert subprocess.check_output([sys.executable, "reader.py"], cwd=tmp_path) == b"3 4 True 5\n"

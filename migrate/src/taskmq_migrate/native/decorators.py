@@ -21,6 +21,7 @@ from .layout import Option, with_options
 from .makers import decorated_by, maker_references, options_call, owner_of
 from .optionrewrite import WITH_APP, as_text, check_maker, native_maker, native_options
 from .retrying import OPTIONS as RETRY_OPTIONS
+from .taskclasses import is_known_base
 from .taskhooks import HOOKS
 from .taskoptions import NATIVE, RENAMED, SAME, unpacked
 
@@ -222,6 +223,8 @@ def _convert_key(file: PythonFile, use: cst.Name, made: Rewrite) -> Iterator[Edi
     elif name in RENAMED:
         made.options.add(name)
         yield file.swap(key, f'"{RENAMED[name]}"')
+    elif name == "base" and not is_known_base(file, call.args[-1].value):
+        raise Unclear("its base is not a task class of this project")
     elif name in (*SAME, "base"):
         made.options.update([name] if method == "setdefault" else [])
     else:

@@ -27,11 +27,15 @@ NATIVE = frozenset(
     {"delay", "name", "__name__", "__doc__", "submit", "submit_call", "call", "adelay", REQUEST_ID}
 )
 """Attributes that a native task has in every app."""
-FORWARDED = frozenset(
+SETTINGS = frozenset(
+    {"default_retry_delay", "ignore_result", "max_retries", "soft_time_limit", "time_limit"}
+)
+"""Options that can be read from a native task in a Celery app, but not replaced."""
+FORWARDED = SETTINGS | frozenset(
     {"apply_async", "apply", "s", "si", "subtask", "map", "starmap", "chunks", "run"}
     | {"signature"}
     | {"AsyncResult", "backend", "delay_on_commit", "apply_async_on_commit", "update_state"}
-    | {"push_request", "pop_request", "request_stack", "max_retries", "default_retry_delay"}
+    | {"push_request", "pop_request", "request_stack"}
 )
 """Attributes that a native task takes from Celery while the app is a Celery app."""
 SENDING = frozenset({"apply_async", "s", "si", "delay_on_commit"})
@@ -46,7 +50,6 @@ PATCH_HINTS = {
     "s": "patch call, or partial for a step that gets a result",
     "si": "patch call",
 }
-RETRY_SETTINGS = frozenset({"max_retries", "default_retry_delay"})
 
 
 @dataclass
@@ -170,14 +173,15 @@ def _use_reasons(
     """The uses that would fail if the task were native inside the Celery app."""
     inherited = (task.base_members or frozenset()) - OF_NATIVE
     known = NATIVE | FORWARDED | DIRECT | {STORED} | {n for n in inherited if not n.startswith("_")}
+    known |= set() if task.is_bound else {"__wrapped__"}  # Celery's is a method of a bound task.
     for use in uses:
         name = use.attribute
         if name == PASSED:
-            if not use.replaced:
+            if not use.replaced or (use.is_indirect and task.uses_request):
                 yield f"{use.path} passes it on as a value, so its uses cannot be followed"
         elif name == STORED and (reader := hints.stored_conflicts.get(use.path)):
             yield f"{use.path} stores it, and {reader} may need Celery's task object"
-        elif name not in known or (use.replaced and name in RETRY_SETTINGS):
+        elif name not in known or (use.replaced and name in SETTINGS):
             way = "passes it to code that " if use.is_indirect else ""
             yield f"{use.path} {way}{'replaces' if use.replaced else 'uses'} its attribute {name}"
         elif not has_app and _needs_default_app(task, use, hints):
@@ -200,7 +204,7 @@ def _last_step_blockers(task: Definition, uses: Sequence[Use]) -> Iterator[Findi
         if use.replaced and name not in NATIVE and name != PASSED:
             hint = PATCH_HINTS.get(name, "a native task has delay() and submit()")
             message = f"{short}.{name} is replaced here; {hint}"
-        elif use.replaced and name == PASSED and is_sent_with_options:
+        elif use.replaced and name == PASSED and (is_sent_with_options or use.is_indirect):
             message = f"{short} may be mocked here, and its callers will use other methods"
         elif not use.replaced and name in (PASSED, STORED):
             message = f"{short} is passed on as a value; pass {short}.delay or {short}.name"

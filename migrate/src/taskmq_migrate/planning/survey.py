@@ -14,7 +14,7 @@ from taskmq_migrate.document import Document
 from taskmq_migrate.engine import drops_directive, is_unsafe
 from taskmq_migrate.facts import APP_CLASSES
 from taskmq_migrate.model import Action, Site, Span, Stage
-from taskmq_migrate.native.bodies import is_task_function, uses_of_self
+from taskmq_migrate.native.bodies import bound_parameter, is_task_function, uses_of_self
 from taskmq_migrate.native.helpers import self_as_value
 from taskmq_migrate.native.makers import (
     decorated_by,
@@ -53,6 +53,7 @@ class Definition:
     line: int
     state: TaskState
     reason: str
+    is_bound: bool = False
     uses_request: bool = False
     retries: bool = False
     sends_itself: bool = False
@@ -134,6 +135,7 @@ def survey(
                 line=file.position(span.start)[0],
                 state=TaskState.BLOCKED if clash else state,
                 reason=clash or reason,
+                is_bound=bound_parameter(file, function) is not None,
                 uses_request=bool(own & {"request", "retry", "update_state"})
                 or function in passing,
                 retries="retry" in own

@@ -10,6 +10,7 @@ import libcst as cst
 
 from taskmq_migrate.discovery import read
 from taskmq_migrate.facts import Facts
+from taskmq_migrate.kinds import is_test_file
 from taskmq_migrate.model import Kind
 from taskmq_migrate.names import dotted, literal_text
 from taskmq_migrate.native.bodies import task_named
@@ -180,9 +181,20 @@ def _indirect_uses(
             found.add(direct)
         elif flow.depth == 0 and (onward := _through_call(file, flow.node, callees)) is not None:
             waiting += onward
+        elif _is_given_to_fixture(file, flow.node):
+            found.add((PASSED, True))
         else:
             found.add((STORED if _stays_in_project(file, flow.node) else PASSED, False))
     return {each for each in found if each[0] not in SIGNATURE_ONLY}
+
+
+def _is_given_to_fixture(file: PythonFile, node: cst.CSTNode) -> bool:
+    """Whether a test hands a task to one of its own parameters, which may mock the task."""
+    call = call_with(file, node) if is_test_file(file.path) else None
+    if call is None or not isinstance(call.func, cst.Name):
+        return False
+    bound = file.resolver.assignments(call.func)
+    return len(bound) == 1 and isinstance(bound[0].node, cst.Param)
 
 
 def _stays_in_project(file: PythonFile, node: cst.CSTNode) -> bool:

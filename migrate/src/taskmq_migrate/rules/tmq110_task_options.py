@@ -204,6 +204,8 @@ class _Decorator:
             return "it has retry options, and this task has a base; set them on each task"
         if retries and (form.options & RETRY_OPTIONS or not form.forwards):
             return "its retry options and this task's must become one policy; set them on the task"
+        if (taken := form.parameters & NATIVE) and (retries or given - SAME):
+            return f"its parameter {min(taken)} is also a native option; rename it"
         if both := sorted(given & form.options - SAME - RENAMED.keys()):
             return f"both it and this task set {both[0]}"
         return ""
