@@ -134,6 +134,12 @@ def test_an_app_from_a_factory_is_followed(main):
     assert [each.state for each in run.result.plan.tasks] == [TaskState.READY]
 
 
+def test_a_factory_that_returns_the_imported_app_does_not_hold_the_last_step():
+    run = "from main import app\n\n\ndef ready():\n    return app\n\n\nworker = ready()\n"
+    files = {**PROJECT, "run.py": run, "Procfile": "w: celery -A run.worker worker\n"}
+    assert convert(files).result.plan.finished
+
+
 @pytest.mark.parametrize("package", ["democracy", "lab_testing", "shop_example", "demo", "testapp"])
 def test_a_package_name_does_not_make_the_app_a_sample(package):
     files = {f"{package}/celery.py": APP, f"{package}/__init__.py": "", "jobs.py": JOBS}

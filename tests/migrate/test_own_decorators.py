@@ -210,6 +210,8 @@ def test_a_package_without_an_app_keeps_the_decorator_that_others_may_use():
             "@job.add()",
         ),
         (INNER, "@job(timeout=3)"),
+        ("def job():\n    make = app.task\n    return make(time_limit=3)", "@job()"),
+        ("def job(f):\n    make = partial(app.task, f)\n    return make(time_limit=3)", "@job"),
         (INNER.replace("label", "timeout"), "@job(time_limit=3, acks_late=True)"),
         ('def job(**o):\n    o.setdefault("base", Once)\n    return app.task(**o)', "@job()"),
     ],
@@ -222,6 +224,23 @@ def test_a_decorator_that_cannot_be_converted_holds_the_last_step(definition, de
     for name, text in run.files.items():
         code = [each for each in text.splitlines() if "TODO(taskmq-migrate" not in each]
         assert code == files[name].splitlines()
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        "return app.task(**{**DEFAULTS, **options})",
+        "merged = {**DEFAULTS, **options}\n    return app.task(**merged)",
+        "if function is None:\n        return partial(job, **options)\n"
+        '    options.setdefault("ignore_result", True)\n'
+        '    options.setdefault("time_limit", 1)\n    return app.task(**options)(function)',
+    ],
+)
+def test_a_tasks_option_replaces_the_decorators_default(body):
+    defaults = 'DEFAULTS = {"ignore_result": True, "time_limit": 1}\n'
+    definition = f"{defaults}def job(function=None, **options):\n    {body}"
+    run = convert(project(definition, "@job(time_limit=3)"))
+    assert "@app.engine.task(store_result=False, hard_timeout=3)" in run.files["jobs.py"]
 
 
 def test_a_decorator_that_calls_another_is_written_out():
@@ -278,3 +297,15 @@ def test_a_decorator_that_merely_creates_the_app_makes_no_task():
         "    return view\n\n\n@with_app\ndef home(): ...\n",
     }
     assert [*states(convert(files))] == ["main.ping"]
+
+
+@pytest.mark.parametrize("names", ["celery", "celery, other"])
+def test_the_import_that_creates_the_app_stays(names):
+    files = {
+        "shop/__init__.py": "other = 1\n",
+        "shop/celery.py": f"from celery import shared_task\n{APP}job = shared_task\n",
+        "shop/jobs.py": f"from shop import {names}\n\n\n@celery.job\ndef pack(): other\n",
+    }
+    text = convert(files).files["shop/jobs.py"]
+    assert "@task\n" in text
+    assert f"from shop import {names}" in text

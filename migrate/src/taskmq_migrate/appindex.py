@@ -66,7 +66,13 @@ class AppIndex(ModuleIndex):
 
     def maker_lineage(self, name: str, near: str = "") -> Iterator[tuple[str, str]]:
         """A class or factory, the callables whose results it returns, and their bases."""
-        return self.reachable(name, near, _bases_and_results)
+        return self.reachable(name, near, self._bases_and_results)
+
+    def _bases_and_results(self, module: ModuleFacts, name: str) -> Iterator[str]:
+        yield from module.classes.get(name, ()) + module.factories.get(name, ())
+        for each in module.returned.get(name, ()):
+            found = self._made_by(self.canonical(each, module.path), module.path)
+            yield from (maker for maker, _ in found)
 
     def origins(self, name: str, near: str = "") -> Iterator[tuple[str, str]]:
         """The factories and classes that an object may come from."""
@@ -234,7 +240,3 @@ class AppIndex(ModuleIndex):
         if "." not in self.only_app.rpartition(".")[0]:
             return roots <= FOREIGN
         return module.module.removeprefix("src.").partition(".")[0] not in roots
-
-
-def _bases_and_results(module: ModuleFacts, name: str) -> tuple[str, ...]:
-    return module.classes.get(name, ()) + module.factories.get(name, ())

@@ -10,7 +10,7 @@ import libcst as cst
 
 from .brokers import brokers_in_text, brokers_of
 from .facts import NATIVE_APPS, ConfigSource, ModuleFacts
-from .names import dotted, literal_text
+from .names import LOCAL, dotted, literal_text
 from .native.sending import sends_in
 from .pythonfile import PythonFile
 from .settingfacts import key_of, named_values, setting_facts
@@ -44,6 +44,7 @@ class _Gatherer:
         self.aliases: dict[str, tuple[str, ...]] = {}
         self.results: dict[str, tuple[str, ...]] = {}
         self.factories: dict[str, tuple[str, ...]] = {}
+        self.returned: dict[str, tuple[str, ...]] = {}
         self.decorated: dict[str, tuple[str, ...]] = {}
         self.classes: dict[str, tuple[str, ...]] = {}
         self.attributes: dict[str, tuple[str, ...]] = {}
@@ -66,6 +67,7 @@ class _Gatherer:
             stars=self.file.stars,
             results=self.results,
             factories=self.factories,
+            returned=self.returned,
             decorated=self.decorated,
             classes=self.classes,
             attributes=self.attributes,
@@ -128,6 +130,12 @@ class _Gatherer:
                 name for each in decorators for name in self._full(each)
             )
             self.factories[node.name.value] = tuple(dict.fromkeys(self._returned(node)))
+            values = [each.value for each in self.returns[node] if isinstance(each.value, cst.Name)]
+            names = [name for each in values for name in self._full(each)]
+            if objects := [
+                each for each in names if not each.startswith("builtins.") and LOCAL not in each
+            ]:
+                self.returned[node.name.value] = tuple(objects)
         elif isinstance(node, cst.ClassDef):
             self.names.add(node.name.value)
             self.classes[node.name.value] = tuple(

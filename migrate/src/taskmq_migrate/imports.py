@@ -55,8 +55,12 @@ def change_imports(
         names = statement.names
         if isinstance(names, cst.ImportStar):
             continue
+        apps = [each for each in aliases if _is_module_with_app(file, statement, each)]
         if len(aliases) < len(names):
-            accept(_without(file, names, aliases))
+            if unneeded := [each for each in aliases if each not in apps]:
+                accept(_without(file, names, unneeded))
+        elif apps:
+            accept((file.insert(file.span(statement).end, _note(file, statement)),))
         elif (edit := _for_side_effects(file, statement, missing)) is not None:
             accept((edit,))
         else:
@@ -99,26 +103,42 @@ def _for_side_effects(
         modules = [each.evaluated_name for each in statement.names]
     else:
         modules = [file.resolver.imported_module(statement)]
-    is_own = any(file.facts.module(each, file.path) for each in modules)
+    own = [found for each in modules if (found := file.facts.module(each, file.path))]
     is_imported_again = any(
         each is not statement
         and _is_top(file, each)
         and file.resolver.imported_module(each) in modules
         for each in file.nodes(cst.ImportFrom)
     )
-    replacing = {
-        file.facts.module(each.module, file.path) is file.facts.module(modules[0], file.path)
-        for each in added
-    }
-    if not is_own or is_imported_again or (len(modules) == 1 and any(replacing)):
+    is_replaced = all(
+        any(file.facts.module(new.module, file.path) is module for new in added) for module in own
+    )
+    if is_imported_again or is_replaced:
         return None
-    line, span = file.parent(statement), file.span(statement)
-    ends_line = isinstance(line, cst.SimpleStatementLine) and line.body[-1] is statement
-    note = SIDE_EFFECTS if ends_line else ""
+    span, note = file.span(statement), _note(file, statement)
     is_absolute = isinstance(statement, cst.ImportFrom) and not statement.relative
     if is_absolute and modules[0].partition(".")[0] not in file.global_scope:
         return file.replace(span, f"import {modules[0]}{note}")
     return file.insert(span.end, note)
+
+
+def _note(file: PythonFile, statement: cst.Import | cst.ImportFrom) -> str:
+    line = file.parent(statement)
+    ends_line = isinstance(line, cst.SimpleStatementLine) and line.body[-1] is statement
+    return SIDE_EFFECTS if ends_line else ""
+
+
+def _is_module_with_app(
+    file: PythonFile, statement: cst.Import | cst.ImportFrom, alias: cst.ImportAlias
+) -> bool:
+    """Whether ``from package import name`` runs a module of the project that has the app."""
+    if not isinstance(statement, cst.ImportFrom):
+        return False
+    name = f"{file.resolver.imported_module(statement)}.{alias.evaluated_name}"
+    module = file.facts.module(name, file.path)
+    return module is not None and any(
+        file.facts.is_app(f"{module.module}.{each}", module.path) for each in module.names
+    )
 
 
 def is_unused(file: PythonFile, statement: cst.ImportFrom, alias: cst.ImportAlias) -> bool:

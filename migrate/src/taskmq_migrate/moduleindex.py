@@ -63,6 +63,8 @@ class ModuleFacts:
     """Names bound to the result of a call, with the full names of the callable."""
     factories: dict[str, tuple[str, ...]] = field(default_factory=dict)
     """Functions that return the result of calling one of these names."""
+    returned: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    """Functions that return one of these global objects."""
     decorated: dict[str, tuple[str, ...]] = field(default_factory=dict)
     """Functions and the full names of their decorators."""
     classes: dict[str, tuple[str, ...]] = field(default_factory=dict)

@@ -101,6 +101,10 @@ def _needs(facts: Facts, module: ModuleFacts) -> Iterator[str]:
         yield from (name for name, _ in facts.lineage(reference, module.path))
     for base in module.default_bases:
         yield from (name for name, _ in facts.lineage(base, module.path))
+    makers = {each for names in module.decorated.values() for each in names}
+    for app in (each.removesuffix(".task") for each in makers if each.endswith(".task")):
+        yield facts.canonical(app, module.path)
+        yield from (origin for origin, _ in facts.origins(app, module.path))
     for name, decorators in module.decorated.items():
         if decorators[1:] and facts.is_task(f"{module.module}.{name}", module.path):
             yield from (facts.canonical(each, module.path) for each in decorators[1:])

@@ -129,6 +129,12 @@ def _possible_makers(file: PythonFile) -> Iterator[cst.BaseExpression]:
                 yield maker
         elif is_result or is_stored:
             yield maker
+    for node in file.nodes(cst.Attribute):
+        is_kept = node.attr.value in MAKER_NAMES and isinstance(
+            file.parent(node), cst.Assign | cst.Return
+        )
+        if is_kept and file.enclosing(node, cst.FunctionDef) and not is_untraced_maker(file, node):
+            yield node
     for decorator in file.nodes(cst.Decorator):
         function = file.parent(decorator)
         if isinstance(function, cst.FunctionDef) and is_inner_function(file, function):

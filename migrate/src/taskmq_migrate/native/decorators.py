@@ -89,8 +89,12 @@ def rewrite_definition(file: PythonFile, name: str) -> Rewrite:
 def _convert_maker(
     file: PythonFile, maker: cst.BaseExpression, function: cst.FunctionDef | None, made: Rewrite
 ) -> None:
+    if not file.is_task_decorator(maker):
+        raise Unclear(f"{file.code(maker)} cannot be traced to @shared_task or @app.task")
     check_maker(file, maker)
     call = options_call(file, maker)
+    if call is None and decorated_by(file, maker) is None:
+        raise Unclear(f"it passes {file.code(maker)} on; call it directly")
     is_partial = call is not None and call.func is not maker
     _check_only_returned(file, call if call is not None and is_partial else maker, function)
     arguments = list(call.args[is_partial:]) if call is not None else []
@@ -167,6 +171,11 @@ def _check_variable(
     for use in bound[0].references:
         if file.parent(variable) in [*file.ancestors(use)]:  # The inner function calls its task.
             raise Unclear("it uses the task that it makes, or passes it on")
+        call = file.parent(use)
+        if isinstance(call, cst.Call) and any(
+            each.keyword or each.star == "**" for each in call.args
+        ):
+            raise Unclear("it adds options in a second call; give them all in one")
         _check_only_returned(file, use, function)
 
 

@@ -19,6 +19,7 @@ from .taskoptions import unpacked
 
 __all__ = ["expansion_of"]
 
+Options = dict[str, cst.BaseExpression]
 NOT_PLAIN = "it does more than to add options"
 TESTS = frozenset({"None", "callable", "len"})
 """The names, besides parameters, with which a decorator tells ``@job`` from ``@job(...)``."""
@@ -76,19 +77,28 @@ class _Function:
         for statement in _statements(self.function.body):
             if (default := self._default(statement)) is not None:
                 defaults.setdefault(*default)
-            else:
+            elif not self._is_merge(statement):
                 self._check(statement)
-        calls = [self._options(each) for each in self.makers]
-        if (
-            len({repr({name: file.code(value) for name, value in each.items()}) for each in calls})
-            > 1
-        ):
+        calls = [options_call(file, each) for each in self.makers]
+        keywords = [
+            [each for each in (call.args if call else ()) if each.keyword or each.star == "**"]
+            for call in calls
+        ]
+        written = {
+            (
+                file.code(maker),
+                *(file.code(each.value) for each in given),
+                *(dotted(each.keyword) for each in given),
+            )
+            for maker, given in zip(self.makers, keywords, strict=True)
+        }
+        if len(written) > 1:
             raise Unclear(NOT_PLAIN)
-        if len({file.code(each) for each in self.makers}) > 1:
-            raise Unclear(NOT_PLAIN)
+        merged, fixed = self._options(keywords[0])
+        defaults = merged | defaults
         options: dict[str, Code] = {}
         set_by: dict[str, str] = {}
-        for name, value in (defaults | calls[0]).items():
+        for name, value in (defaults | fixed).items():
             parameter = self.named.get(dotted(value))
             if parameter is None:
                 options[name] = _code(file, value)
@@ -97,7 +107,7 @@ class _Function:
             elif parameter.default is not None:
                 options[name] = _code(file, parameter.default)
         parameters = {name: set_by.get(name, "") for name in self.named}
-        overridable = frozenset({*defaults, *set_by.values()})
+        overridable = frozenset({*(defaults.keys() - fixed.keys()), *set_by.values()})
         return Expansion(_code(file, self.makers[0]), options, overridable, parameters)
 
     def _default(self, statement: cst.CSTNode) -> tuple[str, cst.BaseExpression] | None:
@@ -108,15 +118,38 @@ class _Function:
         name = literal_text(call.args[0].value) if len(call.args) > 1 else None
         return None if name is None else (name, call.args[1].value)
 
-    def _options(self, maker: cst.BaseExpression) -> dict[str, cst.BaseExpression]:
-        call = options_call(self.file, maker)
-        arguments = [
-            each for each in (call.args if call else ()) if each.keyword or each.star == "**"
-        ]
-        fixed = [each for each in arguments if each.keyword or dotted(each.value) != self.keywords]
-        if self.keywords is not None and fixed == arguments:
+    def _is_merge(self, statement: cst.CSTNode) -> bool:
+        """Whether this is ``merged = {**DEFAULTS, **options}``, for a name that is bound once."""
+        if not isinstance(statement, cst.Assign) or not isinstance(statement.value, cst.Dict):
+            return False
+        is_last = statement is [*_statements(self.function.body)][-2]
+        return is_last and self.file.bound_to(statement.targets[0].target)[0] is statement.value
+
+    def _options(self, arguments: Sequence[cst.Arg]) -> tuple[Options, Options]:
+        """The options that a task's keywords replace, and the others."""
+        defaults: Options = {}
+        fixed = []
+        forwards = False
+        for each in arguments:
+            bound = self._bindings(each.value)
+            is_local = any(one.scope.kind == "function" for one in bound)
+            value = (self.file.bound_to(each.value)[0] if is_local else None) or each.value
+            items = value.elements if isinstance(value, cst.Dict) and not each.keyword else ()
+            if not each.keyword and dotted(value) == self.keywords:
+                forwards = True
+            elif (
+                items
+                and isinstance(items[-1], cst.StarredDictElement)
+                and dotted(items[-1].value) == self.keywords
+            ):
+                forwards = True
+                first = cst.ensure_type(value, cst.Dict).with_changes(elements=items[:-1])
+                defaults = unpacked(self.file, [(None, first)])
+            else:
+                fixed.append((each.keyword, each.value))
+        if self.keywords is not None and not forwards:
             raise Unclear(NOT_PLAIN)  # It swallows its keywords.
-        return unpacked(self.file, [(each.keyword, each.value) for each in fixed])
+        return defaults, unpacked(self.file, fixed)
 
     def _check(self, statement: cst.CSTNode) -> None:
         """Raises `Unclear` for a statement with an effect of its own."""
@@ -151,6 +184,8 @@ class _Function:
             return self._check_result(value.orelse)
         if isinstance(value, cst.Lambda):
             return self._check_result(value.body)
+        if isinstance(value, cst.Call) and self._defers_itself(value):
+            return None
         target, call = callee(value), value
         is_nested = any(
             isinstance(each.node, cst.FunctionDef) and each.scope.kind == "function"
@@ -170,6 +205,16 @@ class _Function:
                     raise Unclear(NOT_PLAIN)
             call = call.func
         return None
+
+    def _defers_itself(self, call: cst.Call) -> bool:
+        """Whether this is ``partial(job, ...)`` with each keyword parameter passed on unchanged."""
+        if not call.args or not self.file.is_(call.func, "functools.partial"):
+            return False
+        first, *others = call.args
+        passed = {(dotted(each.keyword) or each.star, dotted(each.value)) for each in others}
+        own = {(name, name) for name in [*self.named][1:]}
+        own |= {("**", self.keywords)} if self.keywords else set()
+        return dotted(first.value) == self.function.name.value and passed == own
 
     def _bindings(self, node: cst.CSTNode) -> list[Assignment]:
         return self.file.resolver.assignments(node) if isinstance(node, cst.Name) else []

@@ -186,9 +186,7 @@ class _Decorator:
             if is_celerys and (clashing := sorted(self.given.keys() & NATIVE)):
                 raise Unclear(f"{clashing[0]}: {IGNORED_BY_CELERY}")
             return
-        problem = (
-            "it is not a plain function" if form is None else form.problem or self._clash(form)
-        )
+        problem = "it is a method or a class" if form is None else form.problem or self._clash(form)
         if problem:
             raise Unclear(f"@{file.code(self.maker)} cannot be converted: {problem}")
 
