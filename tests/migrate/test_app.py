@@ -260,6 +260,43 @@ def create_app(**settings):
     assert not module.jobs.is_eager
 
 
+def test_a_function_that_configures_the_app_is_followed(tmp_path):
+    wiring = """import flask
+
+def init_celery(jobs, web):
+    jobs.conf.update(web.config)
+
+    class InContext(jobs.Task):
+        def __call__(self, *args, **kwargs):
+            with web.app_context():
+                return self.run(*args, **kwargs)
+
+    jobs.Task = InContext
+"""
+    main = f"""{APP}import flask, taskmq
+from wiring import init_celery
+
+@taskmq.task
+def name():
+    return flask.current_app.name
+
+web = flask.Flask("shop")
+web.config["CELERY_ALWAYS_EAGER"] = True
+init_celery(app, web)
+"""
+    code = "from main import name; print(name.delay().get())"
+    assert output(convert(main, wiring=wiring), tmp_path, code) == ["shop"]
+    run = convert(main, wiring=f"{wiring}    jobs.steps['worker'].add(Step)\n")
+    assert "TMQ118" in run.files["wiring.py"]
+
+
+def test_send_task_of_the_current_app_goes_through_the_projects():
+    use = "from celery import current_app\n\ndef f():\n    current_app.send_task('bill')\n"
+    text = convert(APP, use=use).files["use.py"]
+    assert "    app.send_task('bill')" in text
+    assert "celery" not in text
+
+
 def test_a_settings_module_is_imported_after_the_environment_is_set(tmp_path):
     run = convert(
         f'{HEAD}os.environ.update(Q="live")\napp = Celery()\napp.config_from_object("conf")\n',

@@ -43,11 +43,11 @@ MARKED_TO_NATIVE = {
 }
 """What is left to people on the way to the native API: chunks, a signal and remote control."""
 LEFT_TO_PEOPLE = {
-    "canvas": {"test_chunks", "test_fields_of_a_schedule", "test_signals"},
-    "flat": {"test_settings_of_celery_alone"},
-    "package": {"test_settings_of_celery_alone"},
+    "canvas": {"test_chunks", "test_signals"},
+    "flat": set[str](),
+    "package": set[str](),
     "with_django": set[str](),
-    "with_fastapi": {"test_settings_of_celery_alone"},
+    "with_fastapi": set[str](),
     "with_flask": set[str](),
 }
 """The tests of each project that hold a marker once they are converted: those alone are not run on

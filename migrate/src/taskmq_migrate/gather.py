@@ -81,6 +81,7 @@ class _Gatherer:
             settings=tuple(setting_facts(self.file)),
             brokers=frozenset(brokers_of(self.file)),
             names=frozenset(self.names),
+            app_takers=frozenset(self._app_takers()),
             task_names=frozenset(self._task_names()),
             tracks_started=TRACKS_STARTED.search(self.file.text) is not None,
             sends=frozenset(sends_in(self.file)),
@@ -203,6 +204,14 @@ class _Gatherer:
             elif _is_flask_extension(value):
                 found.append(APP)
         return tuple(found)
+
+    def _app_takers(self) -> Iterable[str]:
+        file = self.file
+        for function in file.nodes(cst.FunctionDef) if "elery" in file.text else ():
+            for each in (*function.params.params, *function.params.kwonly_params):
+                annotation = each.annotation and each.annotation.annotation
+                if each in file.app_parameters or (annotation and file.makes_app(annotation)):
+                    yield function.name.value
 
     def _task_names(self) -> Iterable[str]:
         for decorator in self.file.nodes(cst.Decorator):

@@ -89,6 +89,8 @@ class ModuleFacts:
     """The schemes of broker URLs that are written as literals."""
     names: frozenset[str] = frozenset()
     """Everything bound at the top level."""
+    app_takers: frozenset[str] = frozenset()
+    """The functions with a parameter that is known to be an app."""
     task_names: frozenset[str] = frozenset()
     """The literals that decorators such as ``task`` get as ``name=``."""
     tracks_started: bool = False

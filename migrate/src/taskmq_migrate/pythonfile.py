@@ -211,7 +211,25 @@ class PythonFile(Document):
         value, annotation = self.bound_to(node)
         if annotation is not None and self.makes_app(annotation):
             return True
-        return isinstance(value, cst.Call) and self.makes_app(value.func)
+        if isinstance(value, cst.Call):
+            return self.makes_app(value.func)
+        if not isinstance(node, cst.Name) or not self.app_parameters:
+            return False
+        return any(each.node in self.app_parameters for each in self.resolver.assignments(node))
+
+    @cached_property
+    def app_parameters(self) -> frozenset[cst.Param]:
+        """The parameters that a function configures as a Celery app, as ``init_app`` does."""
+        found = set()
+        for node in self.nodes(cst.Attribute) if "elery" in self.text else ():
+            use = self.parent(node)
+            is_update = isinstance(use, cst.Attribute) and use.attr.value == "update"
+            name = node.attr.value
+            is_configured = name == "config_from_object" or (name == "conf" and is_update)
+            if is_configured and isinstance(node.value, cst.Name) and node.value.value != "self":
+                bound = self.resolver.assignments(node.value)
+                found |= {each.node for each in bound if isinstance(each.node, cst.Param)}
+        return frozenset(found)
 
     def makes_app(self, node: cst.CSTNode) -> bool:
         """Whether calling an expression gives a Celery app."""
@@ -309,7 +327,7 @@ class PythonFile(Document):
         """
         module, _, name = full.rpartition(".")
         scope = self.resolver.scope(at) or self.global_scope
-        for text in self._imported(full):
+        for text in self._imported(full, at):
             if self._means(scope, text.partition(".")[0]):
                 return text, ()
         taken = name in scope
@@ -318,9 +336,12 @@ class PythonFile(Document):
         alias = f"{module.partition('.')[0]}_{name}"
         return alias, (NewImport(module, name, alias),)
 
-    def _imported(self, full: str) -> Iterator[str]:
-        """How the imports at the top of the module let a full name be written."""
+    def _imported(self, full: str, at: cst.CSTNode) -> Iterator[str]:
+        """How the module-level imports that have run by then let a full name be written."""
+        is_deferred = self.enclosing(at, cst.FunctionDef) is not None
         for line in self.module.body:
+            if not is_deferred and self.span(line).start > self.span(at).start:
+                return
             for small in line.body if isinstance(line, cst.SimpleStatementLine) else ():
                 if isinstance(small, cst.ImportFrom) and not isinstance(
                     small.names, cst.ImportStar
@@ -336,7 +357,9 @@ class PythonFile(Document):
                 elif isinstance(small, cst.Import):
                     for alias in small.names:
                         text = dotted(alias.name)
-                        if full.startswith(f"{text}."):
+                        # `import taskmq` does not load its subpackages.
+                        is_loaded = text != "taskmq" or full.count(".") == 1
+                        if full.startswith(f"{text}.") and is_loaded:
                             bound = alias.asname.name if alias.asname is not None else alias.name
                             yield dotted(bound) + full[len(text) :]
 

@@ -103,3 +103,19 @@ print(json.dumps([
     worker.wait_for("delivered on time")
     billing.wait_for("charged 2")
     worker.wait_for("schedule '0': a run was rejected .* missing 1 required")
+
+
+def test_the_app_starts_its_own_worker(program):
+    program.write("""
+        from taskmq.compat import ConvertedApp
+
+        jobs = ConvertedApp()
+
+        @jobs.task(name="stop")
+        def stop():
+            import os, signal
+            print('"ran"')
+            os.kill(os.getpid(), signal.SIGTERM)
+    """)
+    code = "from proj import *; stop.delay(); jobs.worker_main(['worker', '-P', 'solo'])"
+    assert program.ask(code) == "ran"

@@ -13,7 +13,9 @@ from taskmq_migrate.names import dotted, root_name
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 
-__all__ = ["AppReference", "app_at", "compat_at", "is_any_app"]
+__all__ = ["CURRENT_APP", "AppReference", "app_at", "compat_at", "is_any_app"]
+
+CURRENT_APP = ("celery.current_app", "celery._state.current_app")
 
 
 class AppReference(NamedTuple):

@@ -10,7 +10,7 @@ from taskmq_migrate.arguments import Arguments
 from taskmq_migrate.model import Example, Page, Site, Target
 from taskmq_migrate.names import literal_text
 from taskmq_migrate.native.flows import method_call
-from taskmq_migrate.native.references import AppReference, app_at
+from taskmq_migrate.native.references import CURRENT_APP, AppReference, app_at
 from taskmq_migrate.native.settings import READABLE
 from taskmq_migrate.native.settingvalues import all_values
 from taskmq_migrate.problems import Unclear
@@ -21,7 +21,6 @@ from taskmq_migrate.settingnames import NEW_NAMES, OLD_TO_NEW
 
 __all__ = ["RULE"]
 
-CURRENT = ("celery.current_app", "celery._state.current_app")
 CELERY_METHODS = frozenset(
     {
         "add_defaults",
@@ -89,7 +88,7 @@ class SettingsRead(PythonRule):
 
     def _conf(self, file: PythonFile, conf: cst.Attribute) -> Iterator[Site]:
         _check_use(file, conf)
-        if file.is_(conf.value, *CURRENT):
+        if file.is_(conf.value, *CURRENT_APP):
             app = _owner(file, conf.value)
             yield file.convert_at(
                 conf,
@@ -111,7 +110,7 @@ class SettingsRead(PythonRule):
             file.replace(file.span(node), f"{zone}({app.text}.config.timezone)"),
             *app.edits,
             imports=(*app.imports, *more),
-            released=(node.value,) if file.is_(node.value, *CURRENT) else (),
+            released=(node.value,) if file.is_(node.value, *CURRENT_APP) else (),
         )
 
     def _loading(self, file: PythonFile, node: cst.Attribute) -> Iterator[Site]:
@@ -131,7 +130,7 @@ class SettingsRead(PythonRule):
                 file.replace(file.span(call), f"{app.text}.load()"),
                 *app.edits,
                 imports=app.imports,
-                released=(loader.value,) if file.is_(loader.value, *CURRENT) else (),
+                released=(loader.value,) if file.is_(loader.value, *CURRENT_APP) else (),
             )
 
 
@@ -175,7 +174,7 @@ def _adds_entries(file: PythonFile, entries: cst.BaseExpression) -> bool:
 
 def _owner(file: PythonFile, app: cst.BaseExpression) -> AppReference:
     """The project's app in place of ``current_app``. Raises `Unclear`."""
-    if not file.is_(app, *CURRENT):
+    if not file.is_(app, *CURRENT_APP):
         return AppReference(file.code(app))
     try:
         return app_at(file, app)

@@ -10,6 +10,7 @@ from taskmq_migrate.arguments import Arguments, comma_separated, spread, spread_
 from taskmq_migrate.model import Example, Page, Site, Target
 from taskmq_migrate.names import literal_text
 from taskmq_migrate.native.options import options_of
+from taskmq_migrate.native.references import CURRENT_APP, app_at
 from taskmq_migrate.native.signatures import references_to
 from taskmq_migrate.native.taskclasses import check_default_base
 from taskmq_migrate.problems import Unclear
@@ -73,6 +74,10 @@ STAYS_A_MESSAGE = (
     "send_task still sends a Celery message, which needs the celery package; "
     "for a task of this project, use app.call(name, ...).submit()"
 )
+RUNS_CELERY = (
+    "still needs the celery package. It runs only worker and beat, and refuses options that the "
+    "taskmq command lacks"
+)
 WORKER = "use taskmq.worker.Worker(app).run()"
 WHY_NOT = {
     **dict.fromkeys(("WorkController", "Worker", "worker_main"), WORKER),
@@ -82,7 +87,7 @@ WHY_NOT = {
     "loader": "use App(include=[...]) and app.load()",
     "pool": "use app.queue_length(queue), app.purge(queue) or app.revoke(task=..., queue=...)",
     "signature": "use app.call(name, ...)",
-    "start": "start the worker with the taskmq command",
+    "start": WORKER,
     "steps": "use a WorkerHook, added with app.add_hook(...)",
     "tasks": "use app.tasks.names(), after app.load()",
 }
@@ -99,8 +104,8 @@ class AppAttributes(PythonRule):
         why="send_task becomes app.call(...).submit() if it names a task of the project. Any other "
         "send_task stays, and still sends a Celery message, which another service can read. "
         "app.engine becomes the app itself. Any other attribute that a native app lacks is marked, "
-        "and so is passing the app to code that may expect Celery's. Uses of celery.current_app "
-        "are marked at the import (TMQ190).",
+        "and so is passing the app to code that may expect Celery's. Other uses of "
+        "celery.current_app are marked at the import (TMQ190).",
         risk="If the process knows the task, app.call applies its queue and limits; send_task "
         "ignored them.",
         examples=(
@@ -130,12 +135,24 @@ class AppAttributes(PythonRule):
                     yield from _attribute(file, node)
                 except Unclear as problem:
                     yield file.mark_at(node, f"{node.attr.value}: {problem}")
+            elif node.attr.value == "send_task" and file.is_(node.value, *CURRENT_APP):
+                yield from _project_app(file, node.value)
         for call in file.nodes(cst.Call):
             for each in call.args:
                 is_named = isinstance(each.value, cst.Name | cst.Attribute)
                 if is_named and _is_app(file, each.value) and not _accepts_app(file, call):
                     why = "may expect a Celery app; check that it works with a taskmq.App"
                     yield file.mark_at(each, f"{key_of(call.func) or 'this call'} {why}")
+
+
+def _project_app(file: PythonFile, node: cst.BaseExpression) -> Iterator[Site]:
+    """The project's app in place of ``current_app``. Otherwise TMQ190 marks the import."""
+    try:
+        app = app_at(file, node)
+    except Unclear:
+        return
+    edits = (file.swap(node, app.text), *app.edits)
+    yield file.convert_at(node, "the project's app", *edits, imports=app.imports, released=(node,))
 
 
 def _is_app(file: PythonFile, node: cst.BaseExpression) -> bool:
@@ -155,6 +172,10 @@ def _attribute(file: PythonFile, node: cst.Attribute) -> Iterator[Site]:
             yield _send_task(file, node, around)
         except Unclear:
             yield file.report_at(node, STAYS_A_MESSAGE)
+    elif name in ("start", "worker_main") and isinstance(around, cst.Call):
+        if not any(file.facts.is_app(each, file.path) for each in file.resolver.raw(node.value)):
+            raise Unclear(WORKER)
+        yield file.report_at(node, f"{name} {RUNS_CELERY}")
     elif name == "Task" and isinstance(around, cst.AssignTarget):
         check_default_base(file, cst.ensure_type(file.parent(around), cst.Assign).value)
     elif not (
@@ -176,9 +197,12 @@ def _is_looked_up(around: cst.CSTNode | None) -> bool:
 
 
 def _accepts_app(file: PythonFile, call: cst.Call) -> bool:
-    """Whether the callee is taskmq's, another rule's, or a receiver that TMQ161 has converted."""
-    if any(each.startswith(("taskmq.", "celery.")) for each in file.names(call.func)):
-        return True
+    """Whether the callee is taskmq's or another rule's, a function whose uses of the app are
+    checked too, or a receiver that TMQ161 has converted."""
+    for name in file.names(call.func):
+        place = file.facts.locate(name, file.path)
+        if name.startswith(("taskmq.", "celery.")) or (place and place[1] in place[0].app_takers):
+            return True
     return any(
         each.name.value == key_of(call.func) and ".schedule(" in file.code(each)
         for each in file.nodes(cst.FunctionDef)

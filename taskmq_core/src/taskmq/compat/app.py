@@ -5,7 +5,7 @@ from __future__ import annotations
 import importlib.util
 import logging
 import os
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import Any, cast
 
@@ -201,12 +201,20 @@ class ConvertedApp(LazyApp):
     def send_task(self, name: str, *args: Any, **options: Any) -> Any:
         """Send a Celery message, with the arguments and the result of ``Celery.send_task``. Raises
         `ConfigError` without taskmq's ``celery`` package."""
+        instead = "use app.call(name, ...).submit() if a native worker runs this task"
+        return self._needing(f"send_task({name!r})", instead).send_task(name, *args, **options)
+
+    def start(self, argv: Sequence[str] | None = None) -> None:
+        """Run ``celery worker`` or ``celery beat`` for this app, with these arguments or those of
+        the process. Raises `ConfigError` without taskmq's ``celery`` package."""
+        self._needing("start()", "use the taskmq command").run_command(argv)
+
+    worker_main = start
+
+    def _needing(self, use: str, instead: str) -> CeleryMessages:
         if self.celery_messages is None:
-            raise ConfigError(
-                f"send_task({name!r}) needs taskmq's celery package: install it, or use "
-                "app.call(name, ...).submit() if a native worker runs this task"
-            )
-        return self.celery_messages.send_task(name, *args, **options)
+            raise ConfigError(f"{use} needs taskmq's celery package: install it, or {instead}")
+        return self.celery_messages
 
     def foreign_task(self, name: str) -> NativeTask[..., Any] | None:
         if self.foreign is None or self.tasks.find(name) or self.celery_messages is None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, Protocol
 
 from taskmq.app import App
@@ -33,6 +33,9 @@ class CeleryMessages(ForeignJobs[Task[..., Any]], Protocol):
     def send_call(self, call: Call[Any]) -> str:
         """Publish a call as a Celery message, and return its id. Raises `TransportError` and
         `MessageError`."""
+
+    def run_command(self, argv: Sequence[str] | None) -> None:
+        """Run the ``celery`` command for the converted app. Raises `ConfigError`."""
 
     def may_own(self, record: JobRecord) -> bool:
         """Whether a Celery app may have sent a job."""

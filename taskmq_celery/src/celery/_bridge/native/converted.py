@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator, Mapping
+import sys
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from kombu.exceptions import OperationalError
 
 from celery import Celery, states
 from celery.backends.base import DisabledBackend
-from taskmq import App, Call
+from taskmq import App, Call, ConfigError
 from taskmq.client.adoption import adopter
 from taskmq.compat import ConvertedApp
 from taskmq.compat.broker import store_url
@@ -69,6 +70,11 @@ class ConvertedMessages(CeleryJobs):
         except Exception as error:  # a serializer, a router or the broker has refused it
             raise MessageError(f"{call.task.name} was not sent: {error!r}") from error
 
+    def run_command(self, argv: Sequence[str] | None) -> None:
+        from celery.bin.celery import celery  # producers never need the command line
+
+        celery.main(args=argv, prog_name="celery", default_map={"app": _path_of(self._app)})
+
     def may_own(self, record: JobRecord) -> bool:
         if not record.envelope:  # It has succeeded.
             return record.result is None or record.result.codec.startswith(PREFIX)
@@ -91,6 +97,14 @@ class ConvertedMessages(CeleryJobs):
 
     def revoke(self, task_id: str, *, terminate: bool) -> None:
         self.celery.control.revoke(task_id, terminate=terminate)
+
+
+def _path_of(app: App) -> str:
+    for module, namespace in list(sys.modules.items()):
+        for name, value in list(getattr(namespace, "__dict__", {}).items()):
+            if value is app and not module.startswith("taskmq."):
+                return f"{module}:{name}"
+    raise ConfigError("assign the app to a variable of a module, so that a worker can find it")
 
 
 class _Settings(Mapping[str, Any]):
