@@ -203,12 +203,20 @@ def test_an_unknown_use_of_the_app_is_marked(lines):
         "from kombu import Queue\n",
         "import celery\n\ncelery.bugreport()\n",
         "from sentry_sdk.integrations.celery import CeleryIntegration\n",
-        'INSTALLED_APPS = ["djcelery_email"]\n',
+        'INSTALLED_APPS = ["celery_progress"]\n',
         'patch("celery.app.task.Task.retry")\n',
     ],
 )
 def test_leftovers_of_celery_are_marked(text):
     assert migrate({"a.py": text}, to="native", only=("TMQ190",)).messages() == ["TMQ190 marked"]
+
+
+def test_a_library_that_only_defines_tasks_is_not_marked():
+    files = {
+        "settings.py": 'APPS = ["djcelery_email", "health_check.contrib.celery"]\n',
+        "requirements.txt": "django-celery-email==3.0\n",
+    }
+    assert migrate(files, to="native", only=("TMQ190",)).messages() == []
 
 
 def test_a_flask_factory_that_assigns_its_task_class():

@@ -119,3 +119,40 @@ def test_the_app_starts_its_own_worker(program):
     """)
     code = "from proj import *; stop.delay(); jobs.worker_main(['worker', '-P', 'solo'])"
     assert program.ask(code) == "ran"
+
+
+DJANGO_SETTINGS = """
+INSTALLED_APPS = [{results!r}]
+DATABASES = {{"default": {{"ENGINE": "django.db.backends.sqlite3", "NAME": "site.db"}}}}
+CELERY_RESULT_BACKEND = "django-db"
+"""
+DJANGO_APP = """
+from {module} import {name}
+app = {name}()
+app.config_from_object("django.conf:settings", namespace="CELERY")
+"""
+MIGRATE = """
+import django, json
+from django.core.management import call_command
+from proj import app
+django.setup()
+call_command("migrate", verbosity=0)
+"""
+
+
+def test_results_in_djangos_rows_carry_across_the_switch(program):
+    del program.environment["CELERY_RESULT_BACKEND"]
+    program.environment["DJANGO_SETTINGS_MODULE"] = "settings"
+    program.write(DJANGO_SETTINGS.format(results="django_celery_results"), "settings.py")
+    program.write(DJANGO_APP.format(module="celery", name="Celery"))
+    program.ask(f"""{MIGRATE}
+app.backend.mark_as_done("done", {{"rows": 3}})
+app.backend.mark_as_failure("failed", KeyError("sku"))
+print(0)
+""")
+    settings = DJANGO_SETTINGS.format(results="taskmq.integrations.django.results")
+    program.write(settings, "settings.py")
+    program.write(DJANGO_APP.format(module="taskmq.integrations.django", name="ConvertedDjangoApp"))
+    assert program.ask(f"""{MIGRATE}{STATUS}
+print(json.dumps([outcome("done"), outcome("failed"), celery_result(app.result("new")).state]))
+""") == [["{'rows': 3}", "SUCCESS"], ["KeyError('sku')", "FAILURE"], "PENDING"]

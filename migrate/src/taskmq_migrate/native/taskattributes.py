@@ -26,8 +26,8 @@ OF_NATIVE = frozenset(
     debounce_max_wait declared_signature dedup dedup_ttl delay expires fair_key find_injected flow
     function hard_timeout has_app hooks injection is_async is_free_for max_deliveries name
     on_failure on_lost on_retry on_success partial policy priority queue rate_key rate_limit
-    rate_scope request result_check result_ttl result_type retry router run runs_coroutine
-    shares_context signature store_result submit submit_call submit_many throws timeout type_check
-    unbind unique unique_until
+    rate_scope redeliver_on_crash request result_check result_ttl result_type retry router run
+    runs_coroutine shares_context signature store_result submit submit_call submit_many throws
+    timeout type_check unbind unique unique_until
     """.split()  # noqa: SIM905  # one name a line would be hard to scan
 )

@@ -60,6 +60,8 @@ FOREIGN = re.compile(
     rf"(?:celery|kombu|billiard|{PACKAGES})(?:[.:][\w.:]+)?"
     r"|[\w.]+\.(?:contrib|instrumentation|integrations)\.celery[\w.]*"
 )
+ONLY_TASKS = re.compile(r"d(?:jango[-_]|j)celery[-_]email\b[\w.]*|health_check\.contrib\.celery")
+"""Libraries that only define shared tasks. A converted app runs those as Celery messages."""
 NOT_CODE = re.compile(r"celery|flower|.*\.(?:conf|db|ini|json|log|pid|py|service|sh|txt|ya?ml)")
 TAKES_TEXT = re.compile(
     r"\w*[lL]ogger|assert(?:No)?Logs|(?:starts|ends)with|print|debug|info|warning|error|set_tag"
@@ -144,6 +146,8 @@ class NoCounterpart(TextRule):
         for line in file.lines():
             found = REQUIREMENT.search(file.source(line).partition("#")[0])
             is_flower = found is not None and found[1].lower() == "flower"  # TMQ152
+            if found and ONLY_TASKS.fullmatch(found[1].lower()):
+                continue
             if found and not is_flower and not file.source(line).startswith("name"):
                 yield file.mark(line, _message([found[1].lower().replace("-", "_")]))
 
@@ -175,7 +179,7 @@ def _is_foreign(file: PythonFile, name: str) -> bool:
     is_own = root != "celery" and any(
         file.facts.module(each, file.path) for each in (name, name.rpartition(".")[0]) if each
     )
-    return FOREIGN.fullmatch(name) is not None and not is_own
+    return FOREIGN.fullmatch(name) is not None and not is_own and not ONLY_TASKS.fullmatch(name)
 
 
 def _left(

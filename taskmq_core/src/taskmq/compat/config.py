@@ -104,7 +104,7 @@ def warnings_about(conf: CelerySettings) -> Iterator[str]:
             continue
         elif key != name or name.startswith(SETTING_PREFIXES):
             hint = nearest(name.lower().removeprefix("celery_"), [*NEW_NAMES.values()])
-            yield f"the setting {key} is unknown to taskmq and has no effect{hint}"
+            yield f"the setting {key} is unknown to taskmq, which ignores it{hint}"
     if (conf.broker_transport_options or {}).get("queue_order_strategy") in ("priority", "sorted"):
         yield "queue_order_strategy has no effect: queues take turns, and priorities order jobs"
     if skips_certificate_check(conf):
