@@ -14,6 +14,7 @@ from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 
 from .layout import Option
+from .limits import rate_of, time_limit_of
 from .priorities import priority_of
 from .retrying import OPTIONS as RETRY_OPTIONS
 from .retrying import ceiling_in_body, check_own_retries, policy_of, redelivers_on_crash
@@ -132,7 +133,7 @@ def _option(
     if name in (*SAME, *NATIVE, *HOOKS) or (name == "base" and is_known_base(file, value)):
         return [(f"{name}=", file.whole(value))]
     if name in RENAMED:
-        return [(f"{RENAMED[name]}=", file.whole(value))]
+        return [(f"{RENAMED[name]}=", *time_limit_of(file, value))]
     if name == "rate_limit" and "rate_scope" in given:
         return [("rate_limit=", file.whole(value))]
     if name in DROPPED or name in RETRY_OPTIONS:
@@ -150,7 +151,8 @@ def _special(file: PythonFile, name: str, value: cst.BaseExpression) -> list[Par
     if name == "ignore_result":
         return [("store_result=not ", *operand(file, value))]
     if name == "rate_limit" and "/" in (literal_text(value) or ""):
-        return [("rate_limit=", file.whole(value)), ('rate_scope="worker"',)]
+        rate = rate_of(file, value)
+        return [] if rate is None else [("rate_limit=", *rate), ('rate_scope="worker"',)]
     if name == "priority":
         return [("priority=", *priority_of(file, value))]
     if name == "compression" and (alias := COMPRESSION_ALIASES.get(literal_text(value) or "")):

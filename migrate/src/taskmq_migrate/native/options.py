@@ -11,6 +11,7 @@ from taskmq_migrate.names import literal_text
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 
+from .limits import time_limit_of
 from .priorities import priority_of
 
 __all__ = ["OF_SUBMIT", "has_unknown_instant", "may_reuse_id", "options_of"]
@@ -88,6 +89,8 @@ def options_of(
             continue  # a message property that Redis ignores
         elif name == "expiration" and file.facts.broker == "amqp" and "expires" not in given:
             found["expires"] = (file.whole(value),)
+        elif name in ("soft_time_limit", "time_limit"):
+            found[RENAMED[name]] = time_limit_of(file, value)
         elif name in RENAMED and RENAMED[name] not in found:
             found[RENAMED[name]] = (file.whole(value),)
         else:

@@ -150,7 +150,8 @@ def check_own_retries(
     """Raises `Unclear` if automatic retries and ``self.retry`` would need two policies, or if a
     retry needs the arguments as the task has changed them."""
     calls = _own_retries(file, function)
-    if (calls or "autoretry_for" in given) and (name := argument_with_progress(file, function)):
+    is_retried = "autoretry_for" in given or calls or _own_retries(file, function, "request.retry")
+    if is_retried and (name := argument_with_progress(file, function)):
         raise Unclear(
             f"the task changes {name}, and Celery retries it with the changed value; a native "
             "retry gets the original. Change a copy, or record the progress with request.step"
@@ -166,11 +167,13 @@ def check_own_retries(
         raise Unclear("self.retry and autoretry_for have different delays; pass countdown=")
 
 
-def _own_retries(file: PythonFile, function: cst.FunctionDef) -> list[cst.Call]:
+def _own_retries(
+    file: PythonFile, function: cst.FunctionDef, method: str = "retry"
+) -> list[cst.Call]:
     parameters = [*function.params.posonly_params, *function.params.params]
     if not parameters or not function.decorators:
         return []
-    wanted = f"{parameters[0].name.value}.retry"
+    wanted = f"{parameters[0].name.value}.{method}"
     return [
         call
         for call in file.nodes(cst.Call)

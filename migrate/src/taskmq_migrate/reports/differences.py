@@ -5,6 +5,8 @@ __all__ = ["AFTER_LAST_STEP"]
 AFTER_LAST_STEP = (
     "A task that Celery would lose with its worker runs again from the start, unless it had "
     "acks_late=False.",
+    "A SIGTERM to all of a worker's processes lets its tasks finish. SIGHUP ends a worker at once.",
+    "When a task's process dies, on_failure is called. task_failure is sent once for each failure.",
     "A retry gets the arguments as they were sent, without the task's changes to them.",
     "A chord fails as soon as a member fails, with that member's exception. A chain fails if a "
     "step expires.",

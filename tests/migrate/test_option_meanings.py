@@ -1,4 +1,4 @@
-"""Retry and acknowledgement options keep the meaning that Celery gives them."""
+"""Retry, limit and acknowledgement options keep the meaning that Celery gives them."""
 
 import pytest
 from tests.migrate.tools import migrate
@@ -80,3 +80,15 @@ def test_time_limits_may_be_equal_and_a_larger_soft_one_is_marked():
     assert policy("soft_time_limit=5, time_limit=5").timeout == 5
     files = {"tasks.py": f"{HEAD}@shared_task(soft_time_limit=6, time_limit=5)\ndef work(): ...\n"}
     assert "must not exceed" in migrate(files, to="native", only=("TMQ110",)).text
+
+
+@pytest.mark.parametrize(
+    ("given", "rate"), [("10/m", "10/m"), ("0.5/s", "30/m"), ("1.5/h", "36/d"), ("0/m", None)]
+)
+def test_a_rate_becomes_a_whole_number_of_jobs(given, rate):
+    assert policy(f"rate_limit={given!r}").rate_limit == rate
+
+
+def test_a_time_limit_that_is_zero_at_run_time_is_no_limit():
+    made = policy("soft_time_limit=HALF.imag, time_limit=HALF.real")
+    assert (made.timeout, made.hard_timeout) == (None, 0.5)

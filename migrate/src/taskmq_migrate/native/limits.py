@@ -1,0 +1,43 @@
+"""Translate rate and time limits. In Celery, 0 switches each of them off."""
+
+from __future__ import annotations
+
+import re
+from fractions import Fraction
+
+import libcst as cst
+
+from taskmq_migrate.arguments import Parts, is_literal, number, operand
+from taskmq_migrate.names import literal_text
+from taskmq_migrate.problems import Unclear
+from taskmq_migrate.pythonfile import PythonFile
+
+__all__ = ["rate_of", "time_limit_of"]
+
+RATE = re.compile(r"\s*(\d+\.?\d*|\.\d+)\s*/([smh])")
+UNITS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400}
+
+
+def rate_of(file: PythonFile, value: cst.BaseExpression) -> Parts | None:
+    """A literal rate with a whole number of jobs; ``None`` for no limit. Raises `Unclear`."""
+    found = RATE.fullmatch(literal_text(value) or "")
+    if found is not None:
+        per_second = Fraction(found[1]) / UNITS[found[2]]
+        if not per_second:
+            return None
+        if found[1].isdigit():
+            return (file.whole(value),)
+        for unit, seconds in UNITS.items():
+            if (per_second * seconds).denominator == 1:
+                return (f'"{per_second * seconds}/{unit}"',)
+    raise Unclear('rate_limit: write a whole number per s, m or h, such as "30/m"')
+
+
+def time_limit_of(file: PythonFile, value: cst.BaseExpression) -> Parts:
+    """A number of seconds, or ``None`` where the value is 0."""
+    if number(value) or number(file.bound_to(value)[0]) or is_literal(value, "None"):
+        return (file.whole(value),)
+    if number(value) == 0:
+        return ("None",)
+    is_computed = isinstance(value, cst.BinaryOperation)
+    return (file.whole(value),) if is_computed else (*operand(file, value), " or None")
