@@ -673,5 +673,5 @@ class Loop:
         if count:
             logger.info("deleted %d dead letters (dead_letter_ttl, max_dead_letters)", count)
         else:
-            self._prune_dead_letters_at = now + RETENTION_INTERVAL
+            self._prune_dead_letters_at = now + min(RETENTION_INTERVAL, ttl or RETENTION_INTERVAL)
         return count
