@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests import services
 from tests.waiting import PATIENCE, wait_for
 
 TASKMQ = [sys.executable, "-m", "taskmq"]
@@ -189,6 +190,45 @@ def test_sigquit_releases_running_jobs_at_once(project: Project) -> None:
     _, err = worker.communicate(timeout=PATIENCE)
     assert worker.returncode == 130
     assert "released 1 running job, to run again" in err
+
+
+def wait_for_line(process: subprocess.Popen[str], text: str) -> None:
+    assert process.stderr is not None
+    assert any(text in line for line in process.stderr), f"it exited without {text!r}"
+
+
+def test_a_repeated_sigterm_can_be_ignored(project: Project) -> None:
+    source = TASKS.replace("lease=30", "ignore_repeated_sigterm=True")
+    source = source.replace(
+        "time.sleep(seconds)", "while Path('started').exists(): time.sleep(0.01)"
+    )
+    (project.folder / "tasks.py").write_text(source)
+    worker = project.start("worker", "-c", "1")
+    job_id = project.submit("tasks.slow", "--args", "[0]")
+    wait_for((project.folder / "started").exists)
+    worker.send_signal(signal.SIGTERM)
+    wait_for_line(worker, "is stopping")
+    worker.send_signal(signal.SIGTERM)
+    assert "RUNNING" in project.run("inspect", job_id).stdout
+    (project.folder / "started").unlink()
+    assert worker.wait(PATIENCE) == 0
+    assert "SUCCEEDED" in project.run("inspect", job_id).stdout
+
+
+@pytest.mark.parametrize(("command", "store"), [("worker", "redis"), ("beat", "postgres")])
+def test_a_process_can_wait_for_its_store(
+    project: Project, command: str, store: str, start_service: Any
+) -> None:
+    server = start_service({"redis": services.Redis, "postgres": services.Postgres}[store])
+    server.stop()
+    source = TASKS.replace("sqlite:///jobs.db", server.url)
+    (project.folder / "tasks.py").write_text(source.replace("lease=30", "wait_for_store=True"))
+    process = project.start(command)
+    wait_for_line(process, "WARNING")
+    server.start()
+    wait_for_line(process, "ready")
+    process.terminate()
+    assert process.wait(PATIENCE) == 0
 
 
 def test_dev_serves_every_queue_that_its_tasks_name(project: Project) -> None:
