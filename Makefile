@@ -19,7 +19,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help env lock upgrade servers demo demo-web check docs test test-system test-web test-windows test-full test-all matrix installs soak compat compat-ci addons swap swap-ci faults faults-ci inventory differential differential-outside lint contracts typecheck format coverage bench dist clean
+.PHONY: help env lock upgrade servers demo demo-web check docs test test-system test-web test-windows test-full test-all matrix installs soak compat compat-ci addons swap swap-ci faults faults-ci inventory last-step differential differential-outside lint contracts typecheck format coverage bench dist clean
 
 # $(call step,what is done,command,what to say when it fails)
 step = @printf '== %s\n' "$(1)"; $(2) || { echo "make $@: $(3)" >&2; exit 1; }
@@ -121,6 +121,9 @@ inventory: env servers ## the effect of each signal, setting and option, on the 
 	$(call step,on Celery,INVENTORY_ON=celery $(BIN)/pytest $(PARALLEL) tests/inventory $(ARGS),a test does not hold on Celery)
 	$(call step,on the shim,$(BIN)/pytest $(PARALLEL) tests/inventory $(ARGS),the shim differs from Celery)
 	@$(BIN)/python -m tests.inventory
+
+last-step: env servers ## Celery projects before and after the codemod's last step: is any difference unmarked?
+	@$(BIN)/python -m tests.last_step $(ARGS)
 
 differential: env servers ## random canvases on the real Celery and on the shim: what differs
 	@$(BIN)/python -m tests.differential --examples 2000 $(ARGS)

@@ -49,6 +49,7 @@ nav:
       - migrate/README.md
       - migrate/coexistence.md
       - migrate/converted-app.md
+      - migrate/behaviour.md
       - migrate/environments.md
       - migrate/verify.md
       - migrate/applications.md

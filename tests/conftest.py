@@ -38,6 +38,7 @@ MARKERS_BY_FOLDER = {
     "engine": "integration",
     "faults": "faults",
     "inventory": "integration",
+    "last_step": "integration",
     "migrate": "integration",
     "property": "integration",
 }
@@ -50,7 +51,16 @@ LONG_FIRST = ("install", "upgrade", "faults", "differential", "conformance", "pr
 MISSING_SERVER = "missing server: "
 # Coverage is of the engine, and its own tests have to reach it: tracing would cost those of the
 # shim, of the codemod and of the tools half of their time.
-UNTRACED = ("compat", "differential", "install", "inventory", "migrate", "shim", "typing")
+UNTRACED = (
+    "compat",
+    "differential",
+    "install",
+    "inventory",
+    "last_step",
+    "migrate",
+    "shim",
+    "typing",
+)
 # The folders whose processes are traced as well: what they run is seen nowhere else. The simulation
 # is seen in one that a property test starts.
 TRACED_PROCESSES = ("bench", "docs", "engine", "property")

@@ -1,0 +1,164 @@
+"""One situation's project, with its own Redis, on the real Celery or after the last step."""
+
+import json
+import os
+import re
+import select
+import shlex
+import subprocess
+import sys
+import time
+from pathlib import Path
+
+from tests.inventory.deployment import Process
+from tests.real_celery import celery_folder
+from tests.waiting import whole_lines
+
+HERE = Path(__file__).parent
+MAIN = """\
+from celery import Celery
+
+app = Celery("shop", broker="{url}", {backend}include=["jobs"])
+"""
+PROCFILE = """\
+worker: celery -A main worker -l info --without-mingle --without-gossip {options}
+beat: celery -A main beat -l info
+"""
+READY = {"worker": r"(?i)\bready\b", "beat": r"(?i)\bstart|\blead"}
+CALL_SECONDS = 150
+
+
+class HeldBack(Exception):
+    """The codemod did not take the last step. The message is its first marker."""
+
+
+class Broken(Exception):
+    """The project does not run."""
+
+
+class Site:
+    def __init__(self, situation, folder, redis, *, converts):
+        self.redis, self.folder, self.root = redis, folder, folder / "project"
+        self.report = ""
+        """What the codemod printed."""
+        self.is_native = False
+        self._converts = converts
+        self._processes = []
+        self._client = None
+        backend = f'backend="{redis.url}", ' if situation.backend else ""
+        self.root.mkdir()
+        (folder / "notes").touch()
+        files = {
+            "main.py": MAIN.format(url=redis.url, backend=backend) + situation.settings,
+            "jobs.py": (HERE / "project/jobs.txt").read_text() + situation.code,
+            "journal.py": (HERE / "project/journal.py").read_text(),
+            "Procfile": PROCFILE.format(options=situation.worker),
+        }
+        for name, text in files.items():
+            (self.root / name).write_text(text)
+
+    def switch(self):
+        """Convert the project, unless this is the run on Celery. Raises `HeldBack`."""
+        if not self._converts:
+            return
+        self._close_client()
+        command = [sys.executable, "-m", "taskmq_migrate", "apply", "--to", "native", "--jobs", "1"]
+        done = subprocess.run(
+            command,
+            cwd=self.root,
+            env={**os.environ, "COLUMNS": "1000"},
+            capture_output=True,
+            text=True,
+        )
+        self.report = done.stdout
+        if done.returncode:
+            raise Broken(f"the codemod exited with {done.returncode}: {done.stdout}{done.stderr}")
+        if "This includes the last step" not in self.report:
+            markers = re.findall(r"(TMQ\d+) (?:marked|unsafe) (.*)", self.report)
+            causes = [each for each in markers if "converted last" not in each[1]] or markers
+            if not causes:
+                raise Broken(f"the last step was held back without a marker: {self.report}")
+            raise HeldBack(" ".join(causes[0]))
+        self.is_native = True
+
+    def environment(self):
+        path = [self.root, *([] if self.is_native else [celery_folder()])]
+        path += filter(None, [os.environ.get("PYTHONPATH")])
+        inherited = dict(os.environ)
+        inherited.pop("PYTHONDONTWRITEBYTECODE", None)  # Each process would compile its imports.
+        return {
+            **inherited,
+            "CELERY_BROKER_URL": self.redis.url,  # An app that lost its settings stays here too.
+            "PYTHONPATH": os.pathsep.join(map(str, path)),
+            "PYTHONUNBUFFERED": "1",
+        }
+
+    def start(self, role="worker", *, wait=True):
+        """Start a process as the ``Procfile`` says. Raises `Broken`."""
+        lines = (self.root / "Procfile").read_text().splitlines()
+        line = next(each for each in lines if each.startswith(f"{role}:"))
+        command = [sys.executable, "-m", *shlex.split(line.partition(":")[2])]
+        log = self.folder / f"{role}-{len(self._processes)}.log"
+        process = Process(command, self.root, self.environment(), log)
+        self._processes.append(process)
+        try:
+            if wait:
+                process.wait_for(READY[role])
+        except AssertionError:
+            raise Broken(f"the {role} did not start: {process.output}") from None
+        return process
+
+    def call(self, function, *arguments):
+        """Call a function of ``jobs.py`` in a lasting process. Raises `Broken`."""
+        if self._client is None:
+            with (self.folder / "client.log").open("a") as log:
+                self._client = subprocess.Popen(
+                    [sys.executable, "-c", (HERE / "client.py").read_text()],
+                    cwd=self.root,
+                    env=self.environment(),
+                    stdin=subprocess.PIPE,
+                    stdout=subprocess.PIPE,
+                    stderr=log,
+                    text=True,
+                )
+        print(json.dumps([function, arguments]), file=self._client.stdin, flush=True)
+        has_replied = select.select([self._client.stdout], [], [], CALL_SECONDS)[0]
+        line = self._client.stdout.readline() if has_replied else ""
+        reply = json.loads(line) if line else {"error": f"{function}() did not return"}
+        if "error" in reply:
+            raise Broken(reply["error"])
+        return reply["value"]
+
+    def python(self, code):
+        """Run code that the codemod does not see, and return the JSON that it prints."""
+        command = [sys.executable, "-c", code]
+        done = subprocess.run(
+            command, cwd=self.root, env=self.environment(), capture_output=True, text=True
+        )
+        if done.returncode:
+            raise Broken(done.stderr)
+        return json.loads(done.stdout or "null")
+
+    def notes(self, key, count=0, seconds=30):
+        """The values under ``key``, once there are ``count`` or after ``seconds``."""
+        deadline = time.monotonic() + seconds
+        while True:
+            notes = map(json.loads, whole_lines(self.folder / "notes"))
+            found = [value for name, value in notes if name == key]
+            if len(found) >= count or time.monotonic() > deadline:
+                return found
+            time.sleep(0.02)
+
+    def open_gate(self, name="gate"):
+        (self.folder / name).touch()
+
+    def close(self):
+        self._close_client()
+        for process in self._processes:
+            process.kill()
+
+    def _close_client(self):
+        if self._client is not None:
+            self._client.kill()
+            self._client.communicate()
+            self._client = None
