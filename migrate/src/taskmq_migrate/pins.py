@@ -19,6 +19,7 @@ REQUIRED = {
     "click-repl": ">=0.2",
     "kombu": ">=5.3.4",
     "msgspec": ">=0.19",
+    "packaging": ">=20",
     "python-dateutil": ">=2.8.2",
     "vine": ">=5.1,<6",
 }
