@@ -45,6 +45,8 @@ LEFT = (
     "celery -A shop flower --conf=settings.py",
     'watchfiles celery.__main__.main --args "$ARGS"',
     "pkill -9 celery",
+    "flower -A shop --port=5555",
+    "python -m flower -A shop",
     "celery multi start w1 -A shop",
     "celery -A shop worker -D",
     "celery -A shop worker -- worker.concurrency=4",

@@ -1,6 +1,7 @@
 """Files in other encodings are converted, and those that would exhaust a parser are refused."""
 
 import codecs
+import os
 import subprocess
 import sys
 
@@ -74,3 +75,11 @@ def test_requirements_keep_their_encoding(tmp_path, name):
 def test_utf_16_without_a_byte_order_mark_is_named():
     run = migrate({"requirements.txt": "celery==5.4.0\n".encode("utf-16-le").decode()})
     assert ["save the file as UTF-8" in each.error for each in run.result.failed] == [True]
+
+
+def test_the_report_is_printed_on_an_ascii_terminal(tmp_path):
+    (tmp_path / "requirements-é.txt").write_text("celery\n")
+    command = [sys.executable, "-m", "taskmq_migrate", "apply", "--to", "shim"]
+    environ = os.environ | {"PYTHONIOENCODING": "ascii"}
+    done = subprocess.run(command, cwd=tmp_path, env=environ, capture_output=True, timeout=300)
+    assert (done.returncode, b"requirements-?.txt" in done.stdout) == (0, True)

@@ -6,6 +6,7 @@
 
 from __future__ import annotations
 
+import io
 import sys
 from dataclasses import replace
 from enum import IntEnum
@@ -253,6 +254,8 @@ def doctor(**options: Any) -> Exit:
 
 def main(arguments: list[str] | None = None) -> None:
     """Run the command line, and exit."""
+    if isinstance(sys.stdout, io.TextIOWrapper):  # its encoding may lack a report's characters
+        sys.stdout.reconfigure(errors="replace")
     try:
         code = cli.main(arguments, prog_name="taskmq-migrate", standalone_mode=False)
     except click.exceptions.Abort:

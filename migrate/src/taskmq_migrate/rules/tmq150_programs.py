@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 from taskmq_migrate.commandfiles import in_files
@@ -17,6 +18,8 @@ from taskmq_migrate.shellwords import celery_at, subcommand_at
 
 __all__ = ["RULE"]
 
+PROCESS_NAME = re.compile(r"(?<![\w.])celery(?![\w./:-])")
+FLOWER_PROGRAM = re.compile(r"(?:^|/|(?:-m|exec|run) )flower --?\w")
 LOCAL_ONLY = (
     "unlike Flower, taskmq web serves other hosts only with authentication: pass --basic-auth, or "
     "set TASKMQ_WEB_PASSWORD or FLOWER_BASIC_AUTH"
@@ -28,7 +31,7 @@ class Programs(TextRule):
     title = "celery worker, beat, flower and inspect ping become taskmq commands"
     targets = frozenset({Target.NATIVE})
     kinds = OPTION_ORDER.kinds
-    words = ("celery", "CELERY_BIN")
+    words = ("celery", "CELERY_BIN", "flower")
     page = Page(
         why="Native workers are started with the taskmq command. The rule adds --no-scheduler "
         "to a worker without -B. Without -Q, a converted app serves the same queues as before. "
@@ -104,12 +107,14 @@ class Programs(TextRule):
 def _remarks(file: Document, command: Command) -> Iterator[Site]:
     """The sites of a command that does not run ``celery`` in a form that can be converted."""
     values = [each.value for each in command.words]
-    named = [each.span for each in command.words if "celery" in each.value]
+    named = [each.span for each in command.words if PROCESS_NAME.search(each.value)]
     entry = next((each for each in command.words if each.value.startswith("celery.__main__")), None)
     if entry is not None and file.kind is not Kind.PYTHON:
         yield file.mark(entry.span, "call taskmq.__main__.main, with taskmq's arguments")
     elif named and not {"pkill", "pgrep", "killall"}.isdisjoint(values):
         yield file.mark(named[0], "this looks for a process named celery; it will be taskmq")
+    elif FLOWER_PROGRAM.search(" ".join(values)) and "docker" not in values[0]:
+        yield file.mark(command.words[0].span, "write `celery -A APP flower`, which is converted")
     elif DEFAULTS in values and not any(each.startswith("--basic-auth") for each in values):
         yield file.report(command.words[values.index(DEFAULTS)].span, LOCAL_ONLY)
 

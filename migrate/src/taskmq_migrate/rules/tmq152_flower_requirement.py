@@ -5,14 +5,18 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
+import libcst as cst
+
 from taskmq_migrate.commandfiles import in_files
 from taskmq_migrate.commands import commands
 from taskmq_migrate.declared import Declared, declared
 from taskmq_migrate.dependencies import parsed
 from taskmq_migrate.document import Document
 from taskmq_migrate.model import Edit, Example, Kind, Page, Site, Span, Target
+from taskmq_migrate.names import literal_text
 from taskmq_migrate.pins import EXTRAS, conflicts
 from taskmq_migrate.problems import Unclear
+from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.requirementlists import has_hashes
 from taskmq_migrate.rule import TextRule
 from taskmq_migrate.shellwords import packages_from
@@ -32,7 +36,7 @@ class FlowerRequirement(TextRule):
     id = "TMQ152"
     title = "flower in requirements is replaced by the packages that taskmq web needs"
     targets = frozenset({Target.NATIVE})
-    kinds = frozenset({*MANIFESTS, *SCRIPTS})
+    kinds = frozenset({*MANIFESTS, *SCRIPTS, Kind.PYTHON})
     words = ("flower", "Flower")
     page = Page(
         why="taskmq web replaces Flower. It needs Jinja, Starlette and Uvicorn.",
@@ -53,11 +57,19 @@ class FlowerRequirement(TextRule):
                 before='[project]\ndependencies = ["flower"]\n',
                 after=f"[project]\ndependencies = [{', '.join(QUOTED)}]\n",
             ),
+            Example(
+                "setup.py",
+                before='setup(install_requires=["flower>=2"])\n',
+                after=f"setup(install_requires=[{', '.join(QUOTED)}])\n",
+            ),
             *in_files(SCRIPTS, "pip install flower", f"pip install {' '.join(QUOTED)}"),
         ),
     )
 
     def sites(self, file: Document) -> Iterator[Site]:
+        if isinstance(file, PythonFile):
+            yield from _in_setup_py(file) if file.path.rpartition("/")[2] == "setup.py" else ()
+            return
         if file.kind in SCRIPTS:
             yield from _in_install_commands(file)
             return
@@ -72,6 +84,18 @@ class FlowerRequirement(TextRule):
                 yield file.mark(span, str(problem))
             else:
                 yield file.convert(span, "taskmq web replaces flower", edit)
+
+
+def _in_setup_py(file: PythonFile) -> Iterator[Site]:
+    for element in file.nodes(cst.Element):
+        if (parsed(literal_text(element.value) or "") or ("",))[0] != "flower":
+            continue
+        statement = file.code(file.statement(element))
+        before = statement[: statement.index(file.code(element.value))]
+        lists = re.findall(r"(\w+)\s*=\s*[\[({]", before)
+        if lists and "require" in lists[-1].lower():  # not a keyword or a package's name
+            edit = file.swap(element.value, ", ".join(QUOTED))
+            yield file.convert_at(element.value, "taskmq web replaces flower", edit)
 
 
 def _in_install_commands(file: Document) -> Iterator[Site]:

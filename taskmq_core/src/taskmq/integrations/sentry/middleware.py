@@ -86,8 +86,8 @@ class SentryMiddleware(Middleware):
         error = run.error
         if state is not JobState.FAILED or error is None or active_integration() is None:
             return
-        signal = error if attempt is None else attempt.signal
-        if isinstance(signal, RejectJob) or isinstance(error, run.task.policy.throws):
+        is_rejected = attempt is not None and isinstance(attempt.signal, RejectJob)
+        if is_rejected or isinstance(error, (RejectJob, *run.task.policy.throws)):
             return
         with ExitStack() as stack:
             if attempt is None:  # its process died, or it shared a call with other jobs
