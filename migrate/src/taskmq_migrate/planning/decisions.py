@@ -147,7 +147,8 @@ def _may_name(mock: Mock, task: Definition, hints: Hints, facts: Facts) -> bool:
     module = facts.module(module_name, mock.path) if module_name else None
     if module is not None and name in module.names:
         return facts.canonical(mock.owner, mock.path) == task.name or name in module.results
-    return not module_name or hints.modules.module(mock.owner, mock.path) is None
+    is_bare_name = not module_name and not mock.attribute
+    return is_bare_name or hints.modules.module(mock.owner, mock.path) is None
 
 
 def _project_reasons(task: Definition, hints: Hints, facts: Facts, has_app: bool) -> Iterator[str]:
