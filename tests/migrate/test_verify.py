@@ -229,12 +229,17 @@ RETRYING = {
 @pytest.mark.parametrize("kind", RETRYING)
 def test_a_retry_limit_outside_the_decorator_is_no_difference(call, broker, kind):
     call.write("shop.py", CELERY.format(broker=broker) + "\n\n" + RETRYING[kind])
-    call.write("requirements.txt", "django-celery-email\n")  # keeps the Celery app
+    call.write("steps.py", "from celery import bootsteps\n")  # keeps the Celery app
     commit(call)
     call("apply", "--to", "native")
     assert b"@app.task" not in (call.folder / "shop.py").read_bytes()
     assert call("verify", "--json") == 0, (call.output, call.errors)
     assert json.loads(call.output)["after"]["tasks"]["shop.send"]["retry.attempts"] == 2
+
+
+def test_a_converted_app_is_detected(call):
+    call.write("shop.py", "from taskmq.compat import ConvertedApp\n\napp = ConvertedApp()\n")
+    assert locate_app(working_tree(call.folder), None).name == "shop"
 
 
 HIDDEN_TASKS = """

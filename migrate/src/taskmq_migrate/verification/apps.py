@@ -18,7 +18,7 @@ __all__ = ["AppLocation", "locate_app"]
 
 CREATES_APP = re.compile(
     r"(?m)^[ \t]*\w+(?:\s*:\s*[\w.]+)?\s*=\s*"
-    r"(?:(?:celery\.)?Celery|taskmq\.App|(?P<bare>(?:Django)?App))\("
+    r"(?:(?:celery\.)?Celery|taskmq\.App|(?P<bare>(?:Converted)?(?:Django)?App))\("
 )
 
 
