@@ -50,12 +50,13 @@ def connect_later():
     def child(**_):
         note("child")
 
-    worker_process_init.connect(child, dispatch_uid="child")
+    worker_process_init.connect(child, weak=False, dispatch_uid="child")
 
 
 connect_later()
 connect_later()
-signals.beat_init.connect(lambda **_: note("beat"))
+signals.beat_init.connect(lambda **_: note("beat"), weak=False)
+signals.beat_init.connect(lambda **_: note("collected, as in Celery"))
 
 
 @signals.worker_process_shutdown.connect
@@ -108,7 +109,7 @@ def configure(*args, **kwargs):
     logging.getLogger("shop").debug("configured")
 
 
-after_setup_logger.connect(lambda logger, **_: logger.error("not sent"))
+after_setup_logger.connect(lambda logger, **_: logger.error("not sent"), weak=False)
 """
 WORKER = "worker --until-idle -c 1 --pool"
 

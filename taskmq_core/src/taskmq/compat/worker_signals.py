@@ -14,8 +14,10 @@ from __future__ import annotations
 import logging
 import os
 import sys
+import weakref
 from collections.abc import Callable, Hashable
 from functools import partial
+from types import MethodType
 from typing import Any, TypeVar, overload
 
 from taskmq.app import App
@@ -54,8 +56,14 @@ class Signal:
 
     def __init__(self, name: str, *unavailable: str) -> None:
         self.name = name
-        self.handlers: dict[Hashable, Callable[..., Any]] = {}
+        self._references: dict[Hashable, Callable[[], Callable[..., Any] | None]] = {}
         self._unavailable = dict.fromkeys(("sender", *unavailable))
+
+    @property
+    def handlers(self) -> list[Callable[..., Any]]:
+        """The handlers that still exist."""
+        found = (reference() for reference in list(self._references.values()))
+        return [each for each in found if each is not None]
 
     @overload
     def connect(
@@ -70,23 +78,26 @@ class Signal:
     def connect(
         self, receiver: Any = None, *, weak: bool = True, dispatch_uid: Hashable = None
     ) -> Any:
-        """Add a handler, once. It is also a decorator. References are never weak."""
+        """Add a handler, once. It is also a decorator. As in Celery, a handler that nothing else
+        refers to is forgotten, unless ``weak`` is false."""
         if receiver is None:
-            return partial(self.connect, dispatch_uid=dispatch_uid)
+            return partial(self.connect, weak=weak, dispatch_uid=dispatch_uid)
         if _HOOK not in PROCESS_HOOKS:
             PROCESS_HOOKS.append(_HOOK)
-        self.handlers.setdefault(receiver if dispatch_uid is None else dispatch_uid, receiver)
+        key = _key(receiver, dispatch_uid)
+        if key not in self._references or self._references[key]() is None:
+            weakly = weakref.WeakMethod if isinstance(receiver, MethodType) else weakref.ref
+            self._references[key] = weakly(receiver) if weak else lambda: receiver
         return receiver
 
-    def disconnect(self, receiver: Hashable = None, *, dispatch_uid: Hashable = None) -> bool:
+    def disconnect(self, receiver: object = None, *, dispatch_uid: Hashable = None) -> bool:
         """Remove a handler. Return whether it was connected."""
-        key = receiver if dispatch_uid is None else dispatch_uid
-        return self.handlers.pop(key, None) is not None
+        return self._references.pop(_key(receiver, dispatch_uid), None) is not None
 
     def notify(self, **arguments: Any) -> list[Exception]:
         """Call every handler. Their exceptions are logged and returned."""
         errors = []
-        for handler in list(self.handlers.values()):
+        for handler in self.handlers:
             try:
                 handler(signal=self, **self._unavailable, **arguments)
             except Exception as error:
@@ -170,6 +181,14 @@ class _SignalHook(WorkerHook):
 
 
 _HOOK = _SignalHook()
+
+
+def _key(receiver: object, dispatch_uid: Hashable) -> Hashable:
+    if dispatch_uid is not None:
+        return dispatch_uid
+    if isinstance(receiver, MethodType):  # each access creates a new object
+        return id(receiver.__self__), id(receiver.__func__)
+    return id(receiver)
 
 
 def _is_child(app: App) -> bool:
