@@ -170,6 +170,12 @@ def test_the_broker_has_to_be_known(broker, status):
     assert convert(f"{HEAD}app = Celery({broker})\n").messages() == [f"TMQ100 {status}"]
 
 
+@pytest.mark.parametrize("name", [".env-dist", "deploy/env.example", ".envs/.local/.django"])
+def test_an_example_of_the_environment_shows_the_broker(name):
+    files = {"main.py": f"{HEAD}app = Celery()\n", name: "CELERY_BROKER_URL=redis://db\n"}
+    assert migrate(files, to="native", only=("TMQ100",)).messages() == ["TMQ100 converted"]
+
+
 @pytest.mark.parametrize(
     ("text", "schemes"),
     [
@@ -209,6 +215,12 @@ def test_an_unknown_use_of_the_app_is_marked(lines):
 )
 def test_leftovers_of_celery_are_marked(text):
     assert migrate({"a.py": text}, to="native", only=("TMQ190",)).messages() == ["TMQ190 marked"]
+
+
+@pytest.mark.parametrize(("other", "stays"), [("", False), ("from a import current_app\n", True)])
+def test_an_unused_import_is_removed_unless_another_module_needs_it(other, stays):
+    files = {"a.py": "from celery import Task, current_app\n", "b.py": f"import celery\n{other}"}
+    assert ("current_app" in migrate(files, to="native", only=("TMQ131",)).files["a.py"]) == stays
 
 
 def test_a_library_that_only_defines_tasks_is_not_marked():

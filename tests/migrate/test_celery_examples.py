@@ -38,29 +38,28 @@ TO_SHIM = {
 MARKED_FOR_SHIM = {"celery_http_gateway": {"TMQ022": 1}}
 
 MARKED_TO_NATIVE = {
-    "app": {"TMQ118": 1},
+    "app": {},
     "celery_http_gateway": {"TMQ022": 1, "TMQ190": 2},
     "django": {},
-    "eventlet": {"TMQ110": 1, "TMQ122": 1, "TMQ142": 1},
+    "eventlet": {"TMQ102": 1, "TMQ110": 1, "TMQ122": 1, "TMQ142": 1},
     "gevent": {},
-    "next-steps": {"TMQ118": 1},
-    "periodic-tasks": {"TMQ118": 1},
+    "next-steps": {},
+    "periodic-tasks": {},
     "pydantic": {"TMQ110": 1},
-    "quorum-queues": {"TMQ100": 1, "TMQ101": 1, "TMQ118": 2, "TMQ125": 1, "TMQ190": 1},
+    "quorum-queues": {"TMQ118": 1, "TMQ125": 1, "TMQ190": 1},
     "resultgraph": {"TMQ122": 1, "TMQ140": 1, "TMQ142": 2, "TMQ190": 2},
-    "security": {"TMQ100": 1, "TMQ118": 2},
+    "security": {"TMQ102": 2, "TMQ118": 1},
     "stamping": {
         "TMQ112": 1,
         "TMQ116": 2,
-        "TMQ118": 1,
         "TMQ122": 15,
         "TMQ130": 20,
         "TMQ142": 1,
         "TMQ190": 1,
     },
-    "tutorial": {"TMQ118": 1},
+    "tutorial": {},
 }
-"""What is left to people. TMQ118 is ``app.start()`` in most: a program is no command line here."""
+"""What is left to people."""
 
 CLIENTS = {
     "django": (

@@ -148,6 +148,6 @@ class Filter:
                 kind = kind_of(name, file.readline(MAX_SHEBANG_BYTES))
             if kind is None:
                 return None, b""
-        if kind not in self._words:
+        if kind not in self._words and kind is not Kind.ENV:  # It may show the broker.
             return None, b""
         return kind, searchable((root / name).read_bytes())

@@ -38,6 +38,9 @@ BY_NAME = {
     ".env": Kind.ENV,
 }
 
+ENV_FILE = re.compile(
+    r"(?:^|/)(?:\.env[^/]*|\.envs/.+|(?:[\w-]*\.)?env[-._](?:dist|example|sample|template))$"
+)
 TEST_FILE = re.compile(
     r"(?:^|/)(?:(?:unit|\w+_)?tests?/|(?:tests?|test_\w+)\.py$|conftest\.py$|\w+_tests?\.py$)"
 )
@@ -72,7 +75,7 @@ def kind_of(path: str, first_line: bytes = b"") -> Kind | None:
         pure.suffix in (".txt", ".in") and "requirements" in pure.parent.parts
     ):
         return Kind.REQUIREMENTS
-    if name.startswith(".env"):
+    if ENV_FILE.search(path):
         return Kind.ENV
     found = BY_SUFFIX.get(pure.suffix)
     if found is None and not pure.suffix and first_line.startswith(b"#!"):

@@ -17,11 +17,12 @@ __all__ = ["RULE"]
 
 CONVERTED = frozenset({*KINDS, *CLASSES, "celery.shared_task", "celery.states", "celery.signals"})
 CONVERTED_MODULES = ("celery.schedules", "celery.states", "celery.signals")
+WITHOUT_SIDE_EFFECTS = ("celery", "celery.exceptions", "celery.result", "celery.utils.log")
 
 
 class LeftoverImports(PythonRule):
     id = "TMQ131"
-    title = "unused imports of canvases, results, schedules, states and signals are removed"
+    title = "unused imports from Celery are removed"
     targets = frozenset({Target.NATIVE})
     words = ("celery", "taskmq.workflow")
     strict_words = True
@@ -52,7 +53,9 @@ class LeftoverImports(PythonRule):
             unused = [
                 alias
                 for alias in statement.names
-                if module in CONVERTED_MODULES or f"{module}.{alias.evaluated_name}" in CONVERTED
+                if module in CONVERTED_MODULES
+                or f"{module}.{alias.evaluated_name}" in CONVERTED
+                or (module in WITHOUT_SIDE_EFFECTS and not _is_imported_elsewhere(file, alias))
             ]
             # While a name is in use, another rule may edit the statement in this round.
             if unused and all(is_unused(file, statement, each) for each in statement.names):
@@ -71,6 +74,17 @@ class LeftoverImports(PythonRule):
         if not any(scope is None or name in scope for scope in scopes):
             edits = [file.swap(each, name) for each in (alias, *references)]
             yield file.convert_at(alias, f"{name} takes its own name", *edits)
+
+
+def _is_imported_elsewhere(file: PythonFile, alias: cst.ImportAlias) -> bool:
+    """Whether another module may get the name from this one."""
+    facts, name = file.facts, alias.evaluated_alias or alias.evaluated_name
+    own = facts.modules.get(file.path)
+    return file.path.endswith("__init__.py") or any(
+        facts.module(target.removesuffix(f".{name}"), module.path) is own
+        for module in facts.modules.values()
+        for target in (*module.stars, *(each for all_ in module.bindings.values() for each in all_))
+    )
 
 
 RULE = LeftoverImports()
