@@ -119,7 +119,7 @@ def test_a_task_is_converted_as_a_whole_or_not_at_all(line):
         'from mock import patch\npatch("web.send")\n',
         "from jobs import send\nsend('directly')\n",
         "def later(task):\n    task.apply_async()\n",
-        "from celery import bootsteps\n",
+        "from celery import bootsteps\nbootsteps.Step\n",
     ],
 )
 def test_a_use_that_needs_celery_keeps_the_app_but_not_the_task(use):
@@ -132,7 +132,9 @@ def test_a_use_that_needs_celery_keeps_the_app_but_not_the_task(use):
 
 
 def test_the_last_step_removes_the_markers_of_earlier_steps():
-    blocked = convert({**PROJECT, "other.py": "from celery import bootsteps\n"}).files
+    blocked = convert(
+        {**PROJECT, "other.py": "from celery import bootsteps\nbootsteps.Step\n"}
+    ).files
     del blocked["other.py"]
     assert convert(blocked).files == convert(PROJECT).files
 
@@ -157,7 +159,11 @@ def test_options_keep_their_meaning(option, converted):
 
 
 def test_plan_shows_the_order_and_the_blockers(tmp_path, monkeypatch):
-    files = {**PROJECT, "a_first.py": CALLER, "other.py": "from celery import bootsteps\n"}
+    files = {
+        **PROJECT,
+        "a_first.py": CALLER,
+        "other.py": "from celery import bootsteps\nbootsteps.Step\n",
+    }
     for name, text in files.items():
         (tmp_path / name).write_text(text)
     monkeypatch.chdir(tmp_path)
