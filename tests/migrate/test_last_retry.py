@@ -33,7 +33,9 @@ def native(body: str) -> str:
     return run.text
 
 
-@pytest.mark.parametrize("body", [AGAIN.format(""), ALONE])
+@pytest.mark.parametrize(
+    "body", [AGAIN.format(""), ALONE, ALONE.replace("except Max", "except self.Max")]
+)
 def test_the_last_attempt_does_what_the_handler_did(body: str) -> None:
     text = native(body)
     assert "MaxRetriesExceededError" not in text

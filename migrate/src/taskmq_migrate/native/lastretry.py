@@ -12,7 +12,7 @@ from taskmq_migrate.names import dotted
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
 
-__all__ = ["EXHAUSTED", "LastRetry", "handled_last"]
+__all__ = ["EXHAUSTED", "LastRetry", "handled_last", "is_handled_exception"]
 
 EXHAUSTED = "celery.exceptions.MaxRetriesExceededError"
 BY_HAND = (
@@ -126,10 +126,22 @@ def handled_last(file: PythonFile, call: cst.Call) -> LastRetry | None:
                 elif handler.type is not None:
                     kinds = (handler.type,)
                 for each in kinds:
-                    if file.is_(each, EXHAUSTED):
+                    if file.is_(each, EXHAUSTED) or dotted(each) == _own_exception(call):
                         return LastRetry(around, handler, kinds, each)
         inside = around
     return None
+
+
+def is_handled_exception(file: PythonFile, node: cst.Attribute) -> bool:
+    """Whether ``self.MaxRetriesExceededError`` is what a handler around a retry catches."""
+    around = file.enclosing(node, cst.Try)
+    handlers = [handled_last(file, call) for call in _retries(file, around)] if around else []
+    return any(each is not None and each.named is node for each in handlers)
+
+
+def _own_exception(retry: cst.Call) -> str:
+    """A task has the exception class as an attribute too."""
+    return f"{dotted(retry.func).removesuffix('.retry')}.MaxRetriesExceededError"
 
 
 def _is_assignment(line: cst.CSTNode) -> bool:

@@ -14,6 +14,7 @@ from taskmq_migrate.names import dotted, literal_text
 from taskmq_migrate.native.bodies import bound_parameter, tasks_that_ask_for_retry, uses_of_self
 from taskmq_migrate.native.flows import call_with
 from taskmq_migrate.native.helpers import callee_of, helper_attributes, self_as_value
+from taskmq_migrate.native.lastretry import is_handled_exception
 from taskmq_migrate.native.retrying import own_option
 from taskmq_migrate.native.taskattributes import OF_CELERY, OF_NATIVE
 from taskmq_migrate.native.taskclasses import members_of
@@ -127,6 +128,8 @@ class Request(PythonRule):
                 )
             elif name == "retry_kwargs" and _is_spread_into_retry(file, node):
                 continue  # TMQ111 converts or marks the call.
+            elif is_handled_exception(file, node):
+                continue  # TMQ111 too.
             elif isinstance(value := own_option(function, node), cst.Integer | cst.Float):
                 edit = file.replace(file.span(node), value.value)
                 yield file.convert_at(node, "the option's value", edit)
