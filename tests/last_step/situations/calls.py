@@ -6,15 +6,16 @@ observed(
     "countdown_and_eta",
     """
     @app.task
-    def delay_since(sent):
-        return int(time.time() - sent + 0.1)
+    def is_on_time(due):
+        return 0 <= time.time() - due < 2
 
     def observe():
-        later = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(seconds=3.5)
+        outcome(send_echo())
+        later = datetime.datetime.now(datetime.timezone.utc) + datetime.timedelta(seconds=3)
         ids = {
-            "countdown": delay_since.apply_async([time.time()], countdown=2).id,
-            "zero": delay_since.apply_async([time.time()], countdown=0).id,
-            "eta": delay_since.apply_async([time.time()], eta=later).id,
+            "countdown": is_on_time.apply_async([time.time() + 3], countdown=3).id,
+            "zero": is_on_time.apply_async([time.time()], countdown=0).id,
+            "eta": is_on_time.apply_async([later.timestamp()], eta=later).id,
         }
         return {key: outcome(each) for key, each in ids.items()}
     """,

@@ -104,7 +104,7 @@ observed(
         return {
             "chain": outcome(in_chain, 10),
             "chord": outcome(in_chord, 10).split(":")[0],
-            "ran": notes("echo"),
+            "ran": notes("echo", 2, 3),
         }
     """,
 )
