@@ -120,7 +120,7 @@ def test_the_summary_names_an_option_that_is_removed():
         ('quiet = record.name in ("celery.worker", "kombu")', True),
         ("from celery.canvas import Signature\ndef run(work: Signature): ...", True),
         ("import celery\ndef run(work: celery.Task): ...", True),
-        ('INSTALLED_APPS = ["djcelery_email"]', False),
+        ('INSTALLED_APPS = ["celery_progress"]', False),
         ('patch("celery.result.GroupResult")', False),
         ('HANDLER = {"class": "celery.app.log.TaskFormatter"}', False),
     ],

@@ -229,7 +229,7 @@ RETRYING = {
 @pytest.mark.parametrize("kind", RETRYING)
 def test_a_retry_limit_outside_the_decorator_is_no_difference(call, broker, kind):
     call.write("shop.py", CELERY.format(broker=broker) + "\n\n" + RETRYING[kind])
-    call.write("steps.py", "from celery import bootsteps\n")  # keeps the Celery app
+    call.write("steps.py", "from celery import bootsteps\nbootsteps.Step\n")  # keeps the Celery app
     commit(call)
     call("apply", "--to", "native")
     assert b"@app.task" not in (call.folder / "shop.py").read_bytes()

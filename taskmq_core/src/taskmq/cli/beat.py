@@ -21,7 +21,6 @@ from .app_loading import open_store, program_of, run_front_end
 from .exits import Exit
 from .logging_setup import set_up_logging
 from .schedule_source import load_schedules
-from .store_wait import wait_for_store
 from .systemd import ServiceManager
 from .values import counted
 
@@ -50,7 +49,9 @@ def beat(arguments: argparse.Namespace) -> int:
     else:
         app, others = open_store(arguments), {}
     set_up_logging(app, arguments)
-    if not arguments.once:
+    if app.config.wait_for_store and not arguments.once:
+        from .store_wait import wait_for_store  # imported only if configured
+
         wait_for_store(app)
     if not app.transport.capabilities.shared:
         sys.stderr.write(

@@ -19,7 +19,6 @@ from taskmq.worker import Worker
 from .app_loading import open_app, program_of, run_front_end
 from .beat import EmbeddedScheduler
 from .logging_setup import set_up_logging
-from .store_wait import wait_for_store
 from .systemd import ServiceManager
 from .worker_process import WorkerProcess
 
@@ -89,7 +88,10 @@ def _run(app: App, arguments: argparse.Namespace, queues: Sequence[str] | None) 
         hook=worker_process,
         start_retries=None if config.wait_for_store else 0,
     )
-    wait_for_store(app)
+    if app.config.wait_for_store:
+        from .store_wait import wait_for_store  # imported only if configured
+
+        wait_for_store(app)
     if arguments.health_socket is not None or arguments.health_port is not None:
         from .probe import servers_for  # imported lazily: it loads socketserver
 

@@ -15,9 +15,9 @@ logger = logging.getLogger("taskmq.worker")
 
 
 def wait_for_store(app: App) -> None:
-    """Return once the store is open, or at once if the app does not ask to wait."""
+    """Return once the store is open."""
     backoff = Backoff()
-    while app.config.wait_for_store:
+    while True:
         try:
             _ = app.capabilities
         except TransportUnavailable as error:

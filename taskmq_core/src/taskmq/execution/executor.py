@@ -66,7 +66,6 @@ from taskmq.transport import (
 from .dedup import Dedup, skipped
 from .injected_calls import await_injected, call_injected
 from .outcomes import OUTAGE_DELAY, OutcomeResolver, call_hook, state_after
-from .ready_times import before_first_run
 
 if TYPE_CHECKING:
     from taskmq.app import App
@@ -235,6 +234,8 @@ class Executor:
         """The outcome of a job that has to wait after its dependencies, or has waited too long."""
         if envelope.headers.keys().isdisjoint(FROM_READY.values()):
             return None
+        from .ready_times import before_first_run  # only converted apps have such jobs
+
         try:
             store = None if self._app.capabilities is None else self._app.transport
             settlement = before_first_run(delivery, envelope, store, self._clock.now())
