@@ -196,7 +196,7 @@ def test_schedules_follow_settings_that_come_later():
     app.load()
     assert app.schedules == [
         cron("shop.b", "0 * * * 1", name="b", tz="Asia/Tokyo"),
-        every("shop.c", seconds=90, name="c"),
+        every("shop.c", seconds=90, from_last_run=True, name="c"),
         cron("shop.a", "0 7 * * *", tz="Asia/Tokyo"),
     ]
 

@@ -17,6 +17,8 @@ READABLE = frozenset(
     | {f"task_{each}" for each in ("always_eager", "eager_propagates", "ignore_result")}
     | {f"task_{each}" for each in ("default_queue", "queues", "routes")}
     | {"task_soft_time_limit", "task_time_limit", "worker_concurrency", "worker_pool"}
+    | {"beat_schedule_filename", "broker_connection_retry", "broker_connection_retry_on_startup"}
+    | {"task_reject_on_worker_lost", "task_retry_on_worker_lost"}
     | {"worker_max_memory_per_child", "worker_max_tasks_per_child"}
 )
 """``app.conf`` has these even if the project does not set them."""
