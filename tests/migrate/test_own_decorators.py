@@ -18,7 +18,7 @@ from celery import shared_task
 from main import app
 
 """
-HOLD = {"hold.py": "from celery import bootsteps\n"}
+HOLD = {"hold.py": "from celery import bootsteps\nbootsteps.Step\n"}
 """Keeps the app a Celery app."""
 INNER = """
 def job(label="", **options):
