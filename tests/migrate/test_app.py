@@ -223,6 +223,13 @@ def test_an_unused_import_is_removed_unless_another_module_needs_it(other, stays
     assert ("current_app" in migrate(files, to="native", only=("TMQ131",)).files["a.py"]) == stays
 
 
+def test_a_retry_limit_from_the_settings_may_be_none():
+    task = "from django.conf import settings\n@app.task(max_retries=settings.LIMIT)\ndef f(): ...\n"
+    files = {"main.py": DJANGO + task, "settings.py": f"{SETTINGS}LIMIT = None\n"}
+    text = migrate(files, to="native", planned=True).files["main.py"]
+    assert "settings.LIMIT + 1 if settings.LIMIT is not None else None" in text
+
+
 def test_a_library_that_only_defines_tasks_is_not_marked():
     files = {
         "settings.py": 'APPS = ["djcelery_email", "health_check.contrib.celery"]\n',

@@ -177,7 +177,8 @@ def test_plan_lists_every_blocker_in_one_run(tmp_path, monkeypatch):
     files = {
         **PROJECT,
         "jobs.py": JOBS.replace("bind=True", 'bind=True, exchange="a", routing_key="b"'),
-        "other.py": "from celery import bootsteps\nfrom jobs import send\nsend.app, send.Request\n",
+        "other.py": "from celery import bootsteps\nfrom jobs import send\n"
+        "bootsteps.Step, send.app, send.Request\n",
         "test_web.py": "from unittest.mock import patch\n\n\n"
         '@patch("jobs.send.apply_async")\ndef test_it(sent):\n    check(sent)\n',
     }

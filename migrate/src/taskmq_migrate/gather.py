@@ -22,6 +22,7 @@ __all__ = ["gather", "gather_text"]
 APP = "celery.Celery"
 APP_ONLY_ATTRIBUTES = frozenset({"autodiscover_tasks", "config_from_object"})
 DJANGO_SETTINGS = ("django.conf:settings", "django.conf.settings")
+NONE_CONSTANT = re.compile(r"(?m)^\s*([A-Z][A-Z0-9_]*)\s*(?::[^=\n]+)?=[^#\n]*\bNone\b")
 TRACKS_STARTED = re.compile(r"(?im)^[^#\n]*(?:task|celery)_track_started\W*[=:](?!\s*False)")
 
 
@@ -82,6 +83,7 @@ class _Gatherer:
             brokers=frozenset(brokers_of(self.file)),
             names=frozenset(self.names),
             app_takers=frozenset(self._app_takers()),
+            may_be_none=frozenset(NONE_CONSTANT.findall(self.file.text)),
             task_names=frozenset(self._task_names()),
             tracks_started=TRACKS_STARTED.search(self.file.text) is not None,
             sends=frozenset(sends_in(self.file)),

@@ -91,6 +91,8 @@ class ModuleFacts:
     """Everything bound at the top level."""
     app_takers: frozenset[str] = frozenset()
     """The functions with a parameter that is known to be an app."""
+    may_be_none: frozenset[str] = frozenset()
+    """The upper-case names at the top level whose value mentions ``None``."""
     task_names: frozenset[str] = frozenset()
     """The literals that decorators such as ``task`` get as ``name=``."""
     tracks_started: bool = False

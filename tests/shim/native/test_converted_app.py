@@ -156,3 +156,23 @@ print(0)
     assert program.ask(f"""{MIGRATE}{STATUS}
 print(json.dumps([outcome("done"), outcome("failed"), celery_result(app.result("new")).state]))
 """) == [["{'rows': 3}", "SUCCESS"], ["KeyError('sku')", "FAILURE"], "PENDING"]
+
+
+def test_a_naive_clock_time_is_in_utc_as_for_django_celery_beat(program):
+    program.environment["DJANGO_SETTINGS_MODULE"] = "settings"
+    settings = DJANGO_SETTINGS.format(results="taskmq.integrations.django.beat")
+    program.write(f"{settings}USE_TZ = False\nTIME_ZONE = 'Asia/Shanghai'\n", "settings.py")
+    program.write(DJANGO_APP.format(module="taskmq.integrations.django", name="ConvertedDjangoApp"))
+    assert (
+        program.ask("""
+        import datetime, django, json
+        from proj import app
+        django.setup()
+        from taskmq.integrations.django.beat import models, runs
+        noon = datetime.datetime(2030, 1, 1, 12)
+        clocked = models.ClockedSchedule(clocked_time=noon)
+        row = models.PeriodicTask(clocked=clocked, date_changed=noon)
+        print(json.dumps(runs.next_run(row, app).isoformat()))
+    """)
+        == "2030-01-01T12:00:00+00:00"
+    )

@@ -12,6 +12,7 @@ from taskmq_migrate.model import Span
 from taskmq_migrate.names import dotted
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.settingfacts import key_of
 
 from .changed_arguments import argument_with_progress
 from .settingvalues import all_values
@@ -197,7 +198,9 @@ def _attempts(
     if value is not None:
         return (str(int(value) + 1),)
     written = operand(file, retries)
-    if not re.search(r"\bNone\b", file.code(file.bound_to(retries)[0] or retries)):
+    is_optional = any(key_of(retries) in each.may_be_none for each in file.facts.modules.values())
+    origin = file.code(file.bound_to(retries)[0] or retries)
+    if not is_optional and not re.search(r"\bNone\b", origin):
         return (*written, " + 1")
     code = "".join(each if isinstance(each, str) else file.source(each) for each in written)
     return (f"{code} + 1 if {code} is not None else ", *for_none)

@@ -49,7 +49,7 @@ class PeriodicTaskAdmin(admin.ModelAdmin):
             if schedule_in_code(app, row):
                 return "Defined in code; only Enabled applies here"
             call_of(app, row)
-            due = next_run(row, app.config.timezone)
+            due = next_run(row, app)
         except (ConfigError, OverflowError) as error:
             return f"Cannot run: {error}"
         return due if row.task in app.tasks else "This project has no task of that name"

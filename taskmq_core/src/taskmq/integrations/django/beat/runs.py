@@ -9,6 +9,7 @@ from django.conf import settings
 
 from taskmq import App, ConfigError
 from taskmq.call import Call
+from taskmq.compat import ConvertedApp
 from taskmq.schedule import Cron, Schedule
 from taskmq.scheduler import SCHEDULE
 
@@ -65,7 +66,7 @@ def schedule_in_code(app: App, row: PeriodicTask) -> Schedule | None:
     return next((s for s in app.schedules if (s.task, list(s.args), s.kwargs) == call), None)
 
 
-def next_run(row: PeriodicTask, app_timezone: str) -> datetime | None:
+def next_run(row: PeriodicTask, app: App) -> datetime | None:
     """The first due time after the row's last run, which may be in the past. Raises
     `ConfigError`."""
     previous = last_run(row)
@@ -78,10 +79,13 @@ def next_run(row: PeriodicTask, app_timezone: str) -> datetime | None:
     if row.crontab:
         rule: Cron = row.crontab.rule()
         if not _is_tz_aware():
-            rule = Cron(rule.expression, app_timezone)
+            rule = Cron(rule.expression, app.config.timezone)
         return rule.next_after(start - start.resolution if start else previous)
     if row.clocked:
-        instant = in_utc(row.clocked.clocked_time)
+        instant: datetime = row.clocked.clocked_time
+        if instant.tzinfo is None and isinstance(app, ConvertedApp):
+            instant = instant.replace(tzinfo=timezone.utc)  # as django-celery-beat reads it
+        instant = in_utc(instant)
         return max(instant, start or instant)
     raise ConfigError(NO_SOLAR if row.solar else "it has no interval, crontab or clock time")
 

@@ -87,7 +87,7 @@ class PeriodicTaskSource:
         if has_expired or (row.one_off and row.total_run_count):
             _disable(row)
             return None
-        due = next_run(row, self._app.config.timezone)
+        due = next_run(row, self._app)
         if due is None or due > now:
             return due
         key = f"periodic-task:{row.pk}:{(row.last_run_at or row.date_changed).isoformat()}"
@@ -102,7 +102,7 @@ class PeriodicTaskSource:
         unchanged.update(**fields, total_run_count=F("total_run_count") + 1)
         for name, value in fields.items():
             setattr(row, name, value)
-        return next_run(row, self._app.config.timezone)
+        return next_run(row, self._app)
 
     def _inherit_run(self, name: str, row: PeriodicTask) -> None:
         """Continue a schedule in code from the last run in its row."""
