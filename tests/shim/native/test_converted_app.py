@@ -105,6 +105,45 @@ print(json.dumps([
     worker.wait_for("schedule '0': a run was rejected .* missing 1 required")
 
 
+WAITING = """
+@app.task(bind=True)
+def export(self):
+    self.request.progress("PROGRESS", {"done": 1})
+    print("exporting")
+    import time; time.sleep(600)
+"""
+
+
+def test_an_old_producer_can_follow_and_revoke_its_tasks(program, options):
+    def as_old(code):
+        environment = program.environment
+        program.environment = environment | {"PYTHONPATH": str(celery_folder())}
+        try:
+            return program.ask(f"import json\nfrom old import app\nprint(json.dumps({code}))")
+        finally:
+            program.environment = environment
+
+    old_options = {name: value for name, value in options.items() if name != "state"}
+    program.write(BEFORE.format(options=old_options), "old.py")
+    program.write(AFTER.format(options=options) + WAITING)
+    worker = program.taskmq("-A", "proj", "worker", "-c", "1")
+    running = as_old("app.send_task('proj.export').id")
+    worker.wait_for("exporting")
+    native = program.ask(f"""{STATUS}
+from proj import total
+result = celery_result(app.result({running!r}))
+assert (result.state, result.info) == ("PROGRESS", {{"done": 1}}), result.state
+print(json.dumps(total.submit(eta=600).id))
+""")
+    as_old(f"app.control.revoke({[running, native]}, terminate=True)")
+    states = program.ask(f"""{STATUS}
+states = [outcome(each)[1] for each in {[running, native]}]
+app.result({running!r}).forget()
+print(json.dumps([*states, celery_result(app.result({running!r})).state]))
+""")
+    assert states == ["REVOKED", "REVOKED", "PENDING"]
+
+
 def test_the_app_starts_its_own_worker(program):
     program.write("""
         from taskmq.compat import ConvertedApp

@@ -75,6 +75,7 @@ REFUSED = {name: (ACCEPTED.get(name, ()), advice) for name, advice in ADVICE.ite
 NOT_APPLIED = {
     "task_compression": "set compression= on each task",
     "worker_soft_shutdown_timeout": "set taskmq_shutdown_timeout to limit a shutdown",
+    "worker_state_db": "revocations from before the switch are not read; revoke those tasks again",
     **{
         f"worker_{kind}_{part}": "the worker has its own format; configure the logging module to "
         "change it"

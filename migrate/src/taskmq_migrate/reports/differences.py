@@ -17,5 +17,7 @@ AFTER_LAST_STEP = (
     "Some mistakes show at another time or not at all: a step's wrong arguments, a soft limit "
     "above the hard one, get() in a task, an undeclared queue, a set or dataclass as a value.",
     "A failed job keeps its arguments in the store until result_expires, also without a backend.",
+    "Results are in the job store. A process that still runs the old code, or another service, "
+    "sees a converted producer's tasks as PENDING.",
     "With eager propagation, retries run before the error is raised.",
 )

@@ -43,6 +43,9 @@ class CeleryMessages(ForeignJobs[Task[..., Any]], Protocol):
     def outcome(self, task_id: str) -> StoredOutcome | None:
         """``None`` if the backend has nothing. Raises `TransportError`."""
 
+    def forget(self, task_id: str) -> None:
+        """Delete what the result backend holds for a task."""
+
     def revoke(self, task_id: str, *, terminate: bool) -> None:
         """Revoke a message that no worker has taken yet."""
 

@@ -77,6 +77,12 @@ class HandoverResult(Result[Any]):
         self._messages.revoke(self.id, terminate=terminate)
         return True
 
+    def forget(self) -> bool:
+        was_ready = self.ready()
+        if self._messages is not None and not self._is_native(super().record):
+            self._messages.forget(self.id)
+        return super().forget() or was_ready
+
     def wait(self, timeout: float | None = None, poll: float | None = None) -> JobState:
         return super().wait(timeout, poll if self._is_native(super().record) else poll or POLL)
 

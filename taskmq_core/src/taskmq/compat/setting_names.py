@@ -93,6 +93,7 @@ NOT_APPLIED = {
     "worker_log_datefmt": _LOG_FORMAT,
     "worker_log_format": _LOG_FORMAT,
     "worker_soft_shutdown_timeout": "set taskmq_shutdown_timeout to limit a shutdown",
+    "worker_state_db": "revocations from before the switch are not read; revoke those tasks again",
     "worker_task_log_datefmt": _LOG_FORMAT,
     "worker_task_log_format": _LOG_FORMAT,
 }
@@ -159,7 +160,6 @@ _HARMLESS = frozenset(
         "worker_redirect_stdouts",
         "worker_redirect_stdouts_level",
         "worker_send_task_events",
-        "worker_state_db",
         "worker_timer",
         "worker_timer_precision",
     }

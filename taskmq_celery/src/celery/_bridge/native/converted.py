@@ -21,13 +21,17 @@ from taskmq.errors import MessageError, TransportUnavailable
 from taskmq.records import JobRecord
 from taskmq_celery.codec import PREFIX
 from taskmq_celery.configuration.catalog import SETTINGS
+from taskmq_celery.wire.mode import broker_kind
 
 from .drain import CeleryJobs, is_celery_job
 from .options import call_options
+from .remote_revocations import RemoteRevocations
 
 __all__ = ["celery_jobs", "current_celery_app"]
 
 DJANGO_TASK = "celery.contrib.django.task:DjangoTask"
+INBOUND = "inbound"
+"""The codec of a job that holds a message as the Redis store took it from Celery's list."""
 DJANGO_ROWS = "django-db"
 """taskmq.integrations.django.results writes and reads those rows, for Celery's messages too."""
 
@@ -54,6 +58,14 @@ class ConvertedMessages(CeleryJobs):
             celery.backend_cls = "disabled"
         celery.config_from_object(_Settings(app))
         super().__init__(app, celery)
+        self._revocations = RemoteRevocations(celery)
+
+    def prepare(self) -> None:
+        super().prepare()
+        conf = self.celery.conf
+        is_broadcast = broker_kind(conf) != "store" and conf.worker_enable_remote_control
+        if is_broadcast and self._revocations not in self._app.hooks:
+            self._app.add_hook(self._revocations)
 
     def send_task(self, name: str, *args: Any, **options: Any) -> Any:
         return self.celery.send_task(name, *args, **options)
@@ -79,9 +91,10 @@ class ConvertedMessages(CeleryJobs):
         if not record.envelope:  # It has succeeded.
             return record.result is None or record.result.codec.startswith(PREFIX)
         try:
-            return is_celery_job(load(record.envelope))
+            envelope = load(record.envelope)
         except MessageError:
             return True
+        return envelope.codec == INBOUND or is_celery_job(envelope)
 
     def outcome(self, task_id: str) -> StoredOutcome | None:
         backend = self.celery.backend
@@ -94,6 +107,10 @@ class ConvertedMessages(CeleryJobs):
         if meta["status"] == states.PENDING:
             return None
         return StoredOutcome(meta["status"], meta["result"], meta.get("traceback"))
+
+    def forget(self, task_id: str) -> None:
+        if self.outcome(task_id) is not None:
+            self.celery.backend.forget(task_id)
 
     def revoke(self, task_id: str, *, terminate: bool) -> None:
         self.celery.control.revoke(task_id, terminate=terminate)
