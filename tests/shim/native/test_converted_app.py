@@ -215,3 +215,78 @@ def test_a_naive_clock_time_is_in_utc_as_for_django_celery_beat(program):
     """)
         == "2030-01-01T12:00:00+00:00"
     )
+
+
+def test_a_chord_with_results_in_djangos_rows_ends_after_the_switch(program, redis_url):
+    del program.environment["CELERY_RESULT_BACKEND"]
+    program.environment |= {"DJANGO_SETTINGS_MODULE": "settings", "CELERY_BROKER_URL": redis_url}
+    tasks = TASKS.format(options={}).replace("*numbers", "numbers")
+    program.write(LIBRARY, "library.py")
+    program.write(DJANGO_SETTINGS.format(results="django_celery_results"), "settings.py")
+    program.write(DJANGO_APP.format(module="celery", name="Celery") + tasks)
+    environment = program.environment
+    program.environment = environment | {"PYTHONPATH": str(celery_folder())}
+    chord = program.ask(f"""{MIGRATE}
+from celery import chord
+from proj import total
+print(json.dumps(chord([total.s([1]), total.s([2])])(total.s()).id))
+""")
+    program.environment = environment
+    settings = DJANGO_SETTINGS.format(results="taskmq.integrations.django.results")
+    program.write(settings, "settings.py")
+    converted = DJANGO_APP.format(module="taskmq.integrations.django", name="ConvertedDjangoApp")
+    program.write(converted + tasks)
+    program.ask(f"{MIGRATE}print(0)")
+    program.taskmq("-A", "proj", "worker", "-c", "1")
+    assert program.ask(f"""{MIGRATE}{STATUS}
+from library import deliver
+print(json.dumps([outcome({chord!r}), deliver.delay("mail").get(timeout=40)]))
+""") == [["3", "SUCCESS"], "mail"]
+
+
+HOOKING_LIBRARY = """
+import contextvars
+from celery import current_app, shared_task, signals
+
+context = contextvars.ContextVar("context", default="outside")
+
+@shared_task
+def sweep():
+    print(f"swept {context.get()}")
+    current_app.tasks["proj.report"].delay()
+
+@current_app.on_after_finalize.connect
+def add_sweep(sender, **kwargs):
+    sender.add_periodic_task(1, sweep.s(), name="sweep")
+
+@signals.task_prerun.connect
+def set_tenant(**kwargs): ...
+
+@signals.worker_process_init.connect
+def reconnect(**kwargs):
+    print("reconnected")
+"""
+
+
+def test_a_library_keeps_its_schedule_and_the_apps_task_class(program, redis_url):
+    program.environment["CELERY_BROKER_URL"] = redis_url
+    program.write(HOOKING_LIBRARY, "library.py")
+    program.write("""
+        import taskmq.compat
+
+        class InContext(taskmq.Task):
+            def run(self, *args, **kwargs):
+                library.context.set("inside")
+                return super().run(*args, **kwargs)
+
+        app = taskmq.compat.ConvertedApp(task_cls=InContext)
+        import library
+
+        @app.task
+        def report():
+            print("reported")
+    """)
+    worker = program.taskmq("-A", "proj", "worker", "-c", "1")
+    worker.wait_for("library.set_tenant is connected to Celery's task_prerun, which is not sent")
+    for line in ("reconnected", "swept inside", "reported"):
+        worker.wait_for(f"^{line}$")

@@ -12,7 +12,7 @@ from kombu.common import Broadcast
 from celery import Celery
 from celery.schedules import crontab, schedule
 from taskmq import ConfigError
-from taskmq.compat import ConvertedApp, celery_submit, setting_names
+from taskmq.compat import ConvertedApp, celery_result, celery_submit, setting_names
 from taskmq.schedule import cron, every
 from taskmq.testing import worker_for
 from taskmq.transports.redis.options import parse
@@ -212,6 +212,18 @@ def test_every_call_with_a_used_id_runs():
         worker.run_until_idle(timeout=30)
     assert sorted(ran) == [1, 2, 3]
     assert first.id == later.id == "export-7" != waiting.id
+
+
+def test_track_started_is_read_at_run_time():
+    app = app_with()
+    states = []
+    watch = app.task(name="watch")(lambda: states.append(celery_result(app.result(job.id)).state))
+    with worker_for(app) as worker:
+        for is_tracked in (False, True):
+            app.conf.task_track_started = is_tracked
+            job = watch.delay()
+            worker.run_until_idle(timeout=30)
+    assert states == ["PENDING", "STARTED"]
 
 
 def test_without_the_celery_package_a_foreign_task_is_refused():

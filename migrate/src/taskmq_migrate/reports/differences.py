@@ -19,5 +19,7 @@ AFTER_LAST_STEP = (
     "A failed job keeps its arguments in the store until result_expires, also without a backend.",
     "Results are in the job store. A process that still runs the old code, or another service, "
     "sees a converted producer's tasks as PENDING.",
+    "Handlers that installed libraries connect to Celery's task signals are not called for native "
+    "jobs. A worker names them at its start.",
     "With eager propagation, retries run before the error is raised.",
 )

@@ -16,7 +16,13 @@ from typing import Any
 from .added_parts import record_ids
 from .open_chords import OPEN_CHORD, in_batches, needed_results
 
-__all__ = ("cleanup_sparing_chords", "count_part", "poll_if_open", "uses_django_counter")
+__all__ = (
+    "cleanup_sparing_chords",
+    "count_part",
+    "locked_counter",
+    "poll_if_open",
+    "uses_django_counter",
+)
 
 RENEWAL_MARGIN = 3600.0
 """Seconds. Rows that expire this soon are renewed too, since the cleanup starts a little later."""
@@ -34,7 +40,7 @@ def count_part(backend: Any, request: Any) -> None:
     if (request.delivery_info or {}).get("redelivered"):
         poll_if_open(backend, request.group, body)
         return
-    with _locked_counter(request.group) as counter:
+    with locked_counter(_counter_model(), request.group) as counter:
         if counter is None:
             return
         if counter.count > 1:
@@ -51,7 +57,7 @@ def count_part(backend: Any, request: Any) -> None:
 
 def poll_if_open(backend: Any, group_id: str, body: Any) -> bool:
     """Replace a chord's counter by ``celery.chord_unlock``. False if there is no counter."""
-    with _locked_counter(group_id) as counter:
+    with locked_counter(_counter_model(), group_id) as counter:
         if counter is None:
             return False
         backend.fallback_chord_unlock(counter.group_result(app=backend.app), body)
@@ -85,8 +91,8 @@ def _counter_model() -> Any:
 
 
 @contextmanager
-def _locked_counter(group_id: str) -> Iterator[Any]:
-    model = _counter_model()
+def locked_counter(model: Any, group_id: str) -> Iterator[Any]:
+    """A chord's row, or ``None``, locked in a transaction."""
     database = import_module("django.db").router.db_for_write(model)
     rows = model.objects.using(database).filter(group_id=group_id)
     with import_module("django.db.transaction").atomic(using=database):

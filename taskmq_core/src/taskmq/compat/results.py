@@ -12,6 +12,7 @@ from taskmq.result import Result
 from taskmq.states import TERMINAL, JobState
 from taskmq.workflow import GroupResult
 
+from .app import ConvertedApp
 from .exceptions import rebuild
 from .states import NAMES, PENDING, RETRY, STARTED
 
@@ -63,7 +64,9 @@ class CeleryResult(_View[Result[Any]]):
 
     def __init__(self, handle: Result[Any], *, track_started: bool = False) -> None:
         super().__init__(handle)
-        self._track_started = track_started
+        app = handle.app
+        is_set = isinstance(app, ConvertedApp) and app.conf.given("task_track_started")
+        self._track_started = track_started or bool(is_set)
 
     @property
     def task_id(self) -> str:

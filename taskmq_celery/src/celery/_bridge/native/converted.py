@@ -10,10 +10,11 @@ from typing import Any
 from kombu.exceptions import OperationalError
 
 from celery import Celery, states
+from celery.app.task import Task as CeleryTask
 from celery.backends.base import DisabledBackend
 from taskmq import App, Call, ConfigError
 from taskmq.client.adoption import adopter
-from taskmq.compat import ConvertedApp
+from taskmq.compat import ConvertedApp, celery_schedules
 from taskmq.compat.broker import store_url
 from taskmq.compat.celery_messages import StoredOutcome
 from taskmq.envelope import load
@@ -21,19 +22,21 @@ from taskmq.errors import MessageError, TransportUnavailable
 from taskmq.records import JobRecord
 from taskmq_celery.codec import PREFIX
 from taskmq_celery.configuration.catalog import SETTINGS
-from taskmq_celery.wire.mode import broker_kind
+from taskmq_celery.wire.mode import broker_kind, is_redis
 
+from .counterpart import register_counterpart
 from .drain import CeleryJobs, is_celery_job
+from .library_hooks import LibrarySignals, NativeTasksToo, within_default_base
 from .options import call_options
 from .remote_revocations import RemoteRevocations
 
 __all__ = ["celery_jobs", "current_celery_app"]
 
-DJANGO_TASK = "celery.contrib.django.task:DjangoTask"
 INBOUND = "inbound"
 """The codec of a job that holds a message as the Redis store took it from Celery's list."""
 DJANGO_ROWS = "django-db"
-"""taskmq.integrations.django.results writes and reads those rows, for Celery's messages too."""
+ROW_BACKEND = "celery._bridge.native.django_rows:RowBackend"
+"""Takes the place of `DJANGO_ROWS`. It is imported after Django's setup, since it needs models."""
 
 
 def celery_jobs(app: App) -> CeleryJobs:
@@ -52,20 +55,36 @@ class ConvertedMessages(CeleryJobs):
     """The engine's `CeleryMessages`. It reads no setting before its first use."""
 
     def __init__(self, app: ConvertedApp) -> None:
-        task_class = DJANGO_TASK if os.environ.get("DJANGO_SETTINGS_MODULE") else None
-        celery = Celery(app.main, set_as_current=False, fixups=[], task_cls=task_class)
+        tasks = NativeTasksToo()
+        tasks.find_native = self._counterpart
+        celery = Celery(
+            app.main,
+            set_as_current=False,
+            fixups=[],
+            task_cls=within_default_base(app, _task_class()),
+            tasks=tasks,
+        )
         if os.environ.get("CELERY_RESULT_BACKEND") == DJANGO_ROWS:
-            celery.backend_cls = "disabled"
+            celery.backend_cls = ROW_BACKEND
         celery.config_from_object(_Settings(app))
         super().__init__(app, celery)
-        self._revocations = RemoteRevocations(celery)
+        self._is_prepared = False
+
+    def _counterpart(self, name: str) -> Any:
+        task = self._app.tasks.find(name)
+        return task and register_counterpart(self.celery, task)
 
     def prepare(self) -> None:
         super().prepare()
-        conf = self.celery.conf
-        is_broadcast = broker_kind(conf) != "store" and conf.worker_enable_remote_control
-        if is_broadcast and self._revocations not in self._app.hooks:
-            self._app.add_hook(self._revocations)
+        if self._is_prepared:
+            return
+        self._is_prepared = True
+        app, conf = self._app, self.celery.conf
+        app.add_hook(LibrarySignals())
+        if broker_kind(conf) != "store" and conf.worker_enable_remote_control:
+            app.add_hook(RemoteRevocations(self.celery))
+        # These are the periodic tasks that libraries have added to the current app.
+        app.schedule(*celery_schedules(conf.beat_schedule, reverse_priorities=is_redis(conf)))
 
     def send_task(self, name: str, *args: Any, **options: Any) -> Any:
         return self.celery.send_task(name, *args, **options)
@@ -116,6 +135,14 @@ class ConvertedMessages(CeleryJobs):
         self.celery.control.revoke(task_id, terminate=terminate)
 
 
+def _task_class() -> type[CeleryTask]:
+    if "django" not in sys.modules or not os.environ.get("DJANGO_SETTINGS_MODULE"):
+        return CeleryTask
+    from celery.contrib.django.task import DjangoTask  # needs Django
+
+    return DjangoTask
+
+
 def _path_of(app: App) -> str:
     for module, namespace in list(sys.modules.items()):
         for name, value in list(getattr(namespace, "__dict__", {}).items()):
@@ -140,8 +167,10 @@ class _Settings(Mapping[str, Any]):
         if name == "timezone":
             return self._conf.timezone
         value = self._conf.given(name, self)
-        if value is self or (name == "result_backend" and value == DJANGO_ROWS):
+        if value is self:
             raise KeyError(name)
+        if name == "result_backend" and value == DJANGO_ROWS:
+            return ROW_BACKEND
         if name == "task_queues" and value and all(isinstance(each, str) for each in value):
             return value if isinstance(value, Mapping) else {each: {} for each in value}
         return value

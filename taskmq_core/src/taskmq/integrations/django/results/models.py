@@ -121,7 +121,7 @@ class GroupResult(models.Model):
 
 
 class ChordCounter(models.Model):
-    """Unused. Its table exists so that django-celery-results can be installed again."""
+    """A chord that django-celery-results has opened. Native workflows write no such rows."""
 
     group_id = models.CharField(unique=True, max_length=KEY_LENGTH)
     count = models.PositiveIntegerField()

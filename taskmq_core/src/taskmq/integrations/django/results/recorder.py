@@ -16,7 +16,7 @@ from django.db import Error, IntegrityError, connections, router
 from django.utils import timezone
 
 from taskmq import App, JobState, Middleware
-from taskmq.compat import FAILURE, RETRY, REVOKED, STARTED, SUCCESS
+from taskmq.compat import FAILURE, RETRY, REVOKED, STARTED, SUCCESS, ConvertedApp
 from taskmq.compat.signals import arguments_repr
 from taskmq.execution.builtin_tasks import BUILTIN_TASKS
 from taskmq.hooks import WorkerHook
@@ -79,6 +79,9 @@ class ResultRecorder(Middleware, WorkerHook):
         context = run.context
         if not context.envelope.store_result or context.task in BUILTIN_TASKS:
             return
+        foreign = self._app.foreign if isinstance(self._app, ConvertedApp) else None
+        if foreign is not None and foreign.task_for(context.envelope):
+            return  # Celery's result backend writes the rows of its messages.
         if self._app.is_eager and not _setting("TASK_STORE_EAGER_RESULT"):
             return
         values.update(
