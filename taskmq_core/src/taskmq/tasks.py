@@ -113,6 +113,8 @@ class Task(Generic[P, R]):
     compression: ClassVar[str | None] = None
     shares_context: ClassVar[bool] = False
     """Whether context variables that a job sets remain for later jobs in the same thread."""
+    applies_middleware = False
+    """Whether ``run`` passes the job through the app's middleware itself. For front ends."""
     rate_limit: ClassVar[str | Rate | None] = None
     rate_scope: ClassVar[RateScope] = "fleet"
     rate_key: ClassVar[str | None] = None

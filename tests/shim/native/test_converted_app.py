@@ -290,3 +290,47 @@ def test_a_library_keeps_its_schedule_and_the_apps_task_class(program, redis_url
     worker.wait_for("library.set_tenant is connected to Celery's task_prerun, which is not sent")
     for line in ("reconnected", "swept inside", "reported"):
         worker.wait_for(f"^{line}$")
+
+
+REPORTING = """
+import sentry_sdk
+from taskmq.compat import ConvertedApp, on_signal
+
+def show(event, hint):
+    error, trace = event["exception"]["values"][-1]["value"], event["contexts"]["trace"]
+    print(f"event {error} {trace['trace_id']}")
+
+sentry_sdk.init(dsn="http://key@127.0.0.1:1/1", before_send=show)
+app = ConvertedApp()
+
+@on_signal(app, "task_prerun")
+def announce(task, **kwargs):
+    print(f"starting {task.name}")
+
+@app.task(throws=(KeyError,))
+def fail(is_expected):
+    raise KeyError if is_expected else ValueError("sku")
+
+@app.task
+def end():
+    print("the end")
+"""
+
+
+def test_a_message_passes_middleware_and_sentry_once(program, redis_url):
+    program.environment["CELERY_BROKER_URL"] = redis_url
+    program.write(REPORTING)
+    trace = "a" * 32
+    headers = {"sentry-trace": f"{trace}-{trace[:16]}"}
+    program.ask(f"""
+        from celery import Celery
+        app = Celery()
+        for is_expected in (True, False):
+            app.send_task("proj.fail", [is_expected], headers={headers})
+        app.send_task("proj.end")
+        print(0)
+    """)
+    worker = program.taskmq("-A", "proj", "worker", "-P", "solo")
+    worker.wait_for("^the end$")
+    assert worker.lines.count("starting proj.fail") == 2
+    assert [line for line in worker.lines if line.startswith("event")] == [f"event sku {trace}"]

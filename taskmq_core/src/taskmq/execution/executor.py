@@ -355,7 +355,8 @@ class Executor:
             if refused is not None:
                 return refused
         context = self._begin(TaskContext, delivery, envelope)
-        run = Run(context, task, list(args), dict(kwargs)) if self._middleware.wraps_runs else None
+        is_wrapped = self._middleware.wraps_runs and not task.applies_middleware
+        run = Run(context, task, list(args), dict(kwargs)) if is_wrapped else None
         token = active_context.set(context)
         started = self._clock.monotonic()
         try:

@@ -78,14 +78,17 @@ class CeleryJobs:
                 register_counterpart(self.celery, task)
         engine = engine_for(self.celery)
         job = engine.tasks.find(envelope.task)
-        return None if job is None else _InEngine(job, engine)
+        return None if job is None else _InEngine(job, engine, self.celery.tasks.get(job.name))
 
 
 class _InEngine(Task[..., Any]):
     """A job of the private app's engine, which expects that engine in its context."""
 
-    def __init__(self, job: Task[..., Any], engine: App) -> None:
+    def __init__(self, job: Task[..., Any], engine: App, celery_task: Any) -> None:
         self.name = job.name
+        if celery_task is not None:
+            vars(self)["throws"] = tuple(celery_task.throws)
+            self.applies_middleware = getattr(celery_task, "native", None) is not None
         super().__init__()
         self._job = job
         self._engine = engine

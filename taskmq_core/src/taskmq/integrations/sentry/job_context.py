@@ -39,7 +39,7 @@ def describe_job(run: Run, event: Event, hint: Hint) -> Event:
     }
     arguments = {"args": run.args, "kwargs": run.kwargs} if sends_arguments() else {}
     try:
-        if (hook := load_hook(run.task.app.config)) is not None:
+        if (hook := load_hook(job.app.config)) is not None:
             arguments = _redact(fields, arguments, _redaction(run, hook))
     except Exception:  # send less, never a secret
         arguments = dict.fromkeys(arguments, HOOK_FAILED)

@@ -110,7 +110,9 @@ def _scopes_of(run: Run) -> Iterator[_Attempt]:
     with sentry_sdk.isolation_scope() as isolation:
         isolation.clear_breadcrumbs()
         isolation.add_event_processor(partial(describe_job, run))
-        with start_root_span(job.task, dict(job.trace), attributes, sampling):
+        # A Celery message has the trace in its headers.
+        headers = {name: job.headers[name] for name in (TRACE, BAGGAGE) if name in job.headers}
+        with start_root_span(job.task, dict(job.trace or headers), attributes, sampling):
             attempt = _Attempt(isolation, sentry_sdk.get_current_scope().fork())
             try:
                 yield attempt
