@@ -21,7 +21,7 @@ from taskmq.transport import Transport
 
 from .broker import NO_BROKER, reverses_priorities
 from .celery_messages import CeleryMessages, ForeignTask, StoredOutcome
-from .config import config_of, warnings_about
+from .config import config_of, is_celery_installed, warnings_about
 from .handover import HandoverResult
 from .routes import declared_queues, router_of
 from .schedules import celery_schedules
@@ -191,7 +191,7 @@ class ConvertedApp(LazyApp):
     @cached_property
     def celery_messages(self) -> CeleryMessages | None:
         """``None`` without taskmq's ``celery`` package."""
-        if importlib.util.find_spec("celery") is None:
+        if not is_celery_installed():
             return None
         return cast("CeleryMessages | None", celery_jobs(self))
 

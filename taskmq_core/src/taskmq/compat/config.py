@@ -19,7 +19,7 @@ from .broker import NO_BROKER, skips_certificate_check, store_url
 from .setting_names import HONOURED, NEW_NAMES, NOT_APPLIED, REFUSED, is_harmless
 from .settings import CelerySettings
 
-__all__ = ["config_of", "warnings_about"]
+__all__ = ["config_of", "is_celery_installed", "warnings_about"]
 
 FOREVER = min(3650 * 86_400.0, threading.TIMEOUT_MAX / 2)
 UNREAD_RESULT_TTL = 60.0
@@ -78,7 +78,7 @@ def config_of(conf: CelerySettings) -> Config:
         "id_format": "uuid",
         "max_message_bytes": MAX_BYTES,
         "max_result_bytes": MAX_BYTES,
-        "drain_celery": "celery" in sys.modules or find_spec("celery") is not None,
+        "drain_celery": is_celery_installed(),
         "celery_beat_file": str(conf.beat_schedule_filename or "celerybeat-schedule"),
     }
     return Config(**fields | _native_fields(conf))
@@ -92,6 +92,11 @@ def _redelivers_on_crash(conf: CelerySettings) -> bool:
 def _waits_for_broker(conf: CelerySettings) -> bool:
     on_startup = conf.broker_connection_retry_on_startup
     return bool(conf.broker_connection_retry if on_startup is None else on_startup)
+
+
+def is_celery_installed() -> bool:
+    """Whether any ``celery`` package can be imported."""
+    return "celery" in sys.modules or find_spec("celery") is not None
 
 
 def warnings_about(conf: CelerySettings) -> Iterator[str]:
