@@ -334,3 +334,29 @@ def test_a_message_passes_middleware_and_sentry_once(program, redis_url):
     worker.wait_for("^the end$")
     assert worker.lines.count("starting proj.fail") == 2
     assert [line for line in worker.lines if line.startswith("event")] == [f"event sku {trace}"]
+
+
+def test_a_failed_message_calls_its_errback_and_the_hook_of_a_killed_task(program, redis_url):
+    program.environment["CELERY_BROKER_URL"] = redis_url
+    program.write(
+        AFTER.format(options={}).replace('"library"', "")
+        + """
+@app.task
+def clean_up(request, exc, traceback):
+    print(f"cleaned up {exc!r}")
+
+@app.task(on_failure=lambda task, job, error: print(f"failed with {type(error).__name__}"))
+def hang():
+    import time; time.sleep(600)
+"""
+    )
+    program.ask("""
+        from celery import Celery, signature
+        app = Celery()
+        app.send_task("proj.fail", link_error=signature("proj.clean_up"))
+        app.send_task("proj.hang", time_limit=1)
+        print(0)
+    """)
+    worker = program.taskmq("-A", "proj", "worker", "-c", "1")
+    worker.wait_for(r"^cleaned up KeyError\('sku'\)$")
+    worker.wait_for("^failed with HardTimeLimit$")

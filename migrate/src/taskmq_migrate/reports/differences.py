@@ -21,5 +21,8 @@ AFTER_LAST_STEP = (
     "sees a converted producer's tasks as PENDING.",
     "Handlers that installed libraries connect to Celery's task signals are not called for native "
     "jobs. A worker names them at its start.",
+    "print() in a task goes to standard output, not to logging. Progress is read from the result, "
+    "not from a TaskResult row.",
+    "A type that a library has registered with kombu needs app.register_codec.",
     "With eager propagation, retries run before the error is raised.",
 )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from types import MethodType
 from typing import Any
 
@@ -13,7 +13,7 @@ POSITIONAL = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR
 
 
 def takes_new_style(
-    function: Callable[..., Any], args: Sequence[Any], kwargs: Mapping[str, Any], errback: Any
+    task: Any, args: Sequence[Any], kwargs: Mapping[str, Any], errback: Any
 ) -> bool:
     """Whether an error callback is called with request, exception and traceback.
 
@@ -21,6 +21,7 @@ def takes_new_style(
     id instead. So does a bound task (``bind=True``), which may need its own request in order to
     retry.
     """
+    function = getattr(task, "declared_run", task.run)  # A native task's `run` is a wrapper.
     if isinstance(function, MethodType):
         return False
     signature = inspect.signature(function)

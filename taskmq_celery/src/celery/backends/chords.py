@@ -158,7 +158,7 @@ class Chords(Records):
             task = self.app.tasks[errback.task]
         except (NotRegistered, KeyError):
             return False
-        return takes_new_style(task.run, errback.args or (), errback.kwargs or {}, errback)
+        return takes_new_style(task, errback.args or (), errback.kwargs or {}, errback)
 
     def _fail_chain(
         self,

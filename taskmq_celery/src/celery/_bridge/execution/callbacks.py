@@ -141,7 +141,7 @@ def call_errbacks(app: Celery, request: Any, exc: BaseException, traceback: str)
     for each in request.errbacks or ():
         errback = canvas.maybe_signature(each, app=app)
         task = None if is_canvas(errback) else app.tasks.get(errback.task)
-        if task is not None and takes_new_style(task.run, errback.args, errback.kwargs, errback):
+        if task is not None and takes_new_style(task, errback.args, errback.kwargs, errback):
             try:
                 run_coroutine(app, errback(request, exc, traceback))
             except Exception:

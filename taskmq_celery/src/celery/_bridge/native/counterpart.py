@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from celery.app.task import Task as CeleryTask
 from taskmq import Task
 from taskmq.batching import batch_policy_of
+from taskmq.tasks import FunctionTask
 
 from .options import native_options, policy_needs_store, task_options
 from .run import NativeRun, hooks_after
@@ -42,6 +43,8 @@ def register_counterpart(app: Celery, task: Task[..., Any]) -> Any:
     if options["delays_hooks"]:
         options["__call__"] = hooks_after(base.__call__)
     options["__header__"] = staticmethod(lambda *args, **kwargs: task.check(args, kwargs))
+    if isinstance(task, FunctionTask) and task.function is task.__wrapped__:  # not bound
+        options["declared_run"] = staticmethod(task.function)
     options |= {"name": task.name, "base": base, "bind": True, "native": task}
     return app._task_from_fun(_body(task), **options)
 

@@ -9,6 +9,7 @@ from celery import Celery
 from celery._bridge.engine import engine_for
 from taskmq import App, Envelope, JobState, Task, TaskContext, Transport
 from taskmq.context import active_context, current_task
+from taskmq.errors import HardTimeLimit, WorkerLost
 from taskmq_celery.codec import PREFIX, JsonCodec
 from taskmq_celery.message import MESSAGE
 
@@ -86,9 +87,10 @@ class _InEngine(Task[..., Any]):
 
     def __init__(self, job: Task[..., Any], engine: App, celery_task: Any) -> None:
         self.name = job.name
+        self._native: Task[..., Any] | None = getattr(celery_task, "native", None)
+        self.applies_middleware = self._native is not None
         if celery_task is not None:
             vars(self)["throws"] = tuple(celery_task.throws)
-            self.applies_middleware = getattr(celery_task, "native", None) is not None
         super().__init__()
         self._job = job
         self._engine = engine
@@ -102,6 +104,8 @@ class _InEngine(Task[..., Any]):
 
     def on_failure(self, ctx: TaskContext, error: BaseException) -> None:
         self._job.on_failure(self._context(ctx), error)
+        if self._native is not None and isinstance(error, HardTimeLimit | WorkerLost):
+            self._native.on_failure(ctx, error)  # Its process has died before it could call this.
 
     def after_return(self, ctx: TaskContext, state: JobState) -> None:
         self._job.after_return(self._context(ctx), state)
