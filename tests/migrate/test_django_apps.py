@@ -95,3 +95,17 @@ def test_a_project_with_both_packages_reaches_the_last_step():
     assert run.files["Procfile"] == "".join(f"{n}: taskmq -A shop.celery:app beat\n" for n in "ab")
     assert "django_celery" not in "".join(run.files.values())
     assert convert_project(run.files).files == run.files
+
+
+@pytest.mark.parametrize(
+    ("line", "is_marked"),
+    [
+        ("app.conf.beat_scheduler = {}", False),
+        ("app.conf.update(beat_scheduler={})", False),
+        ("import_string({})", True),
+    ],
+)
+def test_the_database_scheduler_is_accepted_as_the_apps_setting(line, is_marked):
+    named = line.format('"django_celery_beat.schedulers.DatabaseScheduler"')
+    text = f'from celery import Celery\napp = Celery(broker="redis://db")\n{named}\n'
+    assert ("TODO" in migrate({"main.py": text}, to="native").text) == is_marked

@@ -11,6 +11,7 @@ import libcst as cst
 from .brokers import brokers_in_text, brokers_of
 from .facts import NATIVE_APPS, ConfigSource, ModuleFacts
 from .names import LOCAL, dotted, literal_text
+from .native.helpers import owner_of_callee
 from .native.sending import sends_in
 from .pythonfile import PythonFile
 from .settingfacts import key_of, named_values, setting_facts
@@ -87,10 +88,22 @@ class _Gatherer:
             task_names=frozenset(self._task_names()),
             tracks_started=TRACKS_STARTED.search(self.file.text) is not None,
             sends=frozenset(sends_in(self.file)),
+            helpers=tuple(sorted(set(self._helpers()))),
             default_bases=tuple(default_bases),
             default_members=frozenset(default_members),
             depth=depth,
         )
+
+    def _helpers(self) -> Iterable[str]:
+        file = self.file
+        for call in file.nodes(cst.Call) if "bind" in file.text else ():
+            given = {each.value.value for each in call.args if isinstance(each.value, cst.Name)}
+            function = file.enclosing(call, cst.FunctionDef) if given else None
+            if function is None or not function.decorators or not function.params.params:
+                continue
+            is_method = file.enclosing(function, cst.ClassDef) is not None
+            if not is_method and function.params.params[0].name.value in given:
+                yield from self._full(owner_of_callee(file, call))
 
     def _replaced_makers(self) -> Iterable[str]:
         for target in self.file.nodes(cst.AssignTarget):

@@ -103,6 +103,8 @@ class ModuleFacts:
     """The members of such a class if a function defines it."""
     sends: frozenset[tuple[str, str]] = frozenset()
     """Names that may be tasks, each with a native method that submits it; see `sends_in`."""
+    helpers: tuple[str, ...] = ()
+    """The functions and classes that a decorated function passes its first parameter to."""
     depth: int = 1
     """The minimum number of parts in its import name: one more for each enclosing package."""
 

@@ -87,7 +87,7 @@ def _words_in_imports(path: str, raw: bytes) -> set[bytes]:
 
 
 def _needs(facts: Facts, module: ModuleFacts) -> Iterator[str]:
-    """The apps, settings, task decorators and base classes that a module takes from others."""
+    """The apps, settings, task decorators, base classes and helpers that a module imports."""
     yield from module.django_settings
     for spec in module.started_apps:
         yield from (spec.partition(":")[0], f"{spec}.celery")
@@ -96,6 +96,7 @@ def _needs(facts: Facts, module: ModuleFacts) -> Iterator[str]:
             yield facts.canonical(each, module.path)
             yield from (origin for origin, _ in facts.origins(each, module.path))
     yield from module.stars
+    yield from module.helpers
     for source in module.configuration:
         reference = source.reference.replace(":", ".")
         yield from (name for name, _ in facts.lineage(reference, module.path))

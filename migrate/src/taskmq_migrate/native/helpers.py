@@ -11,7 +11,7 @@ from taskmq_migrate.pythonfile import PythonFile
 from .bodies import bound_parameter
 from .flows import call_with
 
-__all__ = ["callee_of", "helper_attributes", "parameter_for", "self_as_value"]
+__all__ = ["callee_of", "class_of", "helper_attributes", "owner_of_callee", "parameter_for", "self_as_value"]
 
 
 def self_as_value(file: PythonFile) -> Iterator[tuple[cst.FunctionDef, cst.Name]]:
@@ -31,6 +31,24 @@ def callee_of(file: PythonFile, call: cst.Call) -> tuple[cst.BaseExpression, Seq
     if call.args and file.is_(call.func, "functools.partial"):
         return call.args[0].value, call.args[1:]
     return call.func, call.args
+
+
+def class_of(file: PythonFile, receiver: cst.BaseExpression) -> cst.BaseExpression | None:
+    """What may be the class that has a receiver's methods: ``Report`` for ``Report()`` and for a
+    variable that is only assigned that, and the single base class for ``super()``."""
+    value = file.bound_to(receiver)[0] if isinstance(receiver, cst.Name) else receiver
+    if not isinstance(value, cst.Call):
+        return None
+    if not file.is_(value.func, "builtins.super"):
+        return value.func
+    around = file.enclosing(value, cst.ClassDef)
+    return around.bases[0].value if around and len(around.bases) == 1 and not value.args else None
+
+
+def owner_of_callee(file: PythonFile, call: cst.Call) -> cst.BaseExpression:
+    """The function or class that a call goes to, or the class whose method it is."""
+    callee = callee_of(file, call)[0]
+    return (class_of(file, callee.value) if isinstance(callee, cst.Attribute) else None) or callee
 
 
 def parameter_for(

@@ -62,6 +62,9 @@ def unpacked(
             found[name] = value
             continue
         bound = file.bound_to(value)[0] if _is_only_unpacked(file, value) else value
+        if isinstance(bound, cst.Call) and file.is_(bound.func, "builtins.dict"):
+            found |= decorator_options(file, bound)
+            continue
         if not isinstance(bound, cst.Dict):
             raise Unclear(UNREADABLE)
         keys = [each.key if isinstance(each, cst.DictElement) else None for each in bound.elements]

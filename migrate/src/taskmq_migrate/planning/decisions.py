@@ -180,7 +180,7 @@ def _use_reasons(
         if name == PASSED:
             if not use.replaced or (use.is_indirect and task.uses_request):
                 yield f"{use.path} passes it on as a value, so its uses cannot be followed"
-        elif name == STORED and (reader := hints.stored_conflicts.get(use.path)):
+        elif name == STORED and (reader := hints.stored_conflicts.get((use.path, use.holder))):
             yield f"{use.path} stores it, and {reader} may need Celery's task object"
         elif name not in known or (use.replaced and name in SETTINGS):
             way = "passes it to code that " if use.is_indirect else ""
@@ -207,6 +207,11 @@ def _last_step_blockers(task: Definition, uses: Sequence[Use]) -> Iterator[Findi
             message = f"{short}.{name} is replaced here; {hint}"
         elif use.replaced and name == PASSED and (is_sent_with_options or use.is_indirect):
             message = f"{short} may be mocked here, and its callers will use other methods"
+        elif use.holder:
+            message = (
+                f"an object keeps {short} as {use.holder}; check that it only uses what a native "
+                f"task has, then add `# taskmq-migrate: ignore[{RULE}]`"
+            )
         elif not use.replaced and name in (PASSED, STORED):
             message = f"{short} is passed on as a value; pass {short}.delay or {short}.name"
         elif use.is_indirect and name in FORWARDED - DIRECT:

@@ -49,7 +49,7 @@ class Hints:
     early_ack_line: int = 0
     custom_names: str = ""
     """The file that overrides how tasks are named."""
-    stored_conflicts: dict[str, str] = field(default_factory=dict)
+    stored_conflicts: dict[tuple[str, str], str] = field(default_factory=dict)
     """See `stored.conflicts_of`."""
     modules: ModuleIndex = field(default_factory=ModuleIndex)
     """All Python files, also those that were not parsed."""

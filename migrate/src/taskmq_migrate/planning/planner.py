@@ -21,6 +21,7 @@ from taskmq_migrate.related import module_index
 from taskmq_migrate.scanning import Progress, Spread
 from taskmq_migrate.textcoding import decode
 
+from .callees import Callees
 from .decisions import Decisions, decide
 from .hints import find_hints
 from .notasks import refuse_without_tasks
@@ -28,7 +29,7 @@ from .plan import Plan, TaskState
 from .stored import conflicts_of
 from .survey import Survey, survey
 from .trial import Allowed, Trial, try_file
-from .uses import STORED, Callees
+from .uses import STORED
 from .wrappers import with_expansions
 
 __all__ = ["Planner", "has_native_app"]
@@ -174,7 +175,12 @@ class Planner:
         texts = ((name, read(self.root / name)) for name in sorted({*python, *other}))
         hints = find_hints(texts, names | stems)
         hints.modules = modules
-        storing = {use.path for each in surveys for use in each.uses if use.attribute == STORED}
+        storing = {
+            (use.path, use.holder)
+            for each in surveys
+            for use in each.uses
+            if use.attribute == STORED
+        }
         hints.stored_conflicts = conflicts_of(
             storing, sorted({*python, *other}), lambda name: read(self.root / name)
         )

@@ -8,7 +8,7 @@ searches the text for those uses, so a match may be a false alarm; that only del
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from pathlib import PurePosixPath
 
 from taskmq_migrate.kinds import is_test_file
@@ -27,19 +27,24 @@ IMPORT = re.compile(rb"(?m)^[ \t]*(?:from|import) .*")
 
 
 def conflicts_of(
-    storing: Iterable[str], paths: Iterable[str], read: Callable[[str], bytes]
-) -> dict[str, str]:
-    """For each file that stores a task, a file that may use the task in such a way."""
-    texts = {each: read(each) for each in storing}
-    found: dict[str, str] = {}
+    storing: Collection[tuple[str, str]], paths: Iterable[str], read: Callable[[str], bytes]
+) -> dict[tuple[str, str], str]:
+    """For each file that stores a task, with the `Use.holder`, a file that may use the task in such
+    a way."""
+    texts = {each: read(each[0]) for each in storing}
+    by_holder = {
+        each: re.compile(rb"""[."']%b(?:["'][^()\n]*?[)\]])?""" % each[1].encode() + DIFFERENT)
+        for each in storing
+        if each[1]
+    }
+    found: dict[tuple[str, str], str] = {}
     for path in paths if texts else ():
         raw = b"" if is_test_file(path) else read(path)
+        related = [each for each, pattern in by_holder.items() if pattern.search(raw)]
         if b"elery" in raw and SIGNALS.search(raw):  # A signal's handler still gets a Celery task.
-            related = list(texts) if SENDER_COMPARED.search(raw) else []
+            related += list(texts) if SENDER_COMPARED.search(raw) else []
         elif FROM_VARIABLE.search(raw):
-            related = [each for each, text in texts.items() if _may_reach(each, text, raw)]
-        else:
-            continue
+            related += [each for each, text in texts.items() if _may_reach(each[0], text, raw)]
         found = dict.fromkeys(related, path) | found
     return found
 

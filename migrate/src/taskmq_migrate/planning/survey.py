@@ -30,10 +30,11 @@ from taskmq_migrate.rule import AnyRule
 from taskmq_migrate.settingfacts import key_of
 from taskmq_migrate.taskmakers import callee
 
+from .callees import Callees
 from .irregular import irregular_tasks
 from .markers import line_map
 from .plan import TaskState
-from .uses import Callees, Use, uses_in
+from .uses import Use, uses_in
 
 __all__ = ["Definition", "Survey", "extent", "survey"]
 

@@ -4,24 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from pathlib import Path
+from typing import NamedTuple
 
 import libcst as cst
 
-from taskmq_migrate.discovery import read
-from taskmq_migrate.facts import Facts
 from taskmq_migrate.kinds import is_test_file
-from taskmq_migrate.model import Kind
 from taskmq_migrate.names import dotted, literal_text
 from taskmq_migrate.native.bodies import task_named
 from taskmq_migrate.native.flows import Use as Flow
-from taskmq_migrate.native.flows import call_with, uses_of, uses_of_variable
-from taskmq_migrate.native.helpers import callee_of, helper_attributes, parameter_for, self_as_value
-from taskmq_migrate.problems import Unreadable
+from taskmq_migrate.native.flows import call_with, method_call, uses_of, uses_of_variable
+from taskmq_migrate.native.helpers import helper_attributes, self_as_value
 from taskmq_migrate.pythonfile import PythonFile
-from taskmq_migrate.textcoding import decode
 
-__all__ = ["CALLED", "PASSED", "REQUEST_ID", "STORED", "Callees", "Use", "uses_in"]
+from .callees import Callees
+
+__all__ = ["CALLED", "PASSED", "REQUEST_ID", "STORED", "Use", "uses_in"]
 
 CALLED, PASSED = "()", ""
 """`Use.attribute` of a direct call, and of a use as a value that cannot be followed."""
@@ -49,43 +46,15 @@ class Use:
     """Whether the attribute is assigned to or mocked."""
     is_indirect: bool = False
     """Whether the attribute is read from a variable or parameter that holds the task."""
+    holder: str = ""
+    """The attribute or keyword under which an object of the project keeps the task."""
 
 
-class Callees:
-    """Opens the project's functions. ``index`` has the modules that ``facts`` lack."""
+class _Onward(NamedTuple):
+    """The next uses of a value, and `Use.holder` if an object keeps it."""
 
-    def __init__(self, root: Path, facts: Facts, index: Facts) -> None:
-        self._root = root
-        self._facts = facts
-        self._index = index
-        self._files: dict[str, PythonFile] = {}
-
-    def parameter(self, file: PythonFile, argument: cst.Arg) -> tuple[PythonFile, cst.Name] | None:
-        """The parameter that receives an argument, if the call is to a project's function."""
-        call = cst.ensure_type(file.parent(argument), cst.Call)
-        callee, arguments = callee_of(file, call)
-        names = file.names(callee)
-        module_name, _, name = min(names).rpartition(".") if len(names) == 1 else ("", "", "")
-        module = self._facts.module(module_name, file.path)
-        module = module or self._index.module(module_name, file.path)
-        if module is None:
-            return None
-        try:
-            home = file if module.path == file.path else self._open(module.path)
-            definitions = [each.node for each in home.global_scope[name]]
-        except Unreadable:
-            return None
-        if len(definitions) != 1 or not isinstance(definitions[0], cst.FunctionDef):
-            return None
-        found = parameter_for(definitions[0], arguments, argument)
-        return None if found is None else (home, found.name)
-
-    def _open(self, path: str) -> PythonFile:
-        if path not in self._files:
-            text, _ = decode(read(self._root / path), Kind.PYTHON)
-            self._files[path] = PythonFile(path, text, self._facts)
-            self._files[path].keep_syntax()
-        return self._files[path]
+    flows: list[tuple[PythonFile, Flow]]
+    holder: str = ""
 
 
 def uses_in(file: PythonFile, names: frozenset[str], callees: Callees) -> Iterator[Use]:
@@ -102,14 +71,14 @@ def uses_in(file: PythonFile, names: frozenset[str], callees: Callees) -> Iterat
         if (direct := _direct_use(file, node)) is not None:
             yield Use(task, file.path, line, *direct)
             continue
-        for attribute, replaced in sorted(_indirect_uses(file, node, callees)):
-            yield Use(task, file.path, line, attribute, replaced, is_indirect=True)
+        for attribute, replaced, holder in sorted(_indirect_uses(file, node, callees)):
+            yield Use(task, file.path, line, attribute, replaced, is_indirect=True, holder=holder)
     for function, own in self_as_value(file):
         task = f"{file.resolver.module}.{function.name.value}"
         line = file.position(file.span(own).start)[0]
         converted = [each for each in helper_attributes(file) if each.attr.value == "update_state"]
-        for attribute, replaced in sorted(_indirect_uses(file, own, callees, converted)):
-            yield Use(task, file.path, line, attribute, replaced, is_indirect=True)
+        for attribute, replaced, holder in sorted(_indirect_uses(file, own, callees, converted)):
+            yield Use(task, file.path, line, attribute, replaced, is_indirect=True, holder=holder)
 
 
 def _is_reference(file: PythonFile, node: cst.CSTNode) -> bool:
@@ -161,15 +130,15 @@ def _indirect_uses(
     node: cst.BaseExpression,
     callees: Callees,
     converted: Sequence[cst.Attribute] = (),
-) -> set[tuple[str, bool]]:
-    """What `_direct_use` says about each place that a value reaches, except for the attributes
-    that a rule converts."""
+) -> set[tuple[str, bool, str]]:
+    """What `_direct_use` says about each place that a value reaches, and `Use.holder`, except for
+    the attributes that a rule converts."""
     parent = file.parent(node)
     is_global = file.enclosing(node, cst.FunctionDef) is None and not isinstance(parent, cst.Arg)
     # Any module can read a global variable or a class attribute.
-    found: set[tuple[str, bool]] = {(STORED, False)} if is_global else set()
+    found: set[tuple[str, bool, str]] = {(STORED, False, "")} if is_global else set()
     if isinstance(parent, cst.Comparison) and not _is_only_checked(file, node):
-        return {(STORED if _stays_in_project(file, node) else PASSED, False)}
+        return {(STORED if _stays_in_project(file, node) else PASSED, False, "")}
     waiting = [(file, each) for each in uses_of(file, node)]
     seen: set[Flow] = set()
     while waiting:
@@ -178,13 +147,14 @@ def _indirect_uses(
             continue
         seen.add(flow)
         if flow.depth == 0 and (direct := _direct_use(file, flow.node)) is not None:
-            found.add(direct)
-        elif flow.depth == 0 and (onward := _through_call(file, flow.node, callees)) is not None:
-            waiting += onward
+            found.add((*direct, ""))
+        elif flow.depth == 0 and (onward := _onward(file, flow.node, callees)) is not None:
+            waiting += onward.flows
+            found |= {(STORED, False, onward.holder)} if onward.holder else set()
         elif _is_given_to_fixture(file, flow.node):
-            found.add((PASSED, True))
+            found.add((PASSED, True, ""))
         else:
-            found.add((STORED if _stays_in_project(file, flow.node) else PASSED, False))
+            found.add((STORED if _stays_in_project(file, flow.node) else PASSED, False, ""))
     return {each for each in found if each[0] not in SIGNATURE_ONLY}
 
 
@@ -225,13 +195,51 @@ def _is_only_checked(file: PythonFile, node: cst.CSTNode) -> bool:
     return method.startswith(("assert_called", "assert_any_call", "assertEqual", "assertIs"))
 
 
-def _through_call(
-    file: PythonFile, node: cst.CSTNode, callees: Callees
-) -> list[tuple[PythonFile, Flow]] | None:
-    call, argument = call_with(file, node), file.parent(node)
-    if call is None or not isinstance(argument, cst.Arg):
+def _onward(file: PythonFile, node: cst.CSTNode, callees: Callees) -> _Onward | None:
+    """Follow a value into a call, or into an attribute of ``self``."""
+    call, parent = call_with(file, node), file.parent(node)
+    if isinstance(parent, cst.Assign | cst.AnnAssign):
+        return _through_attribute(file, parent)
+    if call is None or not isinstance(parent, cst.Arg):
         return None
     if file.is_(call.func, "typing.cast"):
-        return [(file, each) for each in uses_of(file, call)]
-    found = callees.parameter(file, argument)
-    return None if found is None else [(found[0], each) for each in uses_of_variable(*found)]
+        return _Onward([(file, each) for each in uses_of(file, call)])
+    found = callees.parameter(file, parent)
+    if found is None:
+        return None
+    home, parameter = found
+    if parameter.star == "**":
+        flows = uses_of_variable(home, parameter.name)
+        kept = [each.node for each in flows if isinstance(home.parent(each.node), cst.Assign)]
+        is_kept = all(_is_lookup(home, each.node) or each.node in kept for each in flows)
+        return _Onward([], dotted(parent.keyword)) if is_kept else None
+    return _Onward([(home, each) for each in uses_of_variable(home, parameter.name)])
+
+
+def _is_lookup(file: PythonFile, mapping: cst.CSTNode) -> bool:
+    method = method_call(file, mapping)
+    return isinstance(file.parent(mapping), cst.Subscript) or (
+        method is not None and method[0] in ("get", "pop")
+    )
+
+
+def _through_attribute(file: PythonFile, assignment: cst.Assign | cst.AnnAssign) -> _Onward | None:
+    """The reads of ``self.name`` in this file. `stored.conflicts_of` searches the other files."""
+    if isinstance(assignment, cst.AnnAssign):
+        targets = [assignment.target]
+    else:
+        targets = [each.target for each in assignment.targets]
+    owner, _, name = dotted(targets[0]).partition(".")
+    if len(targets) != 1 or owner != "self" or not name.isidentifier():
+        return None
+    reads = [
+        each
+        for each in file.nodes(cst.Attribute)
+        if dotted(each) == f"self.{name}" and not _is_target(file, each)
+    ]
+    return _Onward([(file, flow) for each in reads for flow in uses_of(file, each)], name)
+
+
+def _is_target(file: PythonFile, node: cst.CSTNode) -> bool:
+    parent = file.parent(node)
+    return isinstance(parent, cst.AssignTarget | cst.AnnAssign) and parent.target is node

@@ -157,12 +157,23 @@ def _is_caught(file: PythonFile, call: cst.Call, has_error: bool) -> bool:
         for handler in (
             around.handlers if isinstance(around, cst.Try) and inside is around.body else ()
         ):
+            if _only_reraises(handler):
+                continue
             kinds = handler.type.elements if isinstance(handler.type, cst.Tuple) else ()
             names = {dotted(each.value) for each in kinds} or {dotted(handler.type)}
             if has_error or any(each.rpartition(".")[2] in CATCH_RETRY for each in names):
                 return True
         inside = around
     return False
+
+
+def _only_reraises(handler: cst.ExceptHandler) -> bool:
+    line, *others = handler.body.body
+    raised = line.body[0] if isinstance(line, cst.SimpleStatementLine) else line
+    if others or not isinstance(raised, cst.Raise) or raised.cause is not None:
+        return False
+    name = handler.name.name if handler.name is not None else None
+    return raised.exc is None or (name is not None and dotted(raised.exc) == dotted(name))
 
 
 RULE = SelfRetry()

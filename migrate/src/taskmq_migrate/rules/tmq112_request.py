@@ -13,7 +13,7 @@ from taskmq_migrate.model import Example, NewImport, Page, Site, Stage, Target
 from taskmq_migrate.names import dotted, literal_text
 from taskmq_migrate.native.bodies import bound_parameter, tasks_that_ask_for_retry, uses_of_self
 from taskmq_migrate.native.flows import call_with
-from taskmq_migrate.native.helpers import callee_of, helper_attributes, self_as_value
+from taskmq_migrate.native.helpers import helper_attributes, owner_of_callee, self_as_value
 from taskmq_migrate.native.lastretry import is_handled_exception
 from taskmq_migrate.native.retrying import own_option
 from taskmq_migrate.native.taskattributes import OF_CELERY, OF_NATIVE
@@ -285,7 +285,7 @@ def _passed_on(file: PythonFile) -> Iterator[Site]:
     whose progress reports are converted in the last step."""
     for _, node in self_as_value(file):
         call = call_with(file, node)
-        names = file.names(callee_of(file, call)[0]) if call is not None else ()
+        names = file.names(owner_of_callee(file, call)) if call is not None else ()
         if not any(file.facts.module(each.rpartition(".")[0], file.path) for each in names):
             yield file.mark_at(node, f"{node.value} is passed on, so its uses cannot be followed")
     for attribute in helper_attributes(file):

@@ -11,7 +11,8 @@ from taskmq_migrate.document import Document
 from taskmq_migrate.model import Example, Kind, Page, Safety, Site, Target
 from taskmq_migrate.names import dotted
 from taskmq_migrate.native.annotations import annotation_type
-from taskmq_migrate.native.djangoapps import is_label
+from taskmq_migrate.native.djangoapps import DATABASE_SCHEDULERS, is_label
+from taskmq_migrate.native.settingvalues import given_settings
 from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import TextRule
 from taskmq_migrate.settingfacts import key_of
@@ -210,9 +211,17 @@ def _left(
 def _strings(file: PythonFile) -> Iterator[Site]:
     for node in file.nodes(cst.SimpleString):
         text = node.raw_value
+        if text in DATABASE_SCHEDULERS and _is_scheduler_setting(file, node):
+            continue
         is_name = FOREIGN.fullmatch(text) and not NOT_CODE.fullmatch(text) and not is_label(text)
         if is_name and _is_foreign(file, text) and not _is_plain_text(file, node):
             yield file.mark_at(node, _message([text]))
+
+
+def _is_scheduler_setting(file: PythonFile, node: cst.SimpleString) -> bool:
+    """Whether a string is a value of ``beat_scheduler``, which the converted app reads itself."""
+    values = [each.value for each in given_settings(file) if each.name == "beat_scheduler"]
+    return any(each in values for each in (node, *file.ancestors(node)))
 
 
 def _is_plain_text(file: PythonFile, node: cst.SimpleString) -> bool:
