@@ -103,6 +103,9 @@ def test_only_the_default_task_class_has_a_say_in_retries(base, is_converted):
         ("unknown({'a': [send]})", False),
         ("patch('jobs.send.delay', send)", True),
         ("send.signature((1,))", True),
+        ("print(send.__module__)", True),
+        ("import asyncio; asyncio.to_thread(send, 1)", True),
+        ("from asgiref.sync import sync_to_async; sync_to_async(send)(1)", True),
     ],
 )
 def test_a_task_that_is_passed_on_is_followed(use, is_converted):

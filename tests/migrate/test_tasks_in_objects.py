@@ -1,5 +1,7 @@
 """A task's ``self`` is followed into the project's constructors, methods and attributes."""
 
+from textwrap import indent
+
 import pytest
 from tests.migrate.test_plan import PROJECT, convert
 from tests.migrate.test_task_uses import is_native
@@ -124,3 +126,28 @@ def test_options_are_read_from_a_dict_call(given, is_converted):
     run = convert({**PROJECT, "jobs.py": jobs})
     assert is_native(run) == is_converted
     assert ("hard_timeout=5" in run.files["jobs.py"]) == is_converted
+
+
+@pytest.mark.parametrize(
+    ("use", "is_converted"),
+    [
+        ("print(self.name, self.request.id)", True),
+        ("print(self.request.retries)", False),
+        ("raise self.retry(countdown=1, max_retries=9)", False),
+    ],
+)
+@pytest.mark.parametrize("decorator", ["guard", "guarded(1)"])
+def test_self_is_followed_into_a_decorator_of_the_function(decorator, use, is_converted):
+    wrapper = (
+        "def guard(function):\n    def log(text):\n        unknown(text)\n"
+        f"    def wrapper(self, *args):\n        log(args)\n        {use}\n"
+        "        return function(self, *args)\n    return wrapper\n"
+    )
+    guards = f"{wrapper}def guarded(limit):\n{indent(wrapper, '    ')}    return guard\n"
+    jobs = (
+        "from celery import shared_task\nfrom guards import guard, guarded\n"
+        f"@shared_task(bind=True)\n@{decorator}\ndef send(self, to): ...\n"
+    )
+    run = convert({**PROJECT, "jobs.py": jobs, "guards.py": guards})
+    assert is_native(run) == is_converted
+    assert run.result.plan.finished == is_converted

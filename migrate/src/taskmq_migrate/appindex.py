@@ -51,10 +51,24 @@ class AppIndex(ModuleIndex):
             self.makes_app(*each) for each in self._made_by(name, near)
         )
 
+    def is_app_attribute(self, name: str) -> bool:
+        """Whether the project keeps a Celery app in attributes of this name."""
+        return any(self.makes_app(*each) for each in self._attribute_makers.get(name, ()))
+
+    @cached_property
+    def _attribute_makers(self) -> dict[str, list[tuple[str, str]]]:
+        found: dict[str, list[tuple[str, str]]] = {}
+        for module in self.modules.values():
+            for name, makers in () if is_test_file(module.path) else module.attribute_results.items():
+                found.setdefault(name, []).extend((each, module.path) for each in makers)
+        return found
+
     def _made_by(self, name: str, near: str) -> list[tuple[str, str]]:
         found = self.locate(name, near)
-        if found is None or found[2]:
+        if found is None:
             return []
+        if found[2]:
+            return self._attribute_makers.get(name.rpartition(".")[2], [])
         return [(each, found[0].path) for each in found[0].results.get(found[1], ())]
 
     def makes_app(self, name: str, near: str = "") -> bool:

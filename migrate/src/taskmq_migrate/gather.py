@@ -22,6 +22,8 @@ __all__ = ["gather", "gather_text"]
 
 APP = "celery.Celery"
 APP_ONLY_ATTRIBUTES = frozenset({"autodiscover_tasks", "config_from_object"})
+APP_ATTRIBUTE = re.compile(r"\w+celery\w*|celery\w+")
+"""``celery`` alone is also the name of a module."""
 DJANGO_SETTINGS = ("django.conf:settings", "django.conf.settings")
 NONE_CONSTANT = re.compile(r"(?m)^\s*([A-Z][A-Z0-9_]*)\s*(?::[^=\n]+)?=[^#\n]*\bNone\b")
 TRACKS_STARTED = re.compile(r"(?im)^[^#\n]*(?:task|celery)_track_started\W*[=:](?!\s*False)")
@@ -68,6 +70,7 @@ class _Gatherer:
             imports=tuple(self._absolute_imports()),
             stars=self.file.stars,
             results=self.results,
+            attribute_results=self._attribute_results(),
             factories=self.factories,
             returned=self.returned,
             decorated=self.decorated,
@@ -93,6 +96,17 @@ class _Gatherer:
             default_members=frozenset(default_members),
             depth=depth,
         )
+
+    def _attribute_results(self) -> dict[str, tuple[str, ...]]:
+        found: dict[str, tuple[str, ...]] = {}
+        for node in self.file.nodes(cst.Assign):
+            targets = [each.target for each in node.targets]
+            for name in (each.attr.value for each in targets if isinstance(each, cst.Attribute)):
+                if APP_ATTRIBUTE.fullmatch(name):
+                    value = self.file.bound_to(node.value)[0] or node.value
+                    made = self._made_by(value) if isinstance(value, cst.Call) else ()
+                    found[name] = (*found.get(name, ()), *made)
+        return found
 
     def _helpers(self) -> Iterable[str]:
         file = self.file

@@ -61,6 +61,8 @@ class ModuleFacts:
     """Modules whose names are all imported."""
     results: dict[str, tuple[str, ...]] = field(default_factory=dict)
     """Names bound to the result of a call, with the full names of the callable."""
+    attribute_results: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    """The same for attributes with Celery in their name, as in ``web.celery_app = create()``."""
     factories: dict[str, tuple[str, ...]] = field(default_factory=dict)
     """Functions that return the result of calling one of these names."""
     returned: dict[str, tuple[str, ...]] = field(default_factory=dict)

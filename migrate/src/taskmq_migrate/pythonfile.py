@@ -208,11 +208,15 @@ class PythonFile(Document):
             return True
         if isinstance(node, cst.Call):
             return self.makes_app(node.func)
+        if isinstance(node, cst.Attribute) and self.facts.is_app_attribute(node.attr.value):
+            return not any(self.facts.module(each, self.path) for each in self.resolver.raw(node))
         value, annotation = self.bound_to(node)
         if annotation is not None and self.makes_app(annotation):
             return True
         if isinstance(value, cst.Call):
             return self.makes_app(value.func)
+        if isinstance(value, cst.Attribute) and self.facts.is_app_attribute(value.attr.value):
+            return self.is_app(value)
         if not isinstance(node, cst.Name) or not self.app_parameters:
             return False
         return any(each.node in self.app_parameters for each in self.resolver.assignments(node))

@@ -14,6 +14,7 @@ from taskmq_migrate.names import dotted
 from taskmq_migrate.native.helpers import callee_of, class_of, parameter_for
 from taskmq_migrate.problems import Unreadable
 from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.taskmakers import callee as task_callee
 from taskmq_migrate.textcoding import decode
 
 __all__ = ["Callees"]
@@ -56,6 +57,22 @@ class Callees:
         if parameter is None and argument.keyword is not None:
             parameter = function.params.star_kwarg
         return None if parameter is None else (home, parameter)
+
+    def wrapper_parameters(
+        self, file: PythonFile, decorator: cst.Decorator
+    ) -> Iterator[tuple[PythonFile, cst.Param]]:
+        """The first parameter of each function that a project's decorator may put in the place of
+        the decorated one."""
+        found = self._definition(file, task_callee(decorator.decorator))
+        if found is None or not isinstance(found[1], cst.FunctionDef):
+            return
+        home, outer = found
+        depth = 2 if isinstance(decorator.decorator, cst.Call) else 1
+        for function in home.nodes(cst.FunctionDef):
+            around = [one for one in home.ancestors(function) if isinstance(one, cst.FunctionDef)]
+            if len(around) == depth and around[-1] is outer and _is_returned(home, function):
+                positional = [*function.params.posonly_params, *function.params.params]
+                yield from ((home, each) for each in positional[:1])
 
     def _method(
         self, file: PythonFile, kind: cst.BaseExpression, name: str
@@ -105,3 +122,10 @@ class Callees:
             self._files[path] = PythonFile(path, text, self._facts)
             self._files[path].keep_syntax()
         return self._files[path]
+
+
+def _is_returned(file: PythonFile, function: cst.FunctionDef) -> bool:
+    """Whether a nested function is used other than by calling it."""
+    bindings = file.resolver.assignments(function.name)
+    reads = [read for each in bindings for read in each.references if read is not function.name]
+    return any(not isinstance(file.parent(each), cst.Call) for each in reads)

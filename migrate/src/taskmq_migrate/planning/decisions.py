@@ -25,6 +25,7 @@ __all__ = ["STAYS", "Decisions", "decide"]
 RULE = "TMQ122"
 NATIVE = frozenset(
     {"delay", "name", "__name__", "__doc__", "submit", "submit_call", "call", "adelay", REQUEST_ID}
+    | {"__module__"}
 )
 """Attributes that a native task has in every app."""
 SETTINGS = frozenset(
@@ -212,6 +213,8 @@ def _last_step_blockers(task: Definition, uses: Sequence[Use]) -> Iterator[Findi
                 f"an object keeps {short} as {use.holder}; check that it only uses what a native "
                 f"task has, then add `# taskmq-migrate: ignore[{RULE}]`"
             )
+        elif use.is_own and name in (PASSED, STORED):
+            message = f"{short} passes itself on; pass the values that are needed, such as its name"
         elif not use.replaced and name in (PASSED, STORED):
             message = f"{short} is passed on as a value; pass {short}.delay or {short}.name"
         elif use.is_indirect and name in FORWARDED - DIRECT:

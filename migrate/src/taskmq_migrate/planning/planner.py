@@ -102,7 +102,11 @@ class Planner:
             found[0].path for each in self.facts.started if (found := self.facts.bound_in(*each))
         }
         homes = [each for each in surveys if each.has_project_app]
-        home = max(homes, key=lambda each: (bool(each.apps), each.path in started), default=None)
+        home = max(
+            homes,
+            key=lambda each: (bool(each.apps), each.path in started, each.has_global_app),
+            default=None,
+        )
         app = None if home is None else home.path
         known = [*decisions.blockers, *(_app_blockers(surveys) if home else ())]
         allowed = self._allowed(decisions, selected)

@@ -10,7 +10,7 @@ import libcst as cst
 
 from taskmq_migrate.kinds import is_test_file
 from taskmq_migrate.names import dotted, literal_text
-from taskmq_migrate.native.bodies import task_named
+from taskmq_migrate.native.bodies import bound_parameter, task_named
 from taskmq_migrate.native.flows import Use as Flow
 from taskmq_migrate.native.flows import call_with, method_call, uses_of, uses_of_variable
 from taskmq_migrate.native.helpers import helper_attributes, self_as_value
@@ -27,7 +27,12 @@ STORED = "[]"
 REQUEST_ID = "request.id"
 CONTAINERS = (cst.Element, cst.DictElement, cst.Dict, cst.List, cst.Set, cst.Tuple)
 PATCHERS = ("patch.object", "setattr", "spy")
-CALLERS = ("functools.partial", "django.db.transaction.on_commit")
+CALLERS = (
+    "asgiref.sync.sync_to_async",
+    "asyncio.to_thread",
+    "django.db.transaction.on_commit",
+    "functools.partial",
+)
 """Functions that only call their first argument."""
 SIGNATURE = ("celery.Signature", "celery.canvas.Signature")
 SIGNATURE_ONLY = frozenset({"args", "clone", "kwargs", "options", "set", "task", "type"})
@@ -48,6 +53,8 @@ class Use:
     """Whether the attribute is read from a variable or parameter that holds the task."""
     holder: str = ""
     """The attribute or keyword under which an object of the project keeps the task."""
+    is_own: bool = False
+    """Whether the reference is the task's ``self``."""
 
 
 class _Onward(NamedTuple):
@@ -78,7 +85,26 @@ def uses_in(file: PythonFile, names: frozenset[str], callees: Callees) -> Iterat
         line = file.position(file.span(own).start)[0]
         converted = [each for each in helper_attributes(file) if each.attr.value == "update_state"]
         for attribute, replaced, holder in sorted(_indirect_uses(file, own, callees, converted)):
-            yield Use(task, file.path, line, attribute, replaced, is_indirect=True, holder=holder)
+            yield Use(task, file.path, line, attribute, replaced, True, holder, is_own=True)
+    yield from _uses_by_decorators(file, callees)
+
+
+def _uses_by_decorators(file: PythonFile, callees: Callees) -> Iterator[Use]:
+    """The uses of ``self`` by the project's decorators between a bound task and its function."""
+    for function in file.nodes(cst.FunctionDef):
+        if not function.decorators[1:] or bound_parameter(file, function) is None:
+            continue
+        task = f"{file.resolver.module}.{function.name.value}"
+        for decorator in function.decorators[1:]:
+            line = file.position(file.span(decorator).start)[0]
+            flows = [
+                (home, flow)
+                for home, parameter in callees.wrapper_parameters(file, decorator)
+                for flow in uses_of_variable(home, parameter.name)
+                if not _is_given_to_parameter(home, flow.node)  # The call of the task's function.
+            ]
+            for attribute, replaced, holder in sorted(_ends_of(flows, callees)):
+                yield Use(task, file.path, line, attribute, replaced, True, holder, is_own=True)
 
 
 def _is_reference(file: PythonFile, node: cst.CSTNode) -> bool:
@@ -139,7 +165,16 @@ def _indirect_uses(
     found: set[tuple[str, bool, str]] = {(STORED, False, "")} if is_global else set()
     if isinstance(parent, cst.Comparison) and not _is_only_checked(file, node):
         return {(STORED if _stays_in_project(file, node) else PASSED, False, "")}
-    waiting = [(file, each) for each in uses_of(file, node)]
+    return found | _ends_of([(file, each) for each in uses_of(file, node)], callees, converted)
+
+
+def _ends_of(
+    flows: Sequence[tuple[PythonFile, Flow]],
+    callees: Callees,
+    converted: Sequence[cst.Attribute] = (),
+) -> set[tuple[str, bool, str]]:
+    waiting = list(flows)
+    found: set[tuple[str, bool, str]] = set()
     seen: set[Flow] = set()
     while waiting:
         file, flow = waiting.pop()
@@ -151,16 +186,17 @@ def _indirect_uses(
         elif flow.depth == 0 and (onward := _onward(file, flow.node, callees)) is not None:
             waiting += onward.flows
             found |= {(STORED, False, onward.holder)} if onward.holder else set()
-        elif _is_given_to_fixture(file, flow.node):
+        elif is_test_file(file.path) and _is_given_to_parameter(file, flow.node):
+            # A fixture may mock the task.
             found.add((PASSED, True, ""))
         else:
             found.add((STORED if _stays_in_project(file, flow.node) else PASSED, False, ""))
     return {each for each in found if each[0] not in SIGNATURE_ONLY}
 
 
-def _is_given_to_fixture(file: PythonFile, node: cst.CSTNode) -> bool:
-    """Whether a test hands a task to one of its own parameters, which may mock the task."""
-    call = call_with(file, node) if is_test_file(file.path) else None
+def _is_given_to_parameter(file: PythonFile, node: cst.CSTNode) -> bool:
+    """Whether a value is an argument of a call to a function's parameter."""
+    call = call_with(file, node)
     if call is None or not isinstance(call.func, cst.Name):
         return False
     bound = file.resolver.assignments(call.func)

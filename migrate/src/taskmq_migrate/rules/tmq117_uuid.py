@@ -18,6 +18,7 @@ UUID = (
     "celery.utils.uuid",
     "kombu.utils.uuid",
     "kombu.utils.uuid.uuid",
+    "kombu.uuid",
 )
 
 
@@ -25,7 +26,7 @@ class Uuid(PythonRule):
     id = "TMQ117"
     title = "celery.uuid() becomes str(uuid.uuid4())"
     targets = frozenset({Target.NATIVE})
-    words = ("elery",)
+    words = ("elery", "kombu")
     page = Page(
         why="celery.uuid() returns a random UUID as a string, which the standard library also "
         "provides. A job submitted without an id gets a time-sortable id from the engine.",

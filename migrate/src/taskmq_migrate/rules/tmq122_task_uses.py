@@ -16,7 +16,7 @@ __all__ = ["RULE"]
 
 NATIVE = frozenset(
     {"__doc__", "__name__", "adelay", "app", "asubmit", "call", "delay", "name", "partial"}
-    | {"policy", "run", "submit", "submit_call", "submit_many"}
+    | {"__module__", "policy", "run", "submit", "submit_call", "submit_many"}
 )
 """The attributes of a task that work in a native app."""
 CELERY_ONLY = frozenset({"apply_async", "apply_async_on_commit", "delay_on_commit", "si"})
