@@ -4,10 +4,11 @@ import pytest
 from tests.migrate.test_plan import APP, JOBS, convert
 
 FILES = {
-    "factory.py": 'from celery import Celery\ndef create_celery():\n'
+    "factory.py": "from celery import Celery\ndef create_celery():\n"
     '    return Celery("shop", broker="redis://db")\n',
     "web.py": "from fastapi import FastAPI\nfrom factory import create_celery\n"
-    "def create_app():\n    app = FastAPI()\n    app.celery_app = create_celery()\n    return app\n",
+    "def create_app():\n    app = FastAPI()\n    app.celery_app = create_celery()\n"
+    "    return app\n",
     "main.py": "from web import create_app\napp = create_app()\ncelery = app.celery_app\n",
     "jobs.py": JOBS,
     "Procfile": "worker: celery -A main.celery worker\n",

@@ -109,3 +109,8 @@ def test_the_database_scheduler_is_accepted_as_the_apps_setting(line, is_marked)
     named = line.format('"django_celery_beat.schedulers.DatabaseScheduler"')
     text = f'from celery import Celery\napp = Celery(broker="redis://db")\n{named}\n'
     assert ("TODO" in migrate({"main.py": text}, to="native").text) == is_marked
+
+
+@pytest.mark.parametrize(("text", "is_marked"), [("celery:shop:", False), ("celery:Task", True)])
+def test_a_key_prefix_is_not_a_dotted_name(text, is_marked):
+    assert ("TODO" in migrate({"a.py": f'name = "{text}"\n'}, to="native").text) == is_marked

@@ -116,3 +116,40 @@ def test_docker_keeps_the_wheel(tmp_path, text, is_dropped):
     files, _ = converted(tmp_path, {"Dockerfile": dockerfile, ".dockerignore": text})
     added = files[".dockerignore"].removeprefix(text).splitlines()[1:]
     assert added == (["!wheels/celery-*.whl"] if is_dropped else [])
+
+
+@pytest.mark.parametrize("name", ["DockerfileCelery", "Dockerfile-gpu", "web-Dockerfile"])
+def test_a_dockerfile_is_found_by_any_usual_name(tmp_path, name):
+    files, _ = converted(tmp_path, {name: f"FROM python\nCOPY requirements.txt .\n{INSTALL}"})
+    assert "COPY wheels wheels/" in files[name]
+
+
+@pytest.mark.parametrize(("copied", "needs_wheel"), [("*.py", False), ("uv.lock", True)])
+def test_a_folder_with_its_own_requirements_is_the_context(tmp_path, copied, needs_wheel):
+    text = f"FROM python\nCOPY requirements.txt .\n{INSTALL}COPY {copied} ./\n"
+    own = {"tool/Dockerfile": text, "tool/requirements.txt": "httpx\n", "tool/main.py": ""}
+    files, _ = converted(tmp_path, own)
+    assert ("COPY wheels" in files["tool/Dockerfile"]) == needs_wheel
+
+
+@pytest.mark.parametrize(
+    "build",
+    [
+        {"setup.py": 'setup(install_requires=open("requirements.txt").readlines())\n'},
+        {"setup.cfg": "[options]\ninstall_requires = file: requirements.txt\n"},
+        {"pyproject.toml": '[tool.setuptools.dynamic.dependencies]\nfile = ["requirements.txt"]\n'},
+    ],
+)
+def test_requirements_that_a_build_reads_get_no_pip_option(tmp_path, build):
+    image = f"FROM python\nCOPY requirements.txt .\n{INSTALL}"
+    files, report = converted(
+        tmp_path, {**build, "requirements.txt": "celery\n", "Dockerfile": image}
+    )
+    assert files["requirements.txt"] == f"celery{PIN}\n"
+    assert "pass --find-links wheels" in report
+    assert f"COPY wheels /opt/taskmq-wheels/\nRUN pip install {LINKS} -r" in files["Dockerfile"]
+
+
+def test_rpm_requirements_stay(tmp_path):
+    text = "[bdist_rpm]\nrequires = python3-amqp\n    python3-celery >= 4.1\n"
+    assert converted(tmp_path, {"setup.cfg": text})[0]["setup.cfg"] == text

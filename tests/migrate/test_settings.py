@@ -61,17 +61,17 @@ def test_a_module_that_holds_more_waits_for_unsafe() -> None:
 
 
 def test_django_with_a_namespace() -> None:
-    run = settings(
-        {
-            "shop/__init__.py": "",
-            "shop/settings/__init__.py": "from .base import *\nCELERY_ALWAYS_EAGER = True\n",
-            "shop/settings/base.py": "BROKER_URL = 'a'\nS3_BUCKET = 'mine'\nMY_BROKER_URL = 'b'\n",
-            "shop/celery.py": LOADS.format("'django.conf:settings', namespace='CELERY'"),
-            "shop/tests.py": "from django.test import override_settings\n\n\n"
-            "@override_settings(CELERY_ALWAYS_EAGER=True, DEBUG=True)\ndef test_a(settings):\n"
-            "    settings.CELERYD_CONCURRENCY = 3\n",
-        }
-    )
+    files = {
+        "shop/__init__.py": "",
+        "shop/settings/__init__.py": "from .base import *\nCELERY_ALWAYS_EAGER = True\n",
+        "shop/settings/base.py": "BROKER_URL = 'a'\nS3_BUCKET = 'mine'\nMY_BROKER_URL = 'b'\n",
+        "shop/celery.py": LOADS.format("'django.conf:settings', namespace='CELERY'"),
+        "shop/tests.py": "from django.test import override_settings\n\n\n"
+        "@override_settings(CELERY_ALWAYS_EAGER=True, DEBUG=True)\ndef test_a(settings):\n"
+        "    settings.CELERYD_CONCURRENCY = 3\n",
+    }
+    assert settings(files).files == files, "Celery ignores these names; renaming applies them"
+    run = settings(files, unsafe=True)
     assert run.files["shop/settings/__init__.py"] == (
         "from .base import *\nCELERY_TASK_ALWAYS_EAGER = True\n"
     )

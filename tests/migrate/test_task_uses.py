@@ -354,3 +354,16 @@ def test_options_and_the_function_can_be_read_from_a_converted_task(tmp_path):
     for name, text in run.files.items():
         (tmp_path / name).write_text(text)
     assert subprocess.check_output([sys.executable, "reader.py"], cwd=tmp_path) == b"3 4 True 5\n"
+
+
+@pytest.mark.parametrize(("step", "is_finished"), [("send.s(1)", True), ("unknown()", False)])
+def test_a_task_that_replaces_itself_is_converted_with_the_app(step, is_finished):
+    jobs = (
+        "from celery import shared_task\n@shared_task\ndef send(to): ...\n"
+        f"@shared_task(bind=True)\ndef whole(self):\n    raise self.replace({step})\n"
+    )
+    run = convert({**PROJECT, "jobs.py": jobs})
+    text = run.files["jobs.py"]
+    assert run.result.plan.finished == is_finished
+    assert ("return self.request.replace(send.call(1))" in text) == is_finished
+    assert ("TMQ112): replace" in text) == ("@shared_task(bind=True)" in text) != is_finished

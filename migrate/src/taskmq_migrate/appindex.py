@@ -59,7 +59,9 @@ class AppIndex(ModuleIndex):
     def _attribute_makers(self) -> dict[str, list[tuple[str, str]]]:
         found: dict[str, list[tuple[str, str]]] = {}
         for module in self.modules.values():
-            for name, makers in () if is_test_file(module.path) else module.attribute_results.items():
+            for name, makers in (
+                () if is_test_file(module.path) else module.attribute_results.items()
+            ):
                 found.setdefault(name, []).extend((each, module.path) for each in makers)
         return found
 

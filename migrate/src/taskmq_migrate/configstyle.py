@@ -43,6 +43,8 @@ class Renames:
     names: dict[str, str] = field(default_factory=dict)
     unsafe: set[str] = field(default_factory=set)
     doubled: dict[str, str] = field(default_factory=dict)
+    ignored: set[str] = field(default_factory=set)
+    """The settings that have no effect under their old names."""
 
 
 def django_style(facts: Facts) -> Style | None:
@@ -54,8 +56,13 @@ def django_style(facts: Facts) -> Style | None:
     if namespace is None:
         return None
     if namespace:
-        return Style(namespace)
+        return _under(namespace)
     return Style("CELERY", safe=False, adds_namespace=True)
+
+
+def _under(namespace: str) -> Style:
+    """Celery ignores the old names under a namespace, so renaming one switches the setting on."""
+    return Style(namespace, safe=not namespace)
 
 
 @lru_cache(4)
@@ -92,7 +99,7 @@ def style_of(facts: Facts, module: ModuleFacts) -> Style | None:
     for source in facts.configuration:
         reference = source.reference.replace(":", ".")
         if source.how == "module" and facts.module(reference, source.path) is module:
-            return Style(source.namespace or "")
+            return _under(source.namespace or "")
     if module.module.rpartition(".")[2] == DEFAULT_MODULE:
         return Style()
     return None
@@ -102,7 +109,7 @@ def _source(out: Renames, facts: Facts, source: ConfigSource) -> None:
     reference = source.reference.replace(":", ".")
     name = facts.canonical(reference, source.path)
     module = facts.module(reference, source.path) or facts.module(name, source.path)
-    style = Style(source.namespace or "")
+    style = _under(source.namespace or "")
     if module is not None:
         if module.path in facts.django_settings:
             return  # Django exposes only upper-case names
@@ -155,6 +162,8 @@ def _rename(
         out.doubled[full] = new
         return
     out.names[full] = new
+    if style.namespace and not style.adds_namespace:
+        out.ignored.add(full)
     if not safe:
         out.unsafe.add(full)
 

@@ -12,6 +12,7 @@ __all__ = ["is_test_file", "kind_of", "sample_folder"]
 REQUIREMENTS = re.compile(
     r"(?i)(^|[-_.])(requirements?|constraints?|deps|dependencies)([-_.].*)?\.(txt|in|pip)$"
 )
+DOCKERFILE = re.compile(r"(?:Docker|Container)file[\w-]*|(?:.*[-_.])?[Dd]ockerfile")
 BY_SUFFIX = {
     ".py": Kind.PYTHON,
     ".pyi": Kind.PYTHON,
@@ -69,7 +70,7 @@ def kind_of(path: str, first_line: bytes = b"") -> Kind | None:
         return BY_NAME[name]
     if name.startswith(("Dockerfile.", "Procfile.")):
         return BY_NAME[name.partition(".")[0]]
-    if name.endswith((".Dockerfile", ".dockerfile")):
+    if DOCKERFILE.fullmatch(name):
         return Kind.DOCKERFILE
     if REQUIREMENTS.search(name) or (
         pure.suffix in (".txt", ".in") and "requirements" in pure.parent.parts

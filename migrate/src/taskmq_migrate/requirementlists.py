@@ -69,6 +69,7 @@ def configured(file: Document) -> Iterator[tuple[str, Span]]:
             key = KEY.match(text)
             extras = section in ("options.extras_require", "extras_require")
             wanted = key is not None and (extras or OPTIONS.match(key[1]) is not None)
+            wanted &= section != "bdist_rpm"  # It lists RPM packages.
             start += key.end() if key is not None else 0
         if not wanted:
             continue

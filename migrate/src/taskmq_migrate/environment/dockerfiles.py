@@ -6,17 +6,19 @@ A Dockerfile usually copies the requirement files, installs them, and only then 
 from __future__ import annotations
 
 import fnmatch
+import glob
 import posixpath
 import re
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 
 from taskmq_migrate.dependencies import SHIM_VERSIONS
 from taskmq_migrate.kinds import kind_of
 from taskmq_migrate.model import Kind
 
 from .docker_syntax import Copy, Instruction, copy_line, instructions
+from .manifests import is_package_metadata
 from .source import WheelSource
 
 __all__ = ["WheelAccess", "with_wheel"]
@@ -92,10 +94,21 @@ def _context(
     for folder in (*nearest, *others):
         if any(_place_of(each, folder, manifest) for each in copies for manifest in manifests):
             return folder
+        if folder in nearest and _has_other_requirements(source.root / folder, copies):
+            return folder
     for folder in nearest:
         if any(PurePosixPath(each).parent == folder for each in manifests):
             return folder
     return next((each for each in nearest if _wheel_folder(each, source)), nearest[0])
+
+
+def _has_other_requirements(folder: Path, copies: list[Copy]) -> bool:
+    """Whether a folder has everything that is copied, including a list of requirements."""
+    sources = [each.source for each in copies]
+    return any(kind_of(each) in (Kind.REQUIREMENTS, Kind.TOML) for each in sources) and all(
+        glob.glob(each, root_dir=folder)  # noqa: PTH207  # Path.glob refuses some patterns
+        for each in sources
+    )
 
 
 def _wheel_folder(context: PurePosixPath, source: WheelSource) -> str:
@@ -124,6 +137,9 @@ class _Editor:
     ) -> None:
         self._text, self._context, self._manifests, self._source = text, context, manifests, source
         self._folder = _wheel_folder(context, source)
+        self._without_source = [
+            each for each in manifests if not _names_its_source(source.root, each)
+        ]
         self._insertions: list[tuple[int, str]] = []
         self._advice: list[tuple[int, str]] = []
         self._is_needed = False
@@ -149,19 +165,23 @@ class _Editor:
         """The folders in which the manifests that a copy brings look for the wheel."""
         for manifest in sorted(self._manifests):
             place = _place_of(copy, self._context, manifest)
-            if place and _names_its_source(manifest):
+            if place and manifest not in self._without_source:
                 relative = self._source.folder_from(manifest)
                 place = stage.absolute(place) if relative.startswith("..") else place
                 yield posixpath.normpath(posixpath.join(place, relative))
 
     def _add_links(self, step: Instruction, stage: _Stage) -> None:
         """pip reads no source from pyproject.toml or setup.py, and none for its own arguments."""
-        has_project = any(kind_of(each) is not Kind.REQUIREMENTS for each in self._manifests)
+        lists = [each for each in self._without_source if kind_of(each) is Kind.REQUIREMENTS]
+        has_project = bool(lists) or any(
+            kind_of(each) is not Kind.REQUIREMENTS for each in self._manifests
+        )
         for found in PIP.finditer(step.text):
             arguments = found["arguments"]
             is_needed = SHIM_VERSIONS in arguments or (
                 has_project and LOCAL_PROJECT.search(arguments)
             )
+            is_needed = is_needed or any(posixpath.basename(each) in arguments for each in lists)
             if is_needed and "--find-links" not in arguments and self._provide(step, stage, LINKS):
                 at = step.start + found.start("arguments")
                 self._insertions.append((at, f" --find-links {LINKS}"))
@@ -197,5 +217,8 @@ class _Editor:
         return WheelAccess(text, self._context if is_copied else None, self._advice)
 
 
-def _names_its_source(manifest: str) -> bool:
-    return kind_of(manifest) in (Kind.REQUIREMENTS, Kind.TOML)
+def _names_its_source(root: Path, manifest: str) -> bool:
+    kind = kind_of(manifest)
+    return kind is Kind.TOML or (
+        kind is Kind.REQUIREMENTS and not is_package_metadata(root, manifest)
+    )

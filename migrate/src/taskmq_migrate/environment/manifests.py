@@ -6,7 +6,7 @@ import re
 import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import Any
 
 import tomlkit
@@ -19,7 +19,7 @@ from taskmq_migrate.tomlfile import parse_toml
 
 from .source import GitSource, Source, WheelSource
 
-__all__ = ["Sourced", "add_source"]
+__all__ = ["Sourced", "add_source", "is_package_metadata"]
 
 PIN = re.compile(
     rf"(?m)^(?P<before>[^#\r\n]*?\b{SHIM}(?:\[[^\]\n]*\])?){re.escape(SHIM_VERSIONS)}"
@@ -27,6 +27,12 @@ PIN = re.compile(
 )
 TABLE_AFTER_ENTRY = re.compile(r"(?m)^(\[tool\.uv\.sources\]\r?\ncelery = .*\n)(?=\[)")
 """tomlkit leaves no blank line after a table that it adds between two others."""
+READS_REQUIREMENTS = {
+    "setup.py": r"(?m)^[^#\n]*",
+    "setup.cfg": r"\bfile:.*",
+    "pyproject.toml": r"\bfiles? *= *(?:\[[^\]]*|\S*)",
+}
+"""What precedes the name of a requirements file where a build file reads it."""
 
 
 @dataclass(frozen=True)
@@ -45,10 +51,23 @@ def add_source(root: Path, name: str, kind: Kind, text: str, source: Source) -> 
         return Sourced(text)
     if isinstance(source, GitSource):
         return Sourced(_with_url(text, source, kind))
-    if kind is Kind.REQUIREMENTS:
+    if kind is Kind.REQUIREMENTS and not is_package_metadata(root, name):
         return Sourced(_with_find_links(text, name, source))
     folder = shlex.quote(source.folder_from(name))
     return Sourced(text, f"pass --find-links {folder} to pip or uv wherever this file is installed")
+
+
+def is_package_metadata(root: Path, name: str) -> bool:
+    """Whether a build backend may read a requirements file. It accepts no pip options there."""
+    path = PurePosixPath(name)
+    named = rf"(?<![\w.-]){re.escape(path.name)}"
+    for folder in path.parents:
+        for build_file, before in READS_REQUIREMENTS.items():
+            found = root / folder / build_file
+            text = found.read_text("utf-8", "replace") if found.is_file() else ""
+            if re.search(before + named, text):
+                return True
+    return False
 
 
 def _with_url(text: str, source: GitSource, kind: Kind) -> str:

@@ -11,7 +11,14 @@ from taskmq_migrate.pythonfile import PythonFile
 from .bodies import bound_parameter
 from .flows import call_with
 
-__all__ = ["callee_of", "class_of", "helper_attributes", "owner_of_callee", "parameter_for", "self_as_value"]
+__all__ = [
+    "callee_of",
+    "class_of",
+    "helper_attributes",
+    "owner_of_callee",
+    "parameter_for",
+    "self_as_value",
+]
 
 
 def self_as_value(file: PythonFile) -> Iterator[tuple[cst.FunctionDef, cst.Name]]:

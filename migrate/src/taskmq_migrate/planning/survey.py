@@ -129,6 +129,8 @@ def survey(
         clash = _native_option(function, form) if state is not TaskState.BLOCKED else ""
         has_base = _has_base(function) or (form is not None and "base" in form.options)
         own = {name for owner, name in asked if owner is function}
+        if state is TaskState.READY and "replace" in own:
+            state, reason = TaskState.WITH_APP, "self.replace needs the Celery app"
         options = file.source(Span(span.start, file.span(function.name).start))
         definitions.append(
             Definition(

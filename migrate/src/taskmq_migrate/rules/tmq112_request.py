@@ -119,6 +119,8 @@ class Request(PythonRule):
                 yield file.mark_at(node, f"{name}: a native task's attributes are not assigned")
             elif name == "app" and bound_parameter(file, function) is not None:
                 yield from _own_app(file, function, node)
+            elif name == "replace":  # TMQ130 converts it with its canvas, in the last step.
+                yield replace(file.mark_at(node, f"{name}: {WHY_NOT[name]}"), stage=Stage.APP)
             elif name == "update_state":
                 yield _progress(file, node)
             elif name == "max_retries" and _has_limit(file, function):

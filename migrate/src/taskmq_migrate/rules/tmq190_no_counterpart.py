@@ -63,7 +63,11 @@ FOREIGN = re.compile(
 )
 ONLY_TASKS = re.compile(r"d(?:jango[-_]|j)celery[-_]email\b[\w.]*|health_check\.contrib\.celery")
 """Libraries that only define shared tasks. A converted app runs those as Celery messages."""
-NOT_CODE = re.compile(r"celery|flower|.*\.(?:conf|db|ini|json|log|pid|py|service|sh|txt|ya?ml)")
+NOT_CODE = re.compile(
+    r"celery|flower|.*:"
+    r"|.*\.(?:conf|db|ini|json|log|pid|py|service|sh|txt|ya?ml)"
+)
+"""Programs, key prefixes and files."""
 TAKES_TEXT = re.compile(
     r"\w*[lL]ogger|assert(?:No)?Logs|(?:starts|ends)with|print|debug|info|warning|error|set_tag"
 )
