@@ -114,3 +114,8 @@ def test_the_database_scheduler_is_accepted_as_the_apps_setting(line, is_marked)
 @pytest.mark.parametrize(("text", "is_marked"), [("celery:shop:", False), ("celery:Task", True)])
 def test_a_key_prefix_is_not_a_dotted_name(text, is_marked):
     assert ("TODO" in migrate({"a.py": f'name = "{text}"\n'}, to="native").text) == is_marked
+
+
+def test_a_value_in_a_query_is_not_a_dotted_name():
+    text = 'rows.exclude(name="celery.backend_cleanup")\n'
+    assert migrate({"a.py": text}, to="native").text == text

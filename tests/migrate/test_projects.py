@@ -55,9 +55,11 @@ the engine."""
 UNSAFE = {
     "canvas": {"TMQ173": 1},
     "flat": {},
+    "with_django": {"TMQ030": 2, "TMQ032": 1},
     "with_flask": {"TMQ100": 1},
 }
-"""What they need --unsafe for: apply(), reading result_expires, and a broker that no file shows."""
+"""What they need --unsafe for: apply(), old setting names that Celery ignores under a namespace,
+and a broker that no file shows."""
 VARIABLES = os.environ | {"PYTHONPATH": "."}
 HOLDS = re.compile(r"(?m)^(?:@.*\n)*def (test_\w+)\(.*\n(?:(?:[ #].*)?\n)*?.*TODO\(taskmq-migrate")
 
@@ -112,7 +114,7 @@ def test_what_of_a_project_waits_for_unsafe(name: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", sorted(SITES))
 def test_a_project_passes_its_tests_on_the_shim(name: str, tmp_path: Path) -> None:
     root = _copy(name, tmp_path)
-    plan = Run(root, (root,), select(Target.SHIM))
+    plan = Run(root, (root,), select(Target.SHIM), unsafe="TMQ030" in UNSAFE.get(name, {}))
     result = run(plan)
     assert not result.failed
     assert {each.status for each in result.findings} == {Status.CONVERTED}

@@ -70,6 +70,7 @@ NOT_CODE = re.compile(
 """Programs, key prefixes and files."""
 TAKES_TEXT = re.compile(
     r"\w*[lL]ogger|assert(?:No)?Logs|(?:starts|ends)with|print|debug|info|warning|error|set_tag"
+    r"|exclude|filter"
 )
 REQUIREMENT = re.compile(rf"""(?i)(?:^\s*|["'])({PACKAGES})(?=\s*(?:$|[\[=<>~!;@#"']))""")
 HOOK = "use a WorkerHook, added with app.add_hook(...)"
