@@ -61,7 +61,7 @@ def django_style(facts: Facts) -> Style | None:
 
 
 def _under(namespace: str) -> Style:
-    """Celery ignores the old names under a namespace, so renaming one switches the setting on."""
+    """Before 5.7, Celery ignores the old names under a namespace, so a setting may be dead."""
     return Style(namespace, safe=not namespace)
 
 

@@ -214,6 +214,12 @@ def test_every_call_with_a_used_id_runs():
     assert first.id == later.id == "export-7" != waiting.id
 
 
+def test_an_eager_result_is_not_serialized():
+    app = app_with(task_always_eager=True)
+    value = (1, {2: object()})
+    assert app.task(name="make")(lambda: value).delay().get() is value
+
+
 def test_track_started_is_read_at_run_time():
     app = app_with()
     states = []

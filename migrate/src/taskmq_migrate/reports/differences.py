@@ -24,5 +24,6 @@ AFTER_LAST_STEP = (
     "print() in a task goes to standard output, not to logging. Progress is read from the result, "
     "not from a TaskResult row.",
     "A type that a library has registered with kombu needs app.register_codec.",
+    "taskmq web has its own pages and JSON API. Links and scripts for Flower's need changing.",
     "With eager propagation, retries run before the error is raised.",
 )

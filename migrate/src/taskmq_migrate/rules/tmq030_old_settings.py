@@ -27,10 +27,10 @@ class OldSettings(PythonRule):
         "without a namespace. Imports of a renamed setting are updated too.",
         risk="Modules that also hold other settings, and Django settings read without a "
         "namespace, need --unsafe, because code that looks them up by name at run time "
-        "would break. Under a namespace Celery ignores the old names, so renaming them changes "
-        "behaviour and needs --unsafe too. Removing an old name that is set beside the current "
-        "one also needs --unsafe. Names in strings, such as environment variables, are not "
-        "changed.",
+        "would break. Under a namespace Celery ignored the old names before 5.7, and taskmq "
+        "applies them, so those need --unsafe too. Removing an old name that is set beside "
+        "the current one also needs --unsafe. Names in strings, such as environment variables, "
+        "are not changed.",
         examples=(
             Example(
                 "celeryconfig.py",
@@ -139,7 +139,7 @@ class OldSettings(PythonRule):
         safety = Safety.UNSAFE if full in table.unsafe else None
         message = f"{full.rpartition('.')[2]} is {new} now"
         if full in table.ignored:
-            message += "; Celery ignores the old name here: remove it, or rename it to apply it"
+            message += "; taskmq applies it, while Celery before 5.7 ignored it here"
         return file.convert_at(node, message, file.swap(node, new), safety=safety)
 
     def _namespace(self, file: PythonFile, table: Renames) -> Iterator[Site]:

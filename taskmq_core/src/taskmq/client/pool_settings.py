@@ -39,6 +39,9 @@ class PoolSettings:
     """Whether `App.detect_sentry` still looks for Sentry. A subclass whose jobs Sentry sees in
     another way turns it off."""
 
+    eager_result_codec: str | None = None
+    """In eager mode, the codec of every result, in place of the job's own."""
+
     child_index: int | None = None
     """In a child of the processes pool: its slot, counted from 0."""
     send_to_worker: Callable[[bytes], None] | None = None

@@ -22,6 +22,7 @@ from taskmq.transport import Transport
 from .broker import NO_BROKER, reverses_priorities
 from .celery_messages import CeleryMessages, ForeignTask, StoredOutcome
 from .config import config_of, is_celery_installed, warnings_about
+from .eager_results import ObjectCodec
 from .handover import HandoverResult
 from .routes import declared_queues, router_of
 from .schedules import celery_schedules
@@ -107,6 +108,9 @@ class ConvertedApp(LazyApp):
                 self._set_schedules(self.config)
 
     def _open(self) -> Transport:
+        if self.is_eager and self.eager_result_codec is None:
+            self.add_codec(ObjectCodec())
+            self.eager_result_codec = ObjectCodec.name
         if self.config.transport == NO_BROKER and not self.is_eager:
             raise ConfigError("no broker is set: set broker_url, or the variable CELERY_BROKER_URL")
         return super()._open()

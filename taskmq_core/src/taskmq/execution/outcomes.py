@@ -294,6 +294,8 @@ class OutcomeResolver:
             if type(result.data) is not bytes or not _is_codec_name(result.codec):
                 raise EncodeError("a Payload needs the name of a codec, and bytes")
             return result
+        if self._app.eager_result_codec is not None and self._app.is_eager:
+            return self._codecs.encode(result, self._app.eager_result_codec)
         if (check := task.result_check) is None:
             return self._codecs.encode(result, envelope.codec)
         # The job has run, so a result of the wrong type is stored all the same.
