@@ -21,7 +21,7 @@ WORKERS = {
     "debug -c 4 -Q a,b",
     "celery -A shop worker -c4 --pool=solo": "taskmq -A shop:application worker --concurrency=4 "
     "--pool=solo",
-    "celery -A shop worker -n w1@%h -O fair -E": "taskmq -A shop:application worker -n w1",
+    "celery -A shop worker -n w1@%h -O fair -E": "taskmq -A shop:application worker",
     "celery -A shop worker -n %h --concurrency 2": "taskmq -A shop:application worker "
     "--concurrency 2",
     "celery -A shop worker --autoscale=10,3": "taskmq -A shop:application worker --autoscale=3,10",

@@ -360,3 +360,21 @@ def hang():
     worker = program.taskmq("-A", "proj", "worker", "-c", "1")
     worker.wait_for(r"^cleaned up KeyError\('sku'\)$")
     worker.wait_for("^failed with HardTimeLimit$")
+
+
+def test_a_django_job_does_not_inherit_a_connection(program):
+    program.environment["DJANGO_SETTINGS_MODULE"] = "settings"
+    settings = DJANGO_SETTINGS.format(results="django.contrib.contenttypes")
+    program.write(f"{settings}DATABASES['default']['CONN_MAX_AGE'] = 600\n", "settings.py")
+    converted = DJANGO_APP.format(module="taskmq.integrations.django", name="ConvertedDjangoApp")
+    program.write(f"""{converted}
+@app.task
+def query():
+    from django.db import connection
+    was_open = connection.connection is not None
+    connection.cursor().execute("SELECT 1")
+    return was_open
+""")
+    program.taskmq("-A", "proj", "worker", "-c", "1")
+    code = "import json, proj; print(json.dumps([proj.query.delay().get(40) for _ in 'ab']))"
+    assert program.ask(code) == [False, False]

@@ -217,7 +217,7 @@ def test_every_call_with_a_used_id_runs():
 def test_an_eager_result_is_not_serialized():
     app = app_with(task_always_eager=True)
     value = (1, {2: object()})
-    assert app.task(name="make")(lambda: value).delay().get() is value
+    assert app.task(name="make", store_result=False)(lambda: value).delay().get() is value
 
 
 def test_track_started_is_read_at_run_time():

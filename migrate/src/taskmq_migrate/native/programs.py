@@ -146,8 +146,8 @@ def _option(program: str, option: Option, made: Rewriting) -> None:
     elif option.name == "--pool":
         name, value = "--pool", _pool(value, made)
     elif option.name == "--hostname":
-        name, value = "--name", value.partition("@")[0]
-        if "%" in value or not value:
+        name = "--name"
+        if "%" in value or "@" in value or not value:  # Replicas need names of their own.
             made.drop(option.first, option.last)
             return
     elif option.name == "--max-memory-per-child":

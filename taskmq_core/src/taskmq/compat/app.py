@@ -7,8 +7,9 @@ import logging
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import Any, cast
+from typing import Any, TypeVar, cast
 
+from taskmq.call import Call
 from taskmq.client.adoption import set_adopter
 from taskmq.client.decorators import TaskBase, apply_default_base
 from taskmq.errors import ConfigError
@@ -32,6 +33,7 @@ __all__ = ["ConvertedApp"]
 
 logger = logging.getLogger("taskmq.app")
 
+R = TypeVar("R")
 Packages = Iterable[str] | Callable[[], Iterable[str]]
 
 
@@ -173,6 +175,11 @@ class ConvertedApp(LazyApp):
             self._on_change()  # The imported modules may have added to the routes or the schedule.
             for warning in warnings_about(self.conf):
                 logger.warning("%s", warning)
+
+    def submit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
+        """In eager mode, the value of a task that ignores its result can be read too."""
+        call = call.options(store_result=True) if self.is_eager else call
+        return super().submit(call, connection=connection)
 
     # -- schedules ---------------------------------------------------------------------------
 

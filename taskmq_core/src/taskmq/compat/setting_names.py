@@ -120,6 +120,7 @@ _HARMLESS = frozenset(
         "broker_channel_error_retry",
         "broker_failover_strategy",
         "broker_native_delayed_delivery_queue_type",
+        "db_reuse_max",
         "result_accept_content",
         "result_cache_max",
         "result_compression",

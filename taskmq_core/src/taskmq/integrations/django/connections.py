@@ -13,7 +13,7 @@ from asgiref.sync import SyncToAsync, ThreadSensitiveContext
 from django.conf import settings
 from django.db import connections, reset_queries
 
-from taskmq import App, Middleware
+from taskmq import App, JobState, Middleware
 from taskmq.hooks import WorkerHook
 from taskmq.middleware import Run
 from taskmq.support.job_threads import JobThreads, job_threads
@@ -21,7 +21,7 @@ from taskmq.support.renewing_executor import renewals
 
 from .borrowed_connections import DEFAULT_LIMIT, BorrowedConnections
 
-__all__ = ["manage_connections"]
+__all__ = ["ClosingConnections", "manage_connections"]
 
 
 def manage_connections(app: App) -> None:
@@ -120,6 +120,15 @@ class _Connections(Middleware, WorkerHook):
             for connection in connections.all(initialized_only=True):
                 self._inherited.append(connection.connection)
                 connection.connection = None
+
+
+class ClosingConnections(Middleware):
+    """Closes a job's connections whatever ``CONN_MAX_AGE`` is, as Celery does."""
+
+    def after_run(self, run: Run, state: JobState) -> None:
+        if not run.context.app.is_eager and not run.task.runs_coroutine and not run.killed:
+            for connection in _idle_connections():
+                connection.close()
 
 
 def _close_old() -> None:

@@ -9,6 +9,7 @@ from django.apps import apps
 from taskmq.compat.app import ConvertedApp
 from taskmq.compat.celery_messages import StoredOutcome
 
+from .connections import ClosingConnections
 from .lazy_app import DjangoApp
 
 __all__ = ["ConvertedDjangoApp"]
@@ -23,6 +24,11 @@ class ConvertedDjangoApp(ConvertedApp, DjangoApp):
     >>> app.config_from_object("django.conf:settings", namespace="CELERY")
     >>> app.autodiscover_tasks()
     """
+
+    def _set_up(self) -> None:
+        super()._set_up()
+        if apps.ready and not self.conf.given("db_reuse_max"):
+            self.add_middleware(ClosingConnections())
 
     def _discover(self) -> None:
         """Only `autodiscover_tasks` imports the tasks of installed apps."""
