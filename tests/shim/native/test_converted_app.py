@@ -106,6 +106,10 @@ print(json.dumps([
 
 
 WAITING = """
+from taskmq_celery.wire.broker import transport
+
+transport.CONTROL_STARTUP = 0  # Stored revocations are not read: the broadcast has to work.
+
 @app.task(bind=True)
 def export(self):
     self.request.progress("PROGRESS", {"done": 1})

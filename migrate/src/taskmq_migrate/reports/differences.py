@@ -1,6 +1,6 @@
-"""What a project does differently after the last step. `make last-step` finds these."""
+"""What a project does differently after the last step."""
 
-__all__ = ["AFTER_LAST_STEP"]
+__all__ = ["AFTER_LAST_STEP", "AROUND_THE_PROJECT"]
 
 AFTER_LAST_STEP = (
     "A task that Celery would lose with its worker runs again from the start, unless it had "
@@ -17,6 +17,11 @@ AFTER_LAST_STEP = (
     "Some mistakes show at another time or not at all: a step's wrong arguments, a soft limit "
     "above the hard one, get() in a task, an undeclared queue, a set or dataclass as a value.",
     "A failed job keeps its arguments in the store until result_expires, also without a backend.",
+    "With eager propagation, retries run before the error is raised.",
+)
+"""`make last-step` finds these."""
+
+AROUND_THE_PROJECT = (
     "Results are in the job store. A process that still runs the old code, or another service, "
     "sees a converted producer's tasks as PENDING.",
     "Handlers that installed libraries connect to Celery's task signals are not called for native "
@@ -25,5 +30,5 @@ AFTER_LAST_STEP = (
     "not from a TaskResult row.",
     "A type that a library has registered with kombu needs app.register_codec.",
     "taskmq web has its own pages and JSON API. Links and scripts for Flower's need changing.",
-    "With eager propagation, retries run before the error is raised.",
 )
+"""What other processes, libraries and tools see."""

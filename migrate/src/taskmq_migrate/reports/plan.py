@@ -15,7 +15,7 @@ from taskmq_migrate.model import Status
 from taskmq_migrate.planning.decisions import STAYS
 from taskmq_migrate.planning.plan import Plan, PlannedTask, TaskState
 
-from .differences import AFTER_LAST_STEP
+from .differences import AFTER_LAST_STEP, AROUND_THE_PROJECT
 
 __all__ = ["plan_as_json", "print_plan", "summary_of"]
 
@@ -39,7 +39,7 @@ def _last_step(plan: Plan) -> str:
         return "\n".join(
             [
                 "These things differ from Celery after the last step:",
-                *(f"- {each}" for each in AFTER_LAST_STEP),
+                *(f"- {each}" for each in (*AFTER_LAST_STEP, *AROUND_THE_PROJECT)),
                 "This includes the last step: the app, its settings and the command lines.",
             ]
         )

@@ -91,7 +91,8 @@ class _Link:
         """A native worker sends no events for messages that wait."""
 
     def has_revoke_request(self, task_id: str) -> bool:
-        return False
+        """`RemoteRevocations` has stored the revocation already."""
+        return True
 
 
 class _StoppedError(BaseException):

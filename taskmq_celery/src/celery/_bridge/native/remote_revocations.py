@@ -5,9 +5,11 @@ from __future__ import annotations
 import logging
 import threading
 from contextlib import suppress
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from taskmq.hooks import WorkerHook
+from taskmq_celery.wire.mode import is_redis
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -33,21 +35,22 @@ class RemoteRevocations(WorkerHook):
     def on_ready(self, worker: Worker) -> None:
         self._stopped = stopped = threading.Event()
         tried = threading.Event()
-        arguments = (worker.name, stopped, tried)
+        arguments = (worker, stopped, tried)
         threading.Thread(target=self._run, args=arguments, name="revocations", daemon=True).start()
         tried.wait(START_TIMEOUT)
 
     def on_stop(self, worker: Worker, report: WorkerReport) -> None:
         self._stopped.set()
 
-    def _run(self, name: str, stopped: threading.Event, tried: threading.Event) -> None:
+    def _run(self, worker: Worker, stopped: threading.Event, tried: threading.Event) -> None:
         has_warned = False
         while not stopped.is_set():
             try:
                 with self._celery.connection_for_read() as connection:
                     connection.ensure_connection(max_retries=0)
-                    node = self._celery.control.mailbox(connection).Node(name)
-                    node.listen(connection.default_channel, callback=self._on_command)
+                    node = self._celery.control.mailbox(connection).Node(worker.name)
+                    callback = partial(self._on_command, worker)
+                    node.listen(connection.default_channel, callback=callback)
                     tried.set()
                     has_warned = False
                     while not stopped.is_set():
@@ -60,7 +63,7 @@ class RemoteRevocations(WorkerHook):
                 tried.set()
                 stopped.wait(RETRY_DELAY)
 
-    def _on_command(self, body: dict[str, Any], message: object) -> None:
+    def _on_command(self, worker: Worker, body: dict[str, Any], message: object) -> None:
         if body.get("method") != "revoke":
             return
         from celery._bridge.control.revocation import revoke  # most workers never get one
@@ -68,4 +71,7 @@ class RemoteRevocations(WorkerHook):
         arguments = body.get("arguments") or {}
         ids = arguments.get("task_id") or []
         ids = [ids] if isinstance(ids, str) else list(ids)
-        revoke(self._celery, ids, terminate=bool(arguments.get("terminate")))
+        terminate = bool(arguments.get("terminate"))
+        revoke(self._celery, ids, terminate=terminate)
+        if not is_redis(self._celery.conf):  # Only the worker's own connection holds its messages.
+            worker.app.transport.revoke(ids, terminate=terminate)
