@@ -24,6 +24,9 @@ PROGRESS_TIMEOUT = 90
 # More than beat alone sends in that time.
 MIN_PROGRESS = 60
 POLL_INTERVAL = 0.2
+# On SIGTERM, Celery's beat closes its schedule file and raises SystemExit. During a publish, an
+# error in the connection's cleanup can replace that exception, and the next tick ends like this.
+CELERY_BEAT_STOP_ERROR = "invalid operation on closed shelf"
 
 
 class Deployment:
@@ -56,7 +59,8 @@ class Deployment:
             raise Problem(f"{host.name} runs {event.implementation}, not {host.implementation}")
 
     def stop(self, host: Host) -> None:
-        self._running[host.name].stop()
+        is_celery_beat = (host.name, host.implementation) == ("beat", "celery")
+        self._running[host.name].stop(CELERY_BEAT_STOP_ERROR if is_celery_beat else None)
         del self._running[host.name]
 
     def kill_during_task(self, host: Host) -> None:

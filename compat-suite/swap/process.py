@@ -60,10 +60,14 @@ class Process:
         if status := self.wait():
             raise self.problem(f"exited with status {status}")
 
-    def stop(self) -> None:
+    def stop(self, accepted_error: str | None = None) -> None:
+        """A failing exit is a problem, unless the process logs `accepted_error` as it stops."""
         self.check_running()
+        position = len(self.output())
         self.terminate()
-        self.expect_success()
+        self.wait()
+        if accepted_error is None or accepted_error not in self.output()[position:]:
+            self.expect_success()
 
     def terminate(self) -> None:
         self._process.terminate()
