@@ -10,6 +10,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from compat import catalog
 from compat.problems import Problem
 
 from .hosts import Host
@@ -59,7 +60,7 @@ class Deployment:
             raise Problem(f"{host.name} runs {event.implementation}, not {host.implementation}")
 
     def stop(self, host: Host) -> None:
-        is_celery_beat = (host.name, host.implementation) == ("beat", "celery")
+        is_celery_beat = host.name == "beat" and host.implementation == catalog.CELERY
         self._running[host.name].stop(CELERY_BEAT_STOP_ERROR if is_celery_beat else None)
         del self._running[host.name]
 

@@ -49,8 +49,7 @@ NATIVE_ONLY = (
 )
 WITHOUT_EFFECT = frozenset(
     {"optimization", "without_gossip", "without_mingle", "without_heartbeat", "beat"}
-    | {"task_events"}
-    | {"heartbeat_interval", "max_interval", "prefetch_multiplier"}
+    | {"heartbeat_interval", "max_interval", "prefetch_multiplier", "task_events"}
 )
 """Celery's options that a native worker or scheduler has no use for."""
 DEFAULT_SCHEDULER = "celery.beat:PersistentScheduler"

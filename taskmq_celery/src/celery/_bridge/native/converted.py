@@ -161,9 +161,8 @@ class _Settings(Mapping[str, Any]):
         if name == "beat_schedule" or not name.islower():
             raise KeyError(name)
         if name == "taskmq_wire" and store_url(self._conf).startswith("amqp"):
-            return (
-                "celery"  # With a store, the default is native jobs. Other services need messages.
-            )
+            # With a store, the default is native jobs. Other services need messages.
+            return "celery"
         if name == "timezone":
             return self._conf.timezone
         value = self._conf.given(name, self)
