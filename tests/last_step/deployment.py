@@ -5,6 +5,7 @@ import os
 import re
 import select
 import shlex
+import shutil
 import subprocess
 import sys
 import time
@@ -80,6 +81,13 @@ class Site:
                 raise Broken(f"the last step was held back without a marker: {self.report}")
             raise HeldBack(" ".join(causes[0]))
         self.is_native = True
+
+    def edit(self, name, old, new):
+        """Change a module for the processes that start from now on."""
+        path = self.root / name
+        path.write_text(path.read_text().replace(old, new))
+        # Python takes bytecode as current while the source has the same size and mtime in seconds.
+        shutil.rmtree(self.root / "__pycache__", ignore_errors=True)
 
     def environment(self):
         path = [self.root, *([] if self.is_native else [celery_folder()])]

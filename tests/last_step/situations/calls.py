@@ -261,8 +261,7 @@ def unknown_task_name(site):
 )
 def task_missing_in_the_worker(site):
     job_id = site.call("send")
-    jobs = site.root / "jobs.py"
-    jobs.write_text(jobs.read_text().replace("old_name", "new_name"))
+    site.edit("jobs.py", "old_name", "new_name")
     site.start()
     return {"state": site.call("outcome", job_id, 10).split(":")[0]}
 
