@@ -157,6 +157,20 @@ def test_abandoned_entries_are_reclaimed_past_the_first_page(subscribed, client)
     assert (got, pending(client)) == (list(range(601, 1301)), 600)
 
 
+@pytest.mark.parametrize("worker", ["a", "z"], ids=["listed first", "listed last"])
+def test_a_busy_worker_takes_abandoned_entries_once(subscribed, client, worker):
+    app, _, _ = subscribed()
+    fill(client, 3)
+    (first,) = reserve(app, 1, worker=worker)
+    abandon(subscribed()[0], client, 2)
+    taken = wait_for(lambda: reserve(app, 10, worker=worker))
+    assert [(each.job_id, each.reclaims) for each in (first, *taken)] == [
+        ("h@1-0", 0),
+        ("h@2-0", 1),
+        ("h@3-0", 1),
+    ]
+
+
 def test_entries_of_a_lost_read_are_found_behind_those_that_are_held(subscribed, client):
     app, _, _ = subscribed()
     fill(client, 601)

@@ -76,6 +76,7 @@ class Reclaimer:
                 pending = (each for each in pending if each.id not in busy)
             while page := list(islice(pending, count)):
                 claimed = self._claim(me, page, lease, store)
+                busy.update(each.id for each in page)  # they are now pending for this consumer
                 yield from claimed
                 if (count := count - len(claimed)) <= 0:
                     return
