@@ -13,6 +13,7 @@ import textwrap
 import threading
 import time
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -20,8 +21,9 @@ import pytest
 from tests.services.processes import suspend
 from tests.waiting import PATIENCE
 
-from celery import Celery
+from celery import Celery, _state
 from celery._bridge import engine
+from celery._bridge.native.counterpart import register_counterpart
 
 TASKS = """
 from celery import Celery
@@ -53,6 +55,18 @@ def app() -> Iterator[Celery]:
 def memory_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
     """Apps of one process share what is in memory: not those of two tests."""
     monkeypatch.setattr(engine, "_memory_stores", {})
+
+
+@pytest.fixture(autouse=True)
+def native_tasks_of_its_own() -> Iterator[None]:
+    """Every later Celery app gets a task of ``app.engine.task``: not the apps of other tests."""
+    before = set(_state._on_app_finalizers)
+    yield
+    _state._on_app_finalizers -= {
+        each
+        for each in _state._on_app_finalizers - before
+        if isinstance(each, partial) and each.func is register_counterpart
+    }
 
 
 class Program:
