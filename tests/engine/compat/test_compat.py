@@ -70,7 +70,18 @@ def test_a_job_without_attempts_left_fails_under_celerys_name():
     def work():
         raise current_task().retry()
 
-    assert type(compat.celery_result(work.delay()).result).__name__ == "MaxRetriesExceededError"
+    view = compat.celery_result(work.delay())
+    assert type(view.result).__name__ == "MaxRetriesExceededError"
+    assert str(view.result) == f"Can't retry {work.name}[{view.id}]"
+
+
+def test_a_chain_has_the_error_and_traceback_of_its_failed_step():
+    app = App(Config(eager=True))
+    invert = app.task(name="invert")(lambda number: 1 / number)
+    steps = compat.celery_chain(invert.call(0), invert.partial(), invert.partial())
+    view = compat.celery_result(steps.submit())
+    assert (view.state, type(view.result)) == ("FAILURE", ZeroDivisionError)
+    assert "1 / number" in view.traceback
 
 
 def test_typed_values_keep_text_that_utf8_cannot_hold():

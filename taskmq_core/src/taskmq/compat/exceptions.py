@@ -12,10 +12,11 @@ from uuid import UUID
 
 from taskmq.records import Failure
 
-__all__ = ["rebuild"]
+__all__ = ["RETRY_SIGNAL", "rebuild"]
 
+RETRY_SIGNAL = "taskmq.errors.RetryJob"
 CELERY_NAMES = {
-    "taskmq.errors.RetryJob": "MaxRetriesExceededError",
+    RETRY_SIGNAL: "MaxRetriesExceededError",
     "taskmq.errors.RejectJob": "Reject",
 }
 """Control signals that a job can fail with. They are no exceptions that a caller could catch."""

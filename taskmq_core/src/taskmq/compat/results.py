@@ -13,7 +13,7 @@ from taskmq.states import TERMINAL, JobState
 from taskmq.workflow import GroupResult
 
 from .app import ConvertedApp
-from .exceptions import rebuild
+from .exceptions import RETRY_SIGNAL, rebuild
 from .states import NAMES, PENDING, RETRY, STARTED
 
 __all__ = ["CeleryGroupResult", "CeleryResult", "celery_result"]
@@ -97,6 +97,8 @@ class CeleryResult(_View[Result[Any]]):
     @property
     def traceback(self) -> str | None:
         record = self._handle.record
+        if record is not None and record.state is JobState.SKIPPED:
+            record = self._culprit(record)
         if record is None or record.state not in (JobState.FAILED, JobState.RETRYING):
             return None
         return record.failure.traceback if record.failure else None
@@ -143,17 +145,29 @@ class CeleryResult(_View[Result[Any]]):
             return None if record.result is None else self._handle.value_of(record)
         if NAMES[record.state] == NAMES[JobState.REVOKED]:
             return JobRevoked(record.state.lower())
+        if record.state is JobState.SKIPPED and (culprit := self._culprit(record)):
+            return self._outcome(culprit)
         try:
             return self._handle.value_of(record)
         except JobSkipped as error:
-            culprit = self._handle.app.result(error.culprit).record if error.culprit else None
-            return error if culprit is None else self._outcome(culprit)
+            return error
         except ResultError as error:
             if record.failure is None:
                 return WorkerLost(str(error)) if record.dead_reason == "worker_lost" else error
             original = rebuild(record.failure)
+            if record.failure.type == RETRY_SIGNAL and not str(original):
+                original.args = (f"Can't retry {record.task}[{record.id}]",)
             original.__cause__ = error
             return original
+
+    def _culprit(self, skipped: JobRecord) -> JobRecord | None:
+        """The job whose failure a skipped job reports, if it is still stored."""
+        try:
+            self._handle.value_of(skipped)
+        except JobSkipped as error:
+            if error.culprit:
+                return self._handle.app.result(error.culprit).record
+        return None
 
 
 class CeleryGroupResult(_View[GroupResult]):
