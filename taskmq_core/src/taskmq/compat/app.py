@@ -236,12 +236,14 @@ class ConvertedApp(LazyApp):
         """The handle of a job, or of a task that was sent before the app was converted."""
         if self.is_eager:
             return super().result(job_id)
-        messages = self.celery_messages if self.config.drain_celery else None
-        return HandoverResult(self, job_id, messages, self._stored_outcome)
+        return HandoverResult(self, job_id, self._drained, self._stored_outcome)
+
+    @property
+    def _drained(self) -> CeleryMessages | None:
+        return self.celery_messages if self.config.drain_celery else None
 
     def _stored_outcome(self, task_id: str) -> StoredOutcome | None:
-        messages = self.celery_messages if self.config.drain_celery else None
-        return messages.outcome(task_id) if messages else None
+        return self._drained.outcome(task_id) if self._drained else None
 
 
 def _exists(module: str) -> bool:
