@@ -296,6 +296,30 @@ def test_a_library_keeps_its_schedule_and_the_apps_task_class(program, redis_url
         worker.wait_for(f"^{line}$")
 
 
+@pytest.mark.parametrize("pool", ["processes", "threads", "solo"])
+def test_the_task_log_handler_gets_a_librarys_records(program, redis_url, pool):
+    program.environment["CELERY_BROKER_URL"] = redis_url
+    program.write("""
+        import logging
+        from celery import shared_task
+        from celery.utils.log import get_task_logger
+        from taskmq.compat import ConvertedApp, worker_signals
+
+        app = ConvertedApp()
+
+        @worker_signals.after_setup_task_logger.connect
+        def label(logger, **kwargs):
+            logger.handlers[0].setFormatter(logging.Formatter("task log: %(message)s"))
+
+        @shared_task
+        def sweep():
+            get_task_logger("library").warning("swept")
+    """)
+    worker = program.taskmq("-A", "proj", "worker", "-c", "1", "-P", pool)
+    program.ask("import proj; proj.sweep.delay(); print(0)")
+    assert worker.wait_for("swept") == "task log: swept"
+
+
 REPORTING = """
 import sentry_sdk
 from taskmq.compat import ConvertedApp, on_signal

@@ -11,9 +11,11 @@ from typing import Any
 from celery import signals
 from celery.app.registry import TaskRegistry
 from celery.app.task import Task as CeleryTask
+from celery.utils.log import task_logger
 from taskmq import App, Task
 from taskmq.client.decorators import task_of
 from taskmq.compat import ConvertedApp
+from taskmq.compat.task_logging import TASK_LOGGER
 from taskmq.hooks import WorkerHook
 
 __all__ = ["LibrarySignals", "NativeTasksToo", "within_default_base"]
@@ -42,7 +44,7 @@ NEVER_SENT = (
 
 
 class LibrarySignals(WorkerHook):
-    """Sends the signals of child processes, and warns of the handlers that will not be called."""
+    """Sets up child processes for libraries, and warns of the handlers that will not be called."""
 
     def validate(self, app: App) -> None:
         for group, when in ((FOR_MESSAGES_ONLY, "for native jobs"), (NEVER_SENT, "by this worker")):
@@ -55,6 +57,8 @@ class LibrarySignals(WorkerHook):
                     )
 
     def on_child_start(self, app: App) -> None:
+        if (native := logging.getLogger(TASK_LOGGER)).handlers:
+            task_logger.parent = native  # The project's task log also covers libraries' tasks.
         if app.child_index is not None:
             signals.worker_process_init.send(sender=None)
 
