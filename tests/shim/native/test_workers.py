@@ -153,3 +153,4 @@ def test_celery_refuses_an_option_that_a_native_app_lacks(program):
     done = program.celery("-A", "proj", "worker", "--time-limit", "5")
     assert done.returncode == 2
     assert "--time-limit is not available" in done.stderr
+    assert "set task_hard_timeout" in done.stderr

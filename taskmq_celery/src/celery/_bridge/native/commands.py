@@ -52,6 +52,12 @@ WITHOUT_EFFECT = frozenset(
     | {"heartbeat_interval", "max_interval", "prefetch_multiplier", "task_events"}
 )
 """Celery's options that a native worker or scheduler has no use for."""
+INSTEAD = {
+    "time_limit": "set task_hard_timeout (task_time_limit in a converted app)",
+    "soft_time_limit": "set task_timeout (task_soft_time_limit in a converted app)",
+    "pidfile": "leave it out, and let a service manager track the process",
+    "logfile": "leave it out, and redirect standard error",
+}
 DEFAULT_SCHEDULER = "celery.beat:PersistentScheduler"
 
 
@@ -140,9 +146,9 @@ def _native_arguments(name: str, value: Any) -> list[str]:
         for native, celery in POOLS.items():
             if shown in (native, celery, celery.removesuffix("s")):
                 return [f"--pool={native}"]
+    advice = INSTEAD.get(name, "see `taskmq worker --help`")
     raise ConfigError(
-        f"--{name.replace('_', '-')} is not available with this value for a taskmq.App: "
-        "see `taskmq worker --help`"
+        f"--{name.replace('_', '-')} is not available with this value for a taskmq.App: {advice}"
     )
 
 
