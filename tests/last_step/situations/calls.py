@@ -272,6 +272,14 @@ EAGER = """
         note("flaky")
         raise self.retry(exc=OSError(), countdown=100)
 
+    class Reporting(app.Task):
+        def on_failure(self, exc, task_id, args, kwargs, einfo):
+            note("on_failure")
+
+    @app.task(base=Reporting)
+    def reported():
+        raise OSError
+
     @app.task
     def outer():
         echo.delay("inner")
@@ -298,7 +306,9 @@ EAGER = """
     def observe():
         outer.delay()
         echo.apply_async(["later"], countdown=100)
+        attempt(lambda: reported.delay().id)
         return {
+            "on_failure calls": len(notes("on_failure")),
             "order": notes("echo"),
             "success": attempt(success),
             "failure": attempt(failure),
@@ -317,7 +327,10 @@ def eager_mode(site):
 @situation(
     EAGER,
     settings="app.conf.update(task_always_eager=True, task_eager_propagates=True)\n",
-    named={"retried": Named("eager propagation", "raised OSError when sent")},
+    named={
+        "retried": Named("eager propagation", "raised OSError when sent"),
+        "on_failure calls": Named("eager propagation", 1),
+    },
 )
 def eager_mode_that_propagates(site):
     return site.call("observe")

@@ -17,7 +17,7 @@ AFTER_LAST_STEP = (
     "Some mistakes show at another time or not at all: a step's wrong arguments, a soft limit "
     "above the hard one, get() in a task, an undeclared queue, a set or dataclass as a value.",
     "A failed job keeps its arguments in the store until result_expires, also without a backend.",
-    "With eager propagation, retries run before the error is raised.",
+    "With eager propagation, retries and on_failure run before the error is raised.",
 )
 """`make last-step` finds these."""
 
@@ -29,6 +29,7 @@ AROUND_THE_PROJECT = (
     "print() in a task goes to standard output, not to logging. Progress is read from the result, "
     "not from a TaskResult row.",
     "A type that a library has registered with kombu needs app.register_codec.",
+    "Eager mode keeps every job and its result in memory. In production, run a worker instead.",
     "taskmq web has its own pages and JSON API. Links and scripts for Flower's need changing.",
 )
 """What other processes, libraries and tools see."""
