@@ -185,3 +185,17 @@ def test_quotes_and_letter_case_of_variables_do_not_matter():
 @pytest.mark.parametrize(("given", "zone"), [("utc", "UTC"), ("europe/PARIS", "Europe/Paris")])
 def test_the_letter_case_of_a_time_zone_variable_does_not_matter(given, zone):
     assert Config.from_env({"TASKMQ_TIMEZONE": given}).timezone == zone
+
+
+def test_keep_arguments_takes_a_size_and_secret_names_a_list():
+    config = Config.from_env({"TASKMQ_KEEP_ARGUMENTS": "2K", "TASKMQ_SECRET_NAMES": "pin, iban"})
+    assert (config.keep_arguments, config.secret_names) == (2048, ("pin", "iban"))
+    assert (Config().keep_arguments, Config().secret_names) == (0, ())
+
+
+@pytest.mark.parametrize(
+    "wrong", [{"keep_arguments": -1}, {"keep_arguments": True}, {"secret_names": "pin"}]
+)
+def test_keep_arguments_and_secret_names_are_validated(wrong):
+    with pytest.raises(ConfigError, match=next(iter(wrong))):
+        Config(**wrong)

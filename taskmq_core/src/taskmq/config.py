@@ -96,6 +96,7 @@ DURATIONS = (
 )
 SIZES = (
     "job_log_bytes",
+    "keep_arguments",
     "max_memory_per_child",
     "max_message_bytes",
     "max_result_bytes",
@@ -310,6 +311,11 @@ class Config:
     async_connections: int | None = None
     """Connections to each Django database that a process's async jobs share. ``None``: 20, and more
     while all are held for long."""
+    keep_arguments: int = 0
+    """Keep up to this many bytes of a succeeded job's arguments, for the dashboard and ``taskmq
+    jobs``."""
+    secret_names: tuple[str, ...] = ()
+    """Further parameter names whose values are masked wherever jobs are shown."""
 
     def __post_init__(self) -> None:
         if self.eager and not self.transport:  # Test settings often name no store.
@@ -506,6 +512,11 @@ def _names(name: str, value: object) -> None:
         name_of(name, each)
 
 
+def _size_or_zero(name: str, value: object) -> None:
+    if isinstance(value, bool) or not isinstance(value, int) or number(name, value) < 0:
+        raise ConfigError(f"{name} must be {SIZE_EXAMPLE}, or 0, got {value!r}")
+
+
 def _capabilities(name: str, value: object) -> None:
     if not isinstance(value, tuple):
         raise ConfigError(f"{name} must be a tuple of capabilities, got {value!r}")
@@ -627,6 +638,8 @@ _CHECKS: dict[str, Check] = {
     "drain_celery": boolean,
     "celery_result_backend": optional(name_of),
     "celery_beat_file": text,
+    "keep_arguments": _size_or_zero,
+    "secret_names": _names,
     "plugins": _names,
     "require": _capabilities,
 }
