@@ -15,7 +15,7 @@ from .envelope import Dependency, Envelope
 from .errors import JobCancelled, MessageTooLarge, RetryJob, TaskmqError
 from .model.dependency_inputs import inject
 from .model.ids import child_id, new_id
-from .model.progress import Report
+from .model.progress import Report, copy_for_masking
 from .retry import DEFAULT_RETRY, policy_of_job
 from .steps.methods import REPLACES, StepMethods
 from .support.active_job import active_context
@@ -214,9 +214,9 @@ class TaskContext(StepMethods):
                 f"{limit:,} (max_message_bytes); report a summary"
             )
         if not self.lease_lost:
-            now = self.clock.now()
+            now, arguments = self.clock.now(), copy_for_masking(self.envelope)
             self.app.save_progress(
-                Report(self.id, state, payload, self.attempt, now, self.deliveries)
+                Report(self.id, state, payload, self.attempt, now, self.deliveries, arguments)
             )
 
     async def aprogress(self, state: str = "PROGRESS", meta: Any = None) -> None:

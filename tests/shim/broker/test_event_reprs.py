@@ -1,4 +1,4 @@
-"""The texts in Celery's events: parsed for the redaction hook, or else hidden."""
+"""The texts in Celery's events: parsed or scanned, so that their secrets are masked."""
 
 import json
 from contextlib import closing
@@ -65,10 +65,28 @@ ENDS = [
 
 
 @pytest.mark.parametrize("end", ENDS)
-@pytest.mark.parametrize("kwargs", ["{'token': 's3cret'}", "{'token': 's3cret', ...}", None])
+@pytest.mark.parametrize("kwargs", ["{'pin': 's3cret'}", "{'pin': 's3cret', ...}", None])
 def test_a_secret_is_hidden_whether_or_not_the_arguments_are_readable(kwargs, end):
     events = [end] if kwargs is None else [{**RECEIVED, "kwargs": kwargs}, end]
     assert "s3cret" in shown(None, *events)
     assert "s3cret" not in shown(
         lambda _, field, value: {} if field == "kwargs" else value, *events
     )
+
+
+@pytest.mark.parametrize("end", ENDS)
+@pytest.mark.parametrize(
+    "kwargs",
+    [
+        "{'user': 'ada', 'token': 's3cret'}",
+        "{'user': 'ada', 'token': 's3cret', ...}",
+        "{'user': <User ada>, 'auth': {'api_key': ('a, b', 's3cret')}, 'n': 1}",
+        "{'user': Login(name='ada', password='s3cret')}",
+        "{'user': 'ada', 'password': 's3cret",
+    ],
+)
+def test_a_secret_name_masks_its_value_and_nothing_else(kwargs, end):
+    text = shown(None, {**RECEIVED, "kwargs": kwargs}, end)
+    assert "s3cret" not in text
+    assert "ada" in text
+    assert "hidden" not in text.lower()

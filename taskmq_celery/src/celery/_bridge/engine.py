@@ -11,7 +11,7 @@ from __future__ import annotations
 import logging
 import os
 import signal
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 from weakref import WeakSet, WeakValueDictionary
@@ -291,6 +291,7 @@ class CeleryEngine(AppWithCelerySteps):
     overlaps_children = False
     survives_fork_server = False
     hard_limit_grace = 0.5
+    _has_imported_tasks = False
 
     def external_schedules(self) -> Any:
         """The entries of ``beat_schedule``, as `taskmq.admin.schedules.ExternalSchedules`."""
@@ -308,6 +309,17 @@ class CeleryEngine(AppWithCelerySteps):
         from celery._bridge.results.backend_states import backend_state
 
         return backend_state(self._celery_app, job)
+
+    def declared_function(self, task: str) -> Callable[..., Any] | None:
+        """See `taskmq.admin.parameters.DeclaredFunctions`."""
+        if task not in self._celery_app.tasks and not self._has_imported_tasks:
+            try:
+                self._celery_app.loader.import_default_modules()
+            except Exception as error:  # the application's modules can raise anything
+                logger.warning("Positional arguments are not masked by name: %r", error)
+            self._has_imported_tasks = True
+        found = self._celery_app.tasks.get(task)
+        return None if found is None else cast("Callable[..., Any]", found.run)
 
     def recover_outcome(
         self, context: taskmq.TaskContext, cause: BaseException, since: float

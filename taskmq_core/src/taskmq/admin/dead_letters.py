@@ -14,6 +14,7 @@ from taskmq.clock import Clock
 from taskmq.codec import CodecRegistry
 from taskmq.envelope import Envelope, Sealed, embed, has_arguments, load
 from taskmq.errors import DecodeError, MessageError, UnknownJob
+from taskmq.model.argument_reprs import reprs_of
 from taskmq.records import JobFilter, JobRecord
 from taskmq.support.slices import pages_of
 from taskmq.transport import Transport
@@ -171,6 +172,7 @@ class DeadLetterBox:
         if _has_expired(letter, now):
             changes["expires_at"] = None
         if edit.args is not None or edit.kwargs is not None:
+            stored = envelope
             envelope, args, kwargs = _arguments(self._app, envelope, edit)
             codec, (a, k) = self._app.codecs.for_annotated.encode_many(
                 (args, kwargs), envelope.codec
@@ -181,6 +183,10 @@ class DeadLetterBox:
                 "args": embed(a, is_json=is_json),
                 "kwargs": embed(k, is_json=is_json),
             }
+            if reprs_of(stored.headers):
+                from .sender_masking import headers_after_edit
+
+                changes["headers"] = headers_after_edit(stored, a, k)
         edited = msgspec.structs.replace(envelope, **changes)
         if edit != NO_EDIT:
             edited = self._with_current_limits(envelope, edited)

@@ -37,11 +37,9 @@ def log_of(app: PayloadSource, hook: Redact | None, job: JobRecord) -> ShownLog 
     if not log.lines:
         return None
     note = f"Older lines dropped to fit job_log_bytes: {log.dropped:,}." if log.dropped else ""
-    if hook is None:
-        return ShownLog(list(log.lines), note)
     envelopes = [*log.envelopes, job.envelope] if log.lacks_arguments else log.envelopes
-    runs = [Redaction(app, hook, replace(job, envelope=each)) for each in envelopes]
-    if not runs or not all(run.has_arguments for run in runs):
+    runs = [Redaction(app, hook, replace(job, envelope=each)) for each in envelopes or [b""]]
+    if any(run.lacks_secrets for run in runs):
         return ShownLog([], HIDDEN)
 
     def redacted(text: str) -> str:

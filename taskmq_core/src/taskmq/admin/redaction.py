@@ -1,65 +1,53 @@
-"""Hide secrets in a job before the dashboard or a command shows it.
+"""Mask the secrets of a job. Every page, API reply and command shows job data through here.
 
-The application's hook filters each field. Whatever it removes from the arguments is also removed
-from the job's other fields, because errors and results often repeat their arguments.
+`JobSecrets` finds the secrets among the arguments. They are also masked in the job's other fields,
+because errors and results often repeat their arguments.
 """
 
 from __future__ import annotations
 
 import json
-import logging
 import os
 import pkgutil
-from collections.abc import Callable, Iterator
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from functools import cached_property
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import Any
 
 import msgspec
 from msgspec.structs import replace
 
-from taskmq.codec import BUILT_IN, JSON, SKIPPED, Payload
+from taskmq.codec import JSON, SKIPPED, Payload
 from taskmq.config import Config
 from taskmq.envelope import Envelope, load
-from taskmq.errors import ConfigError, TaskmqError
+from taskmq.errors import ConfigError, MessageError
 from taskmq.model.event_source import TEXT
-from taskmq.model.payload_references import OFFLOADED
+from taskmq.model.progress import Report
 from taskmq.records import JobRecord
+from taskmq.states import JobState
 from taskmq.support.environment import variable_value
-from taskmq.transport import Transport
 
-if TYPE_CHECKING:
-    from taskmq.payloads import Offload
-
+from .argument_edits import with_stored_secrets
+from .job_secrets import (
+    ARGUMENTS,
+    HOOK_FAILED,
+    JSON_CODECS,
+    NOT_JSON,
+    TOO_DEEP,
+    JobSecrets,
+    PayloadSource,
+    Redact,
+    is_django_result,
+    parsed,
+)
+from .printed_masking import mask_printed
 from .secret_masking import MASK, Secrets
 
-__all__ = ["HOOK_FAILED", "JSON_CODECS", "Redact", "Redaction", "load_hook"]
+__all__ = ["HOOK_FAILED", "JSON_CODECS", "PayloadSource", "Redact", "Redaction", "load_hook"]
 
-logger = logging.getLogger("taskmq.web")
-
-Redact = Callable[[str, str, Any], Any]
-"""``redact(task, field, value)`` returns the value to show."""
-
-JSON_CODECS = BUILT_IN | {"kombu-json"}
-ARGUMENTS = ("args", "kwargs")
-DJANGO_RESULT = {"return_value", *ARGUMENTS}
-"""The keys of a ``django.tasks`` result, which repeats the job's arguments."""
-HOOK_FAILED = "(hidden: the redaction hook failed)"
-NOT_JSON = "(hidden: only JSON can be redacted)"
 PRINTED_ARGUMENTS = "(hidden: it may repeat arguments that no event has reported as JSON)"
 NO_ARGUMENTS = "(hidden: it may repeat arguments that are no longer stored)"
-
-
-class PayloadSource(Protocol):
-    """The part of `taskmq.App` that loads offloaded arguments and the results of dependencies."""
-
-    @property
-    def transport(self) -> Transport: ...
-
-    @property
-    def offload(self) -> Offload | None: ...
-
-    def fetch(self, envelope: Envelope) -> Envelope: ...
+ENCODED_BODY = "taskmq_body"
+"""The header with the base64 of a Celery message that is not plain JSON."""
 
 
 def load_hook(config: Config) -> Redact | None:
@@ -81,7 +69,7 @@ def load_hook(config: Config) -> Redact | None:
 
 
 class Redaction:
-    """Redacts the fields of one job. Without a hook, it changes nothing."""
+    """Masks the fields of one job, for display only."""
 
     def __init__(
         self,
@@ -93,48 +81,99 @@ class Redaction:
     ) -> None:
         """``arguments`` has ``args`` and ``kwargs`` as JSON values, in place of the job's own."""
         self._app, self._hook, self._job = app, hook, job
-        self._given = None if arguments is None else json.dumps(arguments)
+        given = None if arguments is None else json.loads(json.dumps(arguments))
+        self._secrets = JobSecrets(app, hook, job, given)
+
+    @classmethod
+    def of_call(
+        cls,
+        app: PayloadSource,
+        hook: Redact | None,
+        task: str,
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+    ) -> Redaction:
+        """For a call that is not a stored job, such as a schedule's. Its values may be any
+        objects."""
+        job = JobRecord(
+            id="",
+            task=task,
+            queue="",
+            state=JobState.UNKNOWN,
+            priority=0,
+            attempt=1,
+            deliveries=0,
+            reclaims=0,
+            max_deliveries=0,
+            enqueued_at=0,
+            visible_at=0,
+            envelope=b"",
+        )
+        arguments = {"args": list(args), "kwargs": dict(kwargs)}
+        try:
+            arguments = msgspec.json.decode(msgspec.json.encode(arguments, enc_hook=repr))
+        except (TypeError, ValueError, OverflowError):  # such as a tuple as a dict key
+            arguments = json.loads(json.dumps(arguments, default=repr, skipkeys=True))
+        return cls(app, hook, job, arguments=arguments)
 
     @property
     def has_arguments(self) -> bool:
         """Whether the arguments can be read, and with them the secrets to mask."""
-        return bool(self._arguments())
+        return bool(self._secrets.arguments)
 
-    @cached_property
+    @property
     def lacks_secrets(self) -> bool:
-        """Whether there is a hook, but the arguments whose secrets it would mask are gone."""
-        return self._hook is not None and not self.has_arguments
+        """Whether the job may have had secrets, but its arguments are gone."""
+        return self._secrets.are_expected and not self.has_arguments
+
+    def is_changed_by_hook(self, field: str) -> bool:
+        """Whether the hook hides a part of ``args`` or ``kwargs``."""
+        return self._secrets.is_changed_by_hook(field)
 
     def value(self, field: str, value: Any) -> Any:
         """A field's JSON value or text, as it may be shown."""
-        if self._hook is None:
-            return value
-        if self._envelope is not None and self._envelope.codec == TEXT:
+        if self._secrets.are_missing_from_events:
             return PRINTED_ARGUMENTS
-        if field == "result" and _is_django_result(value):
-            value = {**value, **{name: self._filtered(name, value[name]) for name in ARGUMENTS}}
-        return self.without_secrets(self._filtered(field, value))
+        if field == "result" and is_django_result(value):
+            value = {**value, **{n: self._secrets.masked(n, value[n]) for n in ARGUMENTS}}
+        secrets = self._secrets.own if field in ARGUMENTS else self._secrets.all
+        return _without(secrets, self._secrets.masked(field, value))
 
     def argument(self, field: str) -> Any:
         """The job's ``args`` or ``kwargs``, as they may be shown."""
-        value = self._arguments().get(field, NOT_JSON)
+        value = self._secrets.arguments.get(field, NOT_JSON)
         return value if value is NOT_JSON else self.value(field, value)
+
+    def unmasked(self, field: str, edited: Any) -> Any:
+        """Edited ``args`` or ``kwargs`` as a JSON value, with the stored value in place of each
+        mask. Raises `ConfigError`."""
+        stored = self._secrets.arguments.get(field, NOT_JSON)
+        if stored is NOT_JSON:
+            return edited
+        return with_stored_secrets(field, edited, self.argument(field), stored)
+
+    def printed(self, field: str, text: str) -> str | None:
+        """``args``, ``kwargs`` or ``result`` of a job whose event has them as a ``repr``. ``None``
+        if the text must be hidden."""
+        if self._hook is not None:
+            return None
+        if field in self._secrets.printed:
+            return self._secrets.own.mask(self._secrets.printed[field].text)
+        if self._secrets.are_missing_from_events:
+            return None
+        return self._secrets.all.mask(mask_printed(text, self._secrets.names).text)
 
     def text(self, field: str, text: str) -> str:
         """An ``error``, a ``traceback`` or a ``log`` line, as it may be shown."""
         return str(self.value(field, text)) if text else ""
 
     def without_secrets(self, value: Any) -> Any:
-        """Text or a JSON value, without what the hook removes from the job's arguments."""
-        if not self._secrets:
-            return value
-        if isinstance(value, dict):
-            return {self.without_secrets(k): self.without_secrets(v) for k, v in value.items()}
-        if isinstance(value, (list, tuple)):
-            return [self.without_secrets(item) for item in value]
-        if isinstance(value, str):
-            return self._secrets.mask(value)
-        return MASK if type(value) in (int, float) and str(value) in self._secrets else value
+        """Text or a JSON value, without the secrets among the job's arguments."""
+        return _without(self._secrets.all, value)
+
+    def details(self, value: Any) -> Any:
+        """A JSON value that belongs to the job but is no field of the hook, such as its options."""
+        return self.without_secrets(self._secrets.by_name(value))
 
     def with_errors(self) -> JobRecord:
         """The job with its failure and history redacted."""
@@ -150,132 +189,116 @@ class Redaction:
     def _detail(self, text: str) -> str:
         """The text of a history entry. A success deletes the arguments that would mask it."""
         kind, _, message = text.partition(": ")
-        if message and self._hook is not None and not self._job.envelope and not self._arguments():
+        if message and not self._job.envelope and self.lacks_secrets:
             return f"{kind}: {NO_ARGUMENTS}"
         return self.text("error", text)
 
+    def progress(self, report: Report) -> Report:
+        """A progress report. Its ``meta`` is JSON if it was changed."""
+        if report.envelope and not self.has_arguments:
+            job = replace(self._job, envelope=report.envelope)
+            return Redaction(self._app, self._hook, job).progress(replace(report, envelope=b""))
+        if self.lacks_secrets:
+            state = report.state if report.state.replace("_", "").isalpha() else MASK
+            return replace(report, state=state, meta=_as_json(NO_ARGUMENTS), envelope=b"")
+        meta = self._payload("progress", report.meta)
+        return replace(report, state=self.without_secrets(report.state), meta=meta, envelope=b"")
+
     def result(self, payload: Payload) -> Payload:
-        """A result, for display only."""
-        if self._hook is None or payload.codec == SKIPPED:
-            return payload
-        return Payload(JSON, self._encoded("result", self._loaded(payload)))
+        """A result. It is JSON if it was changed."""
+        if payload.codec == SKIPPED:
+            return self._skipped(payload)
+        loaded = self._secrets.loaded(payload)
+        shown = self._payload("result", loaded)
+        return payload if shown is loaded else shown
 
     def record(self) -> JobRecord:
-        """The whole job, for display only."""
-        if self._hook is None:
-            return self._job
+        """The whole job."""
         result = self._job.result and self.result(self._job.result)
         held = self._job.held
         if held is not None:
-            held = replace(
-                held, limit=replace(held.limit, key=self.without_secrets(held.limit.key))
-            )
-        envelope = self._redacted_envelope()
-        return replace(self.with_errors(), envelope=envelope, result=result, held=held)
+            held = replace(held, limit=replace(held.limit, key=self._key(held.limit.key)))
+        return replace(self.with_errors(), envelope=self._envelope(), result=result, held=held)
 
-    def _redacted_envelope(self) -> bytes:
-        envelope = self._envelope
+    def _skipped(self, payload: Payload) -> Payload:
+        """The result of a skipped job has its dedup key."""
+        fields = json.loads(payload.data)
+        shown = {name: key and self._key(key) for name, key in fields.items()}
+        return payload if shown == fields else Payload(SKIPPED, msgspec.json.encode(shown))
+
+    def _key(self, key: str) -> str:
+        """Templates fill keys from the arguments."""
+        is_unreadable = self._secrets.arguments.get("args", NOT_JSON) is NOT_JSON
+        return MASK if is_unreadable and self._secrets.are_expected else self._secrets.all.mask(key)
+
+    def _payload(self, field: str, payload: Payload) -> Payload:
+        """The same object if nothing in it is secret."""
+        if payload.codec == TEXT:
+            text = self.printed(field, json.loads(payload.data))
+            return _as_json(PRINTED_ARGUMENTS if text is None else text)
+        value = parsed(payload)
+        if value is NOT_JSON:
+            return payload if self._hook is None else _as_json(NOT_JSON)
+        shown = self.value(field, value)
+        return payload if self._hook is None and shown == value else _as_json(shown)
+
+    def _envelope(self) -> bytes:
+        envelope = self._secrets.envelope
         if envelope is None:
+            return b"" if self._hook is not None else self._unreadable_envelope()
+        shown = self._with_arguments(self._with_keys(envelope))
+        shown = replace(shown, headers=self._headers(envelope.headers))
+        return self._job.envelope if shown == envelope else msgspec.json.encode(shown)
+
+    def _unreadable_envelope(self) -> bytes:
+        with suppress(MessageError):  # its arguments are offloaded, and out of reach
+            envelope = self._with_keys(load(self._job.envelope))
+            return msgspec.json.encode(replace(envelope, headers=self._headers(envelope.headers)))
+        if self._secrets.are_expected:
             return b""
-        fields: dict[str, Any] = {
-            name: msgspec.Raw(self._encoded(name, payload))
-            for name, payload in _payloads(envelope).items()
-        }
-        keys = ("key", "dedup", "limits", "fair")  # templates fill them from the arguments
-        shown = replace(envelope, codec=JSON, headers={}, **fields)  # a header may hold a message
-        document = msgspec.json.decode(msgspec.json.encode(shown))
-        document |= {name: self.without_secrets(document[name]) for name in keys & document.keys()}
-        return msgspec.json.encode(document)
+        text = self._job.envelope.decode(errors="surrogateescape")
+        return mask_printed(text, self._secrets.names).text.encode(errors="surrogateescape")
 
-    def _encoded(self, field: str, payload: Payload) -> bytes:
-        value = _parsed(payload)
-        shown = value if value is NOT_JSON else self.value(field, value)
-        return json.dumps(shown, default=str).encode()
-
-    @cached_property
-    def _envelope(self) -> Envelope | None:
-        try:
-            envelope = load(self._job.envelope)
-            return self._app.fetch(envelope) if envelope.codec == OFFLOADED else envelope
-        except TaskmqError:  # deleted after a success, damaged, or out of reach
-            return None
-
-    def _arguments(self) -> dict[str, Any]:
-        if self._given is not None:
-            return dict(json.loads(self._given))
-        if self._envelope is not None:
-            return {name: _parsed(each) for name, each in _payloads(self._envelope).items()}
-        result: Any = None if self._job.result is None else _parsed(self._loaded(self._job.result))
-        return {name: result[name] for name in ARGUMENTS} if _is_django_result(result) else {}
-
-    def _removed(self, field: str, value: Any, task: str | None = None) -> set[str]:
-        before = set(_leaves(value))  # read first: a hook may change its argument
-        return before - set(_leaves(self._filtered(field, value, task)))
-
-    def _removed_from_inputs(self) -> Iterator[str]:
-        """What the hook removes from the results that a workflow passes in as arguments."""
-        inputs = (
-            [each for each in self._envelope.after if each.into is not None]
-            if self._envelope
-            else []
+    def _with_keys(self, envelope: Envelope) -> Envelope:
+        unique, fair = envelope.unique, envelope.fair
+        return replace(
+            envelope,
+            key=envelope.key and self._key(envelope.key),
+            dedup=envelope.dedup and self._key(envelope.dedup),
+            limits=tuple(replace(each, key=self._key(each.key)) for each in envelope.limits),
+            unique=unique and replace(unique, key=self._key(unique.key)),
+            fair=fair and replace(fair, key=self._key(fair.key)),
         )
-        sources = self._app.transport.get([each.job for each in inputs]) if inputs else []
-        for dependency, source in zip(inputs, sources, strict=True):
-            if source is None or source.result is None:
-                continue
-            result, into = self._loaded(source.result), dependency.into
-            yield from self._removed("result", _parsed(result), source.task)
-            value = [_parsed(result)] if dependency.collect else _parsed(result)
-            if isinstance(into, int):
-                given = self._arguments()["args"]
-                padded = [*(given if isinstance(given, list) else ()), *[None] * into]
-                yield from self._removed("args", [*padded[:into], value])
-            else:
-                yield from self._removed("kwargs", {into: value})
 
-    def _loaded(self, result: Payload) -> Payload:
-        if result.codec == OFFLOADED and self._app.offload is not None:
-            with suppress(TaskmqError):
-                return self._app.offload.fetch_result(result)
-        return result
+    def _with_arguments(self, envelope: Envelope) -> Envelope:
+        if envelope.codec not in (*JSON_CODECS, TEXT):
+            if not (self._secrets.are_expected or self._secrets.has_reprs):
+                return envelope
+            hidden = msgspec.Raw(_as_json(NOT_JSON).data)
+            return replace(envelope, codec=JSON, args=hidden, kwargs=hidden)
+        args = self._payload("args", Payload(envelope.codec, bytes(envelope.args)))
+        kwargs = self._payload("kwargs", Payload(envelope.codec, bytes(envelope.kwargs)))
+        codec = args.codec if args.codec == kwargs.codec else JSON
+        return replace(
+            envelope, codec=codec, args=msgspec.Raw(args.data), kwargs=msgspec.Raw(kwargs.data)
+        )
 
-    @cached_property
-    def _secrets(self) -> Secrets:
-        if self._hook is None:
-            return Secrets(())
-        removed = set(self._removed_from_inputs())
-        for name, value in self._arguments().items():
-            removed |= self._removed(name, value)
-        return Secrets(removed - {NOT_JSON})
-
-    def _filtered(self, field: str, value: Any, task: str | None = None) -> Any:
-        try:
-            return value if self._hook is None else self._hook(task or self._job.task, field, value)
-        except Exception as error:  # its message may quote the secret
-            logger.warning("The redaction hook raised %s for %s", type(error).__name__, field)
-            return HOOK_FAILED
+    def _headers(self, headers: dict[str, Any]) -> dict[str, Any]:
+        if self._hook is not None:  # a header may hold a whole message, which the hook never sees
+            return {}
+        if ENCODED_BODY in headers and (self._secrets.are_expected or self._secrets.has_reprs):
+            headers = {**headers, ENCODED_BODY: NOT_JSON}
+        shown = self.details(headers)
+        return shown if isinstance(shown, dict) else {}
 
 
-def _is_django_result(value: Any) -> bool:
-    return isinstance(value, dict) and DJANGO_RESULT.issubset(value)
-
-
-def _payloads(envelope: Envelope) -> dict[str, Payload]:
-    parts = zip(ARGUMENTS, (envelope.args, envelope.kwargs), strict=True)
-    return {name: Payload(envelope.codec, bytes(data)) for name, data in parts}
-
-
-def _parsed(payload: Payload) -> Any:
+def _without(secrets: Secrets, value: Any) -> Any:
     try:
-        return json.loads(payload.data) if payload.codec in JSON_CODECS else NOT_JSON
-    except (ValueError, RecursionError):
-        return NOT_JSON
+        return secrets.mask_value(value) if secrets else value
+    except RecursionError:
+        return TOO_DEEP
 
 
-def _leaves(value: Any) -> Iterator[str]:
-    """The texts and numbers in a JSON value."""
-    if isinstance(value, (dict, list, tuple)):
-        for item in value.values() if isinstance(value, dict) else value:
-            yield from _leaves(item)
-    elif type(value) in (str, int, float):
-        yield str(value)
+def _as_json(value: Any) -> Payload:
+    text = json.dumps(value, default=str, ensure_ascii=False)
+    return Payload(JSON, text.encode(errors="backslashreplace"))  # a lone surrogate stays an escape

@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Iterable, Iterator
+from typing import Any
 
-__all__ = ["MASK", "Secrets"]
+__all__ = ["MASK", "Secrets", "leaves"]
 
 MASK = "***"
 ESCAPES = re.compile(r"""\\+(?!['"\\])|\\*(?=['"])""")
@@ -23,7 +24,7 @@ class Secrets:
         forms = {
             form
             for text in texts
-            if len(text.strip("\\")) >= MIN_SECRET_LENGTH
+            if text != MASK and len(text.strip("\\")) >= MIN_SECRET_LENGTH
             for form in (text, repr(text)[1:-1], json.dumps(text)[1:-1])
         }
         self._forms = sorted(forms, key=len, reverse=True)
@@ -34,13 +35,29 @@ class Secrets:
     def __bool__(self) -> bool:
         return bool(self._forms)
 
-    def __contains__(self, text: str) -> bool:
-        return text in self._forms
+    def mask_value(self, value: Any) -> Any:
+        """A JSON value with `MASK` in place of each secret."""
+        if isinstance(value, dict):
+            return {self.mask_value(key): self.mask_value(item) for key, item in value.items()}
+        if isinstance(value, (list, tuple)):
+            return [self.mask_value(item) for item in value]
+        if isinstance(value, str):
+            return self.mask(value)
+        return MASK if type(value) in (int, float) and str(value) in self._forms else value
 
     def mask(self, text: str) -> str:
         """``text`` with `MASK` in place of each secret."""
         text = _mask_prefixes(self._pattern.sub(MASK, text), self._forms)
         return _mask_prefixes(text[::-1], (form[::-1] for form in self._forms))[::-1]
+
+
+def leaves(value: Any) -> Iterator[str]:
+    """The texts and numbers in a JSON value."""
+    if isinstance(value, (dict, list, tuple)):
+        for item in value.values() if isinstance(value, dict) else value:
+            yield from leaves(item)
+    elif type(value) in (str, int, float):
+        yield str(value)
 
 
 def _mask_prefixes(text: str, secrets: Iterable[str]) -> str:

@@ -16,8 +16,6 @@ from taskmq.codec import Payload
 from taskmq.envelope import Envelope
 from taskmq.errors import RemoteError, ResultTimeout, UnknownTask
 from taskmq.execution.executor import Executor
-from taskmq.records import JobRecord
-from taskmq.states import JobState
 from taskmq.support.text import printable
 from taskmq.transport import Ack, DeadLetter, Defer, Delivery, RetryLater, Settlement
 
@@ -98,22 +96,8 @@ def _wait_for(app: App, redaction: Redaction, result: Result[Any], timeout: floa
 
 def _redaction(app: App, request: Call[Any]) -> Redaction:
     """Redacts with the arguments of the command, because a success deletes the stored ones."""
-    arguments = {"args": list(request.args), "kwargs": dict(request.kwargs)}
-    job = JobRecord(
-        id="",
-        task=request.task.name,
-        queue="",
-        state=JobState.UNKNOWN,
-        priority=0,
-        attempt=1,
-        deliveries=0,
-        reclaims=0,
-        max_deliveries=0,
-        enqueued_at=0,
-        visible_at=0,
-        envelope=b"",
-    )
-    return Redaction(app, load_hook(app.config), job, arguments=arguments)
+    hook = load_hook(app.config)
+    return Redaction.of_call(app, hook, request.task.name, request.args, request.kwargs)
 
 
 def _result_text(app: App, redaction: Redaction, result: Payload) -> str:

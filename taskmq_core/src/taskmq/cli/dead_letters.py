@@ -3,11 +3,15 @@
 from __future__ import annotations
 
 import argparse
+import json
+from typing import Any
 
-from taskmq import ConfigError
+from taskmq import App, ConfigError
 from taskmq.admin.diagnosis import format_duration
 from taskmq.admin.step_display import shown_steps
 from taskmq.admin.steps import steps_of
+from taskmq.codec import Payload
+from taskmq.envelope import load
 from taskmq.records import JobRecord
 
 from .admin import confirm
@@ -92,12 +96,25 @@ def replay(arguments: argparse.Namespace) -> int:
         raise ConfigError("--args and --kwargs change one dead letter: name only one")
     args = parse_json("--args", arguments.args, list)
     kwargs = parse_json("--kwargs", arguments.kwargs, dict)
+    if any(edits):
+        letter = app.dead_letters.get(arguments.jobs[0])
+        args = _unmasked(app, letter, "args", args)
+        kwargs = _unmasked(app, letter, "kwargs", kwargs)
     for job_id in arguments.jobs:
         app.dead_letters.replay(
             job_id, args=args, kwargs=kwargs, queue=arguments.queue, from_step=arguments.from_step
         )
         printer.line(f"{job_id} queued again")
     return Exit.OK
+
+
+def _unmasked(app: App, letter: JobRecord, field: str, edited: Any) -> Any:
+    """Arguments that were copied from ``dlq show`` keep their stored secrets."""
+    restored = None if edited is None else redaction_of(app, letter).unmasked(field, edited)
+    if restored == edited:
+        return edited
+    codec = app.fetch(load(letter.envelope)).codec  # it restores tagged values, such as datetimes
+    return app.codecs.decode(Payload(codec, json.dumps(restored).encode()))
 
 
 def purge_letters(arguments: argparse.Namespace) -> int:

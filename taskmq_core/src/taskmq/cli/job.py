@@ -28,7 +28,7 @@ MAX_RAW_BYTES = 200
 
 
 def redaction_of(app: App, job: JobRecord) -> Redaction:
-    """Applies `Config.redact` to a job. Raises `ConfigError`."""
+    """Masks the secrets of a job. Raises `ConfigError`."""
     return Redaction(app, load_hook(app.config), job)
 
 
@@ -138,13 +138,10 @@ def progress_of(app: App, job: JobRecord) -> Progress | None:
         report = report_of(app, job)
         if report is None:
             return None
-        found = Progress(report.state, app.codecs.decode(report.meta), report.attempt, report.at)
+        shown = redaction_of(app, job).progress(report)
+        return Progress(shown.state, app.codecs.decode(shown.meta), shown.attempt, shown.at)
     except (MessageError, TransportUnavailable):
         return None
-    if load_hook(app.config) is None:
-        return found
-    meta = msgspec.json.decode(app.codecs.encode(found.meta).data)
-    return msgspec.structs.replace(found, meta=redaction_of(app, job).value("progress", meta))
 
 
 def _progress(app: App, job: JobRecord) -> str:

@@ -7,11 +7,14 @@ from datetime import datetime, timedelta, timezone
 from typing import Any
 
 import msgspec
+from msgspec.structs import replace
 
 from taskmq import App, ConfigError
 from taskmq.admin.diagnosis import format_duration
+from taskmq.admin.redaction import Redaction, load_hook
 from taskmq.schedule import At, Cron, Every, Rule, Schedule
 from taskmq.scheduler import ScheduleInfo, Schedules
+from taskmq.scheduler.storage import Entry
 
 from .app_loading import open_app, open_store
 from .exits import CommandFailed, Exit
@@ -37,9 +40,9 @@ def list_schedules(arguments: argparse.Namespace) -> int:
     """One line for each schedule."""
     app = open_store(arguments)
     printer, now = Printer(timezone=app.display_timezone), app.clock.now()
-    infos = Schedules(app).all()
+    infos = [_with_masked_errors(app, info) for info in Schedules(app).all()]
     if arguments.json:
-        printer.json([_document(info) for info in infos])
+        printer.json([_document(app, info) for info in infos])
         return Exit.OK
     rows = [
         (
@@ -61,13 +64,13 @@ def list_schedules(arguments: argparse.Namespace) -> int:
 def show_schedule(arguments: argparse.Namespace) -> int:
     """Show the details of one schedule."""
     app = open_store(arguments)
-    info = Schedules(app).get(arguments.name)
+    info = _with_masked_errors(app, Schedules(app).get(arguments.name))
     printer, now = Printer(timezone=app.display_timezone), app.clock.now()
     if arguments.json:
-        printer.json(_document(info))
+        printer.json(_document(app, info))
         return Exit.OK
     printer.heading(info.name)
-    printer.facts(_facts(info, printer, now))
+    printer.facts(_facts(app, info, printer, now))
     if info.journal is not None and info.journal.runs:
         printer.line()
         printer.heading("Last runs")
@@ -208,6 +211,29 @@ def _instants(rule: Rule, count: int) -> list[datetime]:
 # -- formatting -------------------------------------------------------------------------------
 
 
+def _redaction(app: App, entry: Entry) -> Redaction:
+    schedule = entry.schedule
+    task = schedule.task if entry.template is None else entry.template.envelope.task
+    return Redaction.of_call(app, load_hook(app.config), task, schedule.args, schedule.kwargs)
+
+
+def _masked_call(app: App, entry: Entry) -> dict[str, Any]:
+    redaction = _redaction(app, entry)
+    return {
+        "args": redaction.argument("args"),
+        "kwargs": redaction.argument("kwargs"),
+        "options": redaction.details(msgspec.to_builtins(entry.schedule.options)),
+    }
+
+
+def _with_masked_errors(app: App, info: ScheduleInfo) -> ScheduleInfo:
+    entry = info.entry
+    if entry is None or not entry.disabled:
+        return info
+    disabled = _redaction(app, entry).text("error", entry.disabled)
+    return replace(info, entry=replace(entry, disabled=disabled))
+
+
 def _in_zone(instant: datetime) -> str:
     return instant.strftime(FORMAT)
 
@@ -234,11 +260,11 @@ def _state(info: ScheduleInfo, printer: Printer, now: float) -> str:
     return "" if info.next_run is not None else "over"
 
 
-def _facts(info: ScheduleInfo, printer: Printer, now: float) -> dict[str, object]:
+def _facts(app: App, info: ScheduleInfo, printer: Printer, now: float) -> dict[str, object]:
     entry, journal = info.entry, info.journal
     if entry is None:
         return {"state": _state(info, printer, now)}
-    schedule = entry.schedule
+    schedule, call = entry.schedule, _masked_call(app, entry)
     author = entry.program or "a program without a name"
     how = f"defined by {author}" if entry.origin == "code" else f"added by {entry.by}"
     return {
@@ -246,9 +272,9 @@ def _facts(info: ScheduleInfo, printer: Printer, now: float) -> dict[str, object
         "when": str(schedule.rule),
         "next": "" if info.next_run is None else _in_zone(info.next_run),
         "state": _state(info, printer, now),
-        "args": _json(schedule.args) if schedule.args else "",
-        "kwargs": _json(schedule.kwargs) if schedule.kwargs else "",
-        "options": _json(schedule.options) if schedule.options else "",
+        "args": _json(call["args"]) if schedule.args else "",
+        "kwargs": _json(call["kwargs"]) if schedule.kwargs else "",
+        "options": _json(call["options"]) if schedule.options else "",
         "queue": "" if entry.template is None else entry.template.envelope.queue,
         "start": "" if schedule.start is None else _in_zone(schedule.start),
         "end": "" if schedule.end is None else _in_zone(schedule.end),
@@ -265,13 +291,14 @@ def _json(value: object) -> str:
     return shorten(msgspec.json.encode(value).decode())
 
 
-def _document(info: ScheduleInfo) -> dict[str, Any]:
+def _document(app: App, info: ScheduleInfo) -> dict[str, Any]:
     entry, journal = info.entry, info.journal
     document: dict[str, Any] = {"name": info.name, "broken": info.broken}
     if entry is not None:
         rule = entry.schedule.rule
         document |= msgspec.to_builtins(msgspec.structs.asdict(entry.schedule))
         document |= {
+            **_masked_call(app, entry),
             "rule": {"type": type(rule).__name__.lower(), **msgspec.structs.asdict(rule)},
             "origin": entry.origin,
             "program": entry.program,

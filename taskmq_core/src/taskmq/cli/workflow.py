@@ -16,7 +16,6 @@ from msgspec.structs import replace
 
 from taskmq import App, ConfigError
 from taskmq.admin.diagnosis import format_duration
-from taskmq.admin.redaction import load_hook
 from taskmq.records import PausedWorkflow
 from taskmq.workflow import (
     InvalidWorkflow,
@@ -223,8 +222,7 @@ class _Screen:
 def _print(
     status: WorkflowStatus, printer: Printer, app: App, arguments: argparse.Namespace
 ) -> None:
-    if load_hook(app.config) is not None:
-        status = replace(status, nodes=[_redacted(app, node) for node in status.nodes])
+    status = replace(status, nodes=[_redacted(app, node) for node in status.nodes])
     if arguments.json:
         printer.json(status)
         return

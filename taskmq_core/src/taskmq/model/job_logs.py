@@ -12,6 +12,7 @@ from taskmq.envelope import load as load_envelope
 from taskmq.errors import MessageError
 from taskmq.transport import Documents, Transport, keeps_jobs
 
+from .argument_reprs import envelope_for_masking
 from .documents import Document, DocumentChange
 from .ids import new_id
 
@@ -97,8 +98,7 @@ class JobLog:
         except MessageError:
             self.lacks_arguments = True
             return
-        bare = msgspec.structs.replace(loaded, headers={}, trace={}, eta=None, enqueued_at=0.0)
-        self._keep_envelope(msgspec.json.encode(bare))
+        self._keep_envelope(envelope_for_masking(loaded))
 
     def extend(self, later: JobLog, limit: int) -> None:
         """Append a later part. A line that an earlier, unconfirmed write stored is not repeated."""

@@ -8,16 +8,19 @@ from typing import Any
 import msgspec
 
 from taskmq.codec import CodecRegistry, Payload
+from taskmq.envelope import Envelope
 from taskmq.transport import Transport
 
+from .argument_reprs import envelope_for_masking
 from .documents import Document, DocumentChange
 from .ids import new_id, random_bits
 
-__all__ = ["KIND", "Progress", "Report", "delete", "load", "prune", "save"]
+__all__ = ["KIND", "Progress", "Report", "copy_for_masking", "delete", "load", "prune", "save"]
 
 KIND = "progress"
 KEPT_FOR = 600.0
 """Seconds for which the progress of a finished job stays readable, at least."""
+MAX_ARGUMENT_BYTES = 4096
 PAGE = 1000
 PRUNE_CHANCE_BITS = 10
 """A job's first report also prunes old reports, once in ``2 ** PRUNE_CHANCE_BITS`` jobs."""
@@ -33,7 +36,8 @@ class Progress(msgspec.Struct, frozen=True):
 
 
 class Report(msgspec.Struct, frozen=True):
-    """`Progress` as it is stored."""
+    """`Progress` as it is stored. A report outlives a success, which deletes the job's arguments,
+    so ``envelope`` has a copy by which its secrets are masked."""
 
     job_id: str
     state: str
@@ -41,6 +45,13 @@ class Report(msgspec.Struct, frozen=True):
     attempt: int
     at: float
     deliveries: int = 0
+    envelope: bytes = b""
+
+
+def copy_for_masking(envelope: Envelope) -> bytes:
+    """The value of `Report.envelope`; empty if the arguments are too large."""
+    size = len(memoryview(envelope.args)) + len(memoryview(envelope.kwargs))
+    return envelope_for_masking(envelope) if size <= MAX_ARGUMENT_BYTES else b""
 
 
 def save(store: Transport, report: Report) -> None:

@@ -18,7 +18,7 @@ from taskmq.records import JobFilter, JobRecord
 from taskmq.scheduler import Schedules
 
 from .context import Context, Fields
-from .job_data import Value, error_kind
+from .job_data import error_kind
 from .views.workflows import run_of
 
 __all__ = ["ACTIONS", "Outcome", "perform"]
@@ -102,11 +102,10 @@ def delete_letters(context: Context, fields: Fields, user: str) -> Outcome:
 
 def edit_letter(context: Context, fields: Fields, user: str) -> Outcome:
     letter = context.app.dead_letters.get(fields.required("id"))
-    stored = context.data.arguments(letter)
     context.app.dead_letters.replay(
         letter.id,
-        args=_edited(context, "args", fields.values.get("args"), stored["args"]),
-        kwargs=_edited(context, "kwargs", fields.values.get("kwargs"), stored["kwargs"]),
+        args=_edited(context, letter, "args", fields.values.get("args")),
+        kwargs=_edited(context, letter, "kwargs", fields.values.get("kwargs")),
         queue=None if fields.text("queue").strip() in ("", letter.queue) else fields.text("queue"),
         from_step=fields.text("from_step") or None,
     )
@@ -184,10 +183,11 @@ def _selected(context: Context, fields: Fields) -> list[JobRecord]:
     return [letter for letter in letters if error in ("", error_kind(letter))]
 
 
-def _edited(context: Context, name: str, given: object, stored: Value) -> Any:
+def _edited(context: Context, letter: JobRecord, name: str, given: object) -> Any:
     """The new value of ``args`` or ``kwargs``; ``None`` if it is unchanged."""
     if given is None:
         return None
+    stored = context.data.arguments(letter)[name]
     if not stored.editable:
         raise ConfigError(f"{name} cannot be edited here. {stored.note}")
     value = _parsed(name, given) if isinstance(given, str) else given
@@ -196,6 +196,7 @@ def _edited(context: Context, name: str, given: object, stored: Value) -> Any:
         raise ConfigError(f"{name} must look like {example}")
     if json.dumps(value) == json.dumps(json.loads(stored.text)):
         return None
+    value = context.data.redaction(letter).unmasked(name, value)
     # The job's own JSON codec restores tagged values, such as datetimes.
     return context.app.codecs.decode(Payload(stored.codec, json.dumps(value).encode()))
 

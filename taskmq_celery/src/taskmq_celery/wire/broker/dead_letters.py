@@ -14,6 +14,7 @@ import msgspec
 from taskmq import JobState
 from taskmq.envelope import VERSION, Envelope, Sealed
 from taskmq.errors import EncodeError
+from taskmq.model.argument_reprs import reprs_of
 from taskmq.records import Failure, JobRecord
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.message import BODY
@@ -156,7 +157,5 @@ def _edit(message: BrokerMessage, original: Envelope, edited: Envelope) -> Broke
             )
         embed = msgspec.json.decode(body, type=list[msgspec.Raw])[2]
         body = msgspec.json.encode([edited.args, edited.kwargs, embed])
-        headers.update(
-            argsrepr=bytes(edited.args).decode(), kwargsrepr=bytes(edited.kwargs).decode()
-        )
+        headers.update(reprs_of(edited.headers))
     return message._replace(headers=headers, body=body, delivery_info=info)

@@ -1,0 +1,158 @@
+"""A job as a row of a list, and the search in its arguments. Both show only masked values."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from typing import Any, Protocol
+
+from taskmq.clock import Clock
+from taskmq.envelope import Envelope, has_arguments, load
+from taskmq.errors import MessageError
+from taskmq.model.event_source import TEXT
+from taskmq.model.payload_references import OFFLOADED
+from taskmq.records import JobRecord
+
+from .job_secrets import ARGUMENTS, JSON_CODECS, NOT_JSON, parsed, payloads_of
+from .redaction import ENCODED_BODY, PayloadSource, Redact, Redaction
+
+__all__ = ["JobRows", "error_kind", "short_arguments"]
+
+MAX_MESSAGE = 300
+MAX_ARGUMENTS = 120
+"""Characters of all arguments in a row."""
+MAX_ARGUMENT = 40
+"""Characters of one argument, so that a long one leaves room for the others."""
+MAX_ITEMS = 10_000
+"""A row does not mask arguments with more items, because that takes too long."""
+
+
+class RowSource(PayloadSource, Protocol):
+    @property
+    def clock(self) -> Clock: ...
+
+
+def error_kind(job: JobRecord) -> str:
+    """The exception type or dead-letter reason by which dead letters are grouped."""
+    if job.failure is not None and job.dead_reason != "worker_lost":
+        return job.failure.type.removeprefix("builtins.")
+    return job.dead_reason or ""
+
+
+def short_arguments(redaction: Redaction) -> str:
+    """Masked arguments on one line of at most `MAX_ARGUMENTS` characters: ``42, user='ada'``."""
+    args, kwargs = (redaction.argument(name) for name in ARGUMENTS)
+    text = ""
+    for prefix, value in _call_parts(args, kwargs):
+        text += f"{', ' if text else ''}{prefix}{_shortened(value, MAX_ARGUMENT)}"
+        if len(text) > MAX_ARGUMENTS:
+            break
+    return _shortened(text, MAX_ARGUMENTS)
+
+
+class JobRows:
+    """``hook`` is the result of `taskmq.admin.redaction.load_hook`."""
+
+    def __init__(self, app: RowSource, hook: Redact | None) -> None:
+        self._app, self._hook = app, hook
+
+    def redaction(self, job: JobRecord) -> Redaction:
+        return Redaction(self._app, self._hook, job)
+
+    def row(self, job: JobRecord) -> dict[str, Any]:
+        """The fields of a job in a list. ``arguments`` is empty if the job has none, or if they
+        are no longer stored."""
+        redaction = self.redaction(job)
+        message = "" if job.failure is None else redaction.text("error", job.failure.message)
+        names = ("id", "task", "queue", "state", "priority", "attempt", "worker", "workflow")
+        instants = ("enqueued_at", "started_at", "finished_at")
+        fields = {name: getattr(job, name) for name in (*names, *instants)}
+        return {
+            **fields,
+            "suspended": job.has_suspended and job.visible_at > self._app.clock.now(),
+            "arguments": _arguments_in_row(job, redaction),
+            "error": error_kind(job),
+            "message": message.partition("\n")[0][:MAX_MESSAGE],
+        }
+
+    def has_argument(self, job: JobRecord, text: str) -> bool:
+        """Whether the arguments contain ``text`` as a list or a job's page shows them, in any case.
+        Masked values never match. Offloaded and binary arguments are not searched."""
+        envelope = _envelope(job)
+        if envelope is None:
+            return False
+        if envelope.codec == TEXT:
+            return text.lower() in _printed(envelope, self.redaction(job)).lower()
+        stored = [parsed(each) for each in payloads_of(envelope).values()]
+        try:
+            if NOT_JSON in stored or not _contains(stored[0], stored[1], text):
+                return False
+            redaction = self.redaction(job)
+            return _contains(redaction.argument("args"), redaction.argument("kwargs"), text)
+        except RecursionError:
+            return False
+
+
+def _envelope(job: JobRecord) -> Envelope | None:
+    try:
+        envelope = load(job.envelope)
+    except MessageError:
+        return None
+    return envelope if has_arguments(envelope) else None
+
+
+def _arguments_in_row(job: JobRecord, redaction: Redaction) -> str:
+    envelope = _envelope(job)
+    if envelope is None:
+        return ""
+    if envelope.codec == OFFLOADED:
+        return "(in the payload store)"
+    if envelope.codec == TEXT:
+        return _shortened(_printed(envelope, redaction), MAX_ARGUMENTS)
+    if envelope.codec not in JSON_CODECS or ENCODED_BODY in envelope.headers:
+        return "(not JSON)"
+    data = bytes(envelope.args) + bytes(envelope.kwargs)
+    return f"({len(data):,} bytes)" if data.count(b",") > MAX_ITEMS else short_arguments(redaction)
+
+
+def _printed(envelope: Envelope, redaction: Redaction) -> str:
+    """The arguments of an event that has them only as text."""
+    texts = {name: json.loads(each.data) for name, each in payloads_of(envelope).items()}
+    args, kwargs = (text and redaction.printed(name, text) for name, text in texts.items())
+    if args and args.startswith("(") and args.endswith(")"):
+        args = args[1:-1].removesuffix(",")
+    return ", ".join(text for text in (args, kwargs) if text and text not in ("[]", "{}"))
+
+
+def _call_parts(args: Any, kwargs: Any) -> Iterator[tuple[str, str]]:
+    """``name=`` and the text of each argument. A hook may have replaced either with a note."""
+    if isinstance(args, list):
+        yield from (("", _text(value)) for value in args)
+    else:
+        yield "", str(args)
+    if isinstance(kwargs, dict):
+        yield from ((f"{name}=", _text(value)) for name, value in kwargs.items())
+    elif kwargs != args:
+        yield "", str(kwargs)
+
+
+def _text(value: Any) -> str:
+    is_tagged = isinstance(value, dict) and value.keys() == {"__type__", "__value__"}
+    return repr(value["__value__"] if is_tagged else value)
+
+
+def _shortened(text: str, limit: int) -> str:
+    """One line of valid Unicode."""
+    line = "".join(each if each.isprintable() else repr(each)[1:-1] for each in text[: limit + 1])
+    return line if len(line) <= limit else f"{line[: limit - 1]}…"
+
+
+def _contains(args: Any, kwargs: Any, text: str) -> bool:
+    """``text`` may be JSON such as ``"id": 7``, a part of a call such as ``id=7``, or a part of a
+    string without JSON's escapes."""
+    wanted = {text.lower(), json.dumps(text, ensure_ascii=False)[1:-1].lower()}
+    forms = (
+        *(json.dumps(each, ensure_ascii=False, default=str) for each in (args, kwargs)),
+        ", ".join(prefix + value for prefix, value in _call_parts(args, kwargs)),
+    )
+    return any(each in form.lower() for form in forms for each in wanted)

@@ -1,0 +1,291 @@
+"""Find the secrets among a job's arguments: by name, by its sender's reprs, and by the hook."""
+
+from __future__ import annotations
+
+import json
+import logging
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from copy import deepcopy
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, Protocol
+
+from taskmq.codec import BUILT_IN, Payload
+from taskmq.config import Config
+from taskmq.envelope import Envelope, load
+from taskmq.errors import TaskmqError
+from taskmq.model.argument_reprs import REPR_KEYS, reprs_of
+from taskmq.model.event_source import TEXT
+from taskmq.model.payload_references import OFFLOADED
+from taskmq.records import JobRecord
+from taskmq.transport import Transport
+
+if TYPE_CHECKING:
+    from taskmq.payloads import Offload
+
+from .name_masking import NameMasking
+from .parameters import Parameters, TaskOwner, parameters_of
+from .printed_masking import Printed, mask_printed
+from .secret_masking import MASK, Secrets, leaves
+from .secret_names import SecretNames
+from .sender_masking import hides_values, mask_omitted
+
+__all__ = [
+    "ARGUMENTS",
+    "HOOK_FAILED",
+    "JSON_CODECS",
+    "NOT_JSON",
+    "JobSecrets",
+    "PayloadSource",
+    "Redact",
+    "is_django_result",
+    "parsed",
+    "payloads_of",
+]
+
+logger = logging.getLogger("taskmq.web")
+
+Redact = Callable[[str, str, Any], Any]
+"""``redact(task, field, value)`` returns the value to show."""
+
+JSON_CODECS = BUILT_IN | {"kombu-json"}
+ARGUMENTS = ("args", "kwargs")
+DJANGO_RESULT = {"return_value", *ARGUMENTS}
+"""The keys of a ``django.tasks`` result, which repeats the job's arguments."""
+HOOK_FAILED = "(hidden: the redaction hook failed)"
+NOT_JSON = "(hidden: only JSON can be redacted)"
+TOO_DEEP = "(hidden: nested too deeply to be masked)"
+
+
+class PayloadSource(TaskOwner, Protocol):
+    """The parts of `taskmq.App` that masking needs."""
+
+    @property
+    def config(self) -> Config: ...
+
+    @property
+    def transport(self) -> Transport: ...
+
+    @property
+    def offload(self) -> Offload | None: ...
+
+    def fetch(self, envelope: Envelope) -> Envelope: ...
+
+
+class JobSecrets:
+    """Reads one job's arguments once, and applies the three rules to them."""
+
+    def __init__(
+        self,
+        app: PayloadSource,
+        hook: Redact | None,
+        job: JobRecord,
+        given: Mapping[str, Any] | None = None,
+    ) -> None:
+        """``given`` has ``args`` and ``kwargs`` as JSON values, in place of the job's own."""
+        self._app, self._hook, self._job, self._given = app, hook, job, given
+        self.names = SecretNames(app.config.secret_names)
+
+    @cached_property
+    def envelope(self) -> Envelope | None:
+        """With offloaded arguments loaded."""
+        try:
+            envelope = load(self._job.envelope)
+            return self._app.fetch(envelope) if envelope.codec == OFFLOADED else envelope
+        except TaskmqError:  # deleted after a success, damaged, or out of reach
+            return None
+
+    @cached_property
+    def arguments(self) -> Mapping[str, Any]:
+        """``args`` and ``kwargs``, unmasked; empty if they are gone."""
+        if self._given is not None:
+            return self._given
+        if self.envelope is not None:
+            return {name: parsed(each) for name, each in payloads_of(self.envelope).items()}
+        result: Any = None if self._job.result is None else parsed(self.loaded(self._job.result))
+        return {name: result[name] for name in ARGUMENTS} if is_django_result(result) else {}
+
+    @cached_property
+    def printed(self) -> dict[str, Printed]:
+        """The arguments that an event has reported only as text, masked by name."""
+        if self.envelope is None or self.envelope.codec != TEXT:
+            return {}
+        texts = {name: json.loads(each.data) for name, each in payloads_of(self.envelope).items()}
+        return {
+            name: mask_printed(text, self.names, self._parameters if name == "args" else None)
+            for name, text in texts.items()
+            if text is not None
+        }
+
+    @cached_property
+    def are_expected(self) -> bool:
+        """Whether there is a hook, or the task has a parameter with a secret name."""
+        return self._hook is not None or bool(self._secret_parameters)
+
+    @cached_property
+    def are_missing_from_events(self) -> bool:
+        """Whether the job is known from events that may have left out a secret."""
+        if self.envelope is None or self.envelope.codec != TEXT:
+            return False
+        if self._hook is not None:
+            return True
+        texts = self.printed.values()
+        is_partial = not texts or any("..." in each.text for each in texts)
+        return is_partial and bool(self._secret_parameters.difference(*(t.names for t in texts)))
+
+    @cached_property
+    def has_reprs(self) -> bool:
+        return self.envelope is not None and bool(reprs_of(self.envelope.headers))
+
+    @cached_property
+    def own(self) -> Secrets:
+        """The secret values among the stored arguments."""
+        return Secrets(self._own_values)
+
+    @cached_property
+    def all(self) -> Secrets:
+        """`own`, and the secrets among the results that a workflow passes in."""
+        inputs = set(self._in_inputs())
+        return Secrets(self._own_values | inputs) if inputs else self.own
+
+    def masked(self, field: str, value: Any) -> Any:
+        """A field's JSON value or text after the hook and the masking by name."""
+        try:
+            return self._by_rules(field, self._hooked(field, value), set())
+        except RecursionError:
+            return TOO_DEEP
+
+    def by_name(self, value: Any) -> Any:
+        """A JSON value that the hook does not get."""
+        try:
+            return NameMasking(self._app, self.names).value(value)
+        except RecursionError:
+            return TOO_DEEP
+
+    def is_changed_by_hook(self, field: str) -> bool:
+        """For ``args`` or ``kwargs``."""
+        value = self.arguments.get(field)
+        return self._hook is not None and bool(self._hooked(field, value) != value)
+
+    def loaded(self, result: Payload) -> Payload:
+        """A result, from the payload store if it is offloaded and within reach."""
+        if result.codec == OFFLOADED and self._app.offload is not None:
+            with suppress(TaskmqError):
+                return self._app.offload.fetch_result(result)
+        return result
+
+    @cached_property
+    def _declared(self) -> Parameters:
+        return parameters_of(self._app, self._job.task)
+
+    @cached_property
+    def _parameters(self) -> Parameters:
+        after = () if self.envelope is None else self.envelope.after
+        return self._declared.without({each.into for each in after if isinstance(each.into, int)})
+
+    @cached_property
+    def _secret_parameters(self) -> set[str]:
+        return {name for name in self._declared.names if name in self.names}
+
+    @cached_property
+    def _hiding_reprs(self) -> dict[str, str]:
+        reprs = {} if self.envelope is None else reprs_of(self.envelope.headers)
+        return {
+            field: reprs[key]
+            for field, key in REPR_KEYS.items()
+            if key in reprs and hides_values(reprs[key], self.arguments[field])
+        }
+
+    @cached_property
+    def _own_values(self) -> set[str]:
+        found = {value for each in self.printed.values() for value in each.values}
+        for field, value in self.arguments.items():
+            with suppress(RecursionError):
+                found |= self._removed(value, self._hooked(field, value))
+                self._by_rules(field, value, found)
+        return found - {NOT_JSON}
+
+    def _by_rules(self, field: str, value: Any, found: set[str]) -> Any:
+        masking = NameMasking(self._app, self.names)
+        if field in ARGUMENTS and field in self._hiding_reprs:
+            value = mask_omitted(self._hiding_reprs[field], value, found)
+        is_args = field == "args"
+        value = masking.positional(self._parameters, value) if is_args else masking.value(value)
+        found |= masking.found
+        return value
+
+    def _hooked(self, field: str, value: Any) -> Any:
+        """The hook also gets positional arguments among the ``kwargs``, under their names."""
+        shown = self._filtered(field, value)
+        if self._hook is None or field != "args" or not isinstance(value, list):
+            return shown
+        named = dict(zip(self._parameters.positional, value, strict=False))
+        if not named or not isinstance(shown, (list, tuple)):
+            return shown
+        kwargs = self.arguments.get("kwargs")
+        kept = self._filtered("kwargs", {**(kwargs if isinstance(kwargs, dict) else {}), **named})
+        kept = kept if isinstance(kept, Mapping) else {}
+        changed = {n for n, name in enumerate(named) if kept.get(name, MASK) != value[n]}
+        if len(shown) != len(value):  # the hook has moved them, so positions say nothing
+            hidden = [value[n] for n in changed]
+            return [MASK if item in hidden else item for item in shown]
+        names = list(named)
+        return [
+            kept.get(names[n], MASK) if n in changed and item == value[n] else item
+            for n, item in enumerate(shown)
+        ]
+
+    def _filtered(self, field: str, value: Any, task: str | None = None) -> Any:
+        if self._hook is None:
+            return value
+        try:
+            return self._hook(task or self._job.task, field, deepcopy(value))
+        except Exception as error:  # its message may quote the secret
+            logger.warning("The redaction hook raised %s for %s", type(error).__name__, field)
+            return HOOK_FAILED
+
+    @staticmethod
+    def _removed(before: Any, after: Any) -> set[str]:
+        return set() if after is before else set(leaves(before)) - set(leaves(after))
+
+    def _in_inputs(self) -> Iterator[str]:
+        after = () if self.envelope is None else self.envelope.after
+        inputs = [each for each in after if each.into is not None]
+        sources = self._app.transport.get([each.job for each in inputs]) if inputs else []
+        masking = NameMasking(self._app, self.names)
+        for dependency, source in zip(inputs, sources, strict=True):
+            if source is None or source.result is None:
+                continue
+            result, into = parsed(self.loaded(source.result)), dependency.into
+            value = [result] if dependency.collect else result
+            name = self._declared.name_at(into) if isinstance(into, int) else into
+            with suppress(RecursionError):
+                masking.named(name, value)
+                yield from self._removed(result, self._filtered("result", result, source.task))
+                if name:
+                    yield from self._removed_by_hook("kwargs", {name: value})
+                if isinstance(into, int):
+                    given = self.arguments["args"]
+                    padded = [*(given if isinstance(given, list) else ()), *[None] * into]
+                    yield from self._removed_by_hook("args", [*padded[:into], value])
+        yield from masking.found - {NOT_JSON}
+
+    def _removed_by_hook(self, field: str, value: Any) -> set[str]:
+        return self._removed(value, self._filtered(field, value))
+
+
+def is_django_result(value: Any) -> bool:
+    return isinstance(value, dict) and DJANGO_RESULT.issubset(value)
+
+
+def payloads_of(envelope: Envelope) -> dict[str, Payload]:
+    parts = zip(ARGUMENTS, (envelope.args, envelope.kwargs), strict=True)
+    return {name: Payload(envelope.codec, bytes(data)) for name, data in parts}
+
+
+def parsed(payload: Payload) -> Any:
+    """The JSON value, or `NOT_JSON`."""
+    try:
+        return json.loads(payload.data) if payload.codec in JSON_CODECS else NOT_JSON
+    except (ValueError, RecursionError):
+        return NOT_JSON

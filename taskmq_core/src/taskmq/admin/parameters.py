@@ -1,0 +1,79 @@
+"""The names of a task's parameters, so that positional arguments can be masked by name."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from typing import Any, Protocol, runtime_checkable
+
+__all__ = ["DeclaredFunctions", "Parameters", "TaskOwner", "parameters_of"]
+
+Kind = inspect.Parameter
+POSITIONAL = (Kind.POSITIONAL_ONLY, Kind.POSITIONAL_OR_KEYWORD)
+VARIADIC = (Kind.VAR_POSITIONAL, Kind.VAR_KEYWORD)
+
+
+class DeclaredTask(Protocol):
+    @property
+    def call_signature(self) -> inspect.Signature: ...
+    @property
+    def function(self) -> Callable[..., Any]: ...
+
+
+class TaskLookup(Protocol):
+    @property
+    def find(self) -> Callable[[str], DeclaredTask | None]: ...
+
+
+class TaskOwner(Protocol):
+    @property
+    def tasks(self) -> TaskLookup: ...
+
+
+@runtime_checkable
+class DeclaredFunctions(Protocol):
+    """An app whose tasks wrap the functions that users declared, as a Celery app's do."""
+
+    def declared_function(self, task: str) -> Callable[..., Any] | None:
+        """The function that receives a job's arguments; ``None`` if the task is unknown."""
+
+
+@dataclass(frozen=True)
+class Parameters:
+    """``rest`` is the name of ``*args``. All fields are empty for an unknown task."""
+
+    positional: tuple[str, ...] = ()
+    rest: str = ""
+    names: tuple[str, ...] = ()
+
+    def name_at(self, position: int) -> str:
+        return self.positional[position] if position < len(self.positional) else self.rest
+
+    def without(self, positions: Collection[int]) -> Parameters:
+        """For the stored arguments of a job whose dependencies fill these positions."""
+        left = tuple(name for n, name in enumerate(self.positional) if n not in positions)
+        return Parameters(left, self.rest, self.names)
+
+
+def parameters_of(app: TaskOwner, task: str) -> Parameters:
+    try:
+        found = list(_signature(app, task).parameters.values())
+    except (TypeError, ValueError):  # a function that cannot be inspected
+        return Parameters()
+    return Parameters(
+        tuple(each.name for each in found if each.kind in POSITIONAL),
+        next((each.name for each in found if each.kind is Kind.VAR_POSITIONAL), ""),
+        tuple(each.name for each in found),
+    )
+
+
+def _signature(app: TaskOwner, name: str) -> inspect.Signature:
+    if isinstance(app, DeclaredFunctions) and (function := app.declared_function(name)):
+        return inspect.signature(function)
+    task = app.tasks.find(name)
+    if task is None:
+        return inspect.Signature()
+    if all(each.kind in VARIADIC for each in task.call_signature.parameters.values()):
+        return inspect.signature(task.function)  # looks through decorators
+    return task.call_signature
