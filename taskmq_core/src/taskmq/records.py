@@ -169,12 +169,28 @@ class QueueStats(msgspec.Struct, frozen=True, kw_only=True):
     waiting: int = 0
     parked: int = 0
     """The part of ``delayed`` that waits for a worker that can run it."""
+    suspended: int = 0
+    """The part of ``delayed`` that waits in a step."""
     held: int = 0
     """Ready jobs that a limit is holding back."""
     dead: int = 0
     oldest_ready_at: float | None = None
-    """The earliest ``visible_at`` among the ready jobs."""
+    """The earliest ``visible_at`` among the ready jobs; ``None`` also if it is unknown."""
     ready_by_priority: dict[int, int] = {}
+
+    def counts(self) -> dict[str, int]:
+        """The counts that operators see, in which each job is counted once: ``delayed`` excludes
+        parked and suspended jobs."""
+        return {
+            "ready": self.ready,
+            "running": self.running,
+            "delayed": max(0, self.delayed - self.parked - self.suspended),
+            "parked": self.parked,
+            "suspended": self.suspended,
+            "waiting": self.waiting,
+            "held": self.held,
+            "dead": self.dead,
+        }
 
 
 class PausedQueue(msgspec.Struct, frozen=True, kw_only=True):

@@ -11,14 +11,22 @@ from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError
 from taskmq.model.scans import JobScan, scan_of
 from taskmq.records import JobFilter, JobRecord, QueueStats
-from taskmq.states import JobState
+from taskmq.states import TERMINAL, JobState
 from taskmq.transport import Transport
 
 from .control import paused_workflows
 from .diagnosis import Situation
 from .steps import JobSteps, steps_of
 
-__all__ = ["MAX_TESTED", "SearchPage", "dependencies_of", "look_up", "search", "situation_of"]
+__all__ = [
+    "MAX_TESTED",
+    "SearchPage",
+    "dependencies_of",
+    "listed_jobs",
+    "look_up",
+    "search",
+    "situation_of",
+]
 
 MAX_POSITION_DIGITS = 18
 """A position of this length still fits a signed 64-bit integer."""
@@ -81,6 +89,15 @@ def search(
     return SearchPage(list(filter(matches, found)), following, newest_first=False)
 
 
+def listed_jobs(jobs: list[JobRecord], wanted: JobScan, builtin: Sequence[str]) -> list[JobRecord]:
+    """The jobs, without those of the ``builtin`` tasks. Those are listed only if they failed, if
+    the search names a task, or if it selects a state that the queues count."""
+    is_counted = any(state not in TERMINAL for state in wanted.states)
+    if wanted.task or wanted.task_part or is_counted:
+        return jobs
+    return [job for job in jobs if job.task not in builtin or job.state is JobState.FAILED]
+
+
 def _scan(store: Transport, wanted: JobScan, accept: Accept | None) -> SearchPage | None:
     """Scan until the page is full, or until the store or `MAX_TESTED` ends the work."""
     jobs: list[JobRecord] = []
@@ -99,7 +116,8 @@ def _scan(store: Transport, wanted: JobScan, accept: Accept | None) -> SearchPag
 def _find(store: Transport, wanted: JobScan, after: str | None, limit: int) -> list[JobRecord]:
     return store.find(
         JobFilter(
-            states=() if wanted.state is None else (wanted.state,),
+            states=wanted.states,
+            parked=True if wanted.status == "parked" else None,
             dead=True if wanted.state is JobState.FAILED else None,
             queue=wanted.queue,
             task=wanted.task,

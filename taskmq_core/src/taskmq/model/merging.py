@@ -11,7 +11,7 @@ from taskmq.transport import Exchange, Reservation
 
 __all__ = ["added_stats", "combined", "remainder"]
 
-COUNTS = ("ready", "delayed", "running", "waiting", "parked", "held", "dead")
+COUNTS = ("ready", "delayed", "running", "waiting", "parked", "suspended", "held", "dead")
 
 
 def remainder(wanted: Reservation, answer: Exchange) -> Reservation:

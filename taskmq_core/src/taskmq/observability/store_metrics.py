@@ -20,7 +20,6 @@ __all__ = ["StoreCollector"]
 
 logger = logging.getLogger("taskmq.metrics")
 
-STATES = ("ready", "delayed", "held", "waiting", "running", "dead")
 STREAM_GAUGES = (
     ("lag", "lag", "Entries that were never delivered to the group."),
     ("pending", "pending", "Entries that were delivered and are not acknowledged."),
@@ -68,8 +67,9 @@ class StoreCollector:
         groups = self._stats_by_label()
         now = self._app.clock.now()
         for queue, group in groups.items():
-            for state in STATES:
-                jobs.add_metric((queue, state), sum(getattr(stats, state) for stats in group))
+            counts = [stats.counts() for stats in group]
+            for state in counts[0]:
+                jobs.add_metric((queue, state), sum(each[state] for each in counts))
             times = [stats.oldest_ready_at for stats in group if stats.oldest_ready_at is not None]
             if times or not any(stats.ready for stats in group):  # A broker may not know the age.
                 age.add_metric((queue,), max(0.0, now - min(times, default=now)))

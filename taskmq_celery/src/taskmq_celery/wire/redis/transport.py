@@ -159,8 +159,9 @@ class RedisWire(ForwardingTransport):
         """The messages in kombu's lists, then the stored jobs."""
         messages = ScanPage([])
         if wanted.before is None or wanted.before >= MIN_POSITION:
-            if wanted.state in (None, JobState.QUEUED) and not wanted.in_workflow:
-                messages = self.backlog.scan(wanted)
+            is_ready = wanted.state in (None, JobState.QUEUED) and wanted.status in (None, "ready")
+            if is_ready and not wanted.in_workflow:  # `stats` counts one with an ETA as ready too
+                messages = self.backlog.scan(replace(wanted, status=None))
             wanted = replace(wanted, before=None, limit=wanted.limit - len(messages.jobs))
         note = MESSAGES_FIRST if messages.jobs else ""
         if messages.cursor is not None or not wanted.limit:

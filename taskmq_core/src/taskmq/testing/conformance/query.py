@@ -112,6 +112,22 @@ def stats_count_by_what_jobs_wait_for(subject: Subject) -> None:
     equal(subject.transport.stats(["q"])[0].ready, 4, "ready, when a retry is due")
 
 
+@case("steps")
+def stats_count_suspended_jobs(subject: Subject) -> None:
+    """``suspended`` is the part of ``delayed`` that waits in a step."""
+    subject.add_many(3)
+    early, late, deferred = subject.reserve(limit=3)
+    subject.settle(
+        Defer(early, 10.0, suspends=True), Defer(late, 50.0, suspends=True), Defer(deferred, 50.0)
+    )
+    (stats,) = subject.transport.stats(["q"])
+    equal((stats.delayed, stats.suspended), (3, 2), "delayed, suspended")
+    subject.clock.advance(10)
+    subject.transport.revoke([late.job_id])
+    (stats,) = subject.transport.stats(["q"])
+    equal((stats.ready, stats.delayed, stats.suspended), (1, 1, 0), "ready, delayed, suspended")
+
+
 @case("dependencies")
 def stats_count_what_waits_for_dependencies(subject: Subject) -> None:
     """A job that waits for others is ``waiting``, neither ready nor delayed."""

@@ -191,6 +191,12 @@ class Job(msgspec.Struct, kw_only=True, gc=False):
         """The limit that keeps it from running."""
         return next((limit for limit in self.limits if self.held and limit.gate == self.gate), None)
 
+    @property
+    def is_suspended(self) -> bool:
+        """Whether the job waits in a step, if it is delayed. See `JobRecord.has_suspended`."""
+        has_suspended = self.deliveries >= self.attempt + self.reclaims
+        return has_suspended and self.state is JobState.QUEUED and self.parked_at is None
+
     def record(self, held: Held | None = None) -> JobRecord:
         """The job's public record."""
         return JobRecord(

@@ -76,6 +76,7 @@ def stats_of(store: Store, queue: str) -> QueueStats:
         held=len(lanes.held),
         waiting=len(lanes.waiting),
         parked=sum(jobs[id].parked_at is not None for id in lanes.delayed),
+        suspended=sum(jobs[id].is_suspended for id in lanes.delayed),
         dead=len(lanes.dead),
         oldest_ready_at=min(
             (jobs[id].visible_at for line in lanes.ready.values() for id in line), default=None

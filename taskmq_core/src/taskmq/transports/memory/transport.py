@@ -8,6 +8,8 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import islice
 from typing import Concatenate, ParamSpec, TypeVar
 
+from msgspec.structs import replace
+
 from taskmq.clock import Clock
 from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError
@@ -212,8 +214,10 @@ class MemoryTransport:
             for job in reversed(self._store.jobs.values())
             if (wanted.before is None or job.sequence < wanted.before)
             and wanted.state in (None, job.state)
+            and (wanted.status is None or job.held == (wanted.status == "held"))
         )
-        found = islice((each for each in older if wanted.matches(each[1])), wanted.limit + 1)
+        rest = replace(wanted, status=None) if wanted.status == "held" else wanted
+        found = islice((each for each in older if rest.matches(each[1])), wanted.limit + 1)
         return page_of(list(found), wanted.limit, None)
 
     @_atomic

@@ -40,22 +40,24 @@ FROM taskmq.jobs AS job
 """)
 
 STATS = substitute("""
-SELECT queue, 'ready', priority::int, count(*), min(visible_at), 0 FROM taskmq.jobs
+SELECT queue, 'ready', priority::int, count(*), min(visible_at), 0, 0 FROM taskmq.jobs
 WHERE phase = {READY} {only} GROUP BY queue, priority
 UNION ALL
-SELECT queue, 'ready', priority::int, count(*), min(visible_at), 0 FROM taskmq.jobs
+SELECT queue, 'ready', priority::int, count(*), min(visible_at), 0, 0 FROM taskmq.jobs
 WHERE phase = {DELAYED} AND visible_at <= taskmq.instant(%(now)s::float8)
 {only} GROUP BY queue, priority
 UNION ALL
-SELECT queue, 'delayed', 0, count(*), NULL, count(park_until) FROM taskmq.jobs
+SELECT queue, 'delayed', 0, count(*), NULL, count(park_until), count(*) FILTER (
+    WHERE state = 'QUEUED' AND deliveries >= attempt + reclaims AND park_until IS NULL
+) FROM taskmq.jobs
 WHERE phase = {DELAYED} AND visible_at > taskmq.instant(%(now)s::float8)
 {only} GROUP BY queue
 UNION ALL
-SELECT queue, 'running', 0, sum(held), NULL, 0 FROM taskmq.handouts
+SELECT queue, 'running', 0, sum(held), NULL, 0, 0 FROM taskmq.handouts
 WHERE true {only} GROUP BY queue
 UNION ALL
 SELECT queue, CASE phase WHEN {HELD} THEN 'held' WHEN {WAITING} THEN 'waiting' ELSE 'dead' END, 0,
-    count(*), NULL, 0
+    count(*), NULL, 0, 0
 FROM taskmq.jobs WHERE phase <= {DEAD} {only} GROUP BY queue, phase
 """)
 
@@ -220,16 +222,18 @@ def _stats_of(queue: str, rows: Rows) -> QueueStats:
     counts = dict.fromkeys(("ready", "delayed", "running", "waiting", "held", "dead"), 0)
     by_priority: dict[int, int] = {}
     oldest: list[float] = []
-    parked = 0
-    for _, kind, priority, number, visible_at, of_them_parked in rows:
+    parked = suspended = 0
+    for _, kind, priority, number, visible_at, of_them_parked, of_them_suspended in rows:
         counts[kind] += number
         parked += of_them_parked
+        suspended += of_them_suspended
         if kind == "ready":
             by_priority[priority] = by_priority.get(priority, 0) + number
             oldest.append(visible_at)
     return QueueStats(
         queue=queue,
         parked=parked,
+        suspended=suspended,
         oldest_ready_at=min(oldest, default=None),
         ready_by_priority=by_priority,
         **counts,

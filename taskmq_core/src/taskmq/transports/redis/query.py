@@ -101,9 +101,16 @@ def look_up(server: Server, wanted: JobFilter) -> list[str] | None:
         shared = [] if all(known) else ["finished"]
     else:
         return None
+    return ids_in(server, wanted.queue, lanes, shared)
+
+
+def ids_in(
+    server: Server, queue: str | None, lanes: Sequence[str], shared: Sequence[str] = ()
+) -> list[str] | None:
+    """The ids in some indexes, in store order; ``None`` if there are many. See ``lookup.lua``."""
     arguments: Arguments = {"lanes": lanes, "shared": shared, "most": MAX_CANDIDATES}
-    if wanted.queue is not None:
-        arguments["queue"] = wanted.queue
+    if queue is not None:
+        arguments["queue"] = queue
     found = server.run("lookup", arguments)
     return None if found is None else [job_id.decode() for job_id in found]
 
@@ -172,6 +179,7 @@ def _stats(
     running: int,
     waiting: int,
     parked: int,
+    suspended: int,
     held: int,
     dead: int,
     by_priority: list[tuple[int, int]],
@@ -184,6 +192,7 @@ def _stats(
         running=running,
         waiting=waiting,
         parked=parked,
+        suspended=suspended,
         held=held,
         dead=dead,
         oldest_ready_at=None if oldest is None else float(oldest),

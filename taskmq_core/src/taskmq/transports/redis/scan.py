@@ -10,7 +10,7 @@ from taskmq.model.scans import WINDOW, JobScan, ScanPage, page_of
 from taskmq.records import JobFilter
 from taskmq.states import JobState
 
-from .query import Placed, look_up, placed, queue_names, search_among
+from .query import Placed, ids_in, look_up, placed, queue_names, search_among
 from .server import Server
 from .wire import Arguments
 
@@ -28,6 +28,8 @@ def scan(server: Server, wanted: JobScan) -> ScanPage:
             older = [each for each in leased if wanted.before is None or each[0] < wanted.before]
             matches = [each for each in reversed(older) if wanted.matches(each[1])]
             return page_of(matches, wanted.limit, None)
+    if wanted.status is not None and (ids := _candidates(server, wanted)) is not None:
+        return _scan_among(server, wanted, ids[::-1])
     lanes = ["order"]
     if wanted.state is JobState.FAILED:
         lanes = [f"dead:{name}" for name in queue_names(server) if wanted.queue in (None, name)]
@@ -37,18 +39,40 @@ def scan(server: Server, wanted: JobScan) -> ScanPage:
     return page_of(sorted(found, key=itemgetter(0), reverse=True), wanted.limit, floor)
 
 
-def _scan_lane(server: Server, wanted: JobScan, lane: str) -> tuple[list[Placed], int | None]:
-    """The matches in one window of a sorted set, and the position to continue from."""
+def _candidates(server: Server, wanted: JobScan) -> list[str] | None:
+    """The ids in the indexes of a status, oldest first, if there are few. The index of delayed jobs
+    also has those that have just become ready, and those that an earlier version suspended."""
+    own = [str(wanted.status)]
+    ids = None
+    if wanted.status in ("ready", "suspended"):
+        ids = ids_in(server, wanted.queue, [*own, "delayed"])
+    return ids_in(server, wanted.queue, own) if ids is None else ids
+
+
+def _scan_among(server: Server, wanted: JobScan, ids: list[str]) -> ScanPage:
+    found: list[Placed] = []
+    for start in range(0, len(ids), SCAN_STEP):
+        step = _step(wanted, len(found), wanted.before)
+        found += placed(server.run("scan", {**step, "ids": ids[start : start + SCAN_STEP]})[0])
+        if len(found) > wanted.limit:
+            break
+    return page_of(found, wanted.limit, None)
+
+
+def _step(wanted: JobScan, found: int, before: int | None) -> Arguments:
+    """The arguments of ``scan.lua``, after ``found`` matches."""
     fields = msgspec.to_builtins(wanted)
     conditions = {name: value for name, value in fields.items() if value is not None}
+    step: Arguments = {"wanted": conditions, "limit": wanted.limit + 1 - found}
+    return step if before is None else {**step, "before": before}
+
+
+def _scan_lane(server: Server, wanted: JobScan, lane: str) -> tuple[list[Placed], int | None]:
+    """The matches in one window of a sorted set, and the position to continue from."""
     found: list[Placed] = []
     place = wanted.before
     for _ in range(WINDOW // SCAN_STEP):
-        step: Arguments = {"wanted": conditions, "lane": lane}
-        step["limit"] = wanted.limit + 1 - len(found)
-        if place is not None:
-            step["before"] = place
-        columns, place = server.run("scan", step)
+        columns, place = server.run("scan", {**_step(wanted, len(found), place), "lane": lane})
         found += placed(columns)
         if place is None or len(found) > wanted.limit:
             break

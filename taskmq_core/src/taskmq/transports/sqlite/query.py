@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 
 from taskmq.codec import Payload
+from taskmq.model.scans import WINDOW
 from taskmq.records import Failure, Held, HistoryEntry, JobFilter, JobRecord, QueueStats
 from taskmq.states import JobState
 
@@ -168,14 +169,18 @@ def _stats_of(connection: sqlite3.Connection, queue: str, now: float) -> QueueSt
         for priority, number, visible_at in connection.execute(SQL[statement], values).fetchall():
             by_priority[priority] = by_priority.get(priority, 0) + number
             oldest.append(visible_at)
+    delayed = count("delayed", now)
+    # Without the index, only an import or an earlier version can have stored suspended jobs.
+    is_cheap = delayed <= WINDOW or connection.execute(SQL["has_suspended_index"]).fetchone()[0]
     return QueueStats(
         queue=queue,
         ready=sum(by_priority.values()),
-        delayed=count("delayed", now),
+        delayed=delayed,
         running=count("running"),
         held=count("count_in_phase", HELD),
         waiting=count("count_in_phase", WAITING),
         parked=count("parked", now),
+        suspended=count("suspended", now) if delayed and is_cheap else 0,
         dead=count("count_in_phase", DEAD),
         oldest_ready_at=min(oldest, default=None),
         ready_by_priority=by_priority,

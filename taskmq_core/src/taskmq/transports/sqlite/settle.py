@@ -247,6 +247,8 @@ def _settle_others(
         _APPLY[type(settlement)](row, after_wake(settlement) if is_woken else settlement, now)
         if row.limits and isinstance(settlement, Release) and row.state == JobState.QUEUED:
             departures.append(Departure(row.limits, row.queue, row.priority, refunded=True))
+    if any(row.settled_as == SUSPENDED for row in rows.values()):
+        connection.execute(SQL["index_suspended"])
     readied = write_back(connection, rows.values(), now)
     for seq, settlement in settlements:
         if isinstance(settlement, Delegate) and rows[seq].phase == WAITING:

@@ -35,7 +35,8 @@ TABLES = (
 )
 NAMES = re.compile(
     r"--[^\n]*|'[^']*'|:\w+"  # comments, strings and parameters stay as they are
-    rf"|(CREATE (?:INDEX|TRIGGER) (?:IF NOT EXISTS )?|\b(?=(?:{'|'.join(TABLES)})\b))"
+    rf"|(CREATE (?:INDEX|TRIGGER) (?:IF NOT EXISTS )?|INDEXED BY "
+    rf"|\b(?=(?:{'|'.join(TABLES)})\b))"
 )
 
 

@@ -7,10 +7,10 @@ from functools import partial
 from typing import Any
 
 from taskmq.admin.diagnosis import Situation, diagnose
-from taskmq.admin.jobs import MAX_TESTED, SearchPage, look_up, search, situation_of
+from taskmq.admin.jobs import MAX_TESTED, SearchPage, listed_jobs, look_up, search, situation_of
 from taskmq.admin.step_display import shown_steps
 from taskmq.admin.steps import why_not_run_now
-from taskmq.errors import ConfigError, TransportUnavailable, UnknownJob
+from taskmq.errors import TransportUnavailable, UnknownJob
 from taskmq.model import job_logs
 from taskmq.model.scans import JobScan
 from taskmq.records import JobRecord
@@ -28,34 +28,29 @@ MAX_GROUPED_LETTERS = 500
 """Dead letters that one page reads and groups."""
 MAX_FINDINGS = 20
 STEPS_PER_PAGE = 50
-STATES = {state.value: state for state in JobState if state is not JobState.UNKNOWN}
 
 
 def jobs(context: Context, fields: Fields) -> dict[str, Any]:
     store, now = context.jobs, context.app.clock.now()
-    state = fields.text("state").upper()
-    if state and state not in STATES:
-        raise ConfigError(f"state must be one of {', '.join(STATES)}, got {state!r}")
     snapshot = context.sampler.snapshot()
     tasks = {task for worker in snapshot.workers for task in worker.tasks}
     task, argument = fields.text("task").strip() or None, fields.text("argument").strip()
     is_name = task is not None and (task in tasks or _is_task_name(context, task))
     wanted = JobScan(
-        state=STATES.get(state),
         queue=fields.text("queue") or None,
         task=task if is_name else None,
         task_part=None if is_name else task,
         since=fields.instant("since", now),
         until=fields.instant("until", now),
         limit=PAGE,
-    )
+    ).in_state(fields.text("state"), now)
     if job_id := fields.text("id").strip():
         found = look_up(store, job_id)
         page = SearchPage([] if found is None else [found])
     else:
         accept = partial(context.data.has_argument, text=argument) if argument else None
         page = search(store, wanted, fields.text("cursor"), accept)
-    listed = page.jobs if job_id or task else [each for each in page.jobs if _is_listed(each)]
+    listed = page.jobs if job_id else listed_jobs(page.jobs, wanted, STEP_TASKS)
     tasks.update(each.task for each in listed)
     return {
         "jobs": [context.data.row(each) for each in listed],
@@ -66,11 +61,6 @@ def jobs(context: Context, fields: Fields) -> dict[str, Any]:
         "known_queues": [queue.queue for queue in snapshot.queues],
         "known_tasks": sorted(tasks),
     }
-
-
-def _is_listed(job: JobRecord) -> bool:
-    """The built-in jobs of steps are listed only if they failed, or if a search names them."""
-    return job.task not in STEP_TASKS or job.state is JobState.FAILED
 
 
 def _is_task_name(context: Context, text: str) -> bool:

@@ -19,7 +19,7 @@ __all__ = ["overview", "queues", "workers"]
 
 SAMPLED_RANGES = ("1m", "5m", "15m")
 """These show the dashboard's own samples, which are finer than the stored history."""
-COUNTS = ("ready", "running", "delayed", "waiting", "held", "dead")
+COUNTS = tuple(QueueStats(queue="").counts())
 
 
 def overview(context: Context, fields: Fields) -> dict[str, Any]:
@@ -56,7 +56,8 @@ def queues(context: Context, fields: Fields) -> dict[str, Any]:
         names |= context.sampler.monitor.source.queues()
     rows = [
         {
-            **asdict(stats.get(name) or QueueStats(queue=name)),
+            **asdict(depth := stats.get(name) or QueueStats(queue=name)),
+            **depth.counts(),
             "paused": paused.get(name),
             "workers": sum(name in worker.queues for worker in live),
         }

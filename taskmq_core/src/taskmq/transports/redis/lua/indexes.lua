@@ -87,6 +87,11 @@ function Indexes.leased(queue, deadline, limit, earliest)
   return Indexes.jobs_in('leased:' .. queue, found, ids, Indexes.is_running)
 end
 
+-- Whether a delayed job waits in a step. See JobRecord.has_suspended.
+local function has_suspended(job)
+  return job.state == 'QUEUED' and job.deliveries >= job.attempt + job.reclaims and not job.parked_at
+end
+
 -- Index a job by its state and visibility. "is_quiet": do not notify, the caller watches the queue.
 function Indexes.add(job, is_quiet)
   local queue, state, id = job.queue, job.state, job.id
@@ -102,6 +107,7 @@ function Indexes.add(job, is_quiet)
       if ARGS.lists and job.workflow and job.token == 0 then Inbound.add_placeholder(job) end
     else
       Store.write('ZADD', 'delayed:' .. queue, job.visible_at, id)
+      if has_suspended(job) then Store.write('ZADD', 'suspended:' .. queue, job.visible_at, id) end
       if ARGS.lists and job.workflow and job.token == 0 then Inbound.add_delayed_placeholder(job) end
     end
   elseif state == 'RUNNING' then
@@ -139,6 +145,7 @@ function Indexes.remove(job, is_ready)
   elseif READY[state] then
     Store.write('ZREM', 'ready:' .. queue, Indexes.member(job))
     if not is_ready then Store.write('ZREM', 'delayed:' .. queue, id) end
+    if not is_ready and job.deliveries > 0 then Store.write('ZREM', 'suspended:' .. queue, id) end
   elseif state == 'RUNNING' then
     Store.write('ZREM', 'leased:' .. queue, Indexes.leased_member(id))
   elseif state == 'WAITING' then
@@ -176,6 +183,7 @@ function Indexes.promote(queue, limit)
   local ids = Store.call('ZRANGEBYSCORE', key, '-inf', NOW, 'LIMIT', 0, limit)
   for _, job in ipairs(Indexes.jobs_in(key, ids, ids, Indexes.is_queued)) do
     Store.write('ZREM', key, job.id)
+    if has_suspended(job) then Store.write('ZREM', 'suspended:' .. queue, job.id) end
     Store.write('ZADD', 'ready:' .. queue, ready_score(job), Indexes.member(job))
   end
   return #ids

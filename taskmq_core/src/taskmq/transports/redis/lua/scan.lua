@@ -2,13 +2,26 @@
 -- Returns the records, and the position to continue from, or false at the end.
 --
 -- ARGS.before: examine only lower positions. ARGS.lane: the sorted set of jobs by position.
+-- ARGS.ids: examine these jobs instead, in this order.
 
 local MAX_EXAMINED, CHUNK = 2000, 250
 local wanted = ARGS.wanted
 local task_part = wanted.task_part and string.lower(wanted.task_part)
 
+-- See taskmq.model.scans.queue_status_of.
+local function status_of(job)
+  local state = job.state or 'QUEUED'
+  if state ~= 'QUEUED' and state ~= 'RETRYING' then return nil end
+  if job.held then return 'held' end
+  if job.visible_at <= wanted.now then return 'ready' end
+  if job.parked_at then return 'parked' end
+  local has_suspended = (job.deliveries or 0) >= (job.attempt or 1) + (job.reclaims or 0)
+  return state == 'QUEUED' and has_suspended and 'suspended' or 'delayed'
+end
+
 local function matches(job)
   return (not wanted.state or wanted.state == (job.state or 'QUEUED'))
+    and (not wanted.status or wanted.status == status_of(job))
     and (not wanted.queue or wanted.queue == job.queue)
     and (not wanted.task or wanted.task == job.task)
     and (not task_part or string.find(string.lower(job.task or ''), task_part, 1, true))
@@ -20,11 +33,11 @@ end
 local ids, jobs, position = {}, {}, ARGS.before
 for _ = 1, MAX_EXAMINED / CHUNK do
   local top = position and '(' .. position or '+inf'
-  local chunk = call('ZREVRANGEBYSCORE', PREFIX .. ARGS.lane, top, '-inf', 'LIMIT', 0, CHUNK)
+  local chunk = ARGS.ids or call('ZREVRANGEBYSCORE', PREFIX .. ARGS.lane, top, '-inf', 'LIMIT', 0, CHUNK)
   local found = Store.fields('jobs', chunk)
   for index, id in ipairs(chunk) do
     local job = found[index] and cmsgpack.unpack(found[index])
-    if job then
+    if job and (not ARGS.before or job.seq < ARGS.before) then
       position = job.seq
       if matches(job) then
         ids[#ids + 1], jobs[#jobs + 1] = id, found[index]
@@ -32,6 +45,6 @@ for _ = 1, MAX_EXAMINED / CHUNK do
       end
     end
   end
-  if #chunk < CHUNK then return {records_of(ids, jobs), false} end
+  if ARGS.ids or #chunk < CHUNK then return {records_of(ids, jobs), false} end
 end
 return {records_of(ids, jobs), position or false}

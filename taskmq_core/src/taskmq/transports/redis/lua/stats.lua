@@ -1,6 +1,6 @@
 -- Count the jobs of ARGS.queues, or of every queue with an unfinished or dead job. Returns for
--- each: name, ready, delayed, running, waiting, parked, held, dead, ready by priority, and the
--- earliest visible_at of its ready jobs.
+-- each: name, ready, delayed, running, waiting, parked, suspended, held, dead, ready by priority,
+-- and the earliest visible_at of its ready jobs.
 
 local PROMOTED = 5000  -- due jobs that are made ready first; more count as delayed
 local MAX_EXAMINED = 1000  -- per priority, to find the earliest visible_at
@@ -37,6 +37,16 @@ local function ready(queue)
   return by_priority, oldest
 end
 
+-- A worker of an earlier version resumes a job without removing it from this index, so the entries
+-- that would stay longest are checked.
+local function suspended(queue)
+  local key = 'suspended:' .. queue
+  for _, id in ipairs(Store.call('ZRANGE', key, -PAGE, -1)) do
+    if not Store.call('ZSCORE', 'delayed:' .. queue, id) then Store.call('ZREM', key, id) end
+  end
+  return Store.call('ZCOUNT', key, '(' .. NOW, '+inf')
+end
+
 local answers = {}
 for _, queue in ipairs(ARGS.queues or Store.call('SMEMBERS', 'queues')) do
   Indexes.promote(queue, PROMOTED)
@@ -44,7 +54,7 @@ for _, queue in ipairs(ARGS.queues or Store.call('SMEMBERS', 'queues')) do
   answers[#answers + 1] = {
     queue, size('ready:', queue), size('delayed:', queue), size('leased:', queue),
     size('waiting:', queue), Store.call('ZCOUNT', 'parked:' .. queue, '(' .. NOW, '+inf'),
-    size('held:', queue), size('dead:', queue), by_priority, oldest,
+    suspended(queue), size('held:', queue), size('dead:', queue), by_priority, oldest,
   }
 end
 Store.flush_all()

@@ -57,7 +57,7 @@ def find(database: Database, wanted: JobFilter) -> list[JobRecord]:
 
 def scan(database: Database, wanted: JobScan) -> ScanPage:
     """See `taskmq.model.scans`."""
-    narrowed = JobFilter(states=() if wanted.state is None else (wanted.state,), queue=wanted.queue)
+    narrowed = JobFilter(states=wanted.states, queue=wanted.queue, parked=wanted.status == "parked")
     members = _members(database, narrowed, wanted.before, reverse=True)
     found: list[tuple[int, JobRecord]] = []
     for examined, job in enumerate(_load(database, members), 1):
@@ -133,14 +133,15 @@ def stats(database: Database, queues: Sequence[str] | None) -> list[QueueStats]:
         lanes = indexes_of([queue], "ready", "delayed", "leased", "waiting", "dead")
         ready, delayed = keys.index(lanes[0]), keys.index(lanes[1])
         reads += [("ZCARD", keys.index(lane)) for lane in lanes]
-        reads.append(("ZCOUNT", keys.index(f"parked:{queue}"), f"({now}", "+inf"))
+        for part in indexes_of([queue], "parked", "suspended"):
+            reads.append(("ZCOUNT", keys.index(part), f"({now}", "+inf"))
         reads.append(first_of(keys, f"ready_since:{queue}"))
         reads.append(("ZRANGEBYSCORE", delayed, "-inf", now, "LIMIT", "0", str(MAX_DUE)))
         reads += [("ZCOUNT", ready, str(-level), str(-level)) for level in levels[queue]]
     replies = iter(database.snapshot(reads))
     every = []
     for queue in names:
-        size, later, running, waiting, dead, parked, oldest, due = islice(replies, 8)
+        size, later, running, waiting, dead, parked, suspended, oldest, due = islice(replies, 9)
         counts = Counter({level: next(replies) for level in levels[queue]})
         due_jobs = list(_load(database, iter(due)))
         counts.update(job.priority for job in due_jobs)
@@ -153,6 +154,7 @@ def stats(database: Database, queues: Sequence[str] | None) -> list[QueueStats]:
                 running=running,
                 waiting=waiting,
                 parked=parked,
+                suspended=suspended,
                 dead=dead,
                 oldest_ready_at=min(since, default=None),
                 ready_by_priority=dict(+counts),

@@ -92,6 +92,8 @@ def _add_unstarted(job: StoredJob, entries: dict[str, float]) -> None:
         entries[f"waiting:{queue}"] = job.sequence
     elif job.is_delayed:
         entries[f"delayed:{queue}"] = job.visible_at
+        if job.is_suspended:
+            entries[f"suspended:{queue}"] = job.visible_at
     else:
         entries[f"ready:{queue}"] = -job.priority
         entries[f"ready_since:{queue}"] = job.visible_at

@@ -135,6 +135,17 @@ WHERE phase = {DELAYED} AND queue = ? AND due_at IS NOT NULL AND due_at > ?;
 SELECT count(*) FROM jobs
 WHERE park_until IS NOT NULL AND +phase = {DELAYED} AND +queue = ? AND due_at > ?;
 
+-- name: suspended
+-- Count a queue's suspended jobs. The conditions are those of the index `jobs_suspended`.
+SELECT count(*) FROM jobs
+WHERE phase = {DELAYED} AND state = 'QUEUED' AND deliveries >= attempt + reclaims AND park_until IS NULL
+AND queue = ? AND due_at IS NOT NULL AND due_at > ?;
+
+-- name: has_suspended_index
+-- Whether the index of suspended jobs exists, with or without the prefix of a shared database.
+SELECT count(*) FROM sqlite_master
+WHERE type = 'index' AND name IN ('jobs_suspended', 'taskmq_jobs_suspended');
+
 -- name: running
 -- How many jobs of a queue are leased.
 SELECT count(*) FROM jobs WHERE phase = {RUNNING} AND queue = ? AND due_at IS NOT NULL;
@@ -174,6 +185,36 @@ jobs INDEXED BY jobs_resting WHERE phase <= {DEAD} AND phase = {DEAD} AND queue 
 -- name: scan_waiting
 -- The source of a scan for the jobs of a queue that wait for others.
 jobs INDEXED BY jobs_resting WHERE phase <= {DEAD} AND phase = {WAITING} AND queue = ?;
+
+-- name: scan_among
+-- The source of a scan of the jobs at some positions.
+jobs NOT INDEXED WHERE seq IN (SELECT value FROM json_each(?));
+
+-- name: status_ready
+-- A condition of a scan. The job may also be `status_due`.
+phase = {READY};
+
+-- name: status_due
+-- A condition of a scan: a delayed job that is due, but has not been promoted yet.
+phase = {DELAYED} AND due_at IS NOT NULL AND due_at <= :now;
+
+-- name: status_delayed
+-- A condition of a scan.
+phase = {DELAYED} AND due_at IS NOT NULL AND due_at > :now AND park_until IS NULL
+AND NOT (state = 'QUEUED' AND deliveries >= attempt + reclaims);
+
+-- name: status_parked
+-- A condition of a scan. The plus sign makes SQLite use the index of parked jobs.
+park_until IS NOT NULL AND +phase = {DELAYED} AND due_at > :now;
+
+-- name: status_suspended
+-- A condition of a scan.
+phase = {DELAYED} AND state = 'QUEUED' AND deliveries >= attempt + reclaims AND park_until IS NULL
+AND due_at IS NOT NULL AND due_at > :now;
+
+-- name: status_held
+-- A condition of a scan.
+phase <= {DEAD} AND phase = {HELD};
 
 -- name: scan_all
 -- The source of any other scan.

@@ -131,3 +131,9 @@ UPDATE turns SET seq = :new WHERE seq = :old;
 -- name: move_pattern
 -- Extend the range of a moved job's envelope pattern.
 UPDATE patterns SET last = :new WHERE seq = (SELECT pattern FROM jobs WHERE seq = :new);
+
+-- name: index_suspended
+-- Index the suspended jobs, to count them. The index is created at the first suspension: it needs no
+-- new schema version, which older programs would refuse, and costs other stores nothing.
+CREATE INDEX IF NOT EXISTS jobs_suspended ON jobs (phase, queue, due_at)
+WHERE phase = {DELAYED} AND state = 'QUEUED' AND deliveries >= attempt + reclaims AND park_until IS NULL;
