@@ -9,7 +9,7 @@ import types
 
 import pytest
 
-from taskmq import App, Config, ConfigError, Retry
+from taskmq import App, Config, ConfigError, Retry, TaskHandle
 from taskmq.clock import SystemClock
 from taskmq.schedule import every
 from taskmq.scheduler import Scheduler, Schedules
@@ -90,7 +90,7 @@ def test_prefix_is_accepted_by_postgres_and_amqp():
 
 def test_retry_accepts_the_name_default():
     assert App().task(retry="default")(double).policy.retry == Retry()
-    with pytest.raises(ConfigError, match="a Retry or 'default', got 'slow'"):
+    with pytest.raises(ConfigError, match=r"a Retry or a name in .* got 'slow'"):
         App().task(retry="slow")(double)
 
 
@@ -224,3 +224,22 @@ def test_workflow_status_is_an_alias_of_show(taskmq, tmp_path):
         run = flow.submit()
     shown = taskmq(f"workflow status {run.id} --app shop:app --json")
     assert json.loads(shown.stdout)["name"] == "report"
+
+
+def test_a_task_handle_is_a_result():
+    task = App(Config(eager=True)).task(name="t")(lambda: 1)
+    assert isinstance(task.delay(), TaskHandle)
+
+
+def test_null_events_are_not_written(capsys):
+    app = App(Config(eager=True, events="null"))
+    assert app.task(name="t")(lambda: 1).delay().get() == 1
+    assert not app.emitter.active
+    assert capsys.readouterr() == ("", "")
+
+
+def test_a_result_ttl_of_none_is_the_default():
+    assert Config(result_ttl=None).result_ttl == Config().result_ttl
+    assert Config.from_env({"TASKMQ_RESULT_TTL": "none"}).result_ttl == Config().result_ttl
+    with pytest.raises(ConfigError, match="result_ttl"):
+        Config(transport="memory://", result="memory://", result_ttl=None)

@@ -157,9 +157,9 @@ def test_known_non_setting_variables_are_ignored(name: str) -> None:
     assert Config.from_env({name: "x"}) == Config()
 
 
-def test_every_field_but_the_queues_has_a_listed_variable() -> None:
+def test_every_field_but_the_mappings_has_a_listed_variable() -> None:
     fields = {field.name for field in dataclasses.fields(Config)}
-    assert set(Config.environment_variables().values()) == fields - {"queues"}
+    assert set(Config.environment_variables().values()) == fields - {"queues", "retry_policies"}
     assert Config.environment_variables()["TASKMQ_MAX_MESSAGE_BYTES"] == "max_message_bytes"
 
 

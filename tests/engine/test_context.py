@@ -78,11 +78,11 @@ def test_retry_gives_the_exception_to_raise() -> None:
     assert (signal.reason, signal.delay, str(signal)) == ("rate limited", 3, "rate limited")
 
 
-@pytest.mark.parametrize("delay", ["5", True, object()])
+@pytest.mark.parametrize("delay", ["soon", True, object()])
 def test_a_non_numeric_delay_is_refused_in_the_task(delay: object) -> None:
-    with pytest.raises(TypeError, match="delay must be a number of seconds"):
+    with pytest.raises(TypeError, match="delay must be a duration such as"):
         context(FakeClock()).retry(delay=delay)  # type: ignore[arg-type]  # the mistake under test
-    with pytest.raises(TypeError, match="delay must be a number of seconds"):
+    with pytest.raises(TypeError, match="delay must be a duration such as"):
         ReleaseJob(delay=delay)  # type: ignore[arg-type]  # the mistake under test
 
 

@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 210, "redis": 199, "postgres": 196}
+MODULES = {"sqlite": 213, "redis": 202, "postgres": 199}
 """The most taskmq modules that a worker may import."""
 
 

@@ -76,7 +76,7 @@ def test_an_interrupt_is_not_retried_by_default() -> None:
         ("base", -1),
         ("base", float("nan")),
         ("factor", float("inf")),
-        ("max_delay", "60"),
+        ("max_delay", "soon"),
         ("jitter", "yes"),
         ("retry_on", ValueError),
         ("retry_on", [ValueError]),

@@ -17,6 +17,7 @@ from .call import Call
 from .clock import Clock
 from .config import Config, QueueConfig
 from .context import TaskContext, current_app, current_task
+from .durations import Duration
 from .envelope import Dependency, Envelope
 from .errors import (
     ConfigError,
@@ -41,7 +42,7 @@ from .injection import INJECTED
 from .middleware import Middleware, Run
 from .model.limits import Rate
 from .model.progress import Progress
-from .result import Result
+from .result import Result, TaskHandle
 from .retry import Retry
 from .states import JobState
 from .steps.methods import Signal
@@ -56,6 +57,7 @@ __all__ = [
     "Config",
     "ConfigError",
     "Dependency",
+    "Duration",
     "Envelope",
     "HardTimeLimit",
     "IdempotencyConflict",
@@ -81,6 +83,7 @@ __all__ = [
     "StepError",
     "Task",
     "TaskContext",
+    "TaskHandle",
     "TaskmqError",
     "Transport",
     "TransportError",

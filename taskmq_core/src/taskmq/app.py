@@ -32,6 +32,7 @@ from .client.optional_stores import make_offload, make_outbox, make_spool, view_
 from .client.pool_settings import PoolSettings
 from .client.registry import Registry
 from .client.result_watcher import ResultWatcher
+from .client.retry_policies import resolve_retry
 from .client.routing import Router, Routing
 from .client.step_hooks import StepHooks
 from .clock import Clock, SystemClock
@@ -150,6 +151,9 @@ class App(QueueOperations, PoolSettings, StepHooks):
         if config.eager and self._given:
             raise ConfigError("eager=True uses its own in-memory store: remove transport=")
         self.config: Config = config
+        self._retry_policies = config.retry_policies
+        for each in self.tasks:
+            resolve_retry(each, config.retry_policies, must_exist=False)
         self.clock: Clock = self._real_clock
         if "codecs" not in vars(self):  # Registered types outlive a change of config.
             self.codecs: CodecRegistry = CodecRegistry(config.serializer, self.plugins.make_codec)
@@ -238,6 +242,7 @@ class App(QueueOperations, PoolSettings, StepHooks):
         if not hasattr(made, "policy"):
             raise ConfigError(f"{type(made).__name__}.__init__ must call super().__init__()")
         if made.is_free_for(self):
+            resolve_retry(made, self._retry_policies, must_exist=not self.reads_settings_later)
             self.tasks.add(made)
             if self._adopts:
                 apply_default_base(made, self._base)
@@ -282,7 +287,9 @@ class App(QueueOperations, PoolSettings, StepHooks):
             from .transactions.watch import track_sessions
 
             track_sessions()
+        policies = self.config.retry_policies if self.reads_settings_later else self._retry_policies
         for task in self.tasks:
+            resolve_retry(task, policies, must_exist=True)
             if task.policy.codec is not None:
                 self.codecs.want(task.policy.codec)
         if self._wants_foreign:
@@ -372,13 +379,13 @@ class App(QueueOperations, PoolSettings, StepHooks):
 
     def write_events(self, where: str) -> None:
         """Replace ``config.events``: ``stdout`` or ``stderr`` (JSON lines), ``otel``,
-        ``plugin:NAME`` or ``none``."""
+        ``plugin:NAME``, or ``none`` (also spelt ``null``)."""
         if self._configured_sink is not None:
             self.emitter.remove(self._configured_sink)
             if isinstance(self._configured_sink, AttachedSink):
                 self._configured_sink.detach(self)
             self._configured_sink = None
-        if where == "none":
+        if where in ("none", "null"):
             return
         if where.startswith(PREFIX):
             sink = self.plugins.make_sink(where)

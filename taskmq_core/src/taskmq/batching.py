@@ -12,8 +12,10 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar, overload
 
 from .context import TaskContext, active_context, current_task
+from .durations import Duration
 from .errors import ConfigError
 from .support.annotations import Derived, is_union, signature_of
+from .support.units import to_seconds
 from .support.validation import count, not_negative
 
 if TYPE_CHECKING:
@@ -86,7 +88,7 @@ class BatchDecorator(Protocol):
     ) -> Callable[[T], R]: ...
 
 
-def batch(size: int, *, wait: float = 0.1) -> BatchDecorator:
+def batch(size: int, *, wait: Duration = 0.1) -> BatchDecorator:
     """Let one call handle up to ``size`` jobs, which wait at most ``wait`` seconds for each other.
 
     >>> @app.task(retry="default")
@@ -102,14 +104,15 @@ def batch(size: int, *, wait: float = 0.1) -> BatchDecorator:
     if callable(given):
         raise ConfigError("@batch needs a size, such as @batch(100)")
     count("the size of a batch", size)
-    not_negative("the wait of a batch", wait)
+    seconds = to_seconds("the wait of a batch", wait)
+    not_negative("the wait of a batch", seconds)
 
     def decorate(function: Any, /) -> Any:
         signature = _item_signature(function)
         is_async = inspect.iscoroutinefunction(function)
         wrapper = functools.wraps(function)((_awaiting if is_async else _calling)(function))
         vars(wrapper).update(
-            {"__signature__": signature, POLICY_ATTRIBUTE: BatchPolicy(size, wait)}
+            {"__signature__": signature, POLICY_ATTRIBUTE: BatchPolicy(size, seconds)}
         )
         return wrapper
 

@@ -11,7 +11,6 @@ only by `Config.from_env`, from the names in `Config.environment_variables`, nev
 from __future__ import annotations
 
 import dataclasses
-import datetime
 import functools
 import os
 import re
@@ -23,8 +22,19 @@ from .envelope import DAY
 from .errors import ConfigError
 from .model.given_transport import GivenTransport, is_transport
 from .model.limits import Capacity, Rate, RateScope, check_rate
+from .retry import Retry
 from .support.environment import variable_value
-from .support.units import DURATION_EXAMPLE, SIZE_EXAMPLE, parse_duration, parse_size
+from .support.units import (
+    SIZE_EXAMPLE,
+    Bytes,
+    DefaultedSeconds,
+    OptionalBytes,
+    OptionalSeconds,
+    Seconds,
+    initially,
+    parse_size,
+    to_seconds,
+)
 from .support.urls import normalized, without_passwords
 from .support.validation import (
     Check,
@@ -152,7 +162,7 @@ class QueueConfig:
     """When the queue is full: ``reject`` raises `QueueFull`; ``block`` waits up to
     ``block_timeout`` first; ``drop_oldest`` dead-letters the oldest ready jobs of the lowest
     priority (reason ``queue_full``)."""
-    block_timeout: float = 30.0
+    block_timeout: Seconds = initially(30.0)
     max_running: int | None = None
     """The maximum number of a worker's slots that the queue may use. ``None``: all."""
     fair_weights: Mapping[str, float] = field(default_factory=dict)
@@ -202,26 +212,26 @@ class Config:
     when the worker starts, otherwise ``forkserver``."""
     max_jobs_per_child: int | None = None
     """Replace a child of the processes pool after this many jobs."""
-    max_memory_per_child: int | None = None
+    max_memory_per_child: OptionalBytes = initially(None)
     """Replace a child whose resident memory exceeds this many bytes after a job."""
     autoscale: tuple[int, int] | None = None
     """Minimum and maximum slots of the processes pool, which scales with the load."""
     prefetch: int | None = None
     """The maximum number of deliveries a worker holds. ``None``: adaptive, from its slot count up
     to 256."""
-    poll_interval: float | None = None
+    poll_interval: OptionalSeconds = initially(None)
     """How often an idle worker checks for jobs without being woken by the store. ``None``: only
     during maintenance."""
-    max_poll_interval: float | None = None
+    max_poll_interval: OptionalSeconds = initially(None)
     """An upper bound for ``poll_interval``, and its default."""
-    lease: float = 60.0
+    lease: Seconds = initially(60.0)
     """How long a job stays with an unresponsive worker before another can reclaim it."""
-    heartbeat_interval: float = 10.0
-    shutdown_timeout: float = 30.0
+    heartbeat_interval: Seconds = initially(10.0)
+    shutdown_timeout: Seconds = initially(30.0)
     """How long a stopping worker waits for running jobs."""
-    task_timeout: float | None = None
+    task_timeout: OptionalSeconds = initially(None)
     """The ``timeout`` of tasks that set none."""
-    task_hard_timeout: float | None = None
+    task_hard_timeout: OptionalSeconds = initially(None)
     """The ``hard_timeout`` of tasks that set none. Only the processes pool enforces it."""
     retry_hard_timeouts: bool = True
     """Whether a task's retry policy applies to a job that was killed at its ``hard_timeout``."""
@@ -239,15 +249,16 @@ class Config:
     SIGQUIT still end the wait."""
     store_results: bool = True
     """Whether to store return values; the state is always stored. A task can override this."""
-    result_ttl: float = DAY
-    """How long a finished job and its result are kept. With 0, a success is deleted at once."""
-    key_ttl: float = DAY
+    result_ttl: DefaultedSeconds = initially(DAY)
+    """How long a finished job and its result are kept. With 0, a success is deleted at once.
+    ``None`` means the default: results always expire."""
+    key_ttl: Seconds = initially(DAY)
     """How long an idempotency key is remembered."""
-    dedup_ttl: float = DAY
+    dedup_ttl: Seconds = initially(DAY)
     """How long after a success other jobs with its ``dedup`` key are skipped."""
-    park_ttl: float = 86_400.0
+    park_ttl: Seconds = initially(86_400.0)
     """How long a job that no worker could run stays parked before it becomes a dead letter."""
-    dead_letter_ttl: float | None = None
+    dead_letter_ttl: OptionalSeconds = initially(None)
     """How long after its failure workers delete a dead letter. ``None``: never."""
     max_dead_letters: int | None = None
     """How many dead letters workers keep; they delete the oldest jobs first. ``None``: all."""
@@ -256,19 +267,19 @@ class Config:
     times, decimals, UUIDs and bytes keep their types without annotations."""
     id_format: Literal["ulid", "uuid"] = "ulid"
     """The format of new job ids. ``uuid`` is version 7, so both sort by creation time."""
-    publish_timeout: float = 5.0
+    publish_timeout: Seconds = initially(5.0)
     """How long a store may take to accept jobs before `TransportUnavailable` is raised."""
     spool: str | None = None
     """Path of a file that keeps jobs while the store cannot be reached (`taskmq.spool`)."""
     outbox: str | None = None
     """URL of the application's PostgreSQL or SQLite database. Jobs submitted with ``connection=``
     are written there, and workers relay them to the store (`taskmq.outbox`)."""
-    max_message_bytes: int = 256 * 1024
-    max_result_bytes: int = 64 * 1024 * 1024
+    max_message_bytes: Bytes = initially(256 * 1024)
+    max_result_bytes: Bytes = initially(64 * 1024 * 1024)
     """A job with a larger result becomes a dead letter, unless results are offloaded."""
     payload_store: str | None = None
     """URL of the store for large arguments and results: ``file:///path`` or an fsspec URL."""
-    offload_above: int | None = None
+    offload_above: OptionalBytes = initially(None)
     """Offload arguments and results larger than this many bytes. ``None``: never offload, but still
     read offloaded payloads."""
     timezone: str = "UTC"
@@ -289,7 +300,7 @@ class Config:
     """Workers store outcomes and timings by task, for the dashboard and ``taskmq stats``."""
     job_logs: bool = False
     """Workers store what each job logs, for the dashboard and ``taskmq inspect``."""
-    job_log_bytes: int = 64 * 1024
+    job_log_bytes: Bytes = initially(64 * 1024)
     """The size of one job's log. The oldest lines are dropped."""
     drain_celery: bool = False
     """Workers also run the Celery messages and canvases that wait in the same Redis or
@@ -303,7 +314,7 @@ class Config:
     require: tuple[str, ...] = ()
     """Capabilities that the store must have (`taskmq.transport.Capabilities`), such as
     ``("durable", "shared")``. If one is missing, workers do not start and submits fail."""
-    idle_interval: float | None = None
+    idle_interval: OptionalSeconds = initially(None)
     """How often a worker that has no job and is not woken runs maintenance, sends its heartbeat and
     reads the registry. ``None``: as often as a busy one, with maintenance every 10 seconds."""
     redact: str | None = None
@@ -311,17 +322,23 @@ class Config:
     async_connections: int | None = None
     """Connections to each Django database that a process's async jobs share. ``None``: 20, and more
     while all are held for long."""
-    keep_arguments: int = 0
+    keep_arguments: Bytes = initially(0)
     """Keep up to this many bytes of a succeeded job's arguments, for the dashboard and ``taskmq
     jobs``."""
     secret_names: tuple[str, ...] = ()
     """Further parameter names whose values are masked wherever jobs are shown."""
+    retry_policies: Mapping[str, Retry] = field(default_factory=dict)
+    """Retry policies by name, for ``@app.task(retry="name")``. One named ``default`` replaces
+    ``Retry()`` as the meaning of ``retry="default"``."""
 
     def __post_init__(self) -> None:
         if self.eager and not self.transport:  # Test settings often name no store.
             object.__setattr__(self, "transport", "memory://")
         if is_transport(self.transport):
             object.__setattr__(self, "transport", GivenTransport.of(self.transport))
+        given_ttl: object = self.result_ttl
+        if given_ttl is None and self.result is None:
+            object.__setattr__(self, "result_ttl", DAY)
         _convert_and_check(self, _CHECKS)
         if self.result is not None and normalized(self.result) != normalized(self.transport):
             raise ConfigError(
@@ -352,7 +369,7 @@ class Config:
         return {
             f"{PREFIX}{f.name.upper()}": f.name
             for f in dataclasses.fields(cls)
-            if f.name != "queues"
+            if f.name not in ("queues", "retry_policies")
         }
 
     @classmethod
@@ -371,7 +388,7 @@ class Config:
         for variable, name in cls.environment_variables().items():
             if name not in explicit and (given := variable_value(environ, variable)):
                 values[name] = _parse(variable, name, given, hints[name])
-                _CHECKS[name](variable, values[name])
+                optional(_CHECKS[name])(variable, values[name])
         return cls(**{**values, **explicit})
 
     def validate(self) -> None:
@@ -417,17 +434,16 @@ def _convert_and_check(config: object, checks: Mapping[str, Check], owner: str =
         object.__setattr__(config, name, value)
 
 
-def _in_base_units(label: str, name: str, value: object) -> object:
+def _in_base_units(label: str, name: str, value: Any) -> object:
     """The value of the field ``name`` in seconds or bytes, if it is a duration or a size."""
-    if name in DURATIONS and isinstance(value, datetime.timedelta):
-        return value.total_seconds()
-    if not isinstance(value, str) or name not in (*DURATIONS, *SIZES):
+    if name in DURATIONS:
+        return to_seconds(label, value)
+    if not isinstance(value, str) or name not in SIZES:
         return value
     try:
-        return parse_size(value) if name in SIZES else parse_duration(value)
+        return parse_size(value)
     except ValueError:
-        example = SIZE_EXAMPLE if name in SIZES else DURATION_EXAMPLE
-        raise ConfigError(f"{label} must be {example}, got {value!r}") from None
+        raise ConfigError(f"{label} must be {SIZE_EXAMPLE}, got {value!r}") from None
 
 
 def _zone_name(text: str) -> str:
@@ -450,7 +466,7 @@ def _parse(variable: str, name: str, text: str, hint: str) -> Any:
         text = kind.lower() + colon + plugin
     if name == "timezone":
         return _zone_name(text)
-    if hint in ("int | None", "float | None") and text.strip().lower() == "none":
+    if hint.startswith(("int | None", "Optional", "Defaulted")) and text.strip().lower() == "none":
         return None
     try:
         if hint == "bool":
@@ -459,7 +475,7 @@ def _parse(variable: str, name: str, text: str, hint: str) -> Any:
             return tuple(part.strip() for part in text.split(",") if part.strip())
         if hint.startswith("tuple"):
             return tuple(int(part) for part in text.split(","))
-        if hint.startswith("int") and name not in SIZES:
+        if hint.startswith("int"):
             return int(text)
     except (KeyError, ValueError):
         wanted = {"boo": "true or false", "tup": "two numbers such as 2,8", "int": "a whole number"}
@@ -474,6 +490,15 @@ def _queues(name: str, value: object) -> None:
         name_of(f"{name}: a queue", queue)
         if not isinstance(declared, QueueConfig):
             raise ConfigError(f"{name}[{queue!r}] must be a QueueConfig, got {declared!r}")
+
+
+def _retry_policies(name: str, value: object) -> None:
+    if not isinstance(value, Mapping):
+        raise ConfigError(f"{name} must be a dict of name -> Retry, got {value!r}")
+    for key, policy in value.items():
+        name_of(f"{name}: a key", key)
+        if not isinstance(policy, Retry):
+            raise ConfigError(f"{name}[{key!r}] must be a Retry, got {policy!r}")
 
 
 def _weights(name: str, value: object) -> None:
@@ -626,7 +651,7 @@ _CHECKS: dict[str, Check] = {
     "offload_above": optional(count),
     "timezone": _zone,
     "log_format": one_of("json", "pretty"),
-    "events": _built_in_or_plugin("none", "stdout", "stderr", "otel"),
+    "events": _built_in_or_plugin("none", "null", "stdout", "stderr", "otel"),
     "metrics": optional(_address),
     "eager": boolean,
     "eager_propagates": boolean,
@@ -640,6 +665,7 @@ _CHECKS: dict[str, Check] = {
     "celery_beat_file": text,
     "keep_arguments": _size_or_zero,
     "secret_names": _names,
+    "retry_policies": _retry_policies,
     "plugins": _names,
     "require": _capabilities,
 }

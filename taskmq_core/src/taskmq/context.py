@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from .call import Call, Expandable, Extension, Partial, Replacement
 from .clock import Clock
+from .durations import Duration
 from .envelope import Dependency, Envelope
 from .errors import JobCancelled, MessageTooLarge, RetryJob, TaskmqError
 from .model.dependency_inputs import inject
@@ -227,12 +228,12 @@ class TaskContext(StepMethods):
         self,
         reason: str = "",
         *,
-        delay: float | None = None,
+        delay: Duration | None = None,
         error: BaseException | None = None,
     ) -> RetryJob:
         """Return the exception that requests a retry: ``raise ctx.retry("rate limited")``.
 
-        ``delay`` (seconds) overrides the policy's backoff, but ``max_attempts`` still applies. A
+        ``delay`` overrides the policy's backoff, but ``max_attempts`` still applies. A
         task without a policy uses the default `Retry`. ``error`` is the cause: it is recorded in
         the history, passed to hooks, and becomes the job's failure after the last attempt.
         """

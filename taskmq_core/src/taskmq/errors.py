@@ -49,8 +49,12 @@ them; the executor catches every one (``docs/adr/0001-control-signals.md``).
 
 from __future__ import annotations
 
+import datetime
 import math
+from contextlib import suppress
 from typing import Any
+
+from .durations import DURATION_EXAMPLE, Duration, parse_duration
 
 __all__ = [
     "ConfigError",
@@ -348,7 +352,7 @@ class ControlSignal(BaseException):
 class RetryJob(ControlSignal):
     """Run this job again.
 
-    ``delay`` is in seconds; ``None`` lets the task's retry policy compute it. ``error`` is what
+    ``delay`` is a duration; ``None`` lets the task's retry policy compute it. ``error`` is what
     went wrong, for the history. ``envelope`` (a `taskmq.envelope.Sealed`) replaces the stored
     one. A job whose policy is exhausted goes to the dead letters instead, unless ``unlimited`` is
     set by a caller that counts attempts itself.
@@ -358,30 +362,27 @@ class RetryJob(ControlSignal):
         self,
         reason: str = "",
         *,
-        delay: float | None = None,
+        delay: Duration | None = None,
         error: BaseException | None = None,
         envelope: Any = None,
         unlimited: bool = False,
     ) -> None:
         super().__init__(reason)
-        if delay is not None:
-            _seconds(delay)
         self.reason = reason
-        self.delay = delay
+        self.delay = None if delay is None else _seconds(delay)
         self.error = error
         self.envelope = envelope
         self.unlimited = unlimited
 
 
 class ReleaseJob(ControlSignal):
-    """Return the job to its queue without counting the attempt; it is visible after ``delay``
-    seconds."""
+    """Return the job to its queue without counting the attempt; it is visible after
+    ``delay``."""
 
-    def __init__(self, reason: str = "", *, delay: float = 0.0) -> None:
+    def __init__(self, reason: str = "", *, delay: Duration = 0.0) -> None:
         super().__init__(reason)
-        _seconds(delay)
         self.reason = reason
-        self.delay = delay
+        self.delay = _seconds(delay)
 
 
 class RejectJob(ControlSignal):
@@ -412,9 +413,15 @@ class JobCancelled(ControlSignal):
     """Raised by ``TaskContext.check_cancelled()`` once the job was revoked or its lease lost."""
 
 
-def _seconds(delay: object) -> None:
+def _seconds(delay: object) -> float:
     """Reject an invalid delay in the task's code, before it reaches the store."""
+    if isinstance(delay, datetime.timedelta):
+        return delay.total_seconds()
+    if isinstance(delay, str):
+        with suppress(ValueError):
+            delay = parse_duration(delay)
     if isinstance(delay, bool) or not isinstance(delay, (int, float)):
-        raise TypeError(f"delay must be a number of seconds, got {delay!r}")
+        raise TypeError(f"delay must be {DURATION_EXAMPLE}, got {delay!r}")
     if not math.isfinite(delay):
         raise ValueError(f"delay must be finite, got {delay!r}")
+    return delay

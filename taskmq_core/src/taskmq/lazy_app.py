@@ -39,6 +39,8 @@ class LazyApp(App):
     schedules use the config's time zone by default.
     """
 
+    reads_settings_later = True
+
     def __init__(
         self,
         config: Callable[[], Config],

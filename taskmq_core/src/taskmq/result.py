@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, cast, overload
 from .admin.control import author, revoke_ids
 from .client.result_watcher import outage_pause, timed_out, unknown, unreachable
 from .codec import SKIPPED
+from .durations import Duration
 from .envelope import Envelope, load
 from .errors import (
     JobExpired,
@@ -31,6 +32,7 @@ from .states import TERMINAL, JobState
 from .support.active_job import active_context, without_retries
 from .support.bounded_waits import long_wait, wait_interruptibly
 from .support.to_thread import in_thread, submit_in_thread
+from .support.units import to_seconds
 from .support.validation import positive
 
 if TYPE_CHECKING:
@@ -38,7 +40,7 @@ if TYPE_CHECKING:
     from .app import App
     from .tasks import Task
 
-__all__ = ["Result"]
+__all__ = ["Result", "TaskHandle"]
 
 R = TypeVar("R")
 T = TypeVar("T")
@@ -137,24 +139,25 @@ class Result(Generic[R]):
         """Whether the job has failed, or was skipped because a dependency did not succeed."""
         return self.state in (JobState.FAILED, JobState.SKIPPED)
 
-    def wait(self, timeout: float | None = None, poll: float | None = None) -> JobState:
+    def wait(self, timeout: Duration | None = None, poll: Duration | None = None) -> JobState:
         """Block until the job is finished, whatever the outcome.
 
-        The store wakes the caller. With ``poll``, the job is also read at that interval in seconds.
+        The store wakes the caller. With ``poll``, the job is also read at that interval.
         The wait goes on across an outage of the store. Raises `ResultTimeout` after ``timeout``
         seconds and `UnknownJob` for an id the store does not know.
         """
+        poll = to_seconds("poll", poll)
         if poll is not None:
             positive("poll", poll)
         return _Wait(self, timeout, poll).run().state
 
     @overload
-    def get(self, timeout: float | None = None, *, propagate: Literal[True] = True) -> R: ...
+    def get(self, timeout: Duration | None = None, *, propagate: Literal[True] = True) -> R: ...
 
     @overload
-    def get(self, timeout: float | None = None, *, propagate: bool) -> R | ResultError: ...
+    def get(self, timeout: Duration | None = None, *, propagate: bool) -> R | ResultError: ...
 
-    def get(self, timeout: float | None = None, *, propagate: bool = True) -> R | ResultError:
+    def get(self, timeout: Duration | None = None, *, propagate: bool = True) -> R | ResultError:
         """Block for the return value, also across an outage of the store.
 
         Raises `RemoteError` (failed), `JobExpired`, `JobRevoked`, `JobSkipped`, `UnknownJob`,
@@ -170,13 +173,13 @@ class Result(Generic[R]):
                 raise
             return error
 
-    async def aget(self, timeout: float | None = None) -> R:
+    async def aget(self, timeout: Duration | None = None) -> R:
         """`get` for asyncio callers. One thread waits for all of them."""
-        return self.value_of(await self._afinished(timeout))
+        return self.value_of(await self._afinished(to_seconds("timeout", timeout)))
 
-    async def await_finished(self, timeout: float | None = None) -> JobState:
+    async def await_finished(self, timeout: Duration | None = None) -> JobState:
         """`wait` for asyncio callers; like `aget`."""
-        return (await self._afinished(timeout)).state
+        return (await self._afinished(to_seconds("timeout", timeout))).state
 
     async def astate(self) -> JobState:
         """`state` for asyncio callers."""
@@ -252,7 +255,7 @@ class Result(Generic[R]):
                 job_logs.delete_orphans(self.app.transport, [self.id])
         return forgotten
 
-    def wait_for_record(self, timeout: float | None = None) -> JobRecord:
+    def wait_for_record(self, timeout: Duration | None = None) -> JobRecord:
         """`wait`, returning the record of the finished job."""
         return _Wait(self, timeout).run()
 
@@ -289,15 +292,19 @@ class Result(Generic[R]):
         return f"<result {self.id}>"
 
 
+TaskHandle = Result
+"""Another name for `Result`."""
+
+
 class _Wait:
     """Waits for the end of one job, in the calling thread."""
 
     def __init__(
-        self, result: Result[Any], timeout: float | None, poll: float | None = None
+        self, result: Result[Any], timeout: Duration | None, poll: float | None = None
     ) -> None:
         self._result = result
         self._poll = poll
-        self._timeout = timeout
+        self._timeout = timeout = to_seconds("timeout", timeout)
         self._deadline = None if timeout is None else time.monotonic() + timeout
 
     @without_retries()

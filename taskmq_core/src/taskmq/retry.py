@@ -8,9 +8,10 @@ from dataclasses import dataclass, replace
 from typing import Literal
 
 from .errors import ConfigError
+from .support.units import Seconds, convert_durations, initially
 from .support.validation import Check, count, not_negative, one_of, optional
 
-__all__ = ["DEFAULT_RETRY", "Retry", "policy_of_job"]
+__all__ = ["DEFAULT_RETRY", "NamedRetry", "Retry", "policy_of_job"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,14 +31,15 @@ class Retry:
 
     max_attempts: int | None = 3
     backoff: Literal["fixed", "linear", "exp"] = "exp"
-    base: float = 1.0
+    base: Seconds = initially(1.0)
     factor: float = 2.0
-    max_delay: float = 600.0
+    max_delay: Seconds = initially(600.0)
     jitter: bool | Literal["full"] = True
     retry_on: tuple[type[BaseException], ...] = (Exception,)
     give_up_on: tuple[type[BaseException], ...] = ()
 
     def __post_init__(self) -> None:
+        convert_durations(self, "base", "max_delay", label="Retry.")
         for name, check in _CHECKS.items():
             check(f"Retry.{name}", getattr(self, name))
 
@@ -76,6 +78,21 @@ class Retry:
             return self.base * self.factor ** (attempt - 1)
         except OverflowError:
             return self.max_delay
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NamedRetry(Retry):
+    """Stands for ``retry="name"`` until the task's app has a policy of that name."""
+
+    name: str
+
+    def delay_after(
+        self,
+        attempt: int,
+        error: BaseException | None,
+        draw: Callable[[], float] = random.random,
+    ) -> float | None:
+        raise ConfigError(f"Config.retry_policies has no policy {self.name!r}") from error
 
 
 def _exceptions(name: str, value: object) -> None:

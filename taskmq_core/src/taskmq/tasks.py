@@ -24,7 +24,6 @@ from typing import (
     Any,
     ClassVar,
     Generic,
-    Literal,
     ParamSpec,
     TypeVar,
 )
@@ -32,6 +31,7 @@ from typing import (
 from .call import NO_OPTIONS, Call, Options, Partial, When
 from .client.adoption import find_app
 from .context import TaskContext, current_task
+from .durations import Duration
 from .errors import ConfigError, TaskNotBound
 from .injection import Injection, injection_of, without_parameters
 from .model.argument_conversion import (
@@ -100,15 +100,15 @@ class Task(Generic[P, R]):
     name: str = ""
     queue: ClassVar[str | None] = None
     priority: ClassVar[int] = 0
-    retry: ClassVar[Retry | Literal["default"] | None] = None
-    timeout: ClassVar[float | None] = None
-    hard_timeout: ClassVar[float | None] = None
+    retry: ClassVar[Retry | str | None] = None
+    timeout: ClassVar[Duration | None] = None
+    hard_timeout: ClassVar[Duration | None] = None
     ack: ClassVar[AckPolicy] = "on_success"
-    expires: ClassVar[float | None] = None
+    expires: ClassVar[Duration | None] = None
     max_deliveries: ClassVar[int] = 5
     redeliver_on_crash: ClassVar[bool | None] = None
     store_result: ClassVar[bool | None] = None
-    result_ttl: ClassVar[float | None] = None
+    result_ttl: ClassVar[Duration | None] = None
     codec: ClassVar[str | None] = None
     compression: ClassVar[str | None] = None
     shares_context: ClassVar[bool] = False
@@ -123,10 +123,10 @@ class Task(Generic[P, R]):
     fair_key: ClassVar[str | None] = None
     unique: ClassVar[str | None] = None
     unique_until: ClassVar[UniqueUntil] = "started"
-    debounce: ClassVar[float | None] = None
-    debounce_max_wait: ClassVar[float | None] = None
+    debounce: ClassVar[Duration | None] = None
+    debounce_max_wait: ClassVar[Duration | None] = None
     dedup: ClassVar[str | None] = None
-    dedup_ttl: ClassVar[float | None] = None
+    dedup_ttl: ClassVar[Duration | None] = None
     throws: ClassVar[tuple[type[BaseException], ...]] = ()
     convert: ClassVar[bool] = True
     router: ClassVar[Router | None] = None
@@ -135,6 +135,8 @@ class Task(Generic[P, R]):
     """A Celery task class given as ``base=``. It wraps the task while a Celery app runs it."""
     injection: Injection | None = None
     """The task's injected parameters, if it has any; see `Middleware.injects`."""
+    retry_name: str | None = None
+    """The name by which the task asked for its retry policy, once an app has looked it up."""
 
     def __init__(self) -> None:
         if not self.name:
@@ -203,7 +205,7 @@ class Task(Generic[P, R]):
         queue: str | None = None,
         eta: When | None = None,
         expires: When | None = None,
-        timeout: float | None = None,
+        timeout: Duration | None = None,
         priority: int | None = None,
         key: str | None = None,
         headers: dict[str, Any] | None = None,
@@ -212,9 +214,9 @@ class Task(Generic[P, R]):
     ) -> Result[R]:
         """Store a job and return its handle. With a durable store, the job is durable on return.
 
-        ``eta`` and ``expires`` are seconds from now or aware datetimes. A past ``eta`` means now; a
-        job with a past ``expires`` is stored and becomes EXPIRED. ``priority`` is -9 to 9. ``key``
-        makes the call idempotent.
+        ``eta`` and ``expires`` are durations from now (``30``, ``"5m"``) or aware datetimes. A past
+        ``eta`` means now; a job with a past ``expires`` is stored and becomes EXPIRED. ``priority``
+        is -9 to 9. ``key`` makes the call idempotent.
 
         With a ``connection`` (psycopg, sqlite3, SQLAlchemy or Django) to the database of the store
         or of ``Config.outbox``, the job is part of the open transaction: it runs after a commit and

@@ -152,7 +152,7 @@ assert_type(add.submit(1, eta=5, expires=datetime.timedelta(hours=1)).get(), int
 assert_type(add.submit(1, eta=datetime.datetime.now(datetime.timezone.utc)), Result[int])
 add.submit(1, priority="high")  # E: arg-type | reportArgumentType
 add.submit(1, queue=5)  # E: arg-type | reportArgumentType
-add.submit(1, eta="tomorrow")  # E: arg-type | reportArgumentType
+add.submit(1, eta=[60])  # E: arg-type | reportArgumentType
 
 assert_type(add.call(1), Call[int])
 assert_type(add.call(1).options(queue="q"), Call[int])

@@ -12,11 +12,13 @@ import msgspec
 
 from taskmq.clock import Clock
 from taskmq.codec import CodecRegistry
+from taskmq.durations import Duration
 from taskmq.envelope import Envelope, Sealed, embed, has_arguments, load
 from taskmq.errors import DecodeError, MessageError, UnknownJob
 from taskmq.model.argument_reprs import reprs_of
 from taskmq.records import JobFilter, JobRecord
 from taskmq.support.slices import pages_of
+from taskmq.support.units import to_seconds
 from taskmq.transport import Transport
 
 __all__ = ["DeadLetterBox", "bury_with_logs"]
@@ -138,12 +140,12 @@ class DeadLetterBox:
         letters = self.list(queue=queue, task=task)
         return bury_with_logs(self._app.transport, [letter.id for letter in letters])
 
-    def prune(self, *, ttl: float | None = None, keep: int | None = None) -> int:
+    def prune(self, *, ttl: Duration | None = None, keep: int | None = None) -> int:
         """Delete dead letters that failed more than ``ttl`` seconds ago, and the oldest jobs beyond
         the newest ``keep``. Returns how many: `MAX_PRUNED` at most, so a call stays short."""
         transport = self._app.transport
         excess = 0 if keep is None else sum(each.dead for each in transport.stats()) - keep
-        cutoff = -math.inf if ttl is None else self._app.clock.now() - ttl
+        cutoff = -math.inf if ttl is None else self._app.clock.now() - to_seconds("ttl", ttl)
         expired = []
         for number, letter in enumerate(self.list()):
             if number < excess or (letter.finished_at or math.inf) <= cutoff:

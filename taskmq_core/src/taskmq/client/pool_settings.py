@@ -39,6 +39,9 @@ class PoolSettings:
     """Whether `App.detect_sentry` still looks for Sentry. A subclass whose jobs Sentry sees in
     another way turns it off."""
 
+    reads_settings_later = False
+    """Whether tasks can be registered before the app has its real settings."""
+
     eager_result_codec: str | None = None
     """In eager mode, the codec of every result, in place of the job's own."""
 

@@ -8,6 +8,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from taskmq.app import App
+from taskmq.durations import Duration
 from taskmq.model.failures import describe
 from taskmq.model.progress import Progress
 from taskmq.records import JobRecord
@@ -83,10 +84,10 @@ class HandoverResult(Result[Any]):
             self._messages.forget(self.id)
         return super().forget() or was_ready
 
-    def wait(self, timeout: float | None = None, poll: float | None = None) -> JobState:
+    def wait(self, timeout: Duration | None = None, poll: Duration | None = None) -> JobState:
         return super().wait(timeout, poll if self._is_native(super().record) else poll or POLL)
 
-    def wait_for_record(self, timeout: float | None = None) -> JobRecord:
+    def wait_for_record(self, timeout: Duration | None = None) -> JobRecord:
         if self._is_native(super().record):
             return super().wait_for_record(timeout)
         super().wait(timeout, POLL)

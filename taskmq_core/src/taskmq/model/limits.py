@@ -17,6 +17,7 @@ from typing import Literal
 import msgspec
 
 from taskmq.errors import ConfigError
+from taskmq.support.units import Seconds, convert_durations, initially
 from taskmq.support.validation import count, positive
 
 __all__ = [
@@ -143,10 +144,11 @@ class Rate:
     """
 
     amount: int
-    per: float = 1.0
+    per: Seconds = initially(1.0)
     burst: int | None = None
 
     def __post_init__(self) -> None:
+        convert_durations(self, "per", label="Rate.")
         count("Rate.amount", self.amount)
         positive("Rate.per", self.per)
         if self.burst is not None:

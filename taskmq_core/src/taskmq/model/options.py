@@ -9,6 +9,7 @@ from typing import Any, Literal, Union, get_args
 
 from taskmq.envelope import AckPolicy
 from taskmq.errors import ConfigError
+from taskmq.support.units import OptionalSeconds, initially, to_seconds
 from taskmq.support.validation import (
     Check,
     boolean,
@@ -25,10 +26,15 @@ from taskmq.support.validation import (
     text_map,
 )
 
-__all__ = ["FROM_READY", "NO_OPTIONS", "OPTION_NAMES", "Options", "When", "instant"]
+__all__ = ["DURATIONS", "FROM_READY", "NO_OPTIONS", "OPTION_NAMES", "Options", "When", "instant"]
 
-When = Union[float, datetime.timedelta, datetime.datetime]  # noqa: UP007  # evaluated on 3.10
-"""Seconds from now, or an instant (a timezone-aware datetime)."""
+When = Union[float, str, datetime.timedelta, datetime.datetime]  # noqa: UP007  # evaluated on 3.10
+"""A duration from now, or an instant (a timezone-aware datetime)."""
+
+DURATIONS = frozenset(
+    ("eta", "expires", "timeout", "hard_timeout", "key_ttl", "result_ttl", "dedup_ttl")
+)
+"""The options that take a duration."""
 
 FROM_READY = {"eta": "taskmq.eta_from_ready", "expires": "taskmq.expires_from_ready"}
 """The headers that hold these options as seconds after a job's dependencies have finished."""
@@ -42,10 +48,10 @@ def instant(name: str, when: When, now: float) -> float:
                 f"{name}={when!r} has no time zone; pass seconds or an aware datetime"
             )
         return when.timestamp()
-    if isinstance(when, datetime.timedelta):
-        return now + when.total_seconds()
+    if isinstance(when, (str, datetime.timedelta)):
+        when = to_seconds(name, when)
     if isinstance(when, bool) or not isinstance(when, (int, float)):
-        raise ConfigError(f"{name} must be seconds, a timedelta or an aware datetime, got {when!r}")
+        raise ConfigError(f"{name} must be a duration or an aware datetime, got {when!r}")
     return now + number(name, when)
 
 
@@ -102,12 +108,12 @@ class Options:
     """The earliest start: seconds from now, or an aware datetime."""
     expires: When | None = None
     """The job is dropped if it has not started by then."""
-    timeout: float | None = None
-    hard_timeout: float | None = None
+    timeout: OptionalSeconds = initially(None)
+    hard_timeout: OptionalSeconds = initially(None)
     priority: int | None = None
     key: str | None = None
     """Idempotency key: within ``key_ttl``, at most one job is created for it."""
-    key_ttl: float | None = None
+    key_ttl: OptionalSeconds = initially(None)
     headers: Mapping[str, Any] | None = None
     ack: AckPolicy | None = None
     max_attempts: int | None = None
@@ -115,7 +121,7 @@ class Options:
     retries."""
     max_deliveries: int | None = None
     store_result: bool | None = None
-    result_ttl: float | None = None
+    result_ttl: OptionalSeconds = initially(None)
     codec: str | None = None
     id: str | None = None
     """The job's id, for callers that make their own."""
@@ -129,13 +135,18 @@ class Options:
     """A literal unique key, or ``False`` to store the job whatever the task's ``unique`` says."""
     dedup: str | None = None
     """A literal dedup key: the job is skipped if another job with this key ran or is running."""
-    dedup_ttl: float | None = None
+    dedup_ttl: OptionalSeconds = initially(None)
 
     def __post_init__(self) -> None:
         for name, check in _CHECKS:
             value = getattr(self, name)
-            if value is not None:
-                check(name, value)
+            if value is None:
+                continue
+            units = str if check is _when else (str, datetime.timedelta)
+            if name in DURATIONS and isinstance(value, units):
+                value = to_seconds(name, value)
+                object.__setattr__(self, name, value)
+            check(name, value)
 
     @classmethod
     def of(cls, options: Mapping[str, Any]) -> Options:

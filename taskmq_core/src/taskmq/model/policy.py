@@ -7,7 +7,8 @@ from typing import get_args
 
 from taskmq.envelope import AckPolicy
 from taskmq.errors import ConfigError
-from taskmq.retry import DEFAULT_RETRY, Retry
+from taskmq.retry import DEFAULT_RETRY, NamedRetry, Retry
+from taskmq.support.units import OptionalSeconds, convert_durations, initially
 from taskmq.support.validation import (
     Check,
     boolean,
@@ -26,6 +27,16 @@ from .routes import Router, check_router
 
 __all__ = ["TaskPolicy"]
 
+DURATIONS = (
+    "timeout",
+    "hard_timeout",
+    "expires",
+    "result_ttl",
+    "debounce",
+    "debounce_max_wait",
+    "dedup_ttl",
+)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskPolicy:
@@ -35,9 +46,10 @@ class TaskPolicy:
     ``timeout`` is a cooperative deadline in seconds; the processes pool interrupts the task at it,
     and kills its process at ``hard_timeout``.
     ``max_deliveries`` is how many lost workers make a job a dead letter.
-    ``retry="default"`` means ``Retry()``. ``compression`` (``"zlib"``, ``"gzip"``, ``"bzip2"`` or
-    ``"lzma"``) compresses the stored arguments. ``throws`` are expected errors: they fail the job
-    like any other, but are logged as INFO, without a traceback.
+    ``retry`` can name one of ``Config.retry_policies``, or be ``"default"``. ``compression``
+    (``"zlib"``, ``"gzip"``, ``"bzip2"`` or ``"lzma"``) compresses the stored arguments. ``throws``
+    are expected errors: they fail the job like any other, but are logged as INFO, without a
+    traceback. Durations can also be given as text such as ``"5m"``, or as a ``timedelta``.
 
     ``rate_limit`` (``"100/m"`` or a `Rate`) limits starts and ``concurrency_limit`` limits running
     jobs, across all workers, per task or per key. With ``rate_scope="worker"`` each worker enforces
@@ -61,14 +73,14 @@ class TaskPolicy:
     queue: str | None = None
     priority: int = 0
     retry: Retry | None = None
-    timeout: float | None = None
-    hard_timeout: float | None = None
+    timeout: OptionalSeconds = initially(None)
+    hard_timeout: OptionalSeconds = initially(None)
     ack: AckPolicy = "on_success"
-    expires: float | None = None
+    expires: OptionalSeconds = initially(None)
     max_deliveries: int = 5
     redeliver_on_crash: bool | None = None
     store_result: bool | None = None
-    result_ttl: float | None = None
+    result_ttl: OptionalSeconds = initially(None)
     codec: str | None = None
     compression: str | None = None
     rate_limit: str | Rate | None = None
@@ -79,18 +91,20 @@ class TaskPolicy:
     fair_key: str | None = None
     unique: str | None = None
     unique_until: UniqueUntil = "started"
-    debounce: float | None = None
-    debounce_max_wait: float | None = None
+    debounce: OptionalSeconds = initially(None)
+    debounce_max_wait: OptionalSeconds = initially(None)
     dedup: str | None = None
-    dedup_ttl: float | None = None
+    dedup_ttl: OptionalSeconds = initially(None)
     throws: tuple[type[BaseException], ...] = ()
     convert: bool = True
     router: Router | None = field(default=None, hash=False)
 
     def __post_init__(self) -> None:
         given: object = self.retry
-        if given == "default":
-            object.__setattr__(self, "retry", DEFAULT_RETRY)
+        if isinstance(given, str):
+            named = DEFAULT_RETRY if given == "default" else NamedRetry(name=given)
+            object.__setattr__(self, "retry", named)
+        convert_durations(self, *DURATIONS)
         object.__setattr__(self, "throws", _exception_classes(self.throws))
         for name, check in _CHECKS.items():
             check(name, getattr(self, name))
@@ -127,7 +141,7 @@ def _exception_classes(value: object) -> tuple[type[BaseException], ...]:
 
 def _retry(name: str, value: object) -> None:
     if not isinstance(value, Retry):
-        raise ConfigError(f"{name} must be a Retry or 'default', got {value!r}")
+        raise ConfigError(f"{name} must be a Retry or the name of one, got {value!r}")
 
 
 _CHECKS: dict[str, Check] = {

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Callable, Mapping, Sequence
-from datetime import datetime, timezone
+from datetime import datetime, timedelta, timezone
 from typing import Any, Literal, get_args
 
 import msgspec
 
+from taskmq.durations import Duration
 from taskmq.errors import ConfigError
+from taskmq.model.options import DURATIONS
+from taskmq.support.units import OptionalSeconds, Seconds, initially, to_seconds
 from taskmq.support.validation import Check, boolean, count, name_of, not_negative, one_of, optional
 
 from .rules import At, Cron, Every, Rule
@@ -48,16 +51,17 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     args: tuple[Any, ...] = ()
     kwargs: dict[str, Any] = {}
     options: dict[str, Any] = {}
-    jitter: float = 0.0
+    jitter: Seconds = initially(0.0)
     start: datetime | None = None
     end: datetime | None = None
     misfire: Misfire = "run_once"
-    grace: float | None = None
+    grace: OptionalSeconds = initially(None)
     most: int = 100
     overlap: Overlap = "allow"
     from_last_run: bool = False
 
     def __post_init__(self) -> None:
+        self._convert_durations()
         for field, check in _CHECKS.items():
             check(f"schedule {self.name!r}: {field}", getattr(self, field))
         for field in ("start", "end"):
@@ -72,6 +76,19 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             raise ConfigError(f"schedule {self.name!r}: from_last_run is only for intervals")
         if self.start is not None and self.end is not None and self.end < self.start:
             raise ConfigError(f"schedule {self.name!r}: end is before start")
+
+    def _convert_durations(self) -> None:
+        for field in ("jitter", "grace"):
+            seconds = to_seconds(f"schedule {self.name!r}: {field}", getattr(self, field))
+            msgspec.structs.force_setattr(self, field, seconds)
+        options: object = self.options
+        if isinstance(options, Mapping):  # JSON has no timedelta
+            converted = {
+                name: value.total_seconds()
+                for name, value in options.items()
+                if name in DURATIONS and isinstance(value, timedelta)
+            }
+            msgspec.structs.force_setattr(self, "options", {**options, **converted})
 
     def next_after(self, instant: datetime) -> datetime | None:
         """The first due instant later than ``instant`` (aware), within start and end."""
@@ -116,7 +133,9 @@ def cron(
     return _schedule(task, Cron(expression, tz), fields)
 
 
-def every(task: str, *, seconds: float, anchor: datetime | None = None, **fields: Any) -> Schedule:
+def every(
+    task: str, *, seconds: Duration, anchor: datetime | None = None, **fields: Any
+) -> Schedule:
     """A schedule by elapsed time; see `Every`.
 
     >>> app.schedule(every("shop.clean_up", seconds=300, overlap="skip"))

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from taskmq.errors import ConfigError
+from taskmq.support.units import Seconds, to_seconds
 from taskmq.support.validation import nearest, positive
 
 from .fields import parse
@@ -61,10 +62,11 @@ class Every(msgspec.Struct, frozen=True, tag="every"):
     """Due every ``seconds`` of elapsed time from ``anchor`` (aware; default 1970), so all processes
     agree on the due times. Nothing is due before the anchor. Raises `ConfigError`."""
 
-    seconds: float
+    seconds: Seconds
     anchor: datetime = EPOCH
 
     def __post_init__(self) -> None:
+        msgspec.structs.force_setattr(self, "seconds", to_seconds("Every.seconds", self.seconds))
         positive("Every.seconds", self.seconds)
         if self.seconds < MICROSECOND.total_seconds():
             raise ConfigError(f"Every.seconds must be at least 1e-06, got {self.seconds!r}")

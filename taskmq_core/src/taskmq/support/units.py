@@ -4,44 +4,83 @@ from __future__ import annotations
 
 import datetime
 import re
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+
+from taskmq.durations import DURATION_EXAMPLE, NUMBER, Duration, parse_duration
+from taskmq.errors import ConfigError
 
 __all__ = [
     "DURATION_EXAMPLE",
     "SIZE_EXAMPLE",
+    "Bytes",
+    "DefaultedSeconds",
+    "OptionalBytes",
+    "OptionalSeconds",
+    "Seconds",
+    "convert_durations",
     "format_measured",
+    "initially",
     "parse_duration",
     "parse_size",
+    "to_seconds",
     "zone_of",
 ]
 
-DURATION_EXAMPLE = "a duration such as 90, 30s, 5m or 1h30m"
 SIZE_EXAMPLE = "a size such as 65536, 300M or 1.5GiB"
 
-NUMBER = r"(\d+(?:\.\d*)?|\.\d+)"
-SECONDS = {
-    **dict.fromkeys(("ms", "msec", "millisecond", "milliseconds"), 0.001),
-    **dict.fromkeys(("s", "sec", "secs", "second", "seconds"), 1),
-    **dict.fromkeys(("m", "min", "mins", "minute", "minutes"), 60),
-    **dict.fromkeys(("h", "hr", "hrs", "hour", "hours"), 3600),
-    **dict.fromkeys(("d", "day", "days"), 86_400),
-    **dict.fromkeys(("w", "week", "weeks"), 7 * 86_400),
-}
+
+if TYPE_CHECKING:
+    Given = TypeVar("Given")
+    Stored = TypeVar("Stored")
+
+    class Converted(Generic[Given, Stored]):
+        """Tells type checkers that a dataclass takes one type for a field and stores another."""
+
+        def __get__(self, instance: object, owner: type | None = None) -> Stored: ...
+
+        def __set__(self, instance: object, value: Given) -> None: ...
+
+    Seconds = Converted[Duration, float]
+    OptionalSeconds = Converted[Duration | None, float | None]
+    DefaultedSeconds = Converted[Duration | None, float]
+    Bytes = Converted[int | str, int]
+    OptionalBytes = Converted[int | str | None, int | None]
+else:
+    Seconds, OptionalSeconds, DefaultedSeconds = float, float | None, float
+    Bytes, OptionalBytes = int, int | None
 
 
-def parse_duration(text: str) -> float:
-    """Seconds. A bare number is seconds. Raises ``ValueError``.
+def initially(value: object) -> Any:
+    """The default of a field with one of the types above: ``lease: Seconds = initially(60.0)``."""
+    return value
 
-    >>> parse_duration("1h 30m")
-    5400.0
-    """
+
+@overload
+def to_seconds(name: str, value: Duration) -> float: ...
+
+
+@overload
+def to_seconds(name: str, value: Duration | None) -> float | None: ...
+
+
+def to_seconds(name: str, value: Duration | None) -> float | None:
+    """Convert text or a ``timedelta``; return anything else unchanged. Raises `ConfigError`."""
+    if isinstance(value, datetime.timedelta):
+        return value.total_seconds()
+    if not isinstance(value, str):
+        return value
     try:
-        return float(text)
+        return parse_duration(value)
     except ValueError:
-        part, words = rf"\s*{NUMBER}\s*([a-z]+)", text.strip().lower()
-    found = re.findall(part, words) if re.fullmatch(f"(?:{part})+", words) else []
-    if not found or any(unit not in SECONDS for _, unit in found):
-        raise ValueError(f"not {DURATION_EXAMPLE}: {text!r}")
-    return sum(float(amount) * SECONDS[unit] for amount, unit in found)
+        raise ConfigError(f"{name} must be {DURATION_EXAMPLE}, got {value!r}") from None
+
+
+def convert_durations(instance: object, *fields: str, label: str = "") -> None:
+    """Convert fields of a frozen dataclass to seconds. ``label`` precedes their names in errors."""
+    for name in fields:
+        value = getattr(instance, name)
+        if isinstance(value, (str, datetime.timedelta)):
+            object.__setattr__(instance, name, to_seconds(label + name, value))
 
 
 def parse_size(text: str) -> int:

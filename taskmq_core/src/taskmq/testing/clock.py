@@ -10,6 +10,8 @@ from datetime import datetime, timezone
 from unittest import mock
 
 from taskmq.clock import Clock, SystemClock
+from taskmq.durations import Duration
+from taskmq.support.units import to_seconds
 
 __all__ = ["FakeClock", "fake_clock_of", "freeze_time"]
 
@@ -44,8 +46,9 @@ class FakeClock:
         with self._lock:
             return self._monotonic
 
-    def advance(self, seconds: float) -> None:
+    def advance(self, seconds: Duration) -> None:
         """Advance both clocks. Raises ``ValueError`` if ``seconds`` is negative."""
+        seconds = to_seconds("seconds", seconds)
         if seconds < 0:
             raise ValueError(
                 f"cannot advance by a negative time ({seconds:g} s); set() moves the wall clock"

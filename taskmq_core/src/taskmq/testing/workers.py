@@ -23,9 +23,11 @@ from typing import Any, Literal
 from taskmq.app import App
 from taskmq.client.optional_stores import make_outbox
 from taskmq.config import Config
+from taskmq.durations import Duration
 from taskmq.errors import ConfigError, UnknownTask
 from taskmq.execution.eager import EagerRunner, SkippingClock
 from taskmq.records import JobFilter, JobRecord
+from taskmq.support.units import to_seconds
 from taskmq.tasks import Task
 from taskmq.transport import Reservation, Transport
 from taskmq.transports.memory import MemoryTransport
@@ -95,13 +97,14 @@ class WorkerDriver:
         self._points = points
         self._faults = faults
 
-    def run_until_idle(self, timeout: float | None = None) -> WorkerReport:
+    def run_until_idle(self, timeout: Duration | None = None) -> WorkerReport:
         """Run until no job is ready; return the combined report of all workers used.
 
         Without ``timeout``, jobs that are due later are not waited for. With it, and a real
         clock, jobs due within ``timeout`` seconds are. A fake clock moves only by `advance`.
         Raises ``TimeoutError`` if jobs are still running after ``timeout`` seconds.
         """
+        timeout = to_seconds("timeout", timeout)
         deadline = None if timeout is None else time.monotonic() + timeout
         reports: list[WorkerReport] = []
         while True:
@@ -111,7 +114,7 @@ class WorkerDriver:
             if not self._is_anything_ready():  # a job may have come due between the two checks
                 return _sum(reports)
 
-    def advance(self, seconds: float) -> WorkerReport:
+    def advance(self, seconds: Duration) -> WorkerReport:
         """Advance the fake clock, running each job at the exact time it becomes due.
 
         This includes retries that become due within ``seconds``. Raises ``TypeError`` if the
@@ -124,7 +127,7 @@ class WorkerDriver:
                 f"{type(self._app.clock).__name__}: make it App(..., clock=FakeClock()), or use "
                 "isolated(app) or freeze_time()"
             )
-        end = clock.now() + seconds
+        end = clock.now() + to_seconds("seconds", seconds)
         reports = [self.run_until_idle()]
         while (due := self._next_due_at()) is not None and due <= end:
             clock.advance(max(0.0, due - clock.now()))

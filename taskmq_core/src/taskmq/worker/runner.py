@@ -13,6 +13,7 @@ from typing import Any
 
 from taskmq.app import App
 from taskmq.config import Config
+from taskmq.durations import Duration
 from taskmq.errors import ConfigError
 from taskmq.events import WorkerStarted, WorkerStopped
 from taskmq.hooks import WorkerHook, hooks_of
@@ -20,6 +21,7 @@ from taskmq.model.limits import Rate, check_rate, rate_of
 from taskmq.pools import RunningJob
 from taskmq.pools.base import ReportsLater, Suspendable
 from taskmq.support.imports import import_optional
+from taskmq.support.units import to_seconds
 from taskmq.support.validation import limits_in_order
 from taskmq.transport import Delivery, Settlement
 
@@ -99,7 +101,7 @@ class Worker:
         """
         return self._run(lambda session: session.loop.run())
 
-    def run_until_idle(self, timeout: float | None = None) -> WorkerReport:
+    def run_until_idle(self, timeout: Duration | None = None) -> WorkerReport:
         """Run until no job is ready or running. For tests and batch runs.
 
         Maintenance runs at least once, for expired leases and for expired or long-parked jobs of
@@ -107,10 +109,11 @@ class Worker:
 
         Raises ``TimeoutError`` after ``timeout`` real seconds, and the errors of `run`.
         """
+        timeout = to_seconds("timeout", timeout)
         deadline = None if timeout is None else time.monotonic() + timeout
         return self._run(lambda session: session.run_until_idle(deadline))
 
-    def stop(self, within: float | None = None) -> None:
+    def stop(self, within: Duration | None = None) -> None:
         """Request a graceful shutdown and return immediately.
 
         The worker stops reserving and releases unstarted jobs. Running jobs get
@@ -120,7 +123,7 @@ class Worker:
         applies.
         """
         if within is not None:
-            self._inbox.stop_within = within
+            self._inbox.stop_within = to_seconds("within", within)
         self._inbox.stop = True
         self._inbox.wake()
 
@@ -221,9 +224,9 @@ class Worker:
         session.limit(task, None if rate is None else rate_of(rate))
 
     def limit_time(
-        self, task: str, timeout: float | None = None, hard_timeout: float | None = None
+        self, task: str, timeout: Duration | None = None, hard_timeout: Duration | None = None
     ) -> None:
-        """Set a task's default time limits, in seconds, in this worker until it stops.
+        """Set a task's default time limits in this worker until it stops.
 
         A job's own limits take precedence. Thread-safe. Raises `ConfigError` if the limits
         conflict, and ``RuntimeError`` if the worker is not running.
@@ -233,6 +236,8 @@ class Worker:
             raise RuntimeError(
                 f"worker {self.name} is not running: set the time limits on the task instead"
             )
+        timeout = to_seconds("timeout", timeout)
+        hard_timeout = to_seconds("hard_timeout", hard_timeout)
         limits_in_order(timeout, hard_timeout)
         session.fetcher.time_limits.set_defaults(task, (timeout, hard_timeout))
 
@@ -250,7 +255,7 @@ class Worker:
 
     # -- from other threads ------------------------------------------------------------------
 
-    def health(self, stuck_after: float = STUCK_AFTER) -> Health:
+    def health(self, stuck_after: Duration = STUCK_AFTER) -> Health:
         """Return liveness and readiness without calling the store. Thread-safe.
 
         The worker is not live if one step of its loop takes more than ``stuck_after`` seconds.
@@ -259,7 +264,7 @@ class Worker:
         session = self._session
         if session is None:
             return Health(live=True, ready=False, status="not running")
-        return session.health(stuck_after)
+        return session.health(to_seconds("stuck_after", stuck_after))
 
     def blocked_for(self) -> float:
         """Seconds that the loop's current call to the store has taken; 0 outside one."""

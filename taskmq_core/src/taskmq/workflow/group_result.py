@@ -6,9 +6,11 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
+from taskmq.durations import Duration
 from taskmq.model.ids import new_id
 from taskmq.result import Result
 from taskmq.states import TERMINAL, JobState
+from taskmq.support.units import to_seconds
 
 from .run import WorkflowRun
 
@@ -36,18 +38,18 @@ class GroupResult:
     def __str__(self) -> str:
         return self.id
 
-    def get(self, timeout: float | None = None, *, propagate: bool = True) -> list[Any]:
+    def get(self, timeout: Duration | None = None, *, propagate: bool = True) -> list[Any]:
         """Wait for the list of results. ``timeout`` is for the whole group; otherwise it behaves
         as `Result.get` of each member in turn."""
         return [each.get(left, propagate=propagate) for each, left in self.with_timeouts(timeout)]
 
-    async def aget(self, timeout: float | None = None) -> list[Any]:
+    async def aget(self, timeout: Duration | None = None) -> list[Any]:
         """`get` for asyncio callers."""
         return [await each.aget(left) for each, left in self.with_timeouts(timeout)]
 
-    def with_timeouts(self, timeout: float | None) -> Iterator[tuple[Result[Any], float | None]]:
+    def with_timeouts(self, timeout: Duration | None) -> Iterator[tuple[Result[Any], float | None]]:
         """Each member, with the part of ``timeout`` that is left when the iteration reaches it."""
-        start = time.monotonic()
+        start, timeout = time.monotonic(), to_seconds("timeout", timeout)
         for each in self.results:
             yield each, None if timeout is None else max(0.0, timeout - time.monotonic() + start)
 

@@ -8,6 +8,7 @@ from typing import Any
 from taskmq.admin.control import author, note
 from taskmq.app import App
 from taskmq.client.capability_checks import check_workflow_pauses
+from taskmq.durations import Duration
 from taskmq.errors import ConfigError, UnknownWorkflow
 from taskmq.model import workflow_plans
 from taskmq.model.ids import origin_of
@@ -54,11 +55,11 @@ class WorkflowRun:
         """The handle of the job whose result is the workflow's."""
         return self.app.result(self.plan.result)
 
-    def get(self, timeout: float | None = None) -> Any:
+    def get(self, timeout: Duration | None = None) -> Any:
         """Wait for the result; as `Result.get`."""
         return self.result.get(timeout)
 
-    async def aget(self, timeout: float | None = None) -> Any:
+    async def aget(self, timeout: Duration | None = None) -> Any:
         """`get` for asyncio callers."""
         return await self.result.aget(timeout)
 

@@ -7,10 +7,12 @@ from typing import Any
 from celery import exceptions
 from taskmq import App, JobState, Result, Task
 from taskmq.client.result_watcher import timed_out, unreachable
+from taskmq.durations import Duration
 from taskmq.model.failures import describe
 from taskmq.model.progress import Progress
 from taskmq.records import JobRecord
 from taskmq.support.to_thread import in_thread
+from taskmq.support.units import to_seconds
 
 from .values import decode_result
 
@@ -87,10 +89,11 @@ class CeleryResult(Result[Any]):
         self.async_result.forget()
         return True
 
-    def wait(self, timeout: float | None = None, poll: float | None = None) -> JobState:
+    def wait(self, timeout: Duration | None = None, poll: Duration | None = None) -> JobState:
         return self.wait_for_record(timeout).state
 
-    def wait_for_record(self, timeout: float | None = None) -> JobRecord:
+    def wait_for_record(self, timeout: Duration | None = None) -> JobRecord:
+        timeout = to_seconds("timeout", timeout)
         try:
             self.async_result.get(timeout, propagate=False, disable_sync_subtasks=False)
         except exceptions.TimeoutError as error:

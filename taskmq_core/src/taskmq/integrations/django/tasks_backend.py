@@ -19,6 +19,7 @@ from django.utils import timezone
 from django.utils.json import normalize_json
 
 from taskmq import ConfigError, Retry
+from taskmq.durations import Duration
 from taskmq.integrations.app_settings import lowercase_keys
 from taskmq.model.policy import TaskPolicy
 from taskmq.records import JobRecord
@@ -53,8 +54,8 @@ def job_priority(priority: int) -> int:
 class TaskmqTask(Task):  # type: ignore[misc]  # Django has no type annotations
     """A task with the extra arguments of ``@task``, which Django passes on from version 6.1."""
 
-    retry: Retry | None = None
-    timeout: float | None = None
+    retry: Retry | str | None = None
+    timeout: Duration | None = None
 
 
 class TaskmqBackend(BaseTaskBackend):  # type: ignore[misc]  # Django has no type annotations

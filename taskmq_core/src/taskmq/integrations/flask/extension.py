@@ -42,6 +42,8 @@ class TaskMQ(App):
     ...     return app
     """
 
+    reads_settings_later = True
+
     def __init__(
         self,
         app: Flask | None = None,

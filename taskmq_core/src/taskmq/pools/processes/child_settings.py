@@ -78,7 +78,8 @@ def hello_for(settings: ChildSettings) -> Hello:
         spec=spec,
         factory_argument=argument,
         path=list(sys.path),
-        config=settings.config.replace(transport=str(settings.config.transport)),
+        # Exception classes cannot be sent; the child's app has the retry policies.
+        config=settings.config.replace(transport=str(settings.config.transport), retry_policies={}),
         worker=settings.worker,
         log_level=logging.getLogger("taskmq").getEffectiveLevel(),
         events=settings.events,

@@ -9,6 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
+from taskmq.durations import parse_duration
 from taskmq.errors import ConfigError
 from taskmq.support.urls import rename_prefix, without_passwords
 from taskmq.support.validation import nearest
@@ -180,7 +181,7 @@ def _seconds(shown: str, name: str, given: dict[str, str], least: float) -> floa
     if text is None:
         return getattr(Options, name) or 0.0
     try:
-        seconds = float(text)
+        seconds = parse_duration(text)
     except ValueError:
         seconds = math.nan
     if not least <= seconds <= 86_400:

@@ -12,6 +12,7 @@ import psycopg
 from psycopg import pq
 from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
+from taskmq.durations import parse_duration
 from taskmq.errors import ConfigError
 from taskmq.support.urls import rename_prefix, without_passwords
 from taskmq.support.validation import nearest
@@ -133,7 +134,7 @@ def _schema(name: str) -> str:
 
 def _seconds(text: str) -> float:
     try:
-        seconds = float(text)
+        seconds = parse_duration(text)
     except ValueError:
         seconds = math.nan
     if not 0.1 <= seconds <= 3600:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import Any
 from urllib.parse import parse_qsl, unquote, urlsplit
 
+from taskmq.durations import parse_duration
 from taskmq.errors import ConfigError
 from taskmq.support.urls import rename_prefix, without_passwords
 from taskmq.support.validation import nearest
@@ -219,7 +220,7 @@ def _flag(url: str, given: dict[str, str], name: str) -> bool:
 
 def _seconds(url: str, given: dict[str, str], name: str, default: float, most: int = 3600) -> float:
     try:
-        seconds = float(given.get(name, default))
+        seconds = parse_duration(given[name]) if name in given else float(default)
     except ValueError:
         seconds = math.nan
     if not 0 < seconds <= most:

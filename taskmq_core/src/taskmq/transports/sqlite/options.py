@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import parse_qsl, unquote
 
+from taskmq.durations import parse_duration
 from taskmq.errors import ConfigError
 from taskmq.support.validation import nearest
 
@@ -81,7 +82,7 @@ def _create(url: str, text: str) -> bool:
 
 def _busy_timeout(url: str, text: str | float) -> float:
     try:
-        seconds = float(text)
+        seconds = parse_duration(str(text))
     except ValueError:
         seconds = math.nan
     if not 0 <= seconds <= 3600:
