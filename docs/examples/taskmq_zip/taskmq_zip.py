@@ -93,16 +93,17 @@ def _with_zipped(settlement):
     """A settlement may bring envelopes along: another one for its job, or further jobs."""
     if isinstance(settlement, RetryLater) and settlement.envelope is not None:
         return msgspec.structs.replace(settlement, envelope=_zipped(settlement.envelope))
-    if isinstance(settlement, Ack) and settlement.spawn:
+    if isinstance(settlement, Ack):
         spawn = [_zipped(one) for one in settlement.spawn]
-        return msgspec.structs.replace(settlement, spawn=spawn)
+        kept = settlement.envelope and zlib.compress(settlement.envelope)
+        return msgspec.structs.replace(settlement, spawn=spawn, envelope=kept)
     if isinstance(settlement, Delegate):
         return msgspec.structs.replace(settlement, jobs=[_zipped(one) for one in settlement.jobs])
     return settlement
 
 
 def _unzipped(items):
-    """Deliveries or records, each with its envelope as it was; a success keeps none."""
+    """Deliveries or records, each with its envelope as it was; a success may keep none."""
     return [
         item
         if item is None or not item.envelope

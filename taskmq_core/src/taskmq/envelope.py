@@ -23,6 +23,7 @@ from .model.payload_references import OFFLOADED, Reference
 __all__ = [
     "DAY",
     "OWN",
+    "SHORTENED",
     "VERSION",
     "AckPolicy",
     "Dependency",
@@ -112,6 +113,8 @@ class Envelope(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc
 OWN = ("id", "args", "kwargs", "codec", "after", "feeds", "enqueued_at")
 """The fields in which an envelope may differ from its pattern."""
 NOT_KEPT = msgspec.Raw(b"null")
+SHORTENED = "shortened"
+"""The codec of JSON arguments that were shortened for display. Nothing decodes them for a run."""
 BYTES_PER_DEPENDENCY = 80
 """The size allowance per dependency, so that dependencies do not count towards the size limit."""
 
@@ -195,8 +198,8 @@ def without_arguments(envelope: Envelope) -> Envelope:
 
 
 def has_arguments(envelope: Envelope) -> bool:
-    """False after `without_arguments`."""
-    return envelope.args != NOT_KEPT
+    """False after `without_arguments`, and for shortened arguments."""
+    return envelope.args != NOT_KEPT and envelope.codec != SHORTENED
 
 
 def is_debounced(envelope: Envelope) -> bool:

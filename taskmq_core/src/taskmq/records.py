@@ -101,7 +101,7 @@ class JobRecord(msgspec.Struct, frozen=True, kw_only=True):
     visible_at: float
     """When it is reservable; meaningful in QUEUED and RETRYING."""
     envelope: bytes
-    """The bytes that the producer wrote; empty after the job has succeeded."""
+    """The bytes that the producer wrote; empty after a success, unless `Ack.envelope` was set."""
     expires_at: float | None = None
     started_at: float | None = None
     finished_at: float | None = None

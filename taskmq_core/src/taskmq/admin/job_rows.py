@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from typing import Any, Protocol
 
 from taskmq.clock import Clock
-from taskmq.envelope import Envelope, has_arguments, load
+from taskmq.envelope import SHORTENED, Envelope, has_arguments, load
 from taskmq.errors import MessageError
 from taskmq.model.event_source import TEXT
 from taskmq.model.payload_references import OFFLOADED
@@ -98,7 +98,7 @@ def _envelope(job: JobRecord) -> Envelope | None:
         envelope = load(job.envelope)
     except MessageError:
         return None
-    return envelope if has_arguments(envelope) else None
+    return envelope if has_arguments(envelope) or envelope.codec == SHORTENED else None
 
 
 def _arguments_in_row(job: JobRecord, redaction: Redaction) -> str:

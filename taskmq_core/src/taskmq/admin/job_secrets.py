@@ -10,10 +10,11 @@ from copy import deepcopy
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Protocol
 
-from taskmq.codec import BUILT_IN, Payload
+from taskmq.codec import Payload
 from taskmq.config import Config
-from taskmq.envelope import Envelope, load
+from taskmq.envelope import SHORTENED, Envelope, load
 from taskmq.errors import TaskmqError
+from taskmq.model import kept_arguments
 from taskmq.model.argument_reprs import REPR_KEYS, reprs_of
 from taskmq.model.event_source import TEXT
 from taskmq.model.payload_references import OFFLOADED
@@ -48,7 +49,7 @@ logger = logging.getLogger("taskmq.web")
 Redact = Callable[[str, str, Any], Any]
 """``redact(task, field, value)`` returns the value to show."""
 
-JSON_CODECS = BUILT_IN | {"kombu-json"}
+JSON_CODECS = kept_arguments.JSON_CODECS | {SHORTENED}
 ARGUMENTS = ("args", "kwargs")
 DJANGO_RESULT = {"return_value", *ARGUMENTS}
 """The keys of a ``django.tasks`` result, which repeats the job's arguments."""

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from taskmq.codec import JSON, SKIPPED, Payload
 from taskmq.config import Config
-from taskmq.envelope import Envelope, load
+from taskmq.envelope import SHORTENED, Envelope, load
 from taskmq.errors import ConfigError, MessageError
 from taskmq.model.event_source import TEXT
 from taskmq.model.progress import Report
@@ -118,8 +118,9 @@ class Redaction:
 
     @property
     def has_arguments(self) -> bool:
-        """Whether the arguments can be read, and with them the secrets to mask."""
-        return bool(self._secrets.arguments)
+        """Whether the whole arguments can be read, and with them the secrets to mask."""
+        envelope = self._secrets.envelope
+        return bool(self._secrets.arguments) and (envelope is None or envelope.codec != SHORTENED)
 
     @property
     def lacks_secrets(self) -> bool:
@@ -189,7 +190,7 @@ class Redaction:
     def _detail(self, text: str) -> str:
         """The text of a history entry. A success deletes the arguments that would mask it."""
         kind, _, message = text.partition(": ")
-        if message and not self._job.envelope and self.lacks_secrets:
+        if message and self._job.state is JobState.SUCCEEDED and self.lacks_secrets:
             return f"{kind}: {NO_ARGUMENTS}"
         return self.text("error", text)
 
@@ -278,7 +279,8 @@ class Redaction:
             return replace(envelope, codec=JSON, args=hidden, kwargs=hidden)
         args = self._payload("args", Payload(envelope.codec, bytes(envelope.args)))
         kwargs = self._payload("kwargs", Payload(envelope.codec, bytes(envelope.kwargs)))
-        codec = args.codec if args.codec == kwargs.codec else JSON
+        is_kept = args.codec == kwargs.codec == envelope.codec or envelope.codec == SHORTENED
+        codec = envelope.codec if is_kept else JSON
         return replace(
             envelope, codec=codec, args=msgspec.Raw(args.data), kwargs=msgspec.Raw(kwargs.data)
         )

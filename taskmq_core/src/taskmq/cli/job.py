@@ -13,7 +13,7 @@ from taskmq.admin.diagnosis import format_duration, is_indefinite
 from taskmq.admin.job_logs import ShownLog
 from taskmq.admin.progress import report_of
 from taskmq.admin.redaction import JSON_CODECS, Redaction, load_hook
-from taskmq.envelope import Envelope, load
+from taskmq.envelope import SHORTENED, Envelope, load
 from taskmq.errors import MessageError, TransportUnavailable
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.records import JobRecord
@@ -25,6 +25,7 @@ from .values import payload_text, shorten
 __all__ = ["as_document", "progress_of", "redaction_of", "show_facts", "show_history", "show_log"]
 
 MAX_RAW_BYTES = 200
+SHORTENED_NOTE = "shortened to fit keep_arguments"
 
 
 def redaction_of(app: App, job: JobRecord) -> Redaction:
@@ -64,7 +65,7 @@ def show_facts(stored: JobRecord, printer: Printer, app: App) -> None:
             "workers lost": f"{job.reclaims} of {job.max_deliveries}" if job.reclaims else "",
             "args": _arguments(envelope, "args"),
             "kwargs": _arguments(envelope, "kwargs"),
-            "payload": where,
+            "payload": SHORTENED_NOTE if envelope and envelope.codec == SHORTENED else where,
             "key": envelope.key if envelope else "",
             "dedup": envelope.dedup if envelope else "",
             "headers": envelope.headers or "" if envelope else "",

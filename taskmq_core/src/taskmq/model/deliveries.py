@@ -171,11 +171,15 @@ class Ack(msgspec.Struct, frozen=True):
 
     ``spawn`` are jobs to be stored in the same step; this job's dependents also wait for them and
     receive their results.
+
+    A success deletes the job's envelope. ``envelope``, if not empty, is stored in its place for as
+    long as the job is, and changes nothing else about the job.
     """
 
     delivery: Delivery
     result: Payload | None = None
     spawn: Sequence[Sealed] = ()
+    envelope: bytes = b""
 
 
 class Delegate(msgspec.Struct, frozen=True):

@@ -12,7 +12,7 @@ from taskmq.admin.progress import report_of
 from taskmq.admin.redaction import JSON_CODECS, Redact, Redaction
 from taskmq.app import App
 from taskmq.codec import SKIPPED, Payload
-from taskmq.envelope import load
+from taskmq.envelope import SHORTENED, load
 from taskmq.errors import TaskmqError, TransportUnavailable
 from taskmq.model.event_source import TEXT
 from taskmq.model.payload_references import OFFLOADED
@@ -22,6 +22,7 @@ __all__ = ["JobData", "Redact", "Value", "error_kind"]
 
 MAX_SHOWN = 100_000
 """Characters of one value."""
+NOT_KEPT = "Arguments are not kept after a job succeeds, unless keep_arguments is set and they fit."
 REDACTED = "Redacted."
 
 
@@ -42,7 +43,7 @@ class JobData(JobRows):
         """``args`` and ``kwargs``."""
         names = ("args", "kwargs")
         if not job.envelope:
-            return dict.fromkeys(names, Value(note="Arguments are not kept after a job succeeds."))
+            return dict.fromkeys(names, Value(note=NOT_KEPT))
         try:
             envelope = load(job.envelope)
             if envelope.codec == OFFLOADED:
@@ -55,6 +56,9 @@ class JobData(JobRows):
             name: _value(redaction, name, Payload(envelope.codec, bytes(getattr(envelope, name))))
             for name in names
         }
+        if envelope.codec == SHORTENED:
+            note = "Shortened to fit keep_arguments."
+            return {name: Value(each.text, note) for name, each in values.items()}
         if job.dead_reason and envelope.codec in JSON_CODECS and not self._knows(envelope.codec):
             note = "Editing a Celery task's arguments needs its app: start with --app."
             return {name: Value(each.text, each.note or note) for name, each in values.items()}

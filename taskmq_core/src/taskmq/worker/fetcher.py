@@ -17,6 +17,7 @@ from taskmq.errors import (
 )
 from taskmq.events import JobDropped, TransportFailed
 from taskmq.execution.executor import never_ran
+from taskmq.model.kept_arguments import with_kept_arguments
 from taskmq.records import Dropped
 from taskmq.transport import (
     Ack,
@@ -111,6 +112,8 @@ class Fetcher:
         failed. Raises `StoreCorrupt` and `SchemaMismatch`.
         """
         settlements, self.unsent = split_by_size(self.unsent)
+        if max_bytes := self._app.config.keep_arguments:
+            settlements = [with_kept_arguments(each, max_bytes) for each in settlements]
         self.sending = settlements
         if settlements:
             self._quotas.release(settlement.delivery for settlement in settlements)

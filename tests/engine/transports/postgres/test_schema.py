@@ -93,7 +93,12 @@ def test_migrate_schema_does_nothing_for_other_stores(capsys: pytest.CaptureFixt
 
 def test_the_version_rises_when_the_functions_change() -> None:
     """If this fails, raise `VERSION` and add a line. Never change a line that is on main."""
-    digests = {2: "ba0fbb18b71f444e", 3: "65a77ab90b8d6e99", 4: "831a1fba5ad0a89e"}
+    digests = {
+        2: "ba0fbb18b71f444e",
+        3: "65a77ab90b8d6e99",
+        4: "831a1fba5ad0a89e",
+        5: "ce9540ca53e45f65",
+    }
     scripts = "".join(map(read_script, [*MIGRATIONS.values(), *FUNCTION_FILES]))
     statements = re.sub(r"(?m)^--.*\n", "", scripts)
     assert max(digests) == VERSION

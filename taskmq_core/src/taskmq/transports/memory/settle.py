@@ -92,6 +92,7 @@ def _ack(store: Store, job: Job, settlement: Ack, now: float) -> None:
         enqueue(store, settlement.spawn, now)
         dependencies.join(store, job, [sealed.envelope.id for sealed in settlement.spawn], now)
     terminal_states.succeed(store, job, settlement.result, now)
+    job.data = settlement.envelope
 
 
 def _delegate(store: Store, job: Job, settlement: Delegate, now: float) -> None:

@@ -6,7 +6,7 @@ import contextlib
 import threading
 from collections.abc import Sequence
 from itertools import accumulate
-from typing import Any
+from typing import Any, TypeGuard
 
 import msgspec
 import psycopg
@@ -157,14 +157,18 @@ def _split_acks(settlements: Sequence[Settlement]) -> tuple[list[Ack], list[Sett
     Order matters if two are for the same job, or if a failure may revoke the rest of its workflow.
     Then all are applied one by one.
     """
-    acks = [each for each in settlements if isinstance(each, Ack) and not each.spawn]
+    acks = [each for each in settlements if _is_plain_ack(each)]
     if len({each.delivery.job_id for each in settlements}) < len(settlements):
         return [], list(settlements)
     if len(acks) == len(settlements):
         return acks, []
     if any(map(_fails_fast, settlements)):
         return [], list(settlements)
-    return acks, [each for each in settlements if not isinstance(each, Ack) or each.spawn]
+    return acks, [each for each in settlements if not _is_plain_ack(each)]
+
+
+def _is_plain_ack(settlement: Settlement) -> TypeGuard[Ack]:
+    return isinstance(settlement, Ack) and not settlement.spawn and not settlement.envelope
 
 
 def _fails_fast(settlement: Settlement) -> bool:
@@ -227,10 +231,13 @@ def _others(settlements: Sequence[Settlement]) -> tuple[object, ...]:
 def _document(settlement: Settlement) -> tuple[dict[str, Any], bytes]:
     """A settlement as ``settle_others`` reads it, and the bytes that belong to it."""
     match settlement:
-        case Ack(_, result):
+        case Ack(_, result, envelope=kept):
+            document: dict[str, Any] = {"kind": "ack"}
+            if kept:
+                document["kept"] = kept  # encoded as base64
             if result is None:
-                return {"kind": "ack"}, b""
-            return {"kind": "ack", "codec": result.codec}, result.data
+                return document, b""
+            return {**document, "codec": result.codec}, result.data
         case RetryLater(_, delay, failure, envelope):
             document = {"kind": "retry", "delay": delay, **_failure(failure)}
             if envelope is None:

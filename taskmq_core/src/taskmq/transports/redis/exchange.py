@@ -54,12 +54,13 @@ def settlement_of(settlement: Settlement, max_batch: int | None) -> tuple[Any, .
     """Encode a settlement: its kind, job id and token, then the arguments of that kind."""
     job_id, token = settlement.delivery.job_id, settlement.delivery.token
     match settlement:
-        case Ack(result=result, spawn=spawn):
+        case Ack(result=result, spawn=spawn, envelope=kept):
             data = None if result is None else packed(result)
-            if not spawn:
+            if not spawn and not kept:
                 return ("ack", job_id, token, data)
             check_batch_size(spawn, max_batch)
-            return ("ack", job_id, token, data, [entry_of(each) for each in spawn])
+            batch = [entry_of(each) for each in spawn] or None
+            return ("ack", job_id, token, data, batch, raw_bytes(kept) if kept else None)
         case Delegate(jobs=jobs, to=to):
             check_batch_size(jobs, max_batch)
             return ("delegate", job_id, token, to, [entry_of(each) for each in jobs])

@@ -97,11 +97,9 @@ class ScriptedJobIndex(JobIndex):
         (found,) = self.read([("HMGET", self.key("jobs"), *members)])
         pairs = zip(members, found, strict=True)
         jobs = [(member, decode_stored(data), len(data)) for member, data in pairs if data]
-        # A job keeps its envelope until it has succeeded, and from then on its result.
-        hashes = ["results" if job.state == "SUCCEEDED" else "envelopes" for _, job, _ in jobs]
-        sizes = self.read(
-            [("HSTRLEN", self.key(key), job[0]) for key, job in zip(hashes, jobs, strict=True)]
-        )
+        hashes = self.key("envelopes"), self.key("results")
+        lengths = self.read([("HSTRLEN", key, member) for member, _, _ in jobs for key in hashes])
+        sizes = [sum(pair) for pair in zip(lengths[::2], lengths[1::2], strict=True)]
         return [
             JobSummary(
                 member,

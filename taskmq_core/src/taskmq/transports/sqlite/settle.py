@@ -40,6 +40,7 @@ from .rows import (
     json_of,
     json_of_numbers,
     load,
+    replace_envelope,
     update_many,
 )
 from .statements import ENQUEUE, GATES
@@ -151,7 +152,7 @@ def _ack_in_bulk(
     """
     if len(settlements) < SHORTEST_RUN:
         return False
-    acks = [each for each in settlements if type(each) is Ack and not each.spawn]
+    acks = [each for each in settlements if type(each) is Ack and not (each.spawn or each.envelope)]
     if len(acks) < len(settlements) or dependencies.any_edges(connection):
         return False
     acks.sort(key=_job_id)
@@ -216,7 +217,9 @@ def _succeed(connection: sqlite3.Connection, acked: Sequence[Acked], now: float)
         ],
     )
     dependencies.delete_inputs(connection, [seq for _, seq, _, _, parents in acked if parents])
-    for ack, _, _, _, _ in acked:
+    for ack, seq, _, _, _ in acked:
+        if ack.envelope:
+            replace_envelope(connection, seq, ack.envelope)
         if ack.spawn:
             readied += workflows.spawn(connection, ack.delivery.job_id, ack.spawn, now)
     if dependencies.any_edges(connection):

@@ -77,7 +77,11 @@ local function exchange_one()
     end
     local record = settled_head .. sub(settled_data, PlainRecord.taken_fields())
     call('HSET', prefix .. 'jobs', settled_id, record)
-    call('HDEL', prefix .. 'envelopes', settled_id)
+    if settlement[6] then
+      call('HSET', prefix .. 'envelopes', settled_id, settlement[6])
+    else
+      call('HDEL', prefix .. 'envelopes', settled_id)
+    end
     call('ZREM', prefix .. 'leased:' .. settled_queue, settled_id .. '.' .. settled_id .. '.' .. settled_id)
     call('ZADD', prefix .. 'finished', ending.deadline, settled_id)
     -- Send waiters the record and the result, unless the result is large.

@@ -61,9 +61,9 @@ function Plain.settle(settlements, outcomes)
   if not ids then return end
   local found = Store.fields('jobs', ids)
   local ends = memoize_by_head(function(head) return PlainRecord.succeeded(head, NOW) end)
-  local jobs, done, finished, results, leased, size = {}, {}, {}, {}, {}, 0
+  local jobs, done, finished, results, kept, leased, size = {}, {}, {}, {}, {}, {}, 0
   for index, id in ipairs(ids) do
-    local kind, _, token, result = unpack(settlements[index], 1, 4)
+    local kind, _, token, result, _, envelope = unpack(settlements[index], 1, 6)
     local data = found[index]
     local ending = kind == 'ack' and token == PlainRecord.FIRST_TOKEN and data
       and ends[sub(data, 1, FIELDS - 1)]
@@ -81,6 +81,10 @@ function Plain.settle(settlements, outcomes)
         results[#results + 1] = id
         results[#results + 1] = result
       end
+      if envelope then
+        kept[#kept + 1] = id
+        kept[#kept + 1] = envelope
+      end
       done[size / 2 + 1] = id
       jobs[size + 1], jobs[size + 2] = id, head .. sub(data, TAKEN_FIELDS)
       finished[size + 1], finished[size + 2] = ending.deadline, id
@@ -92,6 +96,7 @@ function Plain.settle(settlements, outcomes)
   for queue, members in pairs(leased) do Store.send('ZREM', 'leased:' .. queue, members) end
   Store.send('HSET', 'jobs', jobs)
   Store.send('HDEL', 'envelopes', done)
+  Store.send('HSET', 'envelopes', kept)
   Store.send('ZADD', 'finished', finished)
   Store.send('HSET', 'results', results)
 end

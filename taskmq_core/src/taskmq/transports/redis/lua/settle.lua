@@ -21,8 +21,9 @@ local function ids_of(batch)
   return ids
 end
 
+-- Arguments: result, and optionally the spawned jobs and the envelope to keep.
 function APPLY.ack(job, settlement)
-  local result, batch = settlement[4], settlement[5]
+  local result, batch, kept = settlement[4], settlement[5], settlement[6]
   if batch then
     store(settlement)
     Dependencies.join(job, ids_of(batch))
@@ -31,6 +32,7 @@ function APPLY.ack(job, settlement)
     return Signals.ended(job.id)
   end
   Endings.succeed(job, result)
+  if kept and job.result_ttl > 0 then Store.write('HSET', 'envelopes', job.id, kept) end
 end
 
 function APPLY.delegate(job, settlement)

@@ -153,6 +153,9 @@ BEGIN
                 substring(p_blob FROM (s->>'start')::integer + 1 FOR (s->>'length')::integer),
                 queues, ended, lanes
             );
+            IF s->'kept' IS NOT NULL THEN
+                UPDATE taskmq.jobs SET envelope = decode(s->>'kept', 'base64') WHERE seq = r.seq;
+            END IF;
             queues := v_one.queues;
             ended := v_one.ended;
             lanes := v_one.lanes;
