@@ -2,6 +2,7 @@
 
 import io
 import json
+import re
 import sqlite3
 import sys
 from collections.abc import Callable, Iterator
@@ -273,6 +274,60 @@ def test_status_lists_parked_jobs_with_their_reason(run: Run) -> None:
         {"reason": "unknown_task", "task": "stranger.task", "queue": "default", "jobs": 3}
     ]
     other.close()
+
+
+def test_status_counts_parked_jobs_apart_and_jobs_lists_them(run: Run) -> None:
+    delayed = submitted(run, "tasks.add", "--args", "[1]", "--eta", "60")
+    other = App(the_app().config)
+    parked = other.task(name="stranger.task")(print).delay().id
+    other.close()
+    work()
+    (queue,) = run("status", "--json").json["queues"]
+    assert (queue["delayed"], queue["parked"]) == (1, 1)
+    assert [job["id"] for job in run("jobs", "--state", "parked", "--json").json] == [parked]
+    assert [job["id"] for job in run("jobs", "--state", "delayed", "--json").json] == [delayed]
+    assert "QUEUED, parked" in run("jobs", "--id", parked).out
+
+
+def test_status_shows_the_rate_of_each_queue(run: Run) -> None:
+    for _ in range(3):
+        submitted(run, "tasks.nothing")
+    work()
+    assert 3 / 120 <= run("status", "--json").json["rates"]["default"] <= 3 / 60
+    assert re.search(r"default( +0){6} +0\.0\d+/s", run("status").out)
+
+
+def test_status_has_no_rate_if_the_workers_keep_no_history(run: Run) -> None:
+    submitted(run, "tasks.nothing")
+    register("w1", processed=5)
+    assert run("status", "--json").json["queues"][0]["rate"] is None
+
+
+def test_jobs_filters_and_masks(run: Run) -> None:
+    run("status")  # which imports the app
+    the_app().task(name="tasks.log_in")(lambda customer, password: None)
+    first = submitted(run, "tasks.log_in", "--kwargs", '{"customer": 42, "password": "hunter2"}')
+    second = submitted(run, "tasks.nothing", "--queue", "other")
+
+    def ids(*options: str) -> list[str]:
+        return [job["id"] for job in run("jobs", "--json", *options).json]
+
+    assert ids() == ids("--since", "1h") == ids("--task", "TASKS.") == [second, first]
+    assert ids("--argument", "customer=42") == ids("--task", "tasks.log_in") == [first]
+    assert ids("--queue", "other") == ids("--limit", "1") == [second]
+    assert ids("--until", "1h") == ids("--argument", "hunter2") == ids("--id", "none") == []
+    assert "customer=42" in run("jobs").out
+    assert "hunter2" not in run("jobs").out + run("jobs", "--json").out
+    assert "the newest 1; --limit shows more" in run("jobs", "--limit", "1").out
+
+
+@pytest.mark.parametrize(
+    ("option", "text"), [("--state", "state must be one of READY"), ("--since", "--since must be")]
+)
+def test_jobs_refuses_a_bad_filter(run: Run, option: str, text: str) -> None:
+    ran = run("jobs", option, "nonsense")
+    assert ran.code != 0
+    assert text in ran.err
 
 
 def test_status_prints_json(run: Run) -> None:

@@ -22,6 +22,7 @@ __all__ = [
     "MAX_TESTED",
     "SearchPage",
     "dependencies_of",
+    "is_task_name",
     "listed_jobs",
     "look_up",
     "search",
@@ -87,6 +88,13 @@ def search(
     found = _find(store, wanted, position or None, wanted.limit)
     following = f"after:{found[-1].id}" if len(found) == wanted.limit else None
     return SearchPage(list(filter(matches, found)), following, newest_first=False)
+
+
+def is_task_name(store: Transport, text: str) -> bool:
+    """Whether a worker, or one of the latest jobs, has a task with exactly this name."""
+    if any(text in worker.tasks for worker in store.workers()):
+        return True
+    return bool(search(store, JobScan(task=text, limit=1)).jobs)
 
 
 def listed_jobs(jobs: list[JobRecord], wanted: JobScan, builtin: Sequence[str]) -> list[JobRecord]:

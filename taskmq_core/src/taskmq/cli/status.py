@@ -6,6 +6,7 @@ import argparse
 import math
 import time
 from collections import Counter
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -13,10 +14,15 @@ import msgspec
 from taskmq import App
 from taskmq.admin.control import paused_workflows
 from taskmq.admin.diagnosis import format_duration
+from taskmq.admin.remote_workers import replying_workers
+from taskmq.errors import TransportError
+from taskmq.history.report import Window, queue_rates
+from taskmq.model.event_source import event_source_of
 from taskmq.model.storage import OTHER_KEYS, StorageUsage, storage_usage_of
 from taskmq.model.stream_stats import stream_stats_of
-from taskmq.records import JobFilter, PausedQueue, PausedWorkflow
+from taskmq.records import JobFilter, PausedQueue, PausedWorkflow, QueueStats, WorkerRecord
 from taskmq.support.urls import without_passwords
+from taskmq.transport import keeps_jobs
 
 from .app_loading import open_store
 from .exits import Exit
@@ -27,6 +33,14 @@ from .values import counted, shorten
 __all__ = ["status"]
 
 PARKED_LIMIT = 1000
+RATE_PERIOD = 120.0
+"""Seconds. The rate covers the last whole minute of the history and the current one."""
+DAY = 86_400.0
+COUNTS = ("ready", "delayed", "parked", "suspended", "held", "waiting", "running", "dead")
+RARE_COUNTS = ("suspended", "held")
+"""These get a column only if a queue has such jobs."""
+BROKER_COUNTS = ("ready", "dead")
+"""The counts that are known without a job store."""
 STORAGE_INTERVAL = 30.0
 """Seconds between measurements with ``--watch``. They cost more than the rest of the report."""
 MAX_PARTS = 8
@@ -48,7 +62,7 @@ def status(arguments: argparse.Namespace) -> int:
         if time.monotonic() >= measure_at:
             storage = storage_usage_of(app.transport)
             measure_at = time.monotonic() + STORAGE_INTERVAL
-        snapshot = Snapshot(app, storage)
+        snapshot = Snapshot(app, storage, asks_workers=not arguments.transport)
         if arguments.json:
             printer.json(snapshot.document())
         else:
@@ -63,20 +77,57 @@ def status(arguments: argparse.Namespace) -> int:
 class Snapshot:
     """One reading of the store."""
 
-    def __init__(self, app: App, storage: StorageUsage | None = None) -> None:
+    def __init__(self, app: App, storage: StorageUsage | None, *, asks_workers: bool) -> None:
+        """``asks_workers``: also look for workers that do not register in the store. Without a
+        store, that is always done."""
         store = app.transport
+        self.has_store = keeps_jobs(store)
         self.storage = storage
         self.outbox = None if app.outbox is None else OutboxReading(app.outbox)
         self.now = app.clock.now()
         self.url = without_passwords(app.config.transport)
         self.capabilities = store.capabilities
         self.workers = store.workers()
+        self.knows_workers = self.has_store
+        if asks_workers or not self.has_store:
+            self._add_replying_workers(app)
+        self.rates = self._read_rates(app)
         self.queues = store.stats()
         self.streams = stream_stats_of(store)
         self.paused = store.paused()
         self.paused_workflows = paused_workflows(store)
+        self.served = {queue for each in self._live_workers() for queue in each.queues}
         any_parked = any(stats.parked for stats in self.queues)
         self.parked = store.find(JobFilter(parked=True, limit=PARKED_LIMIT)) if any_parked else []
+
+    def _live_workers(self) -> list[WorkerRecord]:
+        return [each for each in self.workers if not each.is_stale(self.now)]
+
+    def _add_replying_workers(self, app: App) -> None:
+        source = event_source_of(app.transport)
+        if source is None or not source.can_broadcast:
+            return
+        registered = {each.id for each in self._live_workers()}
+        with suppress(TransportError):  # reading the queues reports an outage
+            others = {w.id: w for w in replying_workers(source, self.now) if w.id not in registered}
+            self.workers = [*(w for w in self.workers if w.id not in others), *others.values()]
+            self.knows_workers = True
+
+    def _read_rates(self, app: App) -> dict[str, float] | None:
+        """``None`` if the workers keep no history."""
+        if not self.has_store:
+            return None
+        rates = queue_rates(app.transport, Window.of(RATE_PERIOD, self.now))
+        if rates or not any(each.processed for each in self._live_workers()):
+            return rates
+        return {} if queue_rates(app.transport, Window.of(DAY, self.now)) else None
+
+    def _queue_row(self, stats: QueueStats) -> dict[str, Any]:
+        """``None`` marks what is unknown. ``rate`` is attempts per second."""
+        unknown = () if self.has_store else (name for name in COUNTS if name not in BROKER_COUNTS)
+        rate = None if self.rates is None else self.rates.get(stats.queue, 0.0)
+        fields = {**msgspec.structs.asdict(stats), **stats.counts()}
+        return {**fields, **dict.fromkeys(unknown), "rate": rate}
 
     def document(self) -> dict[str, Any]:
         """The snapshot as a JSON document."""
@@ -86,7 +137,8 @@ class Snapshot:
                 {**msgspec.structs.asdict(each), "stale": each.is_stale(self.now)}
                 for each in self.workers
             ],
-            "queues": [msgspec.structs.asdict(each) for each in self.queues],
+            "queues": [self._queue_row(each) for each in self.queues],
+            "rates": self.rates,
             "parked": [
                 {"reason": reason, "task": task, "queue": queue, "jobs": count}
                 for reason, task, queue, count in self._parked_groups()
@@ -133,6 +185,9 @@ class Snapshot:
         stale = sum(each.is_stale(self.now) for each in self.workers)
         live = len(self.workers) - stale
         printer.line()
+        if not self.knows_workers:
+            printer.heading("Workers  unknown: the broker does not carry remote control")
+            return
         printer.heading(f"Workers  {live} live" + (f", {stale} stale" if stale else ""))
         rows = [
             (
@@ -149,20 +204,31 @@ class Snapshot:
         printer.table(("NAME", "QUEUES", "POOL", "RUNNING", "DONE", "HEARTBEAT", ""), rows)
 
     def _show_queues(self, printer: Printer) -> None:
-        rows: list[tuple[object, ...]] = []
-        any_held = any(each.held for each in self.queues)
-        for each in self.queues:
-            oldest = each.oldest_ready_at
-            wait = "" if oldest is None else format_duration(max(0.0, self.now - oldest))
-            held = (each.held,) if any_held else ()
-            counts = (each.ready, each.delayed, each.parked, *held, each.waiting, each.running)
-            rows.append((each.queue, *counts, each.dead, wait))
+        stats = {name: QueueStats(queue=name) for name in (*self.served, *(self.rates or ()))}
+        stats |= {each.queue: each for each in self.queues}
+        rows = [self._queue_row(stats[name]) for name in sorted(stats)]
+        names = [
+            name
+            for name in (COUNTS if self.has_store else BROKER_COUNTS)
+            if name not in RARE_COUNTS or any(row[name] for row in rows)
+        ]
+        lines = [
+            (
+                row["queue"],
+                *(row[name] for name in names),
+                _format_rate(row["rate"]) if row["rate"] or row["queue"] in self.served else "",
+                self._oldest_age(row["ready"], row["oldest_ready_at"]),
+            )
+            for row in rows
+        ]
         printer.line()
         printer.heading("Queues")
-        names = ["NAME", "READY", "DELAYED", "PARKED", "WAITING", "RUNNING", "DEAD", "OLDEST"]
-        if any_held:
-            names.insert(names.index("WAITING"), "HELD")
-        printer.table(tuple(names), rows)
+        printer.table(("NAME", *map(str.upper, names), "RATE", "OLDEST"), lines)
+
+    def _oldest_age(self, ready: int, ready_at: float | None) -> str:
+        if ready_at is None:
+            return "unknown" if ready else ""
+        return format_duration(max(0.0, self.now - ready_at))
 
     def _show_streams(self, printer: Printer) -> None:
         rows = [
@@ -256,3 +322,9 @@ def _format_size(size: int | None) -> str:
         if size >= scale:
             return f"{size / scale:,.1f} {unit}"
     return f"{math.ceil(size / 1024)} KiB"
+
+
+def _format_rate(rate: float | None) -> str:
+    if rate is None:
+        return "unknown"
+    return f"{rate:,.0f}/s" if rate >= 10 or not rate else f"{rate:.2g}/s"

@@ -24,6 +24,7 @@ __all__ = [
     "Summary",
     "TaskSummary",
     "Window",
+    "queue_rates",
     "report_of",
     "series_of",
 ]
@@ -144,6 +145,16 @@ def report_of(
     if sort != "task":
         tasks.sort(key=lambda each: -(msgspec.structs.asdict(each)[sort] or 0))
     return Report(_summary(total, seconds), tasks, sorted(errors, key=lambda each: -each.last_at))
+
+
+def queue_rates(store: Documents, window: Window) -> dict[str, float]:
+    """Attempts per second of each queue that has any. Raises `TransportError`."""
+    attempts: dict[str, int] = defaultdict(int)
+    for stored in read(store, cover(window.start, window.end, window.now)).values():
+        for _, queue, figures in _matching(stored, None, None):
+            attempts[queue] += figures.attempts
+    seconds = min(window.end, window.now) - window.start
+    return {queue: count / seconds for queue, count in attempts.items()}
 
 
 def series_of(

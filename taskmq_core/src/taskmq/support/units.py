@@ -21,6 +21,7 @@ __all__ = [
     "format_measured",
     "initially",
     "parse_duration",
+    "parse_past_instant",
     "parse_size",
     "to_seconds",
     "zone_of",
@@ -114,3 +115,24 @@ def zone_of(name: str) -> datetime.tzinfo:
     import zoneinfo  # imported lazily: it costs half a MiB
 
     return zoneinfo.ZoneInfo(name)
+
+
+def parse_past_instant(
+    name: str, text: str | None, now: float, zone: datetime.tzinfo
+) -> float | None:
+    """An ISO 8601 time (in ``zone`` unless it has an offset), or a duration before ``now``.
+    ``None`` without text. Raises `ConfigError`, which names the field or option ``name``."""
+    text = (text or "").strip()
+    if not text:
+        return None
+    try:
+        return now - parse_duration(text)
+    except ValueError:
+        pass
+    try:
+        moment = datetime.datetime.fromisoformat(text.replace("Z", "+00:00"))
+    except ValueError:
+        raise ConfigError(
+            f"{name} must be a time such as 2030-01-31T09:00 or an age such as 15m, got {text!r}"
+        ) from None
+    return moment.replace(tzinfo=moment.tzinfo or zone).timestamp()

@@ -1,4 +1,4 @@
-"""Options of ``taskmq status``, ``stats``, ``call`` and ``inspect``."""
+"""Options of ``taskmq status``, ``stats``, ``jobs``, ``call`` and ``inspect``."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from .common import (
     add_filters,
     add_json,
     add_steps,
+    count,
     seconds,
 )
 
@@ -36,6 +37,16 @@ def add_job_commands(commands: Any, add: AddCommand) -> None:
             "show outcomes, run times and errors by task",
             "taskmq stats",
             "taskmq stats --range 7d --sort p95 --queue email",
+        )
+    )
+    _jobs_arguments(
+        add(
+            commands,
+            "jobs",
+            "jobs.jobs",
+            "list and filter jobs, newest first",
+            "taskmq jobs --state parked",
+            "taskmq jobs --task send_invoice --argument customer=42 --since 2h",
         )
     )
     _call_arguments(
@@ -84,6 +95,25 @@ def _stats_arguments(parser: argparse.ArgumentParser) -> None:
         help="total_time (default), attempts, failure_share, p50, p95, wait_p95 or task",
     )
     add_filters(parser)
+    add_json(parser)
+
+
+def _jobs_arguments(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument("--id", help="show only this job; other filters do not apply")
+    parser.add_argument(
+        "--state",
+        default="",
+        help="ready, delayed, parked, suspended, held, running, waiting, dead, or a job's state",
+    )
+    parser.add_argument("-q", "--queue", help="filter by queue")
+    parser.add_argument("--task", help="filter by a task's name, or by a part of it")
+    parser.add_argument("--argument", metavar="TEXT", help="filter by text in the arguments")
+    when = "an age such as 15m, or an ISO 8601 time"
+    parser.add_argument("--since", metavar="WHEN", help=f"enqueued at or after: {when}")
+    parser.add_argument("--until", metavar="WHEN", help=f"enqueued before: {when}")
+    parser.add_argument(
+        "--limit", type=count, default=50, metavar="N", help="list at most N jobs (default: 50)"
+    )
     add_json(parser)
 
 
