@@ -42,6 +42,7 @@ nav:
       - celery/task-options.md
       - celery/worker.md
       - celery/probes.md
+      - celery/queue-latency.md
       - celery/steps.md
       - celery/add-ons.md
       - compatibility.md

@@ -108,6 +108,9 @@ class Envelope(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True, gc
     trace: dict[str, str] = {}
     headers: dict[str, Any] = {}
     enqueued_at: float = 0.0
+    sent_at: float | None = None
+    """For a job that came in a broker's message: when that was sent, or 0 if it is unknown.
+    ``enqueued_at`` is then the time at which the message was read."""
 
 
 OWN = ("id", "args", "kwargs", "codec", "after", "feeds", "enqueued_at")

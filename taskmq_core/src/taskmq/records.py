@@ -98,6 +98,7 @@ class JobRecord(msgspec.Struct, frozen=True, kw_only=True):
     """Deliveries lost to a dead or silent worker; its ceiling is ``max_deliveries``."""
     max_deliveries: int
     enqueued_at: float
+    """0 if it is unknown: a broker's message may not say when it was sent."""
     visible_at: float
     """When it is reservable; meaningful in QUEUED and RETRYING."""
     envelope: bytes

@@ -94,6 +94,8 @@ def _add_entries(facts, seen):
         if name != WHOLE:
             properties = {**entry.properties}
             properties.pop("delivery_tag", None)
+            if str(properties.get("app_id")).startswith("taskmq;sent_at="):  # the send time
+                del properties["app_id"]
             if "expiration" in properties:  # milliseconds from the moment of sending
                 properties["expiration"] = round(float(properties["expiration"]), -5)
             facts.add_fields(name, "entry.header", entry.headers)

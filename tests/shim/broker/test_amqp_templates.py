@@ -2,6 +2,7 @@
 
 import datetime
 import struct
+import time
 from contextlib import contextmanager
 
 import pytest
@@ -13,6 +14,7 @@ from celery import Celery, signals
 from celery._bridge.publishing import publish
 from celery._bridge.publishing.route import as_messages
 from celery._bridge.results import records
+from taskmq_celery.wire.send_time import sent_at
 
 pytestmark = pytest.mark.integration
 
@@ -78,6 +80,9 @@ def test_the_message_equals_the_one_built_in_full(app, channel, built_in_full, o
         app.send_task("job", *call, task_id="same", **options)
     full, filled = receive(channel), receive(channel)
     assert built_in_full == ["same"]
+    first, second = (sent_at(each.properties, time.time()) for each in (full, filled))
+    assert 0 < first <= second
+    filled.properties["app_id"] = full.properties["app_id"]
     assert (filled.properties, filled.body) == (full.properties, full.body)
 
 

@@ -32,6 +32,7 @@ def test_the_fast_path_sends_what_kombu_sends(site):
     by_kombu, by_template = site.queued("celery\x06\x163")
     assert "-" in by_kombu["properties"].pop("delivery_tag")
     assert "-" not in by_template["properties"].pop("delivery_tag")
+    assert by_kombu["properties"].pop("app_id") <= by_template["properties"].pop("app_id")
     assert by_template == by_kombu
 
 

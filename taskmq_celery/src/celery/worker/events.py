@@ -28,6 +28,7 @@ from taskmq_celery.configuration.broker_urls import carries_control
 from taskmq_celery.wire.amqp_publishers import round_trip, watch_connections
 from taskmq_celery.wire.kombu_sockets import close_idle_sockets, is_py_amqp, socket_options
 from taskmq_celery.wire.mode import is_redis
+from taskmq_celery.wire.send_time import SENT_AT, events_header
 
 from .heartbeat import Heart
 from .outbox import Outbox, PendingEvent
@@ -204,12 +205,23 @@ class WorkerDispatcher(EventDispatcher):
                 close_idle_sockets(self.producer.channel, keep_one=True)
         for group, events in groupby(batch, lambda event: group_from(event[0])):
             if group == "task":
-                self.publish_together(events, self.producer)
+                self._publish_task_events(list(events))
             else:
                 for type, fields in events:
                     self.publish(type, fields, self.producer)
         if is_py_amqp(self.connection):  # or a half-open connection would swallow all events
             round_trip(self.producer.channel)
+
+    def _publish_task_events(self, events: list[PendingEvent]) -> None:
+        """The send times of tasks go into a header of the batch."""
+        times, usual = [fields.get(SENT_AT) for _, fields in events], self.headers
+        if any(times):
+            events = [(type, _without(fields, SENT_AT)) for type, fields in events]
+            self.headers = {**usual, SENT_AT: events_header(times)}
+        try:
+            self.publish_together(events, self.producer)
+        finally:
+            self.headers = usual
 
 
 class WorkerEvents:
@@ -272,6 +284,10 @@ class WorkerEvents:
         if self.dispatcher is not None:
             self.dispatcher.emit(type, fields)
 
+    def received(self, fields: dict[str, Any], sent_at: float | None) -> None:
+        """Send ``task-received``. The dashboard measures the wait from ``sent_at``."""
+        self.emit("task-received", **fields, **({SENT_AT: sent_at} if sent_at else {}))
+
     def snapshot(self, fields: dict[str, Any]) -> dict[str, Any]:
         """Copy a task's own fields through the serializer, so that an error is raised in the task
         and cannot block the outbox."""
@@ -330,6 +346,10 @@ class _WorkerHeart(Heart):
 
     def counts(self) -> tuple[int, int]:
         return len(self._controller.inspection.running_ids()), all_total_count[0]
+
+
+def _without(fields: dict[str, Any], name: str) -> dict[str, Any]:
+    return {key: value for key, value in fields.items() if key != name}
 
 
 def _safe_repr(exception: Any) -> str:

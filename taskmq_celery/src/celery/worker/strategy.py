@@ -126,7 +126,7 @@ def announce(consumer: Any, jobs: Sequence[Any]) -> None:
             for callback in list(consumer.on_task_message):
                 callback(request)
         if not is_dropped and events.sends_events_for(task):
-            events.emit("task-received", **_event_fields(job, consumer.app))
+            events.received(_event_fields(job, consumer.app), job.sent_at)
         if logger.isEnabledFor(logging.INFO):
             fields = {"id": job.id, "name": job.name, "eta": job.eta, **_argument_reprs(job)}
             logger.info(trace.LOG_RECEIVED, fields, extra={"data": fields})

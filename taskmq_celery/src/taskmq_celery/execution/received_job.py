@@ -67,6 +67,11 @@ class ReceivedJob:
         return self._eta or self._envelope.eta
 
     @property
+    def sent_at(self) -> float | None:
+        """When its message was sent, in epoch seconds, if that is known."""
+        return self._envelope.sent_at or None
+
+    @property
     def expires_at(self) -> float | None:
         """Epoch seconds."""
         return self._envelope.expires_at

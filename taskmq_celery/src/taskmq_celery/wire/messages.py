@@ -28,9 +28,11 @@ from taskmq_celery.codec import JsonCodec, content_types
 from taskmq_celery.configuration.engine_config import is_wanted, result_ttl
 from taskmq_celery.message import BODY, ID, MESSAGE, limits
 from taskmq_celery.wire.policy import runs_at_most_once
+from taskmq_celery.wire.send_time import PROPERTY, is_stamp, sent_at
 
 __all__ = [
     "EMBEDDED",
+    "JSON",
     "Body",
     "BrokerMessage",
     "MalformedMessage",
@@ -199,6 +201,7 @@ class MessageReader:
             result_ttl=self._result_ttl if keeps_result else 0.0,
             headers=stored,
             enqueued_at=enqueued_at,
+            sent_at=sent_at(message.properties, enqueued_at),
         )
 
     def _plain_json(self, message: BrokerMessage) -> tuple[msgspec.Raw, ...] | None:
@@ -248,6 +251,9 @@ def _protocol_1_headers(payload: Mapping[str, Any], headers: Mapping[str, Any]) 
 def _metadata(message: BrokerMessage, headers: Mapping[str, Any], embed: msgspec.Raw) -> str:
     """Headers, properties, delivery info and embedded canvas, as a list in kombu's JSON."""
     info, properties = message.delivery_info, message.properties
+    if is_stamp(properties.get(PROPERTY)):  # a task sees the properties that Celery would send
+        properties = dict(properties)
+        del properties[PROPERTY]
     delivery_info = {
         "exchange": info.get("exchange"),
         "routing_key": info.get("routing_key"),

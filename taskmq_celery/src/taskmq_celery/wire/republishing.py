@@ -17,6 +17,7 @@ from taskmq_celery.execution.request_state import RUN_STATE_KEYS
 from taskmq_celery.message import BODY, KEY
 
 from .messages import EMBEDDED
+from .send_time import PROPERTY, stamp
 
 __all__ = ["publish_job"]
 
@@ -61,6 +62,9 @@ def publish_job(
     if BODY in job.headers:
         serializer = registry.type_to_name[job.headers[BODY][0]]
     properties = {k: v for k, v in request["properties"].items() if k not in NOT_PROPERTIES}
+    is_first = record.attempt == 1 and record.workflow is None and not record.has_suspended
+    if sent_at := record.enqueued_at if is_first else min(record.visible_at, time.time()):
+        properties.setdefault(PROPERTY, stamp(sent_at))
     queues = app.amqp.queues
     producer.publish(
         (request["args"], request["kwargs"], {name: request[name] for name in EMBEDDED}),

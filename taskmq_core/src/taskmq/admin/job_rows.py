@@ -65,10 +65,11 @@ class JobRows:
         redaction = self.redaction(job)
         message = "" if job.failure is None else redaction.text("error", job.failure.message)
         names = ("id", "task", "queue", "state", "priority", "attempt", "worker", "workflow")
-        instants = ("enqueued_at", "started_at", "finished_at")
+        instants = ("started_at", "finished_at")
         fields = {name: getattr(job, name) for name in (*names, *instants)}
         return {
             **fields,
+            "enqueued_at": job.enqueued_at or None,
             "suspended": job.has_suspended and job.visible_at > self._app.clock.now(),
             "arguments": _arguments_in_row(job, redaction),
             "error": error_kind(job),

@@ -70,7 +70,7 @@ def show_facts(stored: JobRecord, printer: Printer, app: App) -> None:
             "dedup": envelope.dedup if envelope else "",
             "headers": envelope.headers or "" if envelope else "",
             "raw bytes": "" if envelope or not job.envelope else repr(job.envelope[:MAX_RAW_BYTES]),
-            "enqueued": instant(job.enqueued_at),
+            "enqueued": instant(job.enqueued_at) if job.enqueued_at else "unknown",
             "visible": "" if has_no_time else instant(job.visible_at),
             "expires": instant(job.expires_at),
             "started": instant(job.started_at),

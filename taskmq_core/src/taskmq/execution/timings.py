@@ -24,6 +24,7 @@ class Header(msgspec.Struct, gc=False):
 
     task: str = ""
     enqueued_at: float = 0.0
+    sent_at: float | None = None
     eta: float | None = None
     after: tuple[msgspec.Raw, ...] = ()
 
@@ -70,7 +71,7 @@ def add_times(times: Times, outcomes: Sequence[Outcome], now: float) -> list[tup
             runs, waits = times.get((queue, task)) or times.setdefault((queue, task), ([], []))
         runs.append(runtime)
         # The envelope does not say when a retry, a resumed job or a dependent job became ready.
-        ready_at = header.enqueued_at
+        ready_at = header.enqueued_at if header.sent_at is None else header.sent_at
         is_first = delivery.attempt == 1 and delivery.deliveries <= 1 and not delivery.reclaims
         if ready_at and is_first and not header.after:
             if header.eta is not None and header.eta > ready_at:

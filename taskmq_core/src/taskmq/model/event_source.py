@@ -53,6 +53,8 @@ class JobEvent(msgspec.Struct, frozen=True, kw_only=True):
     queue: str = ""
     attempt: int = 1
     visible_at: float | None = None
+    sent_at: float | None = None
+    """When the job's message was sent, if a worker reports it."""
     arguments: tuple[Payload, Payload] | None = None
     """``args`` and ``kwargs``: both JSON, or both `TEXT`."""
     result: Payload | None = None

@@ -41,7 +41,8 @@ def added_stats(first: QueueStats, second: QueueStats | None) -> QueueStats:
     """The depth of a queue that has two sources."""
     if second is None:
         return first
-    oldest = [at for at in (first.oldest_ready_at, second.oldest_ready_at) if at is not None]
+    times = [each.oldest_ready_at for each in (first, second) if each.ready]
+    oldest = [] if None in times else [at for at in times if at is not None]
     return QueueStats(
         queue=first.queue,
         oldest_ready_at=min(oldest, default=None),

@@ -71,7 +71,7 @@ class StoreCollector:
             for state in counts[0]:
                 jobs.add_metric((queue, state), sum(each[state] for each in counts))
             times = [stats.oldest_ready_at for stats in group if stats.oldest_ready_at is not None]
-            if times or not any(stats.ready for stats in group):  # A broker may not know the age.
+            if len(times) >= sum(bool(stats.ready) for stats in group):  # a broker may not know it
                 age.add_metric((queue,), max(0.0, now - min(times, default=now)))
         return [jobs, age]
 

@@ -107,7 +107,8 @@ class WorkerMetrics(WorkerHook):
             for key, (runs, waits) in times.items():
                 labels = self._labels(worker, *key)
                 self._runs[labels].add(runs)
-                self._waits[labels].add(waits)
+                if waits:
+                    self._waits[labels].add(waits)
 
     def on_settled(self, worker: Worker, settlements: Sequence[Settlement]) -> None:
         (counted, counts), self._successes = self._successes, ([], {})

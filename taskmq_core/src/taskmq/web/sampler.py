@@ -165,9 +165,10 @@ class Sampler:
     def _point(self, new: Snapshot, old: Snapshot | None) -> Point:
         depth = sum(queue.ready for queue in new.queues)
         oldest = [q.oldest_ready_at for q in new.queues if q.oldest_ready_at is not None]
-        wait = max(0.0, new.at - min(oldest)) if oldest else None if depth else 0.0
-        if not keeps_jobs(self._app.transport):
-            wait = None
+        is_known = len(oldest) >= sum(bool(queue.ready) for queue in new.queues)
+        wait = None
+        if is_known and (oldest or keeps_jobs(self._app.transport)):
+            wait = max(0.0, new.at - min(oldest, default=new.at))
         if old is None:
             return Point(new.at, None, None, depth, wait)
         count = self._new_failures(new, old)

@@ -15,6 +15,7 @@ from amqp.serialization import dumps
 
 from celery import signals
 from taskmq_celery.wire.kombu_sockets import is_py_amqp
+from taskmq_celery.wire.send_time import stamp
 
 from .message_builder import BuiltMessage
 from .message_publishing import wants_task_calls
@@ -29,9 +30,9 @@ if TYPE_CHECKING:
 __all__ = ("keep_amqp_template",)
 
 CONTENT_TYPE, CONTENT_ENCODING = "application/json", "utf-8"
-PROPERTY_FLAGS = 0xFE00
-"""AMQP's first seven properties: content type and encoding, headers, delivery mode, priority,
-correlation id and reply queue."""
+PROPERTY_FLAGS = 0xFE08
+"""AMQP's properties content type and encoding, headers, delivery mode, priority, correlation id,
+reply queue and application id."""
 PROPERTIES_HEAD: bytes = dumps("Bss", (PROPERTY_FLAGS, CONTENT_TYPE, CONTENT_ENCODING))
 LENGTH = Struct(">I")
 
@@ -101,6 +102,7 @@ class _Encoder:
     def message(
         self, body: bytes, headers: Mapping[str, Any], task_id: str, reply_to: str
     ) -> Message:
+        app_id = stamp()
         message = _EncodedMessage(
             body,
             content_type=CONTENT_TYPE,
@@ -110,6 +112,7 @@ class _Encoder:
             priority=self._priority,
             correlation_id=task_id,
             reply_to=reply_to,
+            app_id=app_id,
         )
         table = b"".join([self._shared_fields, *map(_field, headers, headers.values())])
         message.encoded_properties = b"".join(
@@ -120,6 +123,7 @@ class _Encoder:
                 bytes((self._delivery_mode, self._priority)),
                 _short_string(task_id),
                 _short_string(reply_to),
+                _short_string(app_id),
             )
         )
         return message

@@ -11,6 +11,7 @@ import msgspec
 
 from celery import signals
 from celery._bridge.engine import engine_for
+from taskmq_celery.wire.send_time import PROPERTY, stamp
 
 from .message_builder import BuiltMessage
 from .message_publishing import wants_task_calls
@@ -53,6 +54,7 @@ def keep_list_template(
             "correlation_id": task_id,
             "reply_to": options["reply_to"] or app.thread_oid,
             "delivery_tag": os.urandom(16).hex(),
+            PROPERTY: stamp(),
         }
         try:
             message = {

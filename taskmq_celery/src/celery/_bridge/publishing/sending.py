@@ -13,6 +13,7 @@ from celery import signals
 from celery._bridge.app.connections import REDIS_TRANSPORTS
 from celery.utils.quorum_queues import detect_quorum_queues
 from taskmq_celery.wire.scripting import known
+from taskmq_celery.wire.send_time import PROPERTY, stamp
 
 from .backend_outages import retry_after_backend_outage
 from .republishing import _callback_publish_retry, policy_with, publish_again, unless_published
@@ -84,6 +85,7 @@ def send_task_message(
         "delivery_mode": _delivery_mode(queue, delivery_mode, conf.task_default_delivery_mode),
         "declare": declare,
         "headers": sent_headers,
+        PROPERTY: stamp(),
         **properties,
     }
 

@@ -119,6 +119,7 @@ def _job(
     envelope = MessageReader(app, trusted=True).read(message, queue, job_id).envelope
     envelope = replace(
         envelope,
+        sent_at=None,
         workflow=str(message.headers.get("root_id") or envelope.id),
         headers={**envelope.headers, REVOKED_HEADER: True} if revoked else envelope.headers,
     )

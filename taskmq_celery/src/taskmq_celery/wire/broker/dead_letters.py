@@ -19,6 +19,7 @@ from taskmq.records import Failure, JobRecord
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.message import BODY
 from taskmq_celery.wire.messages import BrokerMessage, MalformedMessage, MessageReader
+from taskmq_celery.wire.send_time import PROPERTY, is_stamp, stamp
 
 from .admin import BrokerAdmin
 from .drivers.base import DEAD_QUEUE, Driver, NotPermitted, QueueUnavailable
@@ -90,7 +91,10 @@ class DeadLetterQueue:
         def publish(driver: Driver, letter: Fetched, original: Envelope) -> None:
             edited = envelopes[original.id].envelope if original.id in envelopes else original
             letter.message, letter.notes = _edit(letter.message, original, edited), {}
-            driver.put(edited.queue, letter.copy())
+            copy = letter.copy()
+            if is_stamp(copy.properties.get(PROPERTY)):  # its time as a dead letter is not a wait
+                copy = copy._replace(properties={**copy.properties, PROPERTY: stamp()})
+            driver.put(edited.queue, copy)
 
         replayed = self._remove(job_ids, publish)
         return [job_id in replayed for job_id in job_ids]

@@ -97,7 +97,7 @@ class HeldJob:
             deliveries=self.crashes or 0,
             reclaims=self.crashes or 0,
             max_deliveries=envelope.max_deliveries,
-            enqueued_at=envelope.enqueued_at,
+            enqueued_at=envelope.sent_at or 0.0,
             visible_at=self.due_at or envelope.enqueued_at,
             envelope=self.sealed.data,
             expires_at=envelope.expires_at,

@@ -37,7 +37,7 @@ from taskmq_celery.wire.queue_names import QueueNames
 from .admin import BrokerAdmin
 from .consumer import QueueConsumer, WorkerLink
 from .dead_letters import DeadLetterQueue
-from .drivers.base import QueueUnavailable
+from .drivers.base import Driver, QueueUnavailable
 from .held import matching
 from .revocations import Revocations
 
@@ -238,7 +238,7 @@ class QueueTransport(ForwardingTransport):
                 counts.update((record.queue, "dead") for record in self._dead.records())
         names = queues if queues is not None else {*self._names.all(), *(q for q, _ in counts)}
         with self.admin.driver() as driver:
-            found = [_stats(name, driver.depth(name), counts) for name in sorted(names)]
+            found = [_stats(name, driver, counts) for name in sorted(names)]
         return [
             item for item in found if queues is not None or item != QueueStats(queue=item.queue)
         ]
@@ -264,11 +264,13 @@ class QueueTransport(ForwardingTransport):
         self.admin.close()
 
 
-def _stats(queue: str, depth: int, counts: Mapping[tuple[str, str], int]) -> QueueStats:
+def _stats(queue: str, driver: Driver, counts: Mapping[tuple[str, str], int]) -> QueueStats:
+    depth = driver.depth(queue)
     return QueueStats(
         queue=queue,
         ready=depth + counts[queue, "ready"],
         delayed=counts[queue, "delayed"],
         running=counts[queue, "running"],
         dead=counts[queue, "dead"],
+        oldest_ready_at=driver.oldest_ready_at(queue) if depth else None,
     )

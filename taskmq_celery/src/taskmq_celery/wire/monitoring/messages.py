@@ -8,6 +8,7 @@ from datetime import datetime, timezone
 from typing import Any
 
 from taskmq.model.event_source import JobEvent, JobEventKind, WorkerEvent
+from taskmq_celery.wire.send_time import SENT_AT
 
 from .reprs import arguments_of, clipped, failure_of, payload_of
 
@@ -77,6 +78,7 @@ def _job_event(name: str, worker: str, fields: Mapping[str, Any]) -> JobEvent | 
         queue=_name(fields.get("queue")),
         attempt=(_count(fields.get("retries")) or 0) + 1,
         visible_at=_instant(fields.get("eta")),
+        sent_at=_number(fields.get(SENT_AT)) or None,
         arguments=arguments_of(fields.get("args"), fields.get("kwargs")),
         result=payload_of(result) if isinstance(result, str) else None,
         runtime=_number(fields.get("runtime")),

@@ -20,6 +20,7 @@ from taskmq_celery.configuration.broker_urls import carries_control
 from taskmq_celery.wire.kombu_sockets import SubscriptionCheck, is_py_amqp, socket_options
 from taskmq_celery.wire.mode import is_redis
 from taskmq_celery.wire.queue_names import QueueNames
+from taskmq_celery.wire.send_time import with_send_times
 
 from .messages import read_event, read_reply
 
@@ -146,7 +147,8 @@ class _Subscription:
 
     def _on_event(self, message: Any) -> None:
         body = self._decoded(message, UNREADABLE_EVENT)
-        events = map(read_event, body if isinstance(body, list) else [body])
+        batch = with_send_times(body, message.headers) if isinstance(body, list) else [body]
+        events = map(read_event, batch)
         self._updates += [event for event in events if event is not None]
 
     def _on_reply(self, message: Any) -> None:

@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import time
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import islice
 
 from msgspec.structs import replace
 
 from taskmq import JobState, Transport
+from taskmq.model.merging import added_stats
 from taskmq.model.scans import JobScan, ScanPage, page_of
 from taskmq.records import JobFilter, JobRecord, QueueStats
-from taskmq.transports.redis.inbound import InboundStore, wrapped_message
+from taskmq.transports.redis.inbound import InboundStore, taken_at, wrapped_message
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.job_pages import pages
 from taskmq_celery.wire.messages import MalformedMessage, MessageReader
 
+from .oldest_message import oldest_ready_at
 from .payloads import parse_payload
 from .revocations import is_revoked
 from .settings import SEPARATOR
@@ -65,12 +66,16 @@ class Backlog:
         """The store's depths, with waiting messages counted as ready."""
         found = {each.queue: each for each in self._jobs.stats(queues)}
         for queue in {*self.queues(), *self.declared_queues()} if queues is None else set(queues):
-            depths = Counter({-step: size for step, size in self._store.depths(queue).items()})
+            depths = {-step: size for step, size in self._store.depths(queue).items()}
             if depths:
-                stats = found.get(queue) or QueueStats(queue=queue)
-                by_priority = dict(depths + Counter(stats.ready_by_priority))
-                ready = stats.ready + depths.total()
-                found[queue] = replace(stats, ready=ready, ready_by_priority=by_priority)
+                keys = [self._store.lists.of(queue)[-priority] for priority in depths]
+                messages = QueueStats(
+                    queue=queue,
+                    ready=sum(depths.values()),
+                    oldest_ready_at=oldest_ready_at(self._store.command, keys, self._reader),
+                    ready_by_priority=depths,
+                )
+                found[queue] = added_stats(messages, found.get(queue))
         return [found[queue] for queue in sorted(found)]
 
     def find(self, wanted: JobFilter) -> list[JobRecord]:
@@ -97,7 +102,7 @@ class Backlog:
         return found
 
     def scan(self, wanted: JobScan) -> ScanPage:
-        """Matching messages, newest first. They carry no time, so the lists take turns.
+        """Matching messages, newest first. Not all have a time, so the lists take turns.
 
         Positions count from the newest message: one that arrives between two pages makes the
         second page repeat a message, and none is skipped.
@@ -155,10 +160,13 @@ class Backlog:
         if payload is None:
             return record
         try:
-            sealed = self._reader.read(parse_payload(payload), record.queue, record.id)
+            sealed = self._reader.read(
+                parse_payload(payload), record.queue, record.id, taken_at(record.envelope)
+            )
         except MalformedMessage:
             return record
-        return replace(record, task=sealed.envelope.task, envelope=sealed.data)
+        task, sent_at = sealed.envelope.task, sealed.envelope.sent_at or 0.0
+        return replace(record, task=task, enqueued_at=sent_at, envelope=sealed.data)
 
     def has_eta(self, queue: str, payload: bytes) -> bool:
         """Whether an entry of a list is a task with an ETA."""
@@ -193,8 +201,8 @@ class Backlog:
             deliveries=0,
             reclaims=0,
             max_deliveries=envelope.max_deliveries,
-            enqueued_at=now,  # a message does not say when it was sent
-            visible_at=envelope.eta or now,
+            enqueued_at=envelope.sent_at or 0.0,
+            visible_at=envelope.eta or envelope.sent_at or now,
             expires_at=envelope.expires_at,
             envelope=sealed.data,
         )

@@ -41,9 +41,7 @@ from .unprefixed import Draining
 
 __all__ = ["RedisWire", "has_declared_queues", "open_if_declared", "open_lists", "open_transport"]
 
-MESSAGES_FIRST = (
-    "Messages that no worker has taken come first. They do not say when they were sent."
-)
+MESSAGES_FIRST = "Messages that no worker has taken come first, and their queues take turns."
 
 
 def open_transport(app: CeleryApp) -> Transport:

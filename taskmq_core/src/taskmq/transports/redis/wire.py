@@ -81,6 +81,7 @@ class Stored(Fields, omit_defaults=True, gc=False, kw_only=True):
     seq: int = 0
     state: str = "QUEUED"
     enqueued_at: float = 0.0
+    sent_at: float | None = None
     visible_at: float = 0.0
     attempt: int = 1
     deliveries: int = 0
@@ -205,7 +206,7 @@ def _record(
         deliveries=job.deliveries,
         reclaims=job.reclaims,
         max_deliveries=job.max_deliveries,
-        enqueued_at=job.enqueued_at,
+        enqueued_at=job.enqueued_at if job.sent_at is None else job.sent_at,
         visible_at=job.visible_at,
         envelope=envelope or b"",
         expires_at=job.expires_at,

@@ -6,6 +6,7 @@ import itertools
 from collections import OrderedDict
 from collections.abc import Collection
 from dataclasses import dataclass
+from math import inf
 from typing import Any
 
 import msgspec
@@ -106,8 +107,8 @@ class RecentJobs:
         job.has_arguments |= "envelope" in changes
         if "state" in changes and event.kind != "received":  # that may be stamped after the start
             job.changed_at = event.at
-        if event.kind == "sent" and event.attempt == 1:
-            job.sent_at = event.at
+        if event.attempt == 1 and (event.sent_at or event.kind == "sent"):
+            job.sent_at = event.sent_at or event.at
         self._in_order[event.job_id] = job
         cache = self._failed if job.record.state is JobState.FAILED else self._others
         for evicted in cache.add(job):
@@ -150,10 +151,10 @@ def _description(job: ObservedJob, event: JobEvent) -> dict[str, Any]:
     """The fields that do not depend on the order of the events."""
     record = job.record
     changes: dict[str, Any] = {
-        "enqueued_at": min(record.enqueued_at, event.at),
+        "enqueued_at": min(record.enqueued_at, event.sent_at or event.at),
         "attempt": max(record.attempt, event.attempt),
         "task": event.task or record.task,
-        "visible_at": event.visible_at or record.visible_at,
+        "visible_at": event.visible_at or min(record.visible_at, event.sent_at or inf),
     }
     if event.queue and (record.queue == UNKNOWN or event.kind == "sent"):
         changes["queue"] = event.queue

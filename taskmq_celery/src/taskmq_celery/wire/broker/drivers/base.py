@@ -237,6 +237,10 @@ class Driver(ABC):
     def depth(self, queue: str) -> int:
         """The number of ready messages; 0 if the queue does not exist."""
 
+    def oldest_ready_at(self, queue: str) -> float | None:
+        """Since when the oldest message is ready, if that can be read without taking it."""
+        return None
+
     @abstractmethod
     def purge(self, queue: str) -> int: ...
 

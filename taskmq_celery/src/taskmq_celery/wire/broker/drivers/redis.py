@@ -20,7 +20,7 @@ from taskmq.worker.idle import IdleGate
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.fetched import NOTES, Fetched
 from taskmq_celery.wire.kombu_sockets import close_idle_sockets
-from taskmq_celery.wire.messages import BrokerMessage, MalformedMessage
+from taskmq_celery.wire.messages import BrokerMessage, MalformedMessage, MessageReader
 from taskmq_celery.wire.placeholder import PLACEHOLDER_TAG
 from taskmq_celery.wire.polling import idle_interval, lease_settings, polling_interval
 from taskmq_celery.wire.priorities import priority_step
@@ -31,6 +31,7 @@ from taskmq_celery.wire.redis.fanout import FanoutReader
 from taskmq_celery.wire.redis.kombu_queues import KombuQueues
 from taskmq_celery.wire.redis.list_sizes import ListSizes
 from taskmq_celery.wire.redis.native_store import stranded_jobs
+from taskmq_celery.wire.redis.oldest_message import oldest_ready_at
 from taskmq_celery.wire.redis.payloads import parse_payload
 from taskmq_celery.wire.redis.pipelines import Options, Pipelines, is_temporary
 from taskmq_celery.wire.redis.settings import connection_options, list_layout
@@ -282,6 +283,10 @@ class RedisDriver(ClaimingDriver):
     def depth(self, queue: str) -> int:
         self._redis.refresh()
         return sum(self._redis.send([("LLEN", key) for key in self._lists.of(queue).values()]))
+
+    def oldest_ready_at(self, queue: str) -> float | None:
+        reader = MessageReader(self.app, checks_bodies=False)
+        return oldest_ready_at(self._redis.call, self._lists.of(queue).values(), reader)
 
     def purge(self, queue: str) -> int:
         keys = self._lists.of(queue).values()

@@ -12,7 +12,7 @@ local UNACKED_FIELD, MAX_UNACKED_BYTES = 'taskmq:', 4096  -- see unacked.lua
 local LEASED_FIELDS = {
   task = true, queue = true, priority = true, list = true, result_ttl = true, seq = true,
   state = true, token = true, deliveries = true, worker = true, unacked = true,
-  enqueued_at = true, visible_at = true, started_at = true, lease_until = true,
+  sent_at = true, enqueued_at = true, visible_at = true, started_at = true, lease_until = true,
 }
 
 local args, prefix = cmsgpack.unpack(ARGV[1]), string.sub(KEYS[1], 1, -5)
@@ -101,7 +101,7 @@ local function lease(line, message, task, id, now)
   call('RPOP', line.key)
   local seq = call('HINCRBY', prefix .. 'meta', 'seq', '1')
   if seq == 1 then call('HSET', prefix .. 'meta', 'version', '1') end
-  local job = record_of(lists, line, id, task, seq, wanted, now)
+  local job = record_of(lists, line, message, id, task, seq, wanted, now)
   local envelope = envelope_of(job, message, 1)
   if lists.unacked then
     local shown = #message > MAX_UNACKED_BYTES and placeholder_of(lists, job) or message

@@ -132,6 +132,7 @@ end
 function Inbound.adopt(job, envelope)
   if string.sub(envelope, 1, #HEAD) == HEAD then
     job.list, job.result_ttl = key_of_job(job), lists.result_ttl
+    job.sent_at = sent_at_of(envelope, NOW)
   end
 end
 

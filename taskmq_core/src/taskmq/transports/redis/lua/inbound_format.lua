@@ -41,13 +41,20 @@ local function identify(message)
   if type(headers) == 'table' then return valid_name(headers.task), valid_name(headers.id) end
 end
 
+-- When a message was sent, or 0 if that is unknown. See taskmq_celery.wire.send_time.
+local function sent_at_of(message, now)
+  local _, last = string.find(message, '"taskmq;sent_at=', 1, true)
+  local at = last and tonumber(string.match(message, '^([%d.]+)"', last + 1) or 0)
+  return at and at <= now + 1 and at >= now - 90 * 86400 and at or 0
+end
+
 -- The record of a message that has just been leased from a list. "line" has the list's key, queue
 -- and priority.
-local function record_of(lists, line, id, task, seq, wanted, now)
+local function record_of(lists, line, message, id, task, seq, wanted, now)
   return {
     id = id, task = task, queue = line.queue.name, priority = line.priority, list = line.key,
     result_ttl = lists.result_ttl, seq = seq, state = 'RUNNING', token = seq * TOKENS,
-    deliveries = 1, worker = wanted.worker,
+    deliveries = 1, worker = wanted.worker, sent_at = sent_at_of(message, now),
     enqueued_at = now, visible_at = now, started_at = now, lease_until = now + wanted.lease,
   }
 end

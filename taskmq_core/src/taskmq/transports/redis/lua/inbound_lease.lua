@@ -14,7 +14,8 @@ end
 
 local function lease(item, seq, index, wanted)
   local id = free_id(item.id, seq)
-  local job = Jobs.add(record_of(lists, item.line, id, item.task or '', seq, wanted, NOW))
+  local job = record_of(lists, item.line, item.message, id, item.task or '', seq, wanted, NOW)
+  Jobs.add(job)
   Indexes.add(job, true)
   if lists.unacked then Unacked.messages[job] = item.message end
   Store.write('ZADD', 'order', seq, job.id)

@@ -20,13 +20,14 @@ local function status_of(job)
 end
 
 local function matches(job)
+  local enqueued_at = job.sent_at or job.enqueued_at  -- 0 if it is unknown
   return (not wanted.state or wanted.state == (job.state or 'QUEUED'))
     and (not wanted.status or wanted.status == status_of(job))
     and (not wanted.queue or wanted.queue == job.queue)
     and (not wanted.task or wanted.task == job.task)
     and (not task_part or string.find(string.lower(job.task or ''), task_part, 1, true))
-    and (not wanted.since or job.enqueued_at >= wanted.since)
-    and (not wanted['until'] or job.enqueued_at < wanted['until'])
+    and (not wanted.since or enqueued_at >= wanted.since)
+    and (not wanted['until'] or enqueued_at > 0 and enqueued_at < wanted['until'])
     and (not wanted.in_workflow or job.workflow ~= nil)
 end
 
