@@ -93,6 +93,8 @@ nav:
       - howto/progress.md
       - howto/routing.md
       - howto/testing-your-tasks.md
+      - howto/change-a-task.md
+      - howto/mistakes.md
   - Reference:
       - reference/api.md
       - reference/config.md

@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 213, "redis": 202, "postgres": 199}
+MODULES = {"sqlite": 220, "redis": 208, "postgres": 205}
 """The most taskmq modules that a worker may import."""
 
 

@@ -60,4 +60,5 @@ def test_an_app_with_late_settings_refuses_an_unknown_name_when_it_loads(lazy):
     task = lazy.task(retry="netwrok")(fail)
     with pytest.raises(ConfigError, match="did you mean 'network'"):
         lazy.load()
-    assert "has no policy 'netwrok'" in task.delay().record.failure.message
+    with pytest.raises(ConfigError, match="has no policy 'netwrok'"):
+        task.policy.retry.delay_after(1, OSError())

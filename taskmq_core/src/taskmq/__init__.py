@@ -46,6 +46,7 @@ from .result import Result, TaskHandle
 from .retry import Retry
 from .states import JobState
 from .steps.methods import Signal
+from .support.celery_words import advice as _advice
 from .tasks import Task
 from .transport import Transport
 
@@ -105,4 +106,4 @@ if not TYPE_CHECKING:  # A type checker would accept any attribute.
     def __getattr__(name):
         if name in _moved_modules.MOVED:
             return _import_module(f"taskmq.{name}")
-        raise AttributeError(f"module 'taskmq' has no attribute {name!r}")
+        raise AttributeError(f"module 'taskmq' has no attribute {name!r}{_advice('module', name)}")

@@ -37,7 +37,7 @@ from .client.routing import Router, Routing
 from .client.step_hooks import StepHooks
 from .clock import Clock, SystemClock
 from .codec import Codec, CodecRegistry
-from .config import Config
+from .config import DEFAULT_TRANSPORT, Config
 from .envelope import Envelope, Sealed
 from .errors import ConfigError, TransportError
 from .events import AttachedSink, Emitter, EventSink, JsonLinesSink
@@ -51,12 +51,14 @@ from .model.given_transport import GivenTransport
 from .plugins import PREFIX, Plugins
 from .result import Result
 from .support.active_job import without_retries
+from .support.celery_words import explain_attributes, explain_keywords
 from .support.imports import import_optional, import_task_module
 from .support.to_thread import submit_in_thread
 from .tasks import CoroutineTask, FunctionTask, Task
 from .transport import Capabilities, Transport
 
 if TYPE_CHECKING:
+    from .client.default_store import DefaultStoreWatch
     from .outbox import Outbox
     from .payloads import Offload, PayloadStore
     from .schedule import Schedule
@@ -73,6 +75,7 @@ T = TypeVar("T")
 AnyTask = TypeVar("AnyTask", bound=Task[..., Any])
 
 
+@explain_attributes("app")
 class App(QueueOperations, PoolSettings, StepHooks):
     """A program's tasks and the store that holds their jobs. A process can have several apps.
 
@@ -94,6 +97,7 @@ class App(QueueOperations, PoolSettings, StepHooks):
     ... def send(to: str) -> str: ...
     """
 
+    @explain_keywords
     def __init__(
         self,
         config: Config | None = None,
@@ -108,6 +112,9 @@ class App(QueueOperations, PoolSettings, StepHooks):
         middleware: Iterable[Middleware] = (),
         router: Router | None = None,
     ) -> None:
+        given: object = config
+        if given and isinstance(given, str):
+            raise ConfigError('App takes a Config, not a name or URL: App(Config(transport="..."))')
         self._real_clock: Clock = clock or SystemClock()
         self.middleware = MiddlewareChain(middleware)
         self.routing = Routing(router)
@@ -137,6 +144,8 @@ class App(QueueOperations, PoolSettings, StepHooks):
         self._wrappers: list[Callable[[Transport], Transport]] = []
         self._opening = threading.Lock()
         self._no_transport = ""
+        self.default_store: DefaultStoreWatch | None = None
+        """Set while the app uses the in-memory store because its config names none."""
         self.save_progress: Callable[[progress.Report], None] = self._save_progress
         """Stores a progress report. A child process without a store replaces it."""
         self._configured_sink: EventSink | None = None
@@ -561,6 +570,10 @@ class App(QueueOperations, PoolSettings, StepHooks):
         except ConfigError:
             transport.close()
             raise
+        if self.config.transport is DEFAULT_TRANSPORT and self.explains_mistakes:
+            from .client.default_store import DefaultStoreWatch  # most apps name a store
+
+            self.default_store = DefaultStoreWatch(transport)
         return transport
 
     def _check_required(self, transport: Transport) -> None:
@@ -635,6 +648,9 @@ class App(QueueOperations, PoolSettings, StepHooks):
 
     def close(self) -> None:
         """Close the store. The next use reopens it; an in-memory store loses its jobs."""
+        watch, self.default_store = self.default_store, None
+        if watch is not None:
+            watch.check()
         if self.spool is not None:
             self.spool.close()
         if (outbox := vars(self).pop("outbox", None)) is not None:

@@ -10,6 +10,7 @@ import msgspec
 
 from .envelope import Dependency, Envelope, RunIf
 from .model.options import NO_OPTIONS, Options, When, instant
+from .support.celery_words import explain_attributes
 
 if TYPE_CHECKING:
     from .model.limits import Capacity
@@ -70,6 +71,7 @@ class Pattern(NamedTuple):
     capacity: Capacity | None
 
 
+@explain_attributes("call")
 class Call(msgspec.Struct, Generic[R], frozen=True):
     """A task with arguments and options, ready to be submitted. Immutable.
 
@@ -114,6 +116,7 @@ class Call(msgspec.Struct, Generic[R], frozen=True):
         return await self.task.app.asubmit(self, connection=connection)
 
 
+@explain_attributes("call")
 @dataclass(frozen=True)
 class Partial(Generic[R]):
     """A call whose first argument may come from the step before it. Made by `Task.partial`."""

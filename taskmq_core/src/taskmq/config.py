@@ -23,6 +23,7 @@ from .errors import ConfigError
 from .model.given_transport import GivenTransport, is_transport
 from .model.limits import Capacity, Rate, RateScope, check_rate
 from .retry import Retry
+from .support.celery_words import advice, suggestion
 from .support.environment import variable_value
 from .support.units import (
     SIZE_EXAMPLE,
@@ -125,6 +126,8 @@ CHOICES = (
     "require",
 )
 """The settings whose values are lower-case words."""
+DEFAULT_TRANSPORT = "MEMORY://".lower()
+"""A new object, so that ``is`` tells the default from ``transport="memory://"``."""
 DEFAULT_POOL = "THREADS".lower()
 """A new object, so that ``is`` tells the default from ``pool="threads"``."""
 
@@ -138,7 +141,8 @@ def _only_known_fields(cls: type[T]) -> type[T]:
     def checked(self: T, *args: Any, **kwargs: Any) -> None:
         for name in kwargs:
             if name not in names:
-                raise ConfigError(f"{cls.__name__} has no field {name!r}{nearest(name, names)}")
+                hint = suggestion("setting", name, names)
+                raise ConfigError(f"{cls.__name__} has no field {name!r}{hint}")
         original(self, *args, **kwargs)
 
     setattr(cls, "__init__", checked)  # noqa: B010  # mypy forbids the plain assignment
@@ -189,7 +193,7 @@ class Config:
     ``"300M"``, is converted.
     """
 
-    transport: str | Any = "memory://"
+    transport: str | Any = DEFAULT_TRANSPORT
     """URL of the store, such as ``memory://``, ``sqlite:///path``, ``redis://…``,
     ``postgresql://…`` or ``amqp://…``. Or an open `Transport`, which the app never closes."""
     result: str | None = None
@@ -422,9 +426,8 @@ def _check_variable_names(environ: Mapping[str, str], known: Mapping[str, str]) 
         if not name.startswith(PREFIX) or name in known or not variable_value(environ, name):
             continue
         if not NOT_SETTINGS.fullmatch(name.removeprefix(PREFIX)):
-            raise ConfigError(
-                f"environment variable {name} is not a taskmq setting{nearest(name, known)}"
-            )
+            hint = advice("setting", name.removeprefix(PREFIX)) or nearest(name, known)
+            raise ConfigError(f"environment variable {name} is not a taskmq setting{hint}")
 
 
 def _convert_and_check(config: object, checks: Mapping[str, Check], owner: str = "") -> None:
@@ -530,6 +533,13 @@ def _built_in_or_plugin(*choices: str) -> Check:
     return check
 
 
+def _pool(name: str, value: object) -> None:
+    if hint := advice("pool", str(value)):
+        raise ConfigError(f"{name} cannot be {value!r}{hint}")
+    check = _built_in_or_plugin("solo", "threads", "processes", "asyncio", "gevent", "eventlet")
+    check(name, value)
+
+
 def _names(name: str, value: object) -> None:
     if not isinstance(value, tuple):
         raise ConfigError(f"{name} must be a tuple of names, got {value!r}")
@@ -610,7 +620,7 @@ _CHECKS: dict[str, Check] = {
     "default_queue": name_of,
     "queues": _queues,
     "concurrency": count,
-    "pool": _built_in_or_plugin("solo", "threads", "processes", "asyncio", "gevent", "eventlet"),
+    "pool": _pool,
     "event_loop": one_of("asyncio", "uvloop"),
     "unsupported_limits": one_of("refuse", "warn"),
     "start_method": optional(one_of("fork", "forkserver", "spawn")),

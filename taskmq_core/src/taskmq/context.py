@@ -20,6 +20,7 @@ from .model.progress import Report, copy_for_masking
 from .retry import DEFAULT_RETRY, policy_of_job
 from .steps.methods import REPLACES, StepMethods
 from .support.active_job import active_context
+from .support.celery_words import explain_attributes, explain_keywords
 from .support.to_thread import in_thread
 from .support.validation import name_of
 from .transport import Delivery
@@ -72,6 +73,7 @@ def current_app() -> App:
     return current_task().app
 
 
+@explain_attributes("context")
 class TaskContext(StepMethods):
     """The delivery that a task is running. The executor creates it; tests can too.
 
@@ -85,14 +87,16 @@ class TaskContext(StepMethods):
     """
 
     __slots__ = (
+        "_deadline",
         "_extend",
         "_is_stopping",
         "app",
         "cancelled",
         "clock",
-        "deadline",
         "delivery",
         "envelope",
+        "has_read_deadline",
+        "intended_ending",
         "journal",
         "lease_lost",
         "started_at",
@@ -119,13 +123,25 @@ class TaskContext(StepMethods):
         self.cancelled = False
         self.lease_lost = False
         self.started_at = clock.now()
-        self.deadline = None if envelope.timeout is None else self.started_at + envelope.timeout
+        self._deadline = None if envelope.timeout is None else self.started_at + envelope.timeout
+        self.has_read_deadline = False
+        self.intended_ending: object = None
+        """The last control signal, replacement or extension that the task has created."""
         self.journal: Journal | None = None
         """The job's steps, once the task has used one."""
         self.transactions: dict[Transaction, None] | None = None
         """The SQLAlchemy transactions that the run has begun, for its steps."""
         self._extend = extend
         self._is_stopping = is_stopping
+
+    @property
+    def deadline(self) -> float | None:
+        self.has_read_deadline = True
+        return self._deadline
+
+    @deadline.setter
+    def deadline(self, value: float | None) -> None:
+        self._deadline = value
 
     @property
     def _steps(self) -> Journal:
@@ -191,7 +207,8 @@ class TaskContext(StepMethods):
 
     def remaining(self) -> float | None:
         """Seconds until the deadline, negative once it has passed; ``None`` without one."""
-        return None if self.deadline is None else self.deadline - self.clock.now()
+        deadline = self.deadline
+        return None if deadline is None else deadline - self.clock.now()
 
     @property
     def is_last_attempt(self) -> bool:
@@ -224,6 +241,7 @@ class TaskContext(StepMethods):
         """`progress` for ``async def`` tasks, through a thread."""
         await in_thread(self.progress, state, meta)
 
+    @explain_keywords
     def retry(
         self,
         reason: str = "",
@@ -263,9 +281,9 @@ class TaskContext(StepMethods):
             str(call.id): child_id(self.id, str(call.id)) for call in calls if call.with_.id is None
         }
         calls = [self._continued_by(call) if call.id == to else call for call in calls]
-        return Replacement(
-            tuple(self.with_trace(_renamed(call, ids)) for call in calls), ids.get(to, to)
-        )
+        renamed = tuple(self.with_trace(_renamed(call, ids)) for call in calls)
+        self.intended_ending = replacement = Replacement(renamed, ids.get(to, to))
+        return replacement
 
     def _continued_by(self, call: Call[Any]) -> Call[Any]:
         """The job that takes this one's place also takes the signals that it has not consumed."""
@@ -287,7 +305,8 @@ class TaskContext(StepMethods):
             )
             for call, job_id in zip(calls, ids, strict=True)
         ]
-        return Extension(tuple(self.with_trace(call) for call in members), result)
+        self.intended_ending = extension = Extension(tuple(map(self.with_trace, members)), result)
+        return extension
 
     def with_trace(self, call: Call[Any]) -> Call[Any]:
         """Add this job's trace to the call, unless the call has its own."""

@@ -54,6 +54,7 @@ import math
 from contextlib import suppress
 from typing import Any
 
+from ._active_context import active_context
 from .durations import DURATION_EXAMPLE, Duration, parse_duration
 
 __all__ = [
@@ -373,6 +374,7 @@ class RetryJob(ControlSignal):
         self.error = error
         self.envelope = envelope
         self.unlimited = unlimited
+        _expect_raise(self)
 
 
 class ReleaseJob(ControlSignal):
@@ -383,6 +385,7 @@ class ReleaseJob(ControlSignal):
         super().__init__(reason)
         self.reason = reason
         self.delay = _seconds(delay)
+        _expect_raise(self)
 
 
 class RejectJob(ControlSignal):
@@ -400,6 +403,7 @@ class RejectJob(ControlSignal):
         super().__init__(reason)
         self.reason = reason
         self.error = error
+        _expect_raise(self)
 
 
 class JobSuspended(ControlSignal):
@@ -411,6 +415,11 @@ class JobSuspended(ControlSignal):
 
 class JobCancelled(ControlSignal):
     """Raised by ``TaskContext.check_cancelled()`` once the job was revoked or its lease lost."""
+
+
+def _expect_raise(signal: ControlSignal) -> None:
+    if (context := active_context.get()) is not None:
+        context.intended_ending = signal
 
 
 def _seconds(delay: object) -> float:

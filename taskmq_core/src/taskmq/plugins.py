@@ -29,6 +29,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 from .clock import Clock, SystemClock
 from .errors import ConfigError
+from .support.imports import missing_driver
 from .support.urls import normalized, without_passwords
 from .support.validation import nearest
 from .transport import Transport
@@ -156,7 +157,10 @@ class Plugins:
             from_url = self._known.get(("transport", scheme))
         built_in = BUILT_IN.get("kombu+" if scheme.startswith("kombu+") else scheme)
         if from_url is None and built_in is not None:
-            from_url = importlib.import_module(built_in).from_url
+            try:
+                from_url = importlib.import_module(built_in).from_url
+            except ImportError as error:
+                raise ConfigError(f"cannot open {scheme}://: {missing_driver(error)}") from error
         if from_url is None:
             from_url = self._find("transport", scheme)
         if from_url is None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import itertools
+import math
 import time
 from collections.abc import Callable
 from functools import partial
@@ -31,6 +32,7 @@ from .records import JobRecord
 from .states import TERMINAL, JobState
 from .support.active_job import active_context, without_retries
 from .support.bounded_waits import long_wait, wait_interruptibly
+from .support.celery_words import explain_attributes, explain_keywords
 from .support.to_thread import in_thread, submit_in_thread
 from .support.units import to_seconds
 from .support.validation import positive
@@ -47,10 +49,13 @@ T = TypeVar("T")
 HELD_IN_EAGER_MODE = "held by a concurrency limit: a task must not wait for a job with its own key"
 JUST_SUBMITTED = 0.003
 """Seconds after submission during which a job is assumed to be unfinished."""
+CHECK_INTERVAL = 2.5
+"""Seconds between the checks of a wait that may never end."""
 MAX_SKIP_CHAIN = 1000
 """How many skipped dependencies are followed to find the root cause."""
 
 
+@explain_attributes("result")
 class Result(Generic[R]):
     """The handle of a submitted job. It is cheap to create; every read queries the store.
 
@@ -157,13 +162,14 @@ class Result(Generic[R]):
     @overload
     def get(self, timeout: Duration | None = None, *, propagate: bool) -> R | ResultError: ...
 
+    @explain_keywords
     def get(self, timeout: Duration | None = None, *, propagate: bool = True) -> R | ResultError:
         """Block for the return value, also across an outage of the store.
 
         Raises `RemoteError` (failed), `JobExpired`, `JobRevoked`, `JobSkipped`, `UnknownJob`,
-        `ResultTimeout` after ``timeout`` seconds, and `ResultError` if the job succeeded but its
-        value was not kept (``store_result=False``). With ``propagate=False``, the error of a
-        finished job is returned instead of raised.
+        `ResultTimeout` with the reason after ``timeout``, and `ResultError` if the job succeeded
+        but its value was not kept (``store_result=False``). With ``propagate=False``, the error of
+        a finished job is returned instead of raised.
         """
         record = self.wait_for_record(timeout)
         try:
@@ -262,8 +268,31 @@ class Result(Generic[R]):
     async def _afinished(self, timeout: float | None) -> JobRecord:
         if self.app.is_eager:  # waiting runs the job
             return await in_thread(self.wait_for_record, timeout)
-        record = await self.app.result_watcher.finished(self.id, timeout)
+        if _may_get_stuck(self.app):
+            record = await self._await_with_checks(timeout)
+        else:
+            record = await self.app.result_watcher.finished(self.id, timeout)
+        if record.state not in TERMINAL:
+            raise await in_thread(_timeout_error, self.app, record, timeout)
         return await in_thread(self._followed, record) if _is_merged(record) else record
+
+    async def _await_with_checks(self, timeout: float | None) -> JobRecord:
+        """`ResultWatcher.finished` in slices, with a check for a deadlock after each."""
+        deadline = time.monotonic() + (math.inf if timeout is None else timeout)
+        while True:
+            left = max(0.0, deadline - time.monotonic())
+            is_last = left <= CHECK_INTERVAL
+            try:
+                record = await self.app.result_watcher.finished(self.id, min(left, CHECK_INTERVAL))
+            except ResultTimeout as outage:
+                if is_last:
+                    cause = outage.__cause__ or outage
+                    raise unreachable(self.id, timeout, cause) from cause
+                continue
+            if record.state not in TERMINAL:
+                await in_thread(_warn_if_stuck, self.app, record)
+            if is_last or record.state in TERMINAL:
+                return record
 
     def value_of(self, record: JobRecord) -> R:
         """The return value in the record of a finished job. Raises as `get` does."""
@@ -338,7 +367,11 @@ class _Wait:
         return age < JUST_SUBMITTED
 
     def _listen(self) -> JobRecord:
-        store, job_id = self._result.app.job_store, self._result.id
+        app, job_id = self._result.app, self._result.id
+        store, poll, is_checked = app.job_store, self._poll, _may_get_stuck(app)
+        if is_checked:
+            poll = min(poll or CHECK_INTERVAL, CHECK_INTERVAL)
+        has_waited = False
         listener = self._retried(partial(store.listen, jobs=[job_id]))
         try:
             while True:
@@ -352,10 +385,13 @@ class _Wait:
                     listener = self._retried(partial(store.listen, jobs=[job_id]))
                     continue
                 left = self._time_left()
-                if left is not None and left <= 0:
-                    raise timed_out(record, self._timeout)
-                seconds = left if self._poll is None else min(self._poll, left or self._poll)
-                wait_interruptibly(listener.wait, seconds)
+                is_over = left is not None and left <= 0
+                if is_checked and (has_waited or is_over):
+                    _warn_if_stuck(app, record)
+                if is_over:
+                    raise _timeout_error(app, record, self._timeout)
+                wait_interruptibly(listener.wait, left if poll is None else min(poll, left or poll))
+                has_waited = True
                 ended: JobRecord | None = getattr(listener, "ended", None)
                 if ended is not None:  # some stores send the record with the wake-up
                     return ended
@@ -381,6 +417,25 @@ class _Wait:
         if record is None:
             raise unknown(self._result.id)
         return record
+
+
+def _may_get_stuck(app: App) -> bool:
+    """Whether the caller holds a worker's slot, or waits on a store that no worker may have."""
+    is_in_task = active_context.get() is not None
+    return app.explains_mistakes and (is_in_task or app.default_store is not None)
+
+
+def _warn_if_stuck(app: App, record: JobRecord) -> None:
+    from .client.wait_diagnosis import warn_if_stuck  # most waits need no diagnosis
+
+    warn_if_stuck(app, record)
+
+
+def _timeout_error(app: App, record: JobRecord, timeout: float | None) -> ResultTimeout:
+    from .client.wait_diagnosis import why_unfinished  # most waits need no diagnosis
+
+    reasons = why_unfinished(app, record, timeout or 0.0) if app.explains_mistakes else ""
+    return timed_out(record, timeout, reasons)
 
 
 def _is_merged(record: JobRecord) -> bool:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, replace
 from typing import Literal
 
 from .errors import ConfigError
+from .support.celery_words import explain_keywords
 from .support.units import Seconds, convert_durations, initially
 from .support.validation import Check, count, not_negative, one_of, optional
 
@@ -78,6 +79,9 @@ class Retry:
             return self.base * self.factor ** (attempt - 1)
         except OverflowError:
             return self.max_delay
+
+
+setattr(Retry, "__init__", explain_keywords(Retry.__init__))  # noqa: B010  # mypy forbids `=`
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -44,6 +44,7 @@ from .model.task_limits import Rules, rules_of
 from .model.type_adapters import TypeAdapters
 from .model.value_checks import ArgumentCheck, ValueCheck, argument_check, result_check
 from .support.annotations import signature_of
+from .support.celery_words import advice, explain_attributes
 from .support.to_thread import submit_in_thread
 
 if TYPE_CHECKING:
@@ -82,6 +83,7 @@ FROM_SIGNATURE = (
 """The cached properties that depend on injected parameters or on the app's type adapters."""
 
 
+@explain_attributes("task")
 class Task(Generic[P, R]):
     """A task. Subclass it and define ``run``, or decorate a function with ``@app.task``.
 
@@ -481,6 +483,8 @@ class Task(Generic[P, R]):
         except TypeError as error:
             injected = ", ".join(sorted(self.injection.names)) if self.injection else ""
             note = f" (injected in the worker: {injected})" if injected else ""
+            unknown = (name for name in kwargs if name not in self.call_signature.parameters)
+            note += next(filter(None, (advice("option", name) for name in unknown)), "")
             raise TypeError(f"{self.name}{self.call_signature}: {error}{note}") from None
 
     def __repr__(self) -> str:

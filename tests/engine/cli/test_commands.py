@@ -153,7 +153,7 @@ def test_call_waits_and_prints_the_result(run: Run, run_worker: Callable[..., An
 def test_call_explains_a_wait_timeout(run: Run) -> None:
     ran = run("call", "tasks.add", "--args", "[1]", "--timeout", "0")
     assert ran.code == 7
-    assert ran.err.endswith("is QUEUED after 0 s: no worker is running\n")
+    assert "is QUEUED after 0 s: no worker is running on sqlite:///" in ran.err
 
 
 @pytest.mark.parametrize(

@@ -87,6 +87,24 @@ def test_a_requested_retry_ends_as_in_celery(app):
         again(True)
 
 
+def test_only_a_native_retry_without_raise_warns(app, caplog, monkeypatch):
+    monkeypatch.setattr("taskmq.support.warn_once.warned", {})
+
+    @app.task(bind=True)
+    def celerys(self):
+        if not self.request.retries:
+            self.retry(countdown=0)
+
+    @taskmq.task(bind=True, name="forgetful")
+    def forgetful(self):
+        self.request.retry()
+
+    celerys.delay()
+    assert forgetful.delay().state == "SUCCESS"
+    (warning,) = [each.getMessage() for each in caplog.records if each.name == "taskmq.mistakes"]
+    assert warning.startswith("task forgetful called ctx.retry() without `raise`")
+
+
 def test_a_direct_call_has_an_empty_request(app):
     @taskmq.task(bind=True)
     def show(self):

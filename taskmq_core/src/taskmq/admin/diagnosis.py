@@ -166,7 +166,8 @@ def _delayed(job: JobRecord, now: float) -> Finding:
     if job.state is JobState.RETRYING:
         text = f"attempt {job.attempt - 1} failed; attempt {job.attempt} is delayed {wait}"
         if job.failure is not None:
-            text += f" ({job.failure.type}: {_first_line(job.failure.message)})"
+            said = f": {_first_line(job.failure.message)}" if job.failure.message else ""
+            text += f" ({job.failure.type}{said})"
         return Finding("retrying", text)
     return Finding("delayed", f"it is delayed {wait}")
 

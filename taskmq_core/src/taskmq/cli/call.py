@@ -9,8 +9,6 @@ from typing import Any
 import msgspec
 
 from taskmq import App, Call, ConfigError, Result, Task
-from taskmq.admin.diagnosis import diagnose
-from taskmq.admin.jobs import situation_of
 from taskmq.admin.redaction import Redaction, load_hook
 from taskmq.codec import Payload
 from taskmq.envelope import Envelope
@@ -21,7 +19,6 @@ from taskmq.transport import Ack, DeadLetter, Defer, Delivery, RetryLater, Settl
 
 from .app_loading import open_app
 from .exits import CommandFailed, Exit
-from .job import redaction_of
 from .offloaded import shown_result
 from .output import Printer
 from .values import parse_instant, parse_json, payload_text
@@ -83,11 +80,7 @@ def _wait_for(app: App, redaction: Redaction, result: Result[Any], timeout: floa
         trace = redaction.text("traceback", error.traceback)
         raise RemoteError(error.type, message, trace, error.reason) from None
     except ResultTimeout as error:
-        record = result.record
-        situation = situation_of(app.transport, record, app.clock.now()) if record else None
-        readable = record and redaction_of(app, record).with_errors()
-        why = f": {diagnose(readable, situation)[0].text}" if situation else ""
-        raise CommandFailed(redaction.without_secrets(f"{error}{why}"), Exit.TIMEOUT) from error
+        raise CommandFailed(redaction.without_secrets(str(error)), Exit.TIMEOUT) from error
     record = result.record
     kept = record.result if record else None
     Printer().line(_result_text(app, redaction, kept) if kept else repr(value))

@@ -25,6 +25,7 @@ from taskmq.errors import (
     UnknownTask,
     UnknownWorkflow,
 )
+from taskmq.support.imports import missing_driver
 from taskmq.support.text import printable
 
 __all__ = ["CommandFailed", "Exit", "exit_for", "one_line"]
@@ -62,6 +63,8 @@ class Exit(IntEnum):
 # The first match counts, so subclasses come before their base.
 _CODES: tuple[tuple[type[BaseException], Exit], ...] = (
     (ConfigError, Exit.USAGE),
+    (ImportError, Exit.USAGE),
+    (RecursionError, Exit.USAGE),
     (StepError, Exit.USAGE),
     (SignalTimeout, Exit.FAILED),
     (UnknownTask, Exit.UNKNOWN),
@@ -101,6 +104,10 @@ def one_line(error: Exception) -> str:
     """Format an error as a single line."""
     if isinstance(error, RemoteError):
         text = f"{error.type}: {error.message}" if error.message else error.type
+    elif isinstance(error, ImportError):
+        text = missing_driver(error)
+    elif isinstance(error, RecursionError):
+        text = "an input is nested too deeply; flatten it (--traceback shows where it was read)"
     else:
         text = str(error)
     text = printable(" ".join(text.split()))

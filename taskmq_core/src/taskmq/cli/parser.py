@@ -5,10 +5,12 @@ from __future__ import annotations
 import argparse
 import importlib
 import platform
-from collections.abc import Callable, Collection
+import sys
+from collections.abc import Callable, Collection, Sequence
 from typing import Any, NoReturn
 
 from taskmq import __version__
+from taskmq.support.celery_words import advice, suggestion
 from taskmq.support.validation import nearest
 
 from .exits import Exit
@@ -26,17 +28,31 @@ class Parser(argparse.ArgumentParser):
 
     def __init__(self, **settings: Any) -> None:
         super().__init__(allow_abbrev=False, **settings)
+        self._words: Sequence[str] = ()
+
+    def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
+        self._words = sys.argv[1:] if args is None else args
+        return super().parse_known_args(args, namespace)
 
     def error(self, message: str) -> NoReturn:
+        if message.startswith(("unrecognized arguments", "argument COMMAND")):
+            flags = (
+                word.partition("=")[0] if word[:2] == "--" else word[:2] for word in self._words
+            )
+            message += "".join(advice("flag", flag) for flag in dict.fromkeys(flags))
         self.exit(Exit.USAGE, f"taskmq: error: {message} (see {self.prog} --help)\n")
 
     def _check_value(self, action: argparse.Action, value: Any) -> None:
         choices = action.choices
         if choices is not None and value not in choices:
             known = [str(choice) for choice in choices]
-            text = (
-                f"invalid choice {value!r}{nearest(str(value), known)} (one of: {', '.join(known)})"
+            is_command = action.metavar == "COMMAND"
+            hint = (
+                suggestion("command", str(value), known)
+                if is_command
+                else nearest(str(value), known)
             )
+            text = f"invalid choice {value!r}{hint} (one of: {', '.join(known)})"
             raise argparse.ArgumentError(action, text)
 
 

@@ -10,7 +10,7 @@ from typing import Any, Concatenate, Literal, ParamSpec, Protocol, TypeVar, over
 from taskmq.codec import JSON
 from taskmq.errors import ConfigError
 from taskmq.model.policy import TaskPolicy
-from taskmq.support.validation import nearest
+from taskmq.support.celery_words import suggestion
 from taskmq.tasks import HOOKS, POLICY, CoroutineTask, FunctionTask, Task
 
 from .adoption import announce
@@ -193,6 +193,6 @@ def _serializer_as_codec(options: dict[str, Any]) -> dict[str, Any]:
 def _policy(options: dict[str, Any]) -> TaskPolicy:
     unknown = [name for name in options if name not in TaskPolicy.__dataclass_fields__]
     if unknown:
-        hint = nearest(unknown[0], TaskPolicy.__dataclass_fields__)
+        hint = suggestion("option", unknown[0], TaskPolicy.__dataclass_fields__)
         raise ConfigError(f"no task option {unknown[0]!r}{hint}")
     return TaskPolicy(**options)

@@ -29,6 +29,8 @@ if TYPE_CHECKING:
     from taskmq.payloads import Offload
     from taskmq.spool import Spool
 
+    from .default_store import DefaultStoreWatch
+
 __all__ = ["Destination", "WithDocuments", "store_jobs", "submitted_event"]
 
 
@@ -39,6 +41,7 @@ class Destination(Protocol):
     emitter: Emitter
     offload: Offload | None
     spool: Spool | None
+    default_store: DefaultStoreWatch | None
 
     @property
     def outbox(self) -> Outbox | None: ...
@@ -63,6 +66,8 @@ def store_jobs(
     """Store a batch atomically, and emit an event for each job."""
     transport, config = to.transport, to.config
     check_jobs(sealed, to.store_name, known_capabilities(transport))
+    if to.default_store is not None:
+        to.default_store.before_submit()
     if to.is_eager:
         stored = transport.enqueue(sealed)  # Never block: no worker would drain a full queue.
     elif connection is not None:

@@ -39,6 +39,10 @@ class PoolSettings:
     """Whether `App.detect_sentry` still looks for Sentry. A subclass whose jobs Sentry sees in
     another way turns it off."""
 
+    explains_mistakes = True
+    """Whether the app warns of mistakes in the use of the native API, and says why a wait timed
+    out. A front end with another API turns it off."""
+
     reads_settings_later = False
     """Whether tasks can be registered before the app has its real settings."""
 

@@ -35,12 +35,16 @@ OUTAGE_PAUSES = (0.0, 0.1, 0.25, 0.5, 1.0)
 
 def unknown(job_id: str) -> UnknownJob:
     """The error of a wait for a job that the store does not have."""
-    return UnknownJob(f"job {job_id} is not in the store (never stored, or past its TTL)")
+    return UnknownJob(
+        f"job {job_id} is not in the store (never stored, or past its TTL); was it submitted to "
+        "another store?"
+    )
 
 
-def timed_out(record: JobRecord, timeout: float | None) -> ResultTimeout:
+def timed_out(record: JobRecord, timeout: float | None, reasons: str = "") -> ResultTimeout:
     """The error of a wait that ended before the job did."""
     why = "; it was suspended, and has not resumed" if record.has_suspended else ""
+    why += f": {reasons}" if reasons else ""
     return ResultTimeout(f"job {record.id} is {record.state} after {timeout:g} s{why}")
 
 
@@ -82,9 +86,10 @@ class ResultWatcher:
         self._is_running = False
 
     async def finished(self, job_id: str, timeout: float | None) -> JobRecord:
-        """The job once it has ended. Waits across an outage.
+        """The job once it has ended, or as it is after ``timeout``. Waits across an outage.
 
-        Raises `ResultTimeout`, `UnknownJob` and, for any other failure, `TransportError`.
+        Raises `ResultTimeout` if the outage outlasts ``timeout``, `UnknownJob` and, for any other
+        failure, `TransportError`.
         """
         import asyncio  # imported lazily to save memory
 
@@ -173,10 +178,8 @@ class ResultWatcher:
             for waiter, record in zip(page, transport.get([w.job_id for w in page]), strict=True):
                 if record is None:
                     answers.append((waiter, unknown(waiter.job_id)))
-                elif record.state in TERMINAL:
+                elif record.state in TERMINAL or now >= waiter.deadline:
                     answers.append((waiter, record))
-                elif now >= waiter.deadline:
-                    answers.append((waiter, timed_out(record, waiter.timeout)))
                 else:
                     waiter.job_id = record.id  # wake-ups name the job, not an alias
                     waiting.append(waiter)

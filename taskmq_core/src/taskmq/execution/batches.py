@@ -25,6 +25,7 @@ from taskmq.support.to_thread import in_thread
 from taskmq.transport import Defer, Delivery, Release, Settlement
 
 from .executor import Attempt, Executor, Interrupter, Outcome, interruptible, run_to_completion
+from .task_mistakes import warn_of_unused_ending
 
 if TYPE_CHECKING:
     from taskmq.app import App
@@ -155,6 +156,7 @@ class BatchExecutor(Executor):
         except BaseException as raised:
             error = raised
         runtime = self._clock.monotonic() - started
+        self.check_time_limits(call.context, runtime)
         settlements = self._store_ends(jobs, self._settle_jobs(jobs, call, error))
         ended += self._end_jobs(jobs, settlements, runtime)
         return _outcome_of(batch, ended, runtime)
@@ -218,6 +220,8 @@ class BatchExecutor(Executor):
     ) -> list[Settlement]:
         """Choose each job's settlement. `Release` means that it must run alone."""
         if error is None and call.results is not None:
+            if call.context.intended_ending is not None and self._app.explains_mistakes:
+                warn_of_unused_ending(call.context, call.results)
             results = dict(zip(_distinct(jobs), call.results, strict=True))
             return [self._settle(job, results[_item_key(job)]) for job in jobs]
         if error is not None and (len(jobs) == 1 or isinstance(error, RetryJob | ReleaseJob)):

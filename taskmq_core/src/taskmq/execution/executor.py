@@ -147,6 +147,8 @@ class Executor:
         """Tells tasks whether the worker is shutting down. The worker replaces it."""
         self.on_start: Callable[[str], None] | None = None
         """Called with the task's name when an attempt begins."""
+        self.check_time_limits: Callable[[TaskContext, float], None] = lambda context, runtime: None
+        """Called with the runtime of a run in a thread that may have exceeded a time limit."""
         self._app = app
         self._worker = worker
         self._extend = extend
@@ -392,6 +394,8 @@ class Executor:
             runtime = self._clock.monotonic() - started
             active_context.reset(token)
             self.running.pop(delivery.job_id, None)
+        if runtime > (envelope.timeout or envelope.hard_timeout or runtime):
+            self.check_time_limits(context, runtime)
         if envelope.dedup is not None:
             self._dedup.close(settlement, envelope, lost=context.lease_lost)
         if run is not None:

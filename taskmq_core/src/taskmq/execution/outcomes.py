@@ -47,6 +47,8 @@ from taskmq.transport import (
     Settlement,
 )
 
+from .task_mistakes import warn_of_called_policy, warn_of_unused_ending
+
 if TYPE_CHECKING:
     from taskmq.app import App
     from taskmq.context import TaskContext
@@ -91,6 +93,8 @@ class OutcomeResolver:
         context: TaskContext,
     ) -> Settlement:
         """The settlement of a task that returned a value, an extension or a replacement."""
+        if context.intended_ending is not None and self._app.explains_mistakes:
+            warn_of_unused_ending(context, () if isinstance(result, ControlSignal) else (result,))
         try:
             if type(result) in LAZY_TYPES:
                 refuse_unstarted(result, task.function)
@@ -151,6 +155,7 @@ class OutcomeResolver:
         context: TaskContext,
     ) -> Settlement:
         """Like `on_raise`, but ``error`` keeps its frames."""
+        context.intended_ending = None  # a raised signal refers to the context through its frames
         try:
             if isinstance(error, ControlSignal):
                 return self._on_signal(error, delivery, envelope, task, context)
@@ -222,6 +227,8 @@ class OutcomeResolver:
         task: Task[..., Any],
         context: TaskContext,
     ) -> Settlement:
+        if type(error) is TypeError and self._app.explains_mistakes:
+            warn_of_called_policy(task.name, error)
         policy = _retry_of(task, envelope)
         if isinstance(error, HardTimeLimit) and not self._app.config.retry_hard_timeouts:
             policy = None

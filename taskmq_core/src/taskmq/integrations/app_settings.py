@@ -13,6 +13,7 @@ from taskmq.client.routing import Router
 from taskmq.config import QueueConfig
 from taskmq.model.routes import check_router
 from taskmq.schedule import Schedule
+from taskmq.support.celery_words import advice
 from taskmq.support.environment import variable_value
 from taskmq.support.validation import nearest
 
@@ -52,7 +53,8 @@ def lowercase_keys(given: object, known: Collection[str], where: str) -> dict[st
     for key, value in given.items():
         name = str(key).lower()
         if name not in known:
-            hint = nearest(name.upper(), [each.upper() for each in known])
+            hint = advice("setting", str(key)) if "transport" in known else ""
+            hint = hint or nearest(name.upper(), [each.upper() for each in known])
             raise ConfigError(f"{where} has an unknown key {key!r}{hint}")
         if name in values:
             raise ConfigError(f"{where} sets {name.upper()!r} twice: remove one")

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import datetime
+import time
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
 from typing import Any, Literal, Union, get_args
 
 from taskmq.envelope import AckPolicy
 from taskmq.errors import ConfigError
+from taskmq.support.celery_words import suggestion
 from taskmq.support.units import OptionalSeconds, initially, to_seconds
 from taskmq.support.validation import (
     Check,
@@ -16,7 +18,6 @@ from taskmq.support.validation import (
     count,
     identifier,
     name_of,
-    nearest,
     not_negative,
     number,
     one_of,
@@ -25,6 +26,7 @@ from taskmq.support.validation import (
     text,
     text_map,
 )
+from taskmq.support.warn_once import warn_once
 
 __all__ = ["DURATIONS", "FROM_READY", "NO_OPTIONS", "OPTION_NAMES", "Options", "When", "instant"]
 
@@ -35,6 +37,9 @@ DURATIONS = frozenset(
     ("eta", "expires", "timeout", "hard_timeout", "key_ttl", "result_ttl", "dedup_ttl")
 )
 """The options that take a duration."""
+
+YEAR = 365 * 86_400
+TEN_YEARS = 10 * YEAR
 
 FROM_READY = {"eta": "taskmq.eta_from_ready", "expires": "taskmq.expires_from_ready"}
 """The headers that hold these options as seconds after a job's dependencies have finished."""
@@ -57,6 +62,15 @@ def instant(name: str, when: When, now: float) -> float:
 
 def _when(name: str, value: Any) -> None:
     instant(name, value, 0.0)
+    if isinstance(value, (int, float)) and value > TEN_YEARS:
+        now = time.time()
+        if any(abs(seconds - now) < TEN_YEARS for seconds in (value, value / 1000)):
+            warn_once(
+                "timestamp",
+                name,
+                f"{name}={value!r} looks like a timestamp, but a number means seconds from now: "
+                f"this is in {value / YEAR:,.0f} years. For an instant, pass an aware datetime",
+            )
 
 
 def _headers(name: str, value: object) -> None:
@@ -154,7 +168,7 @@ class Options:
         name."""
         for name in options:
             if name not in OPTION_NAMES:
-                raise ConfigError(f"no option {name!r}{nearest(name, OPTION_NAMES)}")
+                raise ConfigError(f"no option {name!r}{suggestion('option', name, OPTION_NAMES)}")
         return cls(**options)
 
 

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import inspect
+from collections.abc import Collection
 from dataclasses import dataclass
 
 from taskmq.errors import ConfigError
 from taskmq.support.validation import nearest
+from taskmq.support.warn_once import warn_once
 
 from .limits import Rate, rate_of, template_names
 from .policy import TaskPolicy
@@ -48,6 +50,8 @@ def _check_templates(name: str, policy: TaskPolicy, signature: inspect.Signature
     if not any(getattr(policy, option) for option in TEMPLATES):
         return
     known = signature.parameters
+    for option in TEMPLATES:
+        _warn_of_constant_key(name, option, getattr(policy, option), known)
     if not any(parameter.kind is parameter.VAR_KEYWORD for parameter in known.values()):
         for option in TEMPLATES:
             for argument in template_names(getattr(policy, option) or ""):
@@ -56,6 +60,24 @@ def _check_templates(name: str, policy: TaskPolicy, signature: inspect.Signature
                         f"task {name!r}: {option} names {argument!r}, which is not a parameter of "
                         f"the task{nearest(argument, known)}"
                     )
+
+
+def _warn_of_constant_key(
+    task: str, option: str, template: str | None, parameters: Collection[str]
+) -> None:
+    """A limit may well have one key for all calls, but ``unique`` and ``dedup`` then drop work."""
+    if template is None or not parameters or "{" in template:
+        return
+    drops_calls = option in ("unique", "dedup")
+    if drops_calls or template in parameters:
+        example = template if template in parameters else next(iter(parameters))
+        effect = ", and calls with different arguments count as duplicates" if drops_calls else ""
+        warn_once(
+            option,
+            task,
+            f"task {task}: {option}={template!r} has no braces, so all calls share one key{effect}."
+            f" For a key by argument, write {option}='{{{example}}}'",
+        )
 
 
 def depends_on_arguments(policy: TaskPolicy) -> bool:

@@ -7,7 +7,31 @@ from types import ModuleType
 
 from taskmq.errors import ConfigError
 
-__all__ = ["import_optional", "import_task_module"]
+__all__ = ["import_optional", "import_task_module", "missing_driver"]
+
+DRIVERS = {
+    "amqp": "kombu",
+    "django": "django",
+    "fsspec": "fsspec",
+    "jinja2": "jinja2",
+    "kombu": "kombu",
+    "opentelemetry": "opentelemetry-api",
+    "prometheus_client": "prometheus-client",
+    "psycopg": "'psycopg[binary]>=3.3'",
+    "redis": "'redis[hiredis]'",
+    "sqlalchemy": "sqlalchemy",
+    "starlette": "starlette",
+    "uvicorn": "uvicorn",
+}
+"""What to install for each optional module that the engine imports."""
+
+
+def missing_driver(error: ImportError) -> str:
+    """Say which module cannot be imported, and what to install."""
+    module = (error.name or "").partition(".")[0]
+    if module in DRIVERS:
+        return f"{module} is not installed, or is too old: pip install --upgrade {DRIVERS[module]}"
+    return f"a package is not installed, or is broken: {error}"
 
 
 def import_task_module(name: str) -> ModuleType:

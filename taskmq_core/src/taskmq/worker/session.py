@@ -41,6 +41,7 @@ from .lease_helper import LeaseHelper
 from .lease_renewal import RENEW_EVERY, LeaseKeeper
 from .local_workers import LocalWorkers
 from .loop import Loop, Parts
+from .overruns import OverrunWatch
 from .pauses import Pauses
 from .periodic import PeriodicRunner
 from .prefetch import Prefetch
@@ -216,6 +217,10 @@ class Session:
         self._periodic.every(CHECK_INTERVAL, self.keeper.check)
         if isinstance(self.pool, CanBlock):
             self._periodic.every(CHECK_INTERVAL, self.pool.blocked_for)
+        if app.explains_mistakes and not _controls_slots(self.pool):
+            overruns = OverrunWatch(app, config.pool, self._executor.running)
+            self._executor.check_time_limits = overruns.check
+            self._periodic.every(CHECK_INTERVAL, overruns.check_running)
         pauses = Pauses(transport, self.pool, self.keeper, self._batches)
         self._periodic.every(CHECK_INTERVAL, pauses.check)
         self._periodic.every(CHECK_INTERVAL, self._local_workers.check)

@@ -67,6 +67,8 @@ def from_file(app: App, path: str | Path) -> Workflow:
         raise ConfigError(f"{path}: a workflow file must end in .json or .toml")
     try:
         data = load(text)
+    except RecursionError:
+        raise ConfigError(f"{path} is nested too deeply to be read") from None
     except ValueError as error:
         raise ConfigError(f"{path} cannot be read as {path.suffix[1:].upper()}: {error}") from None
     return from_data(app, data)
@@ -74,7 +76,10 @@ def from_file(app: App, path: str | Path) -> Workflow:
 
 def from_data(app: App, data: Any) -> Workflow:
     """The workflow that a dictionary describes. Raises `InvalidWorkflow`."""
-    return _Reader(app).read(data)
+    try:
+        return _Reader(app).read(data)
+    except RecursionError:
+        raise InvalidWorkflow(["a value is nested too deeply"]) from None
 
 
 class _Reader:

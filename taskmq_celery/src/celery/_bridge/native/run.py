@@ -16,6 +16,7 @@ from taskmq.call import Extension, Replacement
 from taskmq.context import active_context
 from taskmq.errors import RejectJob, RetryJob
 from taskmq.execution.outcomes import call_hook
+from taskmq.execution.task_mistakes import warn_of_unused_ending
 from taskmq.middleware import Run
 from taskmq.model.unstarted_results import LAZY_TYPES, refuse_unstarted
 from taskmq.retry import DEFAULT_RETRY
@@ -88,6 +89,8 @@ class NativeRun:
             self._failed(context, error)
             raise
         else:
+            if context.intended_ending is not None:
+                warn_of_unused_ending(context, (result,))
             return self._returned(context, result)
         finally:
             active_context.reset(token)

@@ -42,6 +42,7 @@ class EagerJob(App):
     """An app whose store has one job. Its children are applied in the calling thread."""
 
     awaits_sentry = False  # Sentry's Celery integration reports these jobs
+    explains_mistakes = False
 
     def __init__(self, task: Any, task_id: str) -> None:
         self._celery_app, self._skipping = task.app, SkippingClock(SystemClock())

@@ -25,6 +25,7 @@ __all__ = ["AppWithCelerySteps"]
 class AppWithCelerySteps(taskmq.App):
     _celery_app: Celery
     awaits_sentry = False  # Sentry's Celery integration reports these jobs
+    explains_mistakes = False
 
     def open_journal(self, context: taskmq.TaskContext) -> Journal:
         from .journal import WorkerJournal

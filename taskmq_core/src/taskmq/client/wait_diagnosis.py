@@ -1,0 +1,159 @@
+"""Say why a wait for a result has timed out, and warn of one that may never end."""
+
+from __future__ import annotations
+
+import logging
+import time
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+from weakref import WeakKeyDictionary
+
+import msgspec
+
+from taskmq.admin.control import paused_workflows
+from taskmq.admin.diagnosis import Finding, Situation, diagnose
+from taskmq.admin.jobs import dependencies_of
+from taskmq.admin.steps import steps_of
+from taskmq.records import JobFilter, JobRecord
+from taskmq.states import TERMINAL, JobState
+from taskmq.support.active_job import active_context, without_retries
+from taskmq.support.deadlines import anew
+from taskmq.support.urls import normalized, sqlite_path, without_passwords
+from taskmq.support.warn_once import warn_once
+
+if TYPE_CHECKING:
+    from taskmq.app import App
+
+__all__ = ["warn_if_stuck", "why_unfinished"]
+
+logger = logging.getLogger("taskmq.client")
+
+STUCK_AFTER = 2.0
+"""Seconds for which an awaited job is ready before the wait counts as stuck."""
+READ_TIMEOUT = 1.0
+"""Seconds by which the reads for an explanation can delay the caller."""
+POLLING_TIMEOUT = 0.1
+MAX_AGE = 1.0
+"""Waits shorter than `POLLING_TIMEOUT` share the reads of the last `MAX_AGE` seconds."""
+MAX_FINDINGS = 3
+MAX_DEPENDENCIES = 100
+UNFINISHED = (JobState.QUEUED, JobState.RETRYING, JobState.RUNNING)
+
+
+@dataclass
+class _Snapshot:
+    """What was read at one monotonic time. ``situation`` is ``None`` if the reads failed."""
+
+    at: float
+    situation: Situation | None = None
+    details: dict[str, tuple[JobRecord, Situation]] = field(default_factory=dict)
+
+
+_snapshots: WeakKeyDictionary[App, _Snapshot] = WeakKeyDictionary()
+
+
+def why_unfinished(app: App, job: JobRecord, timeout: float) -> str:
+    """The reasons as one line, or an empty string if the store cannot be read in time."""
+    found = _inspect(app, job, MAX_AGE if timeout < POLLING_TIMEOUT else timeout)
+    if found is None:
+        return ""
+    blocker, situation = found
+    if blocker.failure is not None:  # The message may hold secrets, and this text is logged.
+        failure = msgspec.structs.replace(blocker.failure, message="")
+        blocker = msgspec.structs.replace(blocker, failure=failure)
+    reasons = "; ".join(_text(app, each) for each in diagnose(blocker, situation)[:MAX_FINDINGS])
+    if blocker.id == job.id:
+        return reasons
+    return f"job {blocker.id} ({blocker.task}) comes before it and is {blocker.state}: {reasons}"
+
+
+def warn_if_stuck(app: App, job: JobRecord) -> None:
+    """Warn if the job needs a slot of the worker whose task waits for it, or has no worker because
+    no store is set."""
+    if job.state is JobState.RUNNING or (found := _inspect(app, job, MAX_AGE)) is None:
+        return
+    blocker, situation = found
+    if blocker.state is JobState.RUNNING or situation.now - blocker.visible_at < STUCK_AFTER:
+        return
+    if (context := active_context.get()) is None:
+        if app.default_store is not None:
+            app.default_store.check()
+        return
+    is_ready = diagnose(blocker, situation)[0].code in ("ready", "workers_busy")
+    if is_ready and any(worker.id == context.worker for worker in situation.serving(blocker.queue)):
+        warn_once(
+            "get in a task",
+            context.task,
+            f"task {context.task} holds a slot while it waits for the result of job {blocker.id} "
+            f"({blocker.task}), which needs a slot of the same worker and has not got one. If all "
+            "slots wait like this, the worker is deadlocked. Wait with ctx.run(...), which frees "
+            "the slot, or use a workflow",
+        )
+
+
+@without_retries()
+def _inspect(app: App, job: JobRecord, max_age: float) -> tuple[JobRecord, Situation] | None:
+    """The job that has to move first, and the state of the store around it."""
+    if not job.queue:  # the record was made up from a Celery result backend
+        return None
+    snapshot = _snapshots.get(app)
+    try:
+        with anew(READ_TIMEOUT):
+            if snapshot is None or time.monotonic() - snapshot.at > max_age:
+                snapshot = _Snapshot(time.monotonic())
+                store = app.transport
+                snapshot.situation = Situation(
+                    0.0,
+                    store.workers(),
+                    paused=store.paused(),
+                    paused_workflows=paused_workflows(store),
+                )
+                _snapshots[app] = snapshot
+            if snapshot.situation is None:
+                return None
+            situation = snapshot.situation
+            if job.state is JobState.WAITING or job.has_suspended:
+                if job.id not in snapshot.details:
+                    snapshot.details[job.id] = _details(app, job, situation)
+                job, situation = snapshot.details[job.id]
+    except Exception as error:  # Nothing may replace the caller's timeout, or end its wait.
+        logger.debug("cannot tell why job %s has not finished: %s", job.id, error)
+        _snapshots[app] = _Snapshot(time.monotonic())
+        return None
+    return job, replace(situation, now=app.clock.now())
+
+
+def _details(app: App, job: JobRecord, situation: Situation) -> tuple[JobRecord, Situation]:
+    store = app.transport
+    if job.state is JobState.WAITING:
+        needed = store.get(dependencies_of(job)[:MAX_DEPENDENCIES])
+        active = [each for each in needed if each is not None and each.state in UNFINISHED]
+        if not active:  # A replacement's workflow has the id of the job that it replaces.
+            active = store.find(
+                JobFilter(workflow=job.workflow or job.id, states=UNFINISHED, limit=1)
+            )
+        job = active[0] if active else job
+    if job.has_suspended and job.state not in TERMINAL:
+        situation = replace(situation, steps=steps_of(store, job.id, app.clock.now()))
+    return job, situation
+
+
+def _text(app: App, finding: Finding) -> str:
+    if finding.code != "no_worker":
+        return finding.text
+    url = app.config.transport
+    if app.default_store is not None:
+        return f"{finding.text}, and no store is set: the job is only in this process's memory"
+    if not url.startswith(app.store_name):  # an open transport was passed in
+        return finding.text
+    if not app.transport.capabilities.shared:
+        return f"{finding.text} in this process, and no other can reach {app.store_name}"
+    return f"{finding.text} on {_location(url)}; if you have started one, it uses another store"
+
+
+def _location(url: str) -> str:
+    """A relative path names another file in each working directory, so it is made absolute."""
+    if normalized(url).startswith("sqlite:"):
+        return f"sqlite:///{Path(sqlite_path(normalized(url))).absolute()}"
+    return without_passwords(url)

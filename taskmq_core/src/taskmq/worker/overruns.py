@@ -1,0 +1,47 @@
+"""Warn when a job outlives a time limit that its pool cannot enforce."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from taskmq.app import App
+from taskmq.batching import batch_policy_of
+from taskmq.context import TaskContext
+from taskmq.support.warn_once import warn_once
+
+__all__ = ["OverrunWatch"]
+
+
+class OverrunWatch:
+    """For pools that run plain functions in threads of the worker's process."""
+
+    def __init__(self, app: App, pool: str, running: Mapping[str, TaskContext]) -> None:
+        self._app = app
+        self._pool = pool
+        self._running = running
+
+    def check_running(self) -> None:
+        """Check the jobs that have not ended, and perhaps never will."""
+        now = self._app.clock.now()
+        for context in list(self._running.values()):
+            if context.envelope.timeout is None and context.envelope.hard_timeout is None:
+                continue
+            task = self._app.tasks.find(context.task)
+            if task is not None and batch_policy_of(task) is None:  # a batch has its own context
+                self.check(context, now - context.started_at)
+
+    def check(self, context: TaskContext, runtime: float) -> None:
+        """Warn if ``runtime`` exceeds a limit. A task that watches its deadline handles it."""
+        task, envelope = self._app.tasks.find(context.task), context.envelope
+        if task is None or task.is_async or context.has_read_deadline:
+            return
+        name = "hard_timeout" if envelope.timeout is None else "timeout"
+        limit = envelope.timeout or envelope.hard_timeout
+        if limit is not None and runtime > limit:
+            check = ", or check ctx.remaining() in the task" if name == "timeout" else ""
+            warn_once(
+                "timeout",
+                task.name,
+                f"job {context.id} of {task.name} ran past its {name} of {limit:g} s, and the "
+                f"{self._pool} pool cannot stop it: use --pool processes{check}",
+            )

@@ -1,0 +1,281 @@
+"""A mistake that raises nothing is logged once, and a correct program logs nothing."""
+
+import asyncio
+import logging
+import subprocess
+import sys
+import threading
+import time
+
+import pytest
+from tests.waiting import wait_for
+
+from taskmq import App, Config, Retry, batch, current_batch, current_task
+from taskmq.client import default_store, wait_diagnosis
+from taskmq.errors import RejectJob, ReleaseJob, RetryJob
+from taskmq.support import warn_once
+from taskmq.testing import FakeClock, worker_for
+from taskmq.worker import Worker
+
+
+@pytest.fixture
+def warnings(caplog, monkeypatch):
+    monkeypatch.setattr(warn_once, "warned", {})
+    caplog.set_level(logging.WARNING, "taskmq.mistakes")
+    return lambda: [each.getMessage() for each in caplog.records if each.name == "taskmq.mistakes"]
+
+
+@pytest.fixture
+def app():
+    with App(Config(transport="memory://"), clock=FakeClock()) as app:
+        yield app
+
+
+def run_jobs(app):
+    Worker(app).run_until_idle(timeout=60)
+
+
+# -- endings without effect ----------------------------------------------------------------------
+
+
+@pytest.mark.parametrize(
+    ("forget", "advice"),
+    [
+        (lambda ctx, call: ctx.retry(), "raise ctx.retry(...)"),
+        (lambda ctx, call: RejectJob("bad"), "raise RejectJob(...)"),
+        (lambda ctx, call: ReleaseJob(), "raise ReleaseJob(...)"),
+        (lambda ctx, call: ctx.replace(call), "return ctx.replace(...)"),
+        (lambda ctx, call: ctx.extend(call), "return ctx.extend(...)"),
+    ],
+)
+@pytest.mark.parametrize("is_async", [False, True])
+def test_an_ending_without_effect_warns_once(app, warnings, forget, advice, is_async):
+    other = app.task(name="other")(lambda: None)
+
+    def plain():
+        forget(current_task(), other.call())
+
+    async def coroutine():
+        plain()
+
+    task = app.task(name="send")(coroutine if is_async else plain)
+    results = [task.delay() for _ in range(3)]
+    run_jobs(app)
+    assert all(result.successful() for result in results)
+    (warning,) = warnings()
+    assert warning.startswith("task send called")
+    assert advice in warning
+
+
+def test_a_returned_retry_warns(app, warnings):
+    app.task(name="send", store_result=False)(lambda: current_task().retry()).delay()
+    run_jobs(app)
+    assert "without `raise`" in warnings()[0]
+
+
+def test_endings_that_take_effect_or_are_caught_do_not_warn(app, warnings):
+    other = app.task(name="other")(lambda: 1)
+
+    @app.task
+    def correct(how):
+        ctx = current_task()
+        if how == "raise" and ctx.attempt == 1:
+            raise ctx.retry(delay=0)
+        if how == "catch":
+            with pytest.raises(RetryJob):
+                raise ctx.retry()
+        return {"replace": ctx.replace, "extend": ctx.extend}.get(how, id)(other.call())
+
+    results = [correct.delay(how) for how in ("raise", "catch", "replace", "extend")]
+    run_jobs(app)
+    assert all(result.successful() for result in results)
+    assert warnings() == []
+
+
+@pytest.mark.parametrize("is_returned", [True, False])
+def test_a_batch_may_return_a_retry_for_one_item(app, warnings, is_returned):
+    @app.task
+    @batch(2)
+    def insert(rows):
+        entries = [job.retry(delay="1h") for job in current_batch()]
+        return entries if is_returned else None
+
+    insert.submit_many([(1,), (2,)])
+    run_jobs(app)
+    assert len(warnings()) == (0 if is_returned else 1)
+
+
+@pytest.mark.parametrize("policy", [None, Retry(max_attempts=1)])
+def test_calling_self_retry_names_the_native_form(app, warnings, policy):
+    app.task(name="send", bind=True, retry=policy)(lambda self: self.retry(countdown=3)).delay()
+    run_jobs(app)
+    assert "use raise current_task().retry(" in warnings()[0]
+
+
+# -- time limits ---------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("pool", ["threads", "solo", "asyncio"])
+@pytest.mark.parametrize("option", ["timeout", "hard_timeout"])
+def test_a_job_that_outlives_its_limit_warns_once(app, warnings, pool, option):
+    slow = app.task(name="slow")(lambda: app.clock.advance(2))
+    results = [slow.call().options(**{option: 1}).submit() for _ in range(2)]
+    Worker(app, config=app.config.replace(pool=pool)).run_until_idle(timeout=60)
+    assert all(result.successful() for result in results)
+    (warning,) = warnings()
+    assert f"past its {option} of 1 s, and the {pool} pool cannot stop it" in warning
+
+
+def test_a_job_that_hangs_past_its_timeout_warns_while_it_runs(app, warnings):
+    @app.task(timeout=1)
+    def hang():
+        app.clock.advance(2)
+        wait_for(warnings)
+
+    result = hang.delay()
+    run_jobs(app)
+    assert result.successful()
+
+
+@pytest.mark.parametrize(
+    "body",
+    [
+        lambda ctx: ctx.clock.advance(0.5),
+        lambda ctx: ctx.clock.advance(ctx.remaining() + 1),
+        lambda ctx: ctx.clock.advance(ctx.deadline - ctx.clock.now() + 1),
+    ],
+)
+def test_a_job_that_ends_in_time_or_watches_its_deadline_does_not_warn(app, warnings, body):
+    result = app.task(name="t", timeout=1)(lambda: body(current_task())).delay()
+    run_jobs(app)
+    assert result.successful()
+    assert warnings() == []
+
+
+# -- waits inside tasks --------------------------------------------------------------------------
+
+
+@pytest.fixture
+def quick_checks(monkeypatch):
+    monkeypatch.setattr("taskmq.result.CHECK_INTERVAL", 0.02)
+    monkeypatch.setattr(wait_diagnosis, "STUCK_AFTER", 0.0)
+
+
+@pytest.mark.parametrize("pool", ["threads", "solo", "asyncio"])
+def test_tasks_that_wait_in_every_slot_warn(warnings, quick_checks, pool):
+    app = App(Config(transport="memory://", pool=pool, concurrency=1))
+    inner = app.task(name="inner")(lambda: 1)
+
+    async def awaiting():
+        return await (await inner.adelay()).aget()
+
+    outer = app.task(name="outer")(awaiting if pool == "asyncio" else lambda: inner.delay().get())
+    result = outer.delay()
+    stuck = threading.Thread(target=run_jobs, args=(app,))
+    stuck.start()
+    try:
+        wait_for(warnings)
+    finally:
+        wait_for(lambda: run_jobs(app) or result.ready())  # a second worker ends the deadlock
+        stuck.join()
+    assert result.get() == 1
+    (warning,) = warnings()
+    assert warning.startswith("task outer holds a slot")
+    assert "ctx.run" in warning
+
+
+def test_a_wait_for_another_workers_queue_does_not_warn(warnings, quick_checks):
+    app = App(Config(transport="memory://"))
+    inner = app.task(name="inner", queue="other")(lambda: 1)
+    result = app.task(name="outer")(lambda: inner.delay().get(timeout=0.1)).delay()
+    Worker(app, queues=["default"]).run_until_idle(timeout=60)
+    assert "no live worker serves the queue 'other'" in result.record.failure.message
+    assert warnings() == []
+
+
+def test_an_await_inside_a_task_keeps_its_timeout(quick_checks):
+    app = App(Config(transport="memory://"))
+    inner = app.task(name="inner")(lambda: 1)
+
+    @app.task
+    async def outer():
+        await (await inner.asubmit(eta="1h")).aget(0.1)
+
+    result = outer.delay()
+    run_jobs(app)
+    assert "is QUEUED after 0.1 s: it is delayed" in result.record.failure.message
+
+
+# -- no store ------------------------------------------------------------------------------------
+
+
+def test_jobs_that_are_lost_at_exit_warn_even_if_warnings_are_errors():
+    program = "from taskmq import App\napp = App()\napp.task(name='mail')(print).delay()"
+    ran = subprocess.run(
+        [sys.executable, "-W", "error", "-c", program], capture_output=True, text=True, timeout=60
+    )
+    assert ran.returncode == 0
+    assert ran.stderr.startswith("no store is set, so the jobs of mail")
+    assert ran.stderr.count("\n") == 1
+
+
+def test_a_process_that_keeps_submitting_without_a_store_warns(warnings, monkeypatch):
+    monkeypatch.setattr(default_store, "GRACE", 0.0)
+    monkeypatch.setenv("TASKMQ_TRANSPORT", "sqlite:///unread.db")
+    with App(Config()) as app:
+        mail = app.task(name="mail")(lambda: None)
+        mail.delay()
+        assert warnings() == []
+        mail.delay()
+        assert "use Config.from_env" in warnings()[0]
+    assert len(warnings()) == 1
+
+
+def test_a_wait_without_a_store_warns(warnings, quick_checks):
+    with App(Config()) as app:
+        result = app.task(name="mail")(lambda: None).delay()
+        with pytest.raises(TimeoutError, match="no store is set"):
+            asyncio.run(result.aget(0.05))
+        assert len(warnings()) == 1
+
+
+@pytest.mark.parametrize("settings", [{"transport": "memory://"}, {"eager": True}, {}])
+def test_a_named_store_eager_mode_and_an_own_worker_do_not_warn(warnings, settings):
+    with App(Config(**settings)) as app:
+        mail = app.task(name="mail")(lambda: None)
+        mail.delay()
+        if not settings:
+            with worker_for(app) as worker:
+                worker.run_until_idle()
+        mail.delay()
+    assert warnings() == []
+
+
+# -- options -------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("option", ["unique", "dedup", "concurrency_key", "fair_key"])
+def test_a_key_that_names_a_parameter_without_braces_warns(app, warnings, option):
+    app.task(name="sync", **{option: "shop"})(lambda region, shop: None)
+    (warning,) = warnings()
+    assert f"write {option}='{{shop}}'" in warning
+
+
+def test_a_constant_key_warns_only_if_it_would_drop_different_calls(app, warnings):
+    app.task(name="a", unique="rebuild")(lambda: None)
+    app.task(name="b", concurrency_key="printer", unique="{page}")(lambda page: None)
+    assert warnings() == []
+    app.task(name="c", unique="rebuild")(lambda page: None)
+    assert len(warnings()) == 1
+
+
+@pytest.mark.parametrize("option", ["eta", "expires"])
+@pytest.mark.parametrize("scale", [1, 1000])
+def test_a_timestamp_in_place_of_seconds_warns_once(app, warnings, option, scale):
+    task = app.task(name="t")(lambda: None)
+    task.submit(**{option: 365 * 86_400})
+    assert warnings() == []
+    for _ in range(2):
+        task.submit(**{option: time.time() * scale})
+    (warning,) = warnings()
+    assert "looks like a timestamp" in warning
