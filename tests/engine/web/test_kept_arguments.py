@@ -6,9 +6,8 @@ from tests.waiting import PATIENCE
 
 from taskmq import JobState, current_task
 from taskmq.cli.main import main
-from taskmq.envelope import load
+from taskmq.envelope import has_arguments, load
 from taskmq.errors import DecodeError
-from taskmq.model.kept_arguments import runnable_envelope
 from taskmq.transport import Ack, Reservation
 from taskmq.worker import Worker
 
@@ -56,7 +55,7 @@ def test_a_success_keeps_the_envelope_that_was_submitted(url, billing, count, no
     jobs = app.transport.get(ids)
     assert {job.state for job in jobs} == {JobState.SUCCEEDED}
     assert [job.envelope for job in jobs] == before
-    assert app.arguments_of(runnable_envelope(jobs[-1].envelope)) == ([count - 1, note], {})
+    assert app.arguments_of(load(jobs[-1].envelope)) == ([count - 1, note], {})
 
 
 def test_one_exchange_keeps_only_the_envelopes_that_its_acks_bring(url, billing):
@@ -127,7 +126,7 @@ def test_arguments_over_the_bound_can_be_searched_but_never_run(url, billing, da
     assert len(bytes(envelope.args) + bytes(envelope.kwargs)) <= 100
     assert found(client, '"id": 4242') == [job.id]
     assert "Shortened" in client.get(f"/api/jobs/{job.id}").json()["job"]["args"]["note"]
-    assert runnable_envelope(job.record.envelope) is None
+    assert not has_arguments(envelope)
     with pytest.raises(DecodeError, match="too large to keep"):
         app.arguments_of(envelope)
 

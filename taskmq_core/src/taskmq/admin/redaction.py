@@ -95,26 +95,19 @@ class Redaction:
     ) -> Redaction:
         """For a call that is not a stored job, such as a schedule's. Its values may be any
         objects."""
-        job = JobRecord(
-            id="",
-            task=task,
-            queue="",
-            state=JobState.UNKNOWN,
-            priority=0,
-            attempt=1,
-            deliveries=0,
-            reclaims=0,
-            max_deliveries=0,
-            enqueued_at=0,
-            visible_at=0,
-            envelope=b"",
-        )
         arguments = {"args": list(args), "kwargs": dict(kwargs)}
         try:
             arguments = msgspec.json.decode(msgspec.json.encode(arguments, enc_hook=repr))
         except (TypeError, ValueError, OverflowError):  # such as a tuple as a dict key
             arguments = json.loads(json.dumps(arguments, default=repr, skipkeys=True))
-        return cls(app, hook, job, arguments=arguments)
+        return cls(app, hook, _unstored(task, b""), arguments=arguments)
+
+    @classmethod
+    def of_envelope(
+        cls, app: PayloadSource, hook: Redact | None, task: str, envelope: bytes
+    ) -> Redaction:
+        """For a job that is not in the store, such as one in the spool."""
+        return cls(app, hook, _unstored(task, envelope))
 
     @property
     def has_arguments(self) -> bool:
@@ -292,6 +285,23 @@ class Redaction:
             headers = {**headers, ENCODED_BODY: NOT_JSON}
         shown = self.details(headers)
         return shown if isinstance(shown, dict) else {}
+
+
+def _unstored(task: str, envelope: bytes) -> JobRecord:
+    return JobRecord(
+        id="",
+        task=task,
+        queue="",
+        state=JobState.UNKNOWN,
+        priority=0,
+        attempt=1,
+        deliveries=0,
+        reclaims=0,
+        max_deliveries=0,
+        enqueued_at=0,
+        visible_at=0,
+        envelope=envelope,
+    )
 
 
 def _without(secrets: Secrets, value: Any) -> Any:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import argparse
 from typing import TYPE_CHECKING, Any
 
-from taskmq import ConfigError
+from taskmq import App, ConfigError
 from taskmq.admin.diagnosis import format_duration
 from taskmq.errors import TransportError
 
@@ -24,13 +24,14 @@ __all__ = ["OutboxReading", "discard_outbox", "flush_outbox", "list_outbox"]
 
 def list_outbox(arguments: argparse.Namespace) -> int:
     """Count the waiting jobs, and list those that the store refused."""
-    outbox = _outbox(arguments)
-    return show_backlog(arguments, "url", outbox.url, outbox.backlog)
+    app = open_store(arguments)
+    outbox = _outbox(app)
+    return show_backlog(app, arguments, "url", outbox.url, outbox.backlog)
 
 
 def flush_outbox(arguments: argparse.Namespace) -> int:
     """Relay all committed jobs. Exit code 1 if any remain."""
-    outbox = _outbox(arguments)
+    outbox = _outbox(open_store(arguments))
     if arguments.refused:
         outbox.backlog.reconsider()
     return report_forwarded(arguments, outbox.flush())
@@ -38,7 +39,7 @@ def flush_outbox(arguments: argparse.Namespace) -> int:
 
 def discard_outbox(arguments: argparse.Namespace) -> int:
     """Delete jobs from the outbox."""
-    outbox = _outbox(arguments)
+    outbox = _outbox(open_store(arguments))
     count = counted(len(arguments.ids), "job")
     confirm(arguments, f"Delete {count} from {outbox.url}?", "this deletes jobs that never ran")
     Printer().line(f"{counted(outbox.backlog.discard(arguments.ids), 'job')} deleted")
@@ -77,8 +78,8 @@ class OutboxReading:
             printer.line(f"  {refused}; to see why: taskmq outbox list")
 
 
-def _outbox(arguments: argparse.Namespace) -> Outbox:
-    outbox = open_store(arguments).outbox
+def _outbox(app: App) -> Outbox:
+    outbox = app.outbox
     if outbox is None:
         raise ConfigError("no outbox is in use: set outbox, or TASKMQ_OUTBOX")
     return outbox

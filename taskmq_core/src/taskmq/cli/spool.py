@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import argparse
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from taskmq import ConfigError
+from taskmq import App, ConfigError
+from taskmq.admin.redaction import Redaction, load_hook
 from taskmq.errors import TransportUnavailable
 
 from .admin import confirm
@@ -16,25 +18,30 @@ from .values import counted
 
 if TYPE_CHECKING:
     from taskmq.outbox.backlog import OutboxBacklog
-    from taskmq.spool import Forwarded, Spool, SpoolFile
+    from taskmq.spool import Forwarded, Refused, Spool, SpoolFile
 
 __all__ = ["discard_spooled", "flush_spool", "list_spooled", "report_forwarded", "show_backlog"]
 
 
 def list_spooled(arguments: argparse.Namespace) -> int:
     """Count the waiting jobs, and list those that the store refused."""
-    spool = _spool(arguments)
-    return show_backlog(arguments, "path", str(spool.file.path), spool.file)
+    app = open_store(arguments)
+    spool = _spool(app)
+    return show_backlog(app, arguments, "path", str(spool.file.path), spool.file)
 
 
 def show_backlog(
-    arguments: argparse.Namespace, label: str, location: str, backlog: SpoolFile | OutboxBacklog
+    app: App,
+    arguments: argparse.Namespace,
+    label: str,
+    location: str,
+    backlog: SpoolFile | OutboxBacklog,
 ) -> int:
     """The ``list`` command of the spool and the outbox. ``label`` is the location's JSON key."""
-    waiting, refused = backlog.waiting(), backlog.refused()
+    waiting, refused = backlog.waiting(), _with_masked_reasons(app, backlog.refused())
     printer = Printer()
     if arguments.json:
-        jobs = [{**vars(each)} for each in refused]
+        jobs = [{k: v for k, v in vars(each).items() if k != "envelope"} for each in refused]
         printer.json({label: location, "waiting": waiting, "refused": jobs})
         return Exit.OK
     printer.line(f"{location}: {counted(waiting, 'job')} to be stored")
@@ -50,9 +57,18 @@ def show_backlog(
     return Exit.OK
 
 
+def _with_masked_reasons(app: App, refused: list[Refused]) -> list[Refused]:
+    """The jobs of a batch share one reason, which may quote the key of any of them."""
+    hook, masked = load_hook(app.config), dict[str, str]()
+    for job in refused:
+        redaction = Redaction.of_envelope(app, hook, job.task, job.envelope)
+        masked[job.reason] = redaction.without_secrets(masked.get(job.reason, job.reason))
+    return [replace(job, reason=masked[job.reason]) for job in refused]
+
+
 def flush_spool(arguments: argparse.Namespace) -> int:
     """Store all waiting jobs. Exit code 1 if any remain."""
-    spool = _spool(arguments)
+    spool = _spool(open_store(arguments))
     if arguments.refused:
         spool.file.reconsider()
     done = spool.flush()
@@ -75,7 +91,7 @@ def report_forwarded(arguments: argparse.Namespace, done: Forwarded) -> int:
 
 def discard_spooled(arguments: argparse.Namespace) -> int:
     """Delete jobs from the spool."""
-    spool = _spool(arguments)
+    spool = _spool(open_store(arguments))
     count = counted(len(arguments.ids), "job")
     confirm(
         arguments, f"Delete {count} from {spool.file.path}?", "this deletes jobs that never ran"
@@ -84,8 +100,8 @@ def discard_spooled(arguments: argparse.Namespace) -> int:
     return Exit.OK
 
 
-def _spool(arguments: argparse.Namespace) -> Spool:
-    spool = open_store(arguments).spool
+def _spool(app: App) -> Spool:
+    spool = app.spool
     if spool is None:
         raise ConfigError("no spool is configured: set spool, or TASKMQ_SPOOL")
     return spool

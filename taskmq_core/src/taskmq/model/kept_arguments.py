@@ -10,14 +10,14 @@ import msgspec
 from msgspec.structs import replace
 
 from taskmq.codec import BUILT_IN
-from taskmq.envelope import SHORTENED, Envelope, has_arguments, load
+from taskmq.envelope import SHORTENED, Envelope, load
 from taskmq.errors import MessageError
 
 from .argument_reprs import REPRS, reprs_of
 from .deliveries import Ack, Settlement
 from .payload_references import OFFLOADED
 
-__all__ = ["JSON_CODECS", "runnable_envelope", "with_kept_arguments"]
+__all__ = ["JSON_CODECS", "with_kept_arguments"]
 
 JSON_CODECS = BUILT_IN | {"kombu-json"}
 MAX_OTHER_BYTES = 4096
@@ -36,17 +36,6 @@ def with_kept_arguments(settlement: Settlement, limit: int) -> Settlement:
     except (MessageError, ValueError, RecursionError):  # the success counts for more
         return settlement
     return replace(settlement, envelope=kept) if kept else settlement
-
-
-def runnable_envelope(stored: bytes) -> Envelope | None:
-    """The envelope of a `taskmq.records.JobRecord`, if it has all that another run needs. ``None``
-    if the arguments are gone or shortened, or if dependencies supplied some of them."""
-    try:
-        envelope = load(stored)
-    except MessageError:
-        return None
-    has_inputs = any(each.into is not None for each in envelope.after)
-    return envelope if has_arguments(envelope) and not has_inputs else None
 
 
 def _kept(data: bytes, limit: int) -> bytes:

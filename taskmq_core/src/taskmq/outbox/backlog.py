@@ -98,7 +98,7 @@ class OutboxBacklog:
         """The jobs that the store refused, oldest first."""
         pairs = [(row, record_of(row)) for row in self.table.refused()]
         return [
-            Refused(row.id, job.task, job.queue, row.created_at, row.refused or "")
+            Refused(row.id, job.task, job.queue, row.created_at, row.refused or "", job.envelope)
             for row, job in pairs
         ]
 

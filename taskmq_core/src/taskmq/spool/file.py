@@ -11,7 +11,7 @@ import sqlite3
 import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import msgspec
@@ -69,6 +69,7 @@ class Refused:
     queue: str
     spooled_at: float
     reason: str
+    envelope: bytes = field(default=b"", repr=False, compare=False)
 
 
 class SpoolFile:
@@ -156,8 +157,8 @@ class SpoolFile:
             ).fetchall()
         envelopes = [load(row[0]) for row in rows]
         return [
-            Refused(job.id, job.task, job.queue, at, reason)
-            for job, (_, at, reason) in zip(envelopes, rows, strict=True)
+            Refused(job.id, job.task, job.queue, at, reason, data)
+            for job, (data, at, reason) in zip(envelopes, rows, strict=True)
         ]
 
     @property
