@@ -67,6 +67,7 @@ nav:
       - howto/control.md
       - howto/dashboard.md
       - howto/dashboard-events.md
+      - howto/secrets.md
       - howto/history.md
       - howto/job-logs.md
       - howto/deploy.md

@@ -6,6 +6,7 @@ Both lists come from the product's own tables, so a new route or command is visi
 import argparse
 import re
 from contextlib import suppress
+from unittest.mock import patch
 
 from starlette.routing import Route
 from starlette.testclient import TestClient
@@ -51,7 +52,8 @@ def _routes(client, method):
 def command_outputs(app, names, capsys):
     """The output of each command, as text and as JSON, with each of ``names`` as its argument.
     Those with ``--json`` only read, so they run first."""
-    found, commands = {}, list(_commands(build_parser(), ()))
+    found, root = {}, build_parser()
+    commands = list(_commands(root, ()))
     commands.sort(key=lambda each: "--json" not in each[1]._option_string_actions)
     for words, parser in commands:
         has_argument = any(not action.option_strings for action in parser._actions)
@@ -59,7 +61,8 @@ def command_outputs(app, names, capsys):
         for argument in [[name] for name in names] if has_argument else [[]]:
             for form in forms:
                 line = [*words, *argument, *form]
-                with suppress(SystemExit):
+                # Building the parser takes most of a command's time.
+                with suppress(SystemExit), patch("taskmq.cli.main.build_parser", lambda *_: root):
                     main([*line, "--app", "shop"], app=app)
                 found[" ".join(line)] = "".join(capsys.readouterr())
     return found

@@ -27,10 +27,9 @@ class Secrets:
             if text != MASK and len(text.strip("\\")) >= MIN_SECRET_LENGTH
             for form in (text, repr(text)[1:-1], json.dumps(text)[1:-1])
         }
-        self._forms = sorted(forms, key=len, reverse=True)
-        # Each round of quoting multiplies the backslashes.
-        patterns = (r"\\*".join(map(re.escape, ESCAPES.split(form))) for form in self._forms)
-        self._pattern = re.compile("|".join(patterns) or "(?!)")
+        self._forms = {form: ESCAPES.split(form) for form in sorted(forms, key=len, reverse=True)}
+        self._long = [form for form in self._forms if len(form) > MIN_PART_LENGTH]
+        self._reversed = [form[::-1] for form in self._long]
 
     def __bool__(self) -> bool:
         return bool(self._forms)
@@ -47,8 +46,14 @@ class Secrets:
 
     def mask(self, text: str) -> str:
         """``text`` with `MASK` in place of each secret."""
-        text = _mask_prefixes(self._pattern.sub(MASK, text), self._forms)
-        return _mask_prefixes(text[::-1], (form[::-1] for form in self._forms))[::-1]
+        if text == MASK:
+            return text
+        # Compiling is slow, and a sender may hide megabytes, so it is done only for likely matches.
+        likely = [parts for parts in self._forms.values() if all(part in text for part in parts)]
+        # Each round of quoting multiplies the backslashes.
+        patterns = (r"\\*".join(map(re.escape, parts)) for parts in likely)
+        text = _mask_prefixes(re.sub("|".join(patterns) or "(?!)", MASK, text), self._long)
+        return _mask_prefixes(text[::-1], self._reversed)[::-1]
 
 
 def leaves(value: Any) -> Iterator[str]:
@@ -71,7 +76,7 @@ def _mask_prefixes(text: str, secrets: Iterable[str]) -> str:
 
 def _prefixes(secret: str, text: str) -> Iterator[tuple[int, int]]:
     """Where ``text`` repeats the start of a long secret."""
-    start = text.find(secret[:MIN_PART_LENGTH]) if len(secret) > MIN_PART_LENGTH else -1
+    start = text.find(secret[:MIN_PART_LENGTH])
     while start >= 0:
         found = text[start : start + len(secret)]
         differences = (n for n, character in enumerate(found) if character != secret[n])

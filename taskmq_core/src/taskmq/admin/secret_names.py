@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import os
 import re
 from collections.abc import Iterable
 from functools import lru_cache
+
+from taskmq.support.environment import variable_value
 
 __all__ = ["DEFAULT_NAMES", "SecretNames"]
 
@@ -38,10 +41,15 @@ MAX_NAME = 200
 
 class SecretNames:
     """The default names and ``extra``. A name matches if its last words are one of them, in any
-    case and with any separators: ``dbPassword2`` and ``X-Api-Key`` do, ``max_tokens`` does not."""
+    case and with any separators: ``dbPassword2`` and ``X-Api-Key`` do, ``max_tokens`` does not.
+
+    ``TASKMQ_SECRET_NAMES`` also applies to an app whose config does not come from the environment:
+    to ignore it would show secrets.
+    """
 
     def __init__(self, extra: Iterable[str] = ()) -> None:
-        self._names = _normalized((*DEFAULT_NAMES, *extra))
+        variable = variable_value(os.environ, "TASKMQ_SECRET_NAMES") or ""
+        self._names = _normalized((*DEFAULT_NAMES, *extra, *variable.split(",")))
 
     def __contains__(self, name: object) -> bool:
         return isinstance(name, str) and not self._names.isdisjoint(_endings(name[-MAX_NAME:]))
