@@ -16,7 +16,7 @@ from taskmq.clock import SystemClock
 from taskmq.config import Config
 from taskmq.errors import TransportError
 from taskmq.events import QueueDepth, WorkerHeartbeat
-from taskmq.model import lease_grace
+from taskmq.model import lease_grace, worker_commands
 from taskmq.records import WorkerRecord
 from taskmq.support.deadlines import within
 from taskmq.transport import known_capabilities
@@ -26,6 +26,7 @@ from .process_liveness import mark_of_this_process
 if TYPE_CHECKING:
     from taskmq.pools import RunningJob
 
+    from .commands import CommandReader
     from .idle import IdleGate
 
 __all__ = ["Heartbeat", "describe_worker"]
@@ -44,7 +45,8 @@ class Heartbeat:
     """One worker's entry in the registry. ``load`` returns (running, processed).
 
     With ``gate``, an idle worker writes its entry less often and records the longer interval in it.
-    The entry lists the jobs of ``running`` in ``meta["jobs"]``.
+    The entry lists the jobs of ``running`` in ``meta["jobs"]``. Each heartbeat that writes it
+    first applies the worker's ``commands``.
     """
 
     def __init__(
@@ -54,7 +56,11 @@ class Heartbeat:
         load: Callable[[], tuple[int, int]],
         gate: IdleGate | None = None,
         running: Callable[[], Sequence[RunningJob]] = tuple,
+        commands: CommandReader | None = None,
     ) -> None:
+        if commands is not None:
+            meta = {**record.meta, worker_commands.META_KEY: commands.accepted}
+            record = msgspec.structs.replace(record, meta=meta)
         self.record = record
         """The entry's settings, without the current load and heartbeat time."""
         self.registered = False
@@ -64,6 +70,7 @@ class Heartbeat:
         self._load = load
         self._gate = gate
         self._running = running
+        self._commands = commands
         self._listed: set[tuple[str, float]] = set()
         self._list_at = 0.0
 
@@ -92,6 +99,8 @@ class Heartbeat:
     def beat(self) -> None:
         """Renew the entry. If the store is unavailable, the next heartbeat retries."""
         is_due = self._is_due()
+        if is_due and self._commands is not None:
+            self._commands.check(self.record)
         record = self._current()
         try:
             if is_due:

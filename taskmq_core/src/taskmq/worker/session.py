@@ -30,6 +30,7 @@ from taskmq.transport import Delivery, Release, Settlement, keeps_jobs
 
 from .autoscale import INTERVAL, Autoscale
 from .backoff import Backoff
+from .commands import command_reader
 from .fetcher import Fetcher
 from .health import Health
 from .heartbeat import Heartbeat, describe_worker
@@ -179,6 +180,8 @@ class Session:
             app, config, name=name, queues=tuple(queues), slots=self.pool.slots
         )
         grace = record.meta.get(lease_grace.META_KEY)
+        can_resize = _controls_slots(self.pool) and config.autoscale is None
+        commands = command_reader(app, inbox, self.resize if can_resize else None)
         self.loop = Loop(
             app,
             Parts(
@@ -202,7 +205,9 @@ class Session:
             hook_deliveries=HookDeliveries(inbox, take, most_taken),
             idle_interval=config.idle_interval,
         )
-        self.heartbeat = Heartbeat(app, record, self._load, self._idle_gate(), self.running)
+        self.heartbeat = Heartbeat(
+            app, record, self._load, self._idle_gate(), self.running, commands
+        )
         self._local_workers = LocalWorkers(
             transport,
             self.heartbeat,
