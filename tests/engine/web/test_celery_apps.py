@@ -42,6 +42,13 @@ def test_a_canvas_and_a_beat_entry_are_shown(start, tmp_path):
     assert {client.get(f"/{path}").status_code for path in LISTS} == {200}
 
 
+def test_a_crontab_is_next_due_on_the_minute_in_the_zone_of_its_app(start, tmp_path):
+    add, client = start(f"sqlite:///{tmp_path}/jobs.db")
+    add.app.conf.timezone = "Asia/Kolkata"
+    (due,) = client.get("/api/schedules").json()["schedules"][0]["next_runs"]
+    assert due % 86_400 == 30 * 60  # 06:00 there
+
+
 def test_editing_a_celery_task_needs_its_app(start, tmp_path):
     url = f"sqlite:///{tmp_path}/jobs.db"
     add, client = start(url, backend="rpc://")

@@ -93,7 +93,7 @@ def test_after_an_outage_a_due_job_is_unknown_until_its_next_event(state, clock)
 
 
 def test_a_silent_worker_is_not_shown_as_idle(clock):
-    monitor = Monitor(None, clock, job_events=True, enable_events=False)
+    monitor = Monitor(None, clock, enable_events=False)
     heartbeat = WorkerEvent(worker="w", heartbeat_interval=2.0, running=0, processed=0)
     monitor.state.add_worker_event(heartbeat)
     assert worker_rows(monitor, clock.now())[0]["running"] == 0

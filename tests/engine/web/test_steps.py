@@ -110,10 +110,10 @@ def test_the_page_shows_steps_as_text_and_guards_its_actions(sqlite, make_app, d
         assert viewer.post(f"/api/jobs/{action}", json=fields).status_code == 403
         assert client.post(f"/actions/jobs/{action}", data=fields).status_code == 403
 
-    assert client.post("/api/jobs/run-now", json=fields).json()["count"] == 1
+    assert client.post("/api/jobs/run-now", json={"id": job.id}).json()["count"] == 1
     work(app)
     assert "Run now" not in client.get(f"/jobs/{job.id}").text
-    assert client.post("/api/jobs/run-now", json=fields).json()["count"] == 0
+    assert client.post("/api/jobs/run-now", json={"id": job.id}).json()["count"] == 0
     form = {**fields, "csrf": client.cookies["taskmq_csrf"]}
     assert client.post("/actions/jobs/signal", data={**form, "value_json": "["}).status_code == 400
     assert client.post("/actions/jobs/signal", data={**form, "value_json": "[1]"}).is_success

@@ -3,15 +3,19 @@
 import os
 import time
 import uuid
+from contextlib import ExitStack
 
 import pytest
 from kombu import Exchange, Queue
 from kombu.common import Broadcast
+from starlette.testclient import TestClient
 from tests import services
+from tests.shim.broker.dashboard import Dashboard
 from tests.waiting import wait_for, whole_lines
 
 from celery import Celery
 from celery._bridge.engine import engine_for
+from taskmq.web import create_app
 
 PROJECT = """
 import os, pathlib, signal, time
@@ -184,3 +188,30 @@ def no_lua(no_lua_server, deploy):
 @pytest.fixture(params=["rabbit", "sqs", "files", "sql", "no_lua"])
 def site(request):
     return request.getfixturevalue(request.param)
+
+
+@pytest.fixture
+def watch(deploy):
+    def opened(site, **options):
+        client = TestClient(
+            create_app(site.app, **options), "http://localhost", client=("127.0.0.1", 1)
+        )
+        return Dashboard(stack.enter_context(client))
+
+    with ExitStack() as stack:
+        yield opened
+
+
+@pytest.fixture(params=["ours", "real"])
+def start_worker(request):
+    path = (
+        {"PYTHONPATH": str(request.getfixturevalue("real_celery"))}
+        if "real" in request.param
+        else {}
+    )
+
+    def start(site, *options):
+        quiet = "--without-mingle", "--without-gossip", "-n", "w@test", "-c", "2"
+        return site.program.ready_worker(*quiet, *options, **path)
+
+    return start

@@ -1,15 +1,11 @@
 """The dashboard of a Celery app without a job store, with live workers: ours and real Celery's."""
 
 import pickle
-from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 from kombu import Producer
-from starlette.testclient import TestClient
 from tests.waiting import wait_for
-
-from taskmq.web import create_app
 
 PAGES = ("", "jobs", "tasks", "queues", "workers", "schedules", "workflows", "dead-letters")
 TASKS = """
@@ -17,60 +13,6 @@ TASKS = """
 def log_in(user, token):
     raise PermissionError(f"<b>{user}</b> cannot use {token}")
 """
-
-
-class Dashboard:
-    def __init__(self, client):
-        self.client = client
-
-    def api(self, path):
-        response = self.client.get(f"/api/{path}")
-        assert response.status_code == 200, response.text
-        return response.json()
-
-    def text(self, path):
-        response = self.client.get(f"/{path}")
-        assert response.status_code == 200, response.text
-        return response.text
-
-    def until(self, path, condition):
-        """The page's data, once it meets the condition."""
-        seen = []
-        wait_for(lambda: seen.append(self.api(path)) or condition(seen[-1]), f"/api/{path}")
-        return seen[-1]
-
-    def wait_for_events(self):
-        self.until("workers", lambda page: page["events"]["knows_jobs"])
-
-    def states(self):
-        return {job["id"]: job["state"] for job in self.api("jobs")["jobs"]}
-
-
-@pytest.fixture
-def watch(deploy):
-    def opened(site, **options):
-        client = TestClient(
-            create_app(site.app, **options), "http://localhost", client=("127.0.0.1", 1)
-        )
-        return Dashboard(stack.enter_context(client))
-
-    with ExitStack() as stack:
-        yield opened
-
-
-@pytest.fixture(params=["ours", "real"])
-def start_worker(request):
-    path = (
-        {"PYTHONPATH": str(request.getfixturevalue("real_celery"))}
-        if "real" in request.param
-        else {}
-    )
-
-    def start(site, *options):
-        quiet = "--without-mingle", "--without-gossip", "-n", "w@test", "-c", "2"
-        return site.program.ready_worker(*quiet, *options, **path)
-
-    return start
 
 
 def hide_token(task, field, value):
@@ -157,14 +99,15 @@ def test_failures_are_shown_on_other_brokers_that_broadcast(request, broker, wat
     assert web.api("overview")["events"]["gap"] is None
 
 
-def test_beside_a_store_a_worker_is_listed_once_and_left_unchanged(rabbit, watch, tmp_path):
+def test_beside_a_store_a_worker_and_its_job_are_listed_once(rabbit, watch, tmp_path):
     rabbit.configure(state=f"sqlite:///{tmp_path}/state.db")
     rabbit.worker()
     web = watch(rabbit)
-    page = web.until("workers", lambda page: page["events"]["silent_workers"])
-    assert [each["id"] for each in page["workers"]] == page["events"]["silent_workers"]
-    (reply,) = rabbit.app.control.enable_events(reply=True, limit=1, timeout=30)
-    assert list(reply.values()) == [{"ok": "task events enabled"}]
+    web.wait_for_events()
+    assert len(web.api("workers")["workers"]) == 1
+    job = rabbit.send("note", "hello")
+    rows = web.until("jobs?state=succeeded&argument=hello", lambda page: page["jobs"])["jobs"]
+    assert [(each["id"], each["arguments"]) for each in rows] == [(job, "'hello'")]
 
 
 class Touch:

@@ -57,6 +57,8 @@ from taskmq_celery.wire.scripting import detect, known
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
+    from taskmq.model.job_sending import NewJob
+    from taskmq.model.remote_control import RemoteControl
     from taskmq_celery.wire.redis.transport import RedisWire
 
 __all__ = [
@@ -298,6 +300,24 @@ class CeleryEngine(AppWithCelerySteps):
         from celery._bridge.control.beat_entries import BeatEntries
 
         return BeatEntries(self._celery_app)
+
+    def remote_control(self) -> RemoteControl:
+        """See `taskmq.model.remote_control.HasRemoteControl`."""
+        from taskmq_celery.wire.monitoring.control import CeleryControl
+
+        return CeleryControl(self._celery_app)
+
+    def send_job(self, job: NewJob) -> str:
+        """See `taskmq.model.job_sending.Sender`."""
+        from celery._bridge.control.job_sending import send_job
+
+        return send_job(self._celery_app, job)
+
+    def backend_record(self, job_id: str) -> JobRecord | None:
+        """See `taskmq.admin.backend_results.HasBackendRecords`."""
+        from celery._bridge.results.backend_states import backend_record
+
+        return backend_record(self._celery_app, job_id)
 
     @property
     def job_store(self) -> taskmq.Transport:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Protocol, runtime_checkable
 
 __all__ = ["ExternalSchedule", "ExternalSchedules", "external_schedules"]
 
@@ -17,8 +18,13 @@ class ExternalSchedule:
     rule: str
     next_run_at: float | None
     last_run_at: float | None
+    state: str = "active"
+    """``active``, ``inactive``, ``broken``, or ``beat`` if Celery beat runs it."""
+    detail: str = ""
+    """What runs it and where to change it, or why it is broken."""
 
 
+@runtime_checkable
 class ExternalSchedules(Protocol):
     def all(self) -> list[ExternalSchedule]:
         """Every schedule, by name."""
@@ -27,8 +33,17 @@ class ExternalSchedules(Protocol):
         """Submit an extra run and return its job id. Raises `UnknownSchedule`."""
 
 
-def external_schedules(app: object) -> ExternalSchedules | None:
-    """The result of the app's optional ``external_schedules`` method."""
-    method = getattr(app, "external_schedules", None)
-    found: ExternalSchedules | None = None if method is None else method()
-    return found
+@runtime_checkable
+class HasExternalSchedules(Protocol):
+    def external_schedules(self) -> ExternalSchedules: ...
+
+
+class SourceOwner(Protocol):
+    @property
+    def schedule_sources(self) -> Sequence[object]: ...
+
+
+def external_schedules(app: SourceOwner) -> list[ExternalSchedules]:
+    """Those of the app's front end, and its schedule sources that can be listed."""
+    own = [app.external_schedules()] if isinstance(app, HasExternalSchedules) else []
+    return [*own, *(each for each in app.schedule_sources if isinstance(each, ExternalSchedules))]

@@ -7,6 +7,7 @@ import math
 import sys
 
 from taskmq import App, UnknownJob
+from taskmq.admin.backend_results import ONLY_IN_BACKEND, backend_record_of
 from taskmq.admin.diagnosis import Finding, diagnose
 from taskmq.admin.finished_jobs import purge_finished
 from taskmq.admin.job_logs import log_of
@@ -37,6 +38,8 @@ def inspect(arguments: argparse.Namespace) -> int:
     findings = diagnose(readable, situation)
     if job is None:
         job, findings = _alias_or_in_outbox(app, arguments.job) or (job, findings)
+    if job is None and (job := backend_record_of(app, arguments.job)):
+        findings = [Finding("backend", ONLY_IN_BACKEND)]
     if job is None:
         raise UnknownJob(f"no job {arguments.job}: {findings[0].text}")
     printer = Printer(timezone=app.display_timezone)

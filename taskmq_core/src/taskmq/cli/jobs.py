@@ -9,6 +9,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from taskmq import App
+from taskmq.admin.backend_results import backend_record_of
 from taskmq.admin.diagnosis import format_duration
 from taskmq.admin.job_rows import JobRows
 from taskmq.admin.jobs import SearchPage, is_task_name, listed_jobs, look_up, search
@@ -40,7 +41,7 @@ def jobs(arguments: argparse.Namespace) -> int:
     app = open_store(arguments)
     rows, now = JobRows(app, load_hook(app.config)), app.clock.now()
     if arguments.id:
-        found = look_up(app.transport, arguments.id)
+        found = look_up(app.transport, arguments.id) or backend_record_of(app, arguments.id)
         page = SearchPage([] if found is None else [found])
     else:
         page = _search(app, rows, _scan_of(app, arguments, now), arguments)

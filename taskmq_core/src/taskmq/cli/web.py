@@ -40,6 +40,8 @@ def serve(arguments: argparse.Namespace) -> int:
     password = settings.password
     if password is None and (arguments.allowed_hosts or not is_loopback(settings.host)):
         raise ConfigError(f"serving beyond loopback needs authentication: set {PASSWORD}")
+    if arguments.allow_submit and arguments.read_only:
+        raise ConfigError("--read-only refuses every action: leave out --allow-submit")
     if arguments.demo and (arguments.app or arguments.transport):
         raise ConfigError("--demo brings its own app: leave out --app and --transport")
     # uvicorn raises the signal again after its shutdown; the demo's workers must still be stopped.
@@ -52,6 +54,7 @@ def serve(arguments: argparse.Namespace) -> int:
             password=password,
             allowed_hosts=arguments.allowed_hosts or (),
             read_only=arguments.read_only,
+            allow_submit=arguments.allow_submit or arguments.demo,
             redact=_function(arguments.redact) if arguments.redact else None,
         )
         logs.configure("info", stream=sys.stderr)

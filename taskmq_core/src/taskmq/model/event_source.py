@@ -6,17 +6,21 @@ the length of each text. Instants are epoch seconds on the sender's clock.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from contextlib import AbstractContextManager
 from typing import Literal, Protocol, runtime_checkable
 
 import msgspec
 
 from taskmq.codec import Payload
+from taskmq.envelope import VERSION, Envelope
 from taskmq.records import Failure
 
+from .remote_control import RemoteControl
+
 __all__ = [
+    "OBSERVED",
     "TEXT",
+    "UNKNOWN",
     "EventSource",
     "JobEvent",
     "Subscription",
@@ -24,10 +28,15 @@ __all__ = [
     "Update",
     "WorkerEvent",
     "event_source_of",
+    "observed_envelope",
 ]
 
 TEXT = "text"
 """The codec of a value that is known only as a worker printed it. Its data is a JSON string."""
+UNKNOWN = "(unknown)"
+"""The name of a task or queue that no event has named."""
+OBSERVED = "taskmq_observed"
+"""The header of an envelope whose arguments were read from their ``repr``. It must never run."""
 
 JobEventKind = Literal[
     "sent",
@@ -113,8 +122,8 @@ class EventSource(Protocol):
     def queues(self) -> set[str]:
         """The queues that the settings, the tasks and the workers have named."""
 
-    def revoke(self, job_ids: Sequence[str]) -> None:
-        """Tell all workers not to start these jobs. Raises `TransportError`."""
+    def remote_control(self) -> RemoteControl:
+        """Commands for the workers on this broker."""
 
 
 @runtime_checkable
@@ -125,3 +134,19 @@ class HasEventSource(Protocol):
 def event_source_of(transport: object) -> EventSource | None:
     """The transport's event source; ``None`` if all of its workers register in its store."""
     return transport.event_source() if isinstance(transport, HasEventSource) else None
+
+
+def observed_envelope(job_id: str, task: str, arguments: tuple[Payload, Payload] | None) -> bytes:
+    """An envelope to show. ``arguments`` is ``None`` if they were not reported."""
+    args, kwargs = arguments or (Payload(TEXT, b"null"), Payload(TEXT, b"null"))
+    envelope = Envelope(
+        v=VERSION,
+        id=job_id,
+        task=task or UNKNOWN,
+        queue=UNKNOWN,
+        codec=args.codec,
+        args=msgspec.Raw(args.data),
+        kwargs=msgspec.Raw(kwargs.data),
+        headers={OBSERVED: True},
+    )
+    return msgspec.json.encode(envelope)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
-from datetime import timezone
+from datetime import timezone, tzinfo
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
@@ -30,16 +30,16 @@ from taskmq.support.urls import without_passwords
 from taskmq.transport import keeps_jobs
 
 from .access import AccessMiddleware, AccessPolicy, Authenticate
-from .actions import ACTIONS, perform
+from .actions import ACTIONS, SUBMIT, enabled_actions, perform
 from .context import Context, Fields
 from .job_data import JobData, Redact
 from .monitor import Monitor
 from .rendering import Renderer
-from .sampler import Sampler
+from .sampler import HISTORY, Sampler
 from .submissions import read_body, read_form, read_json
-from .views import jobs, schedules, status, tasks, workflows
+from .views import jobs, schedules, status, submit, tasks, workflows
 
-__all__ = ["STATIC", "Endpoints", "create_app"]
+__all__ = ["STATIC", "Endpoints", "context_of", "create_app"]
 
 audit = logging.getLogger("taskmq.web.audit")
 
@@ -53,6 +53,7 @@ VIEWS: dict[str, View] = {
     "/schedules": schedules.schedules,
     "/jobs": jobs.jobs,
     "/jobs/{id:path}": jobs.job,
+    "/submit": submit.submit,
     "/dead-letters": jobs.dead_letters,
     "/workflows": workflows.workflows,
     "/workflows/{id:path}": workflows.workflow,
@@ -63,6 +64,8 @@ API_VIEWS: dict[str, View] = {"/tasks": tasks.tasks_with_series}
 STATIC = Path(__file__).parent / "static"
 NOT_FOUND = (errors.UnknownJob, errors.UnknownSchedule, errors.UnknownWorkflow)
 TITLES = {403: "Not allowed", 404: "Not found", 503: "The store is unavailable"}
+NO_SUBMIT = "Submitting is off: start with --allow-submit, or pass allow_submit=True."
+NO_PERMISSIONS = "This action needs dashboard_urls(permissions=True)."
 
 
 def create_app(
@@ -72,6 +75,7 @@ def create_app(
     authenticate: Authenticate | None = None,
     allowed_hosts: Sequence[str] = (),
     read_only: bool = False,
+    allow_submit: bool = False,
     redact: Redact | None = None,
 ) -> Starlette:
     """The dashboard of a `taskmq.App` or a Celery app. It can be mounted under any path.
@@ -80,19 +84,19 @@ def create_app(
 
     ``password`` is for HTTP Basic: one for every name, or a mapping from names to passwords.
     Without it or ``authenticate``, the dashboard answers only direct requests from this machine.
-    ``allowed_hosts`` restricts the Host header. ``redact(task, field, value)`` filters job data
-    before it is shown. Raises `ConfigError`.
+    ``allowed_hosts`` restricts the Host header. With ``allow_submit``, users who may act can submit
+    any task with any arguments. ``redact(task, field, value)`` filters job data before it is shown.
+    Raises `ConfigError`.
     """
-    engine = getattr(app, "__taskmq_app__", lambda: app)()
-    if not isinstance(engine, App):
-        raise errors.ConfigError(f"expected a taskmq.App or a Celery app, got {app!r}")
     policy = AccessPolicy(password, authenticate, allowed_hosts, read_only)
-    sampler = Sampler(engine, _monitor_of(engine, read_only=read_only))
-    data = JobData(engine, redact or load_hook(engine.config))
-    endpoints = Endpoints(Context(engine, sampler, data))
+    actions = enabled_actions(allow_submit=allow_submit)
+    context = context_of(app, actions, read_only=read_only, redact=redact)
+    endpoints, sampler = Endpoints(context), context.sampler
 
     @asynccontextmanager
     async def lifespan(_: Starlette) -> AsyncIterator[None]:
+        if sampler.monitor is not None:
+            sampler.monitor.idle_timeout = None  # this process is there to serve the dashboard
         sampler.start()
         yield
         await run_in_threadpool(sampler.stop)
@@ -101,7 +105,7 @@ def create_app(
         routes=[
             Mount("/static", StaticFiles(directory=STATIC)),
             *endpoints.routes,
-            *_metrics_routes(engine),
+            *_metrics_routes(context.app),
         ],
         middleware=[Middleware(AccessMiddleware, policy=policy)],
         exception_handlers={HTTPException: endpoints.error, errors.TaskmqError: endpoints.error},
@@ -110,6 +114,17 @@ def create_app(
     dashboard.state.sampler = sampler
     dashboard.state.endpoints = endpoints
     return dashboard
+
+
+def context_of(
+    app: object, actions: frozenset[str], *, read_only: bool, redact: Redact | None
+) -> Context:
+    """The state of one dashboard. Raises `ConfigError`."""
+    engine = getattr(app, "__taskmq_app__", lambda: app)()
+    if not isinstance(engine, App):
+        raise errors.ConfigError(f"expected a taskmq.App or a Celery app, got {app!r}")
+    sampler = Sampler(engine, _monitor_of(engine, read_only=read_only))
+    return Context(engine, sampler, JobData(engine, redact or load_hook(engine.config)), actions)
 
 
 class Endpoints:
@@ -163,7 +178,7 @@ class Endpoints:
         return self._page(request, "message", {"title": title, "text": message, "code": code}, code)
 
     def _view(self, view: View, request: Request) -> Response:
-        zone = timezone.utc if _is_api(request) else self._zone
+        zone = self._zone_of(request)
         if (monitor := self._context.sampler.monitor) is not None:
             monitor.start()
         values = view(self._context, Fields({**request.query_params, **request.path_params}, zone))
@@ -181,29 +196,43 @@ class Endpoints:
         try:
             if user.read_only:
                 raise HTTPException(403, "The dashboard is read-only.")
+            if name not in self._context.actions:
+                raise HTTPException(403, NO_SUBMIT if name == SUBMIT else NO_PERMISSIONS)
+            if request.query_params:
+                raise HTTPException(400, "Nothing was changed: send all fields in the body.")
             fields = (read_json if _is_api(request) else read_form)(request, body)
         except HTTPException as refusal:
             audit.warning("%r: %s refused: %s", user.name, name, refusal.detail)
             raise
-        outcome = perform(self._context, name, Fields(fields), user.name)
+        outcome = perform(self._context, name, Fields(fields, self._zone_of(request)), user.name)
         if _wants_json(request):
             return _json(outcome)
         return self._page(request, "message", {"title": "Done", "text": outcome.message})
+
+    def _zone_of(self, request: Request) -> tzinfo:
+        return timezone.utc if _is_api(request) else self._zone
 
     def _page(
         self, request: Request, name: str, values: dict[str, Any], code: int = 200
     ) -> Response:
         app = self._context.app
-        shared = {"now": app.clock.now(), "store": without_passwords(app.config.transport)}
+        shared = {
+            "now": app.clock.now(),
+            "store": without_passwords(app.config.transport),
+            "actions": () if request.state.taskmq_user.read_only else self._context.actions,
+        }
         return self._renderer.page(request, name, {**values, **shared, "page": name}, code)
 
 
 def _monitor_of(app: App, *, read_only: bool) -> Monitor | None:
-    """With a job store, it only adds the workers that do not register there."""
+    """With a job store, it adds the workers and jobs that are not there."""
     source, has_store = event_source_of(app.transport), keeps_jobs(app.transport)
     if source is None or (has_store and not source.can_broadcast):
         return None
-    return Monitor(source, app.clock, job_events=not has_store, enable_events=not read_only)
+    monitor = Monitor(source, app.clock, enable_events=not read_only)
+    if has_store:  # a site that mounts the dashboard should not decode every event for ever
+        monitor.idle_timeout = HISTORY
+    return monitor
 
 
 def _metrics_routes(app: App) -> list[BaseRoute]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime, timezone, tzinfo
@@ -9,11 +10,13 @@ from typing import Any
 
 from taskmq.app import App
 from taskmq.errors import ConfigError
+from taskmq.model.remote_control import HasRemoteControl, RemoteControl
+from taskmq.records import WorkerRecord
 from taskmq.support.units import parse_duration
 from taskmq.transport import Documents, Transport, keeps_jobs
 
 from .job_data import JobData
-from .monitor import Monitor, ObservedStore
+from .monitor import CompletedStore, Monitor, ObservedStore
 from .sampler import Sampler
 
 __all__ = ["Context", "Fields"]
@@ -26,6 +29,8 @@ class Context:
     app: App
     sampler: Sampler
     data: JobData
+    actions: frozenset[str]
+    """The names of the enabled actions."""
 
     @property
     def history(self) -> Documents | None:
@@ -42,8 +47,25 @@ class Context:
     @property
     def jobs(self) -> Transport:
         """Where jobs are searched."""
-        monitor, store = self.job_monitor, self.app.transport
-        return store if monitor is None else ObservedStore(store, monitor.state)
+        monitor, store = self.sampler.monitor, self.app.transport
+        if monitor is None:
+            return store
+        return (CompletedStore if keeps_jobs(store) else ObservedStore)(store, monitor.state)
+
+    @property
+    def remote_control(self) -> RemoteControl | None:
+        """How Celery workers are commanded."""
+        if isinstance(self.app, HasRemoteControl):
+            return self.app.remote_control()
+        monitor = self.sampler.monitor
+        return None if monitor is None else monitor.source.remote_control()
+
+    def live_workers(self) -> dict[str, WorkerRecord]:
+        """By name, as of now: those in the store, and those that only events report."""
+        monitor, now = self.sampler.monitor, self.app.clock.now()
+        observed = [] if monitor is None else monitor.state.workers()
+        workers = [*(each.record() for each in observed), *self.app.transport.workers()]
+        return {worker.id: worker for worker in workers if not worker.is_stale(now)}
 
 
 @dataclass(frozen=True)
@@ -64,10 +86,31 @@ class Fields:
 
     def number(self, name: str) -> int | None:
         """A field's non-negative integer; ``None`` if it is absent."""
-        text = self.text(name)
+        value = self.values.get(name)
+        text = str(value) if type(value) is int else self.text(name)
         if text and not (text.isascii() and text.isdigit() and len(text) <= MAX_DIGITS):
             raise ConfigError(f"{name} must be a whole number, got {text!r}")
         return int(text) if text else None
+
+    def is_set(self, name: str) -> bool:
+        """Whether a flag is true."""
+        return self.values.get(name) in (True, "true")
+
+    def parsed(self, name: str, label: str) -> Any:
+        """The JSON in a field's text. An error calls it ``label``."""
+        try:
+            return json.loads(self.values[name])
+        except (ValueError, RecursionError) as error:
+            raise ConfigError(f"{label} is not valid JSON: {error}") from None
+
+    def arguments(self, name: str) -> Any:
+        """The list ``args`` or the dict ``kwargs``, also as JSON text; empty if it is absent."""
+        kind, example = (list, '[1, "a"]') if name == "args" else (dict, '{"name": 1}')
+        value = self.values.get(name, kind())
+        value = self.parsed(name, name) if isinstance(value, str) else value
+        if not isinstance(value, kind):
+            raise ConfigError(f"{name} must look like {example}")
+        return value
 
     def ids(self) -> list[str]:
         ids = self.values.get("ids")

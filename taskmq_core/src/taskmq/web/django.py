@@ -6,14 +6,16 @@ import mimetypes
 import os
 import threading
 from collections.abc import Callable
+from dataclasses import dataclass
 from http.cookies import SimpleCookie
 from typing import Any
 
 from django.conf import settings
+from django.core import checks
 from django.core.exceptions import PermissionDenied
 from django.db import transaction
 from django.http import Http404, HttpRequest, HttpResponse, JsonResponse
-from django.urls import NoReverseMatch, include, path, reverse
+from django.urls import NoReverseMatch, URLPattern, include, path, reverse
 from django.utils.cache import get_conditional_response, set_response_etag
 from django.views.decorators.csrf import csrf_exempt
 from starlette.requests import Request
@@ -22,10 +24,12 @@ from starlette.responses import Response
 from taskmq.app import App
 from taskmq.client.adoption import adopter
 from taskmq.errors import ConfigError
+from taskmq.integrations.django.permissions import ACT, VIEW, create_after_migrate
 from taskmq.integrations.django.project import active_app
 
 from .access import HEADERS, User
-from .application import STATIC, Endpoints, create_app
+from .actions import BASIC_ACTIONS, enabled_actions
+from .application import STATIC, Endpoints, audit, context_of
 from .job_data import Redact
 
 __all__ = ["dashboard_urls"]
@@ -34,42 +38,99 @@ ReadOnly = bool | Callable[[HttpRequest], bool]
 
 
 def dashboard_urls(
-    app: object = None, *, read_only: ReadOnly = False, redact: Redact | None = None
+    app: object = None,
+    *,
+    permissions: bool = False,
+    read_only: ReadOnly = False,
+    allow_submit: bool = False,
+    redact: Redact | None = None,
 ) -> Any:
     """The dashboard's URLs, for active staff users. Its first page is ``taskmq:dashboard``.
 
-    >>> urlpatterns = [path("taskmq/", dashboard_urls())]
+    >>> urlpatterns = [path("taskmq/", dashboard_urls(permissions=True))]
 
     ``app`` is a `taskmq.App` or a Celery app; by default, the app of the ``TASKMQ`` setting.
+    With ``permissions``, a user needs ``taskmq_web.view_dashboard`` to get in, and
+    ``taskmq_web.change_dashboard`` to act. Without it, all staff can do both, but cannot empty a
+    queue, terminate, submit, run a job again, act on all matches or command a worker.
     ``read_only`` may be a function of the request. Raises `ConfigError`.
     """
+    if allow_submit and not permissions:
+        raise ConfigError("allow_submit would let all staff run any task: add permissions=True")
     if app is None and adopter() is None and not hasattr(settings, "TASKMQ"):
         raise ConfigError("settings.TASKMQ is not set: pass your app, as in dashboard_urls(app)")
     if not (app is None or isinstance(app, App) or hasattr(app, "__taskmq_app__")):
         raise ConfigError(f"expected a taskmq.App or a Celery app, got {app!r}")
+    if permissions:
+        create_after_migrate()  # migrate's system checks import the URLs
+    options = _Options(permissions, read_only, allow_submit, redact)
     # The dashboard checks its own CSRF token, with or without Django's middleware.
-    view = csrf_exempt(_Dashboard(app, read_only, redact).serve)
+    view = csrf_exempt(_Dashboard(app, options).serve)
     view.login_required = False  # `LoginRequiredMiddleware` would skip the admin's login page.
     for alias in settings.DATABASES:  # A request's transaction could lock a store in that database.
         view = transaction.non_atomic_requests(alias)(view)
-    return include(([path("", view, name="dashboard"), path("<path:page>", view)], "taskmq"))
+    first = path("", view, name="dashboard")
+    if not permissions:
+        first = _UncheckedPattern(first.pattern, view, name=first.name)
+    return include(([first, path("<path:page>", view)], "taskmq"))
+
+
+class _UncheckedPattern(URLPattern):  # type: ignore[misc]  # Django has no type annotations
+    """Warns through the URL checks: a check that is registered while they import the URLs would
+    not run."""
+
+    def check(self) -> list[Any]:
+        warning = checks.Warning(
+            "Every staff user can read all jobs in the taskmq dashboard and, unless read_only says "
+            "otherwise, run failed jobs with other arguments.",
+            hint=f"Use dashboard_urls(permissions=True), run migrate, and grant {VIEW} and {ACT}.",
+            id="taskmq.W002",
+        )
+        return [*super().check(), warning]
+
+
+@dataclass(frozen=True)
+class _Options:
+    permissions: bool
+    read_only: ReadOnly
+    allow_submit: bool
+    redact: Redact | None
+
+    def is_read_only(self, request: HttpRequest) -> bool:
+        if self.permissions and not request.user.has_perm(ACT):
+            return True
+        return bool(self.read_only(request) if callable(self.read_only) else self.read_only)
+
+    def missing_right(self, request: HttpRequest) -> str:
+        """Why the user may not get in; empty if they may."""
+        user = request.user
+        if not (user.is_active and user.is_staff):
+            return "Sign in as a staff user."
+        if self.permissions and not (user.has_perm(VIEW) or user.has_perm(ACT)):
+            return f"You need the permission {VIEW}."
+        return ""
+
+    def actions(self) -> frozenset[str]:
+        if not self.permissions:
+            return frozenset(BASIC_ACTIONS)
+        return enabled_actions(allow_submit=self.allow_submit)
 
 
 class _Dashboard:
-    def __init__(self, app: object, read_only: ReadOnly, redact: Redact | None) -> None:
-        self._app, self._read_only, self._redact = app, read_only, redact
+    def __init__(self, app: object, options: _Options) -> None:
+        self._app, self._options = app, options
         self._building = threading.Lock()
         self._by_process: dict[int, Endpoints] = {}
 
     def serve(self, request: HttpRequest, page: str = "", **_: object) -> HttpResponse:
-        if not (request.user.is_active and request.user.is_staff):
-            return _refusal(request, page)
+        if reason := self._options.missing_right(request):
+            return _refusal(request, page, reason)
         if page.startswith("static/"):
             response = _static_file(request, page.removeprefix("static/"))
         else:
-            read_only = self._read_only(request) if callable(self._read_only) else self._read_only
+            read_only = self._options.is_read_only(request)
             converted = _starlette_request(request, page)
-            converted.state.taskmq_user = User(str(request.user.get_username()), bool(read_only))
+            converted.state.taskmq_user = User(str(request.user.get_username()), read_only)
             response = _django_response(self._endpoints().respond(converted, request.body))
         for name, value in HEADERS.items():
             response[name] = value
@@ -81,16 +142,24 @@ class _Dashboard:
         with self._building:
             if os.getpid() not in self._by_process:
                 app = active_app() if self._app is None else self._app
-                dashboard = create_app(app, read_only=self._read_only is True, redact=self._redact)
-                self._by_process[os.getpid()] = dashboard.state.endpoints
+                options = self._options
+                context = context_of(
+                    app,
+                    options.actions(),
+                    read_only=options.read_only is True,
+                    redact=options.redact,
+                )
+                self._by_process[os.getpid()] = Endpoints(context)
             return self._by_process[os.getpid()]
 
 
-def _refusal(request: HttpRequest, page: str) -> HttpResponse:
+def _refusal(request: HttpRequest, page: str, reason: str) -> HttpResponse:
+    if request.method == "POST" and request.user.is_authenticated:
+        audit.warning("%r: %r refused: %s", request.user.get_username(), page, reason)
     if page.startswith("api/") or request.headers.get("accept") == "application/json":
-        return JsonResponse({"error": "Sign in as a staff user."}, status=403)
+        return JsonResponse({"error": reason}, status=403)
     if request.user.is_authenticated:  # A login page may send such a user straight back.
-        raise PermissionDenied("The dashboard is for staff users.")
+        raise PermissionDenied(reason)
     # Imported here: it loads models, which need the project to be set up.
     from django.contrib.auth.views import redirect_to_login
 

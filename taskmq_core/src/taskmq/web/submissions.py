@@ -38,6 +38,7 @@ def read_form(request: Request, body: bytes) -> dict[str, Any]:
     _check(request, body)
     values = parse_qs(body.decode(errors="replace"), keep_blank_values=True)
     fields: dict[str, Any] = {name: each[-1] for name, each in values.items()}
+    fields.pop("then", None)  # the page that the script opens afterwards
     if not secrets.compare_digest(fields.pop("csrf", "").encode(), csrf_token(request).encode()):
         raise HTTPException(403, "The CSRF token is missing or wrong. Reload the page and retry.")
     return {**fields, "ids": values["ids"]} if "ids" in values else fields

@@ -1,8 +1,7 @@
-"""List and run the entries of a Celery app's ``beat_schedule``, for the dashboard."""
+"""List and run ``beat_schedule`` and django-celery-beat's rows, for the dashboard."""
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from datetime import datetime
@@ -14,12 +13,16 @@ from taskmq.admin.schedules import ExternalSchedule
 from taskmq.errors import TransportUnavailable, UnknownSchedule
 from taskmq_celery.wire.mode import wire_of
 
+from . import django_entries
 from .beat_state import LastRuns, Run
+from .next_runs import next_run_after
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
 __all__ = ["BeatEntries"]
+
+IN_SETTINGS = "Celery beat runs it. To pause it, edit beat_schedule."
 
 
 class BeatEntries:
@@ -29,16 +32,20 @@ class BeatEntries:
         self._app = app
 
     def all(self) -> list[ExternalSchedule]:
-        entries = self._entries()
+        rows = django_entries.listed(self._app)
+        names = {row.name for row in rows}  # beat copies each entry to a row, which then rules
+        entries = [each for each in self._entries() if each.name not in names]
         runs: list[Run | None] = [None] * len(entries)
         # On a kombu broker the last runs are messages, and reading them hides them from a beat.
         if entries and wire_of(self._app).broker != "kombu":
             with _engine_errors():
                 runs = LastRuns(self._app).read(*entries)
-        return [self._described(entry, run) for entry, run in zip(entries, runs, strict=True)]
+        described = map(self._described, entries, runs)
+        return sorted([*rows, *described], key=lambda each: each.name)
 
     def run(self, name: str) -> str:
-        entry = next((each for each in self._entries() if each.name == name), None)
+        entries = (each for each in self._entries() if each.name == name)
+        entry = django_entries.entry_named(self._app, name) or next(entries, None)
         if entry is None:
             raise UnknownSchedule(f"beat_schedule has no entry {name!r}")
         signature = self._app.signature(entry.task, entry.args, entry.kwargs)
@@ -59,11 +66,13 @@ class BeatEntries:
         rule, next_run_at = entry.schedule, None
         # An interval counts from its last run, so without one its next run is unknown.
         if run is not None or not hasattr(rule, "run_every"):
-            last = rule.now() if run is None else datetime.fromtimestamp(run.at, self._app.timezone)
-            next_run_at = time.time() + rule.remaining_estimate(last).total_seconds()
+            last = None if run is None else datetime.fromtimestamp(run.at, self._app.timezone)
+            next_run_at = next_run_after(rule, last)
         text = repr(rule).strip("<>")
         last_run_at = run.at if run and run.count else None
-        return ExternalSchedule(entry.name, entry.task, text, next_run_at, last_run_at)
+        return ExternalSchedule(
+            entry.name, entry.task, text, next_run_at, last_run_at, "beat", IN_SETTINGS
+        )
 
 
 @contextmanager

@@ -12,8 +12,10 @@ from taskmq_celery.wire.send_time import SENT_AT
 
 from .reprs import arguments_of, clipped, failure_of, payload_of
 
-__all__ = ["read_event", "read_reply"]
+__all__ = ["ACCEPTED", "read_event", "read_reply"]
 
+ACCEPTED = frozenset({"application/json", "application/x-msgpack"})
+"""The content types that are decoded. Not ``accept_content``: the dashboard never unpickles."""
 MAX_NAME = 255
 MAX_QUEUES = 100
 MAX_RUNNING = 1_000

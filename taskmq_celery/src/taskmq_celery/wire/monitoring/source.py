@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import time
 import uuid
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
 from kombu.entity import Queue
-from kombu.exceptions import OperationalError
 from kombu.messaging import Consumer, Producer
 from kombu.serialization import loads
 
@@ -22,12 +21,11 @@ from taskmq_celery.wire.mode import is_redis
 from taskmq_celery.wire.queue_names import QueueNames
 from taskmq_celery.wire.send_time import with_send_times
 
-from .messages import read_event, read_reply
+from .control import CeleryControl
+from .messages import ACCEPTED, read_event, read_reply
 
 __all__ = ["CeleryEvents"]
 
-ACCEPTED = frozenset({"application/json", "application/x-msgpack"})
-"""Not ``accept_content``: the dashboard never unpickles."""
 AMQP_HEARTBEAT = 10
 REPLY_TTL = 10.0
 REPORTS: dict[str, dict[str, Any]] = {"active_queues": {}, "stats": {}, "active": {"safe": True}}
@@ -73,11 +71,8 @@ class CeleryEvents:
     def queues(self) -> set[str]:
         return self._names.all()
 
-    def revoke(self, job_ids: Sequence[str]) -> None:
-        try:
-            self._app.control.revoke(list(job_ids))
-        except OperationalError as error:
-            raise TransportUnavailable(str(error)) from error
+    def remote_control(self) -> CeleryControl:
+        return CeleryControl(self._app)
 
 
 class _Subscription:

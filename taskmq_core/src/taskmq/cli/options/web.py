@@ -44,6 +44,9 @@ def add_web_command(commands: Any, add: AddCommand) -> None:
     )
     web.add_argument("--read-only", action="store_true", help="refuse every action")
     web.add_argument(
+        "--allow-submit", action="store_true", help="let users submit any task with any arguments"
+    )
+    web.add_argument(
         "--redact", metavar="MODULE:FUNCTION", help="filter job data before it is shown"
     )
     web.add_argument(

@@ -12,6 +12,7 @@ from django.db.models.signals import post_migrate
 
 from taskmq import ConfigError
 
+from .permissions import create_after_migrate
 from .project import get_app
 from .transactions import connects_to
 
@@ -28,6 +29,7 @@ class TaskmqConfig(AppConfig):  # type: ignore[misc]  # Django has no type annot
     def ready(self) -> None:
         checks.register(check_settings, "taskmq")
         post_migrate.connect(create_tables)
+        create_after_migrate()
         with suppress(ConfigError):  # The system check reports it.
             get_app()
 

@@ -1,6 +1,6 @@
 """Follow a broker's events, and keep the workers, recent jobs and history in memory."""
 
 from .monitor import Coverage, Monitor
-from .store import ObservedStore
+from .store import CompletedStore, ObservedStore
 
-__all__ = ["Coverage", "Monitor", "ObservedStore"]
+__all__ = ["CompletedStore", "Coverage", "Monitor", "ObservedStore"]

@@ -7,10 +7,10 @@ from typing import NamedTuple
 
 from taskmq.history.figures import ErrorGroup, Figures, Histogram
 from taskmq.history.writer import HistoryWriter
-from taskmq.model.event_source import JobEvent
+from taskmq.model.event_source import UNKNOWN, JobEvent
 from taskmq.transport import Documents
 
-from .recent_jobs import UNKNOWN, ObservedJob
+from .recent_jobs import ObservedJob
 
 __all__ = ["EventHistory"]
 

@@ -53,13 +53,11 @@ class Coverage:
 
 
 class Monitor:
-    def __init__(
-        self, source: EventSource, clock: Clock, *, job_events: bool, enable_events: bool
-    ) -> None:
-        """Without ``job_events``, it follows only the workers and their running jobs."""
+    def __init__(self, source: EventSource, clock: Clock, *, enable_events: bool) -> None:
         self.source, self.state = source, ClusterState(clock)
-        self._clock = clock
-        self._job_events, self._enable_events = job_events, job_events and enable_events
+        self.idle_timeout: float | None = None
+        """Seconds after the last request at which it disconnects, until the next request."""
+        self._clock, self._enable_events = clock, enable_events
         self._starting = threading.Lock()
         self._stopped = threading.Event()
         self._thread: threading.Thread | None = None
@@ -102,10 +100,14 @@ class Monitor:
             knows_jobs=is_connected and any(worker.sends_job_events for worker in live),
         )
 
+    def _is_wanted(self) -> bool:
+        is_idle = time.monotonic() - self._viewed_at > (self.idle_timeout or math.inf)
+        return not (is_idle or self._stopped.is_set())
+
     def _run(self) -> None:
-        while not self._stopped.is_set():
+        while self._is_wanted():
             try:
-                with self.source.subscribe(job_events=self._job_events) as subscription:
+                with self.source.subscribe(job_events=True) as subscription:
                     self._on_connected()
                     self._follow(subscription)
             except TransportError as error:
@@ -125,7 +127,7 @@ class Monitor:
         polled_at = maintained_at = -math.inf
         has_new_worker = False
         try:
-            while not self._stopped.is_set():
+            while self._is_wanted():
                 now = time.monotonic()
                 is_viewed = now - self._viewed_at < VIEWER_TIMEOUT
                 interval = POLL_INTERVAL if is_viewed else IDLE_POLL_INTERVAL
@@ -149,6 +151,6 @@ class Monitor:
                 has_new_worker |= self.state.add_worker_event(update)
             elif not isinstance(update, JobEvent):
                 self._advice[update.advice] = self._clock.now()
-            elif self._job_events:
+            else:
                 self.state.add_job_event(update)
         return has_new_worker

@@ -12,16 +12,12 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from taskmq.codec import Payload
-from taskmq.envelope import VERSION, Envelope
-from taskmq.model.event_source import TEXT, JobEvent
+from taskmq.model.event_source import UNKNOWN, JobEvent, observed_envelope
 from taskmq.records import HistoryEntry, JobRecord
 from taskmq.states import TERMINAL, JobState
 
-__all__ = ["MAX_FAILED", "MAX_JOBS", "UNKNOWN", "ObservedJob", "RecentJobs"]
+__all__ = ["MAX_FAILED", "MAX_JOBS", "ObservedJob", "RecentJobs"]
 
-UNKNOWN = "(unknown)"
-"""The name of a task or queue that no event has named."""
 MAX_JOBS = 10_000
 MAX_FAILED = 2_000
 """Failed jobs have a limit of their own, so that successes do not evict them."""
@@ -29,7 +25,6 @@ MAX_BYTES = 16 * 1024 * 1024
 """The text of the failed jobs, and again of the others."""
 MAX_HISTORY = 20
 MAX_DETAIL = 300
-NOT_REPORTED = (Payload(TEXT, b"null"), Payload(TEXT, b"null"))
 FINAL_STATES = {
     "succeeded": JobState.SUCCEEDED,
     "failed": JobState.FAILED,
@@ -129,22 +124,8 @@ def _new_record(event: JobEvent) -> JobRecord:
         max_deliveries=0,
         enqueued_at=event.at,
         visible_at=event.at,
-        envelope=_envelope(event, NOT_REPORTED),
+        envelope=observed_envelope(event.job_id, event.task, None),
     )
-
-
-def _envelope(event: JobEvent, arguments: tuple[Payload, Payload]) -> bytes:
-    args, kwargs = arguments
-    envelope = Envelope(
-        v=VERSION,
-        id=event.job_id,
-        task=event.task or UNKNOWN,
-        queue=event.queue or UNKNOWN,
-        codec=args.codec,
-        args=msgspec.Raw(args.data),
-        kwargs=msgspec.Raw(kwargs.data),
-    )
-    return msgspec.json.encode(envelope)
 
 
 def _description(job: ObservedJob, event: JobEvent) -> dict[str, Any]:
@@ -159,7 +140,7 @@ def _description(job: ObservedJob, event: JobEvent) -> dict[str, Any]:
     if event.queue and (record.queue == UNKNOWN or event.kind == "sent"):
         changes["queue"] = event.queue
     if event.arguments is not None and not job.has_arguments:
-        changes["envelope"] = _envelope(event, event.arguments)
+        changes["envelope"] = observed_envelope(event.job_id, event.task, event.arguments)
     if event.kind == "retried" and (failure := event.failure) is not None:
         entry = HistoryEntry(
             at=event.at,

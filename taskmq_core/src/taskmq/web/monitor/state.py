@@ -106,6 +106,19 @@ class ClusterState:
                 if is_waiting and job.record.visible_at <= now:
                     job.record = replace(job.record, state=JobState.UNKNOWN)
 
+    def note_purge(self, queue: str) -> None:
+        """The jobs that were waiting in this queue of the broker will never run."""
+        now = self._clock.now()
+        with self._lock:
+            for job in self._jobs.all():
+                record = job.record
+                if record.queue == queue and record.state is JobState.QUEUED and not record.worker:
+                    job.record = replace(record, state=JobState.REVOKED, finished_at=now)
+
+    def records(self) -> list[JobRecord]:
+        with self._lock:
+            return [job.record for job in self._jobs.all()]
+
     def workers(self) -> list[ObservedWorker]:
         with self._lock:
             return [copy(self._workers[name]) for name in sorted(self._workers)]

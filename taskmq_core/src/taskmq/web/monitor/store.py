@@ -1,20 +1,25 @@
-"""Present the observed jobs as a store's, so that the usual searches work on them."""
+"""Present the observed jobs through a transport, so that the usual searches work on them."""
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from taskmq.model.forwarding import ForwardingTransport
-from taskmq.model.scans import JobScan, ScanPage
-from taskmq.records import JobRecord
+from taskmq.model.scans import JobScan, ScanPage, scan_of
+from taskmq.records import JobFilter, JobRecord
+from taskmq.states import JobState
 from taskmq.transport import Transport
 
 from .state import ClusterState
 
-__all__ = ["ObservedStore"]
+__all__ = ["CompletedStore", "ObservedStore"]
 
 
 class ObservedStore(ForwardingTransport):
+    """The observed jobs, for a broker without a job store."""
+
     def __init__(self, inner: Transport, state: ClusterState) -> None:
         super().__init__(inner)
         self._state = state
@@ -24,3 +29,30 @@ class ObservedStore(ForwardingTransport):
 
     def scan(self, wanted: JobScan) -> ScanPage:
         return self._state.scan(wanted)
+
+
+class CompletedStore(ForwardingTransport):
+    """A store's jobs, with what they lack and events have reported."""
+
+    def __init__(self, inner: Transport, state: ClusterState) -> None:
+        super().__init__(inner)
+        self._state = state
+
+    def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
+        return [job and self._completed(job) for job in self.inner.get(job_ids)]
+
+    def find(self, filter: JobFilter) -> list[JobRecord]:
+        return list(map(self._completed, self.inner.find(filter)))
+
+    def scan(self, wanted: JobScan) -> ScanPage | None:
+        page = scan_of(self.inner, wanted)
+        return page and replace(page, jobs=list(map(self._completed, page.jobs)))
+
+    def _completed(self, stored: JobRecord) -> JobRecord:
+        (observed,) = self._state.get([stored.id])
+        if observed is None:
+            return stored
+        if stored.state is JobState.REVOKED and observed.worker and stored.task != observed.task:
+            # A real Celery worker has the job, and the store has only a record of the revocation.
+            return observed
+        return stored if stored.envelope else replace(stored, envelope=observed.envelope)

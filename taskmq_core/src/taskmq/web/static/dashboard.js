@@ -26,7 +26,7 @@ function notify(text, isError) {
   toast.className = isError ? "error" : "succeeded";
   toast.hidden = false;
   clearTimeout(toastTimer);
-  toastTimer = setTimeout(() => (toast.hidden = true), isError ? 15000 : 5000);
+  toastTimer = setTimeout(() => (toast.hidden = true), isError ? 15000 : Math.max(5000, 80 * text.length));
 }
 
 function updateButtons() {
@@ -97,6 +97,9 @@ document.addEventListener("submit", async (event) => {
     const response = await fetch(url, { method: "POST", body, headers: { accept: "application/json" } });
     const answer = await response.json();
     if (response.ok && body.has("then")) return location.assign(body.get("then"));
+    if (answer.count && answer.job && form.dataset.openJob) {
+      return location.assign(form.dataset.openJob + encodeURIComponent(answer.job));
+    }
     if (response.ok && (await refresh({ force: true }))) await continueSearch();
     notify(answer.message ?? answer.error, !response.ok);
   } catch {

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import replace
-from functools import partial
 from typing import Any
 
 from taskmq.admin.diagnosis import Situation, diagnose
-from taskmq.admin.jobs import MAX_TESTED, SearchPage, listed_jobs, look_up, search, situation_of
+from taskmq.admin.jobs import MAX_TESTED, SearchPage, search, situation_of
 from taskmq.admin.step_display import shown_steps
 from taskmq.admin.steps import why_not_run_now
 from taskmq.errors import TransportUnavailable, UnknownJob
@@ -15,11 +15,12 @@ from taskmq.model import job_logs
 from taskmq.model.scans import JobScan
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL, JobState
-from taskmq.steps.methods import STEP_TASKS
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_data import error_kind
+from taskmq.web.job_search import find_job, page_of_jobs
+from taskmq.web.new_jobs import why_not_run_again
 
-from .observed import failed_jobs, findings_of, observed_job
+from .observed import failed_jobs, findings_of
 
 __all__ = ["dead_letters", "job", "jobs"]
 
@@ -31,69 +32,44 @@ STEPS_PER_PAGE = 50
 
 
 def jobs(context: Context, fields: Fields) -> dict[str, Any]:
-    store, now = context.jobs, context.app.clock.now()
-    snapshot = context.sampler.snapshot()
-    tasks = {task for worker in snapshot.workers for task in worker.tasks}
-    task, argument = fields.text("task").strip() or None, fields.text("argument").strip()
-    is_name = task is not None and (task in tasks or _is_task_name(context, task))
-    wanted = JobScan(
-        queue=fields.text("queue") or None,
-        task=task if is_name else None,
-        task_part=None if is_name else task,
-        since=fields.instant("since", now),
-        until=fields.instant("until", now),
-        limit=PAGE,
-    ).in_state(fields.text("state"), now)
+    snapshot, page = context.sampler.snapshot(), SearchPage([])
     if job_id := fields.text("id").strip():
-        found = look_up(store, job_id)
-        page = SearchPage([] if found is None else [found])
+        with suppress(UnknownJob):
+            page = SearchPage([find_job(context, job_id).job])
     else:
-        accept = partial(context.data.has_argument, text=argument) if argument else None
-        page = search(store, wanted, fields.text("cursor"), accept)
-    listed = page.jobs if job_id else listed_jobs(page.jobs, wanted, STEP_TASKS)
-    tasks.update(each.task for each in listed)
+        page = page_of_jobs(context, fields, PAGE)
+    tasks = {task for worker in snapshot.workers for task in worker.tasks}
     return {
-        "jobs": [context.data.row(each) for each in listed],
+        "jobs": [context.data.row(each) for each in page.jobs],
         "cursor": page.cursor,
         "newest_first": page.newest_first,
         "note": page.note,
         "argument_bound": MAX_TESTED,
         "known_queues": [queue.queue for queue in snapshot.queues],
-        "known_tasks": sorted(tasks),
+        "known_tasks": sorted({*tasks, *(each.task for each in page.jobs)}),
     }
 
 
-def _is_task_name(context: Context, text: str) -> bool:
-    """Whether the app, or one of the latest jobs, has a task with exactly this name."""
-    if context.app.tasks.find(text) is not None:
-        return True
-    return bool(search(context.jobs, JobScan(task=text, limit=1)).jobs)
-
-
 def job(context: Context, fields: Fields) -> dict[str, Any]:
-    store, data, job_id = context.app.transport, context.data, fields.required("id")
-    observed = observed_job(context, job_id)
-    found = observed or look_up(store, job_id)
-    if found is None and context.job_monitor is not None:
-        raise UnknownJob(f"job {job_id} is in none of the events that the dashboard remembers")
-    if found is None:
-        raise UnknownJob(f"job {job_id} is not in the store: it was never stored, or has expired")
+    store, data = context.app.transport, context.data
+    result = find_job(context, fields.required("id"))
+    found, is_stored = result.job, result.source == "store"
     redaction = data.redaction(found)
     shown = redaction.with_errors()
     now = context.app.clock.now()
-    if observed is None:
+    if is_stored:
         queues = context.sampler.snapshot().queues
         situation = situation_of(store, shown, now, queues)
         findings = diagnose(shown, situation)
     else:
         situation = Situation(now)
-        findings = findings_of(shown, now)
+        findings = findings_of(shown, now, from_backend=result.source == "backend")
     findings = [replace(each, text=redaction.without_secrets(each.text)) for each in findings]
     if len(findings) > MAX_FINDINGS:
         more = f"and {len(findings) - MAX_FINDINGS:,} more"
         findings[MAX_FINDINGS:] = [replace(findings[-1], text=more)]
     steps = situation.steps
-    can_wake = observed is None and store.capabilities.steps and found.state not in TERMINAL
+    can_wake = is_stored and store.capabilities.steps and found.state not in TERMINAL
     details = ("deliveries", "reclaims", "visible_at", "expires_at", "dead_reason", "revoked_by")
     return {
         "job": {
@@ -107,11 +83,13 @@ def job(context: Context, fields: Fields) -> dict[str, Any]:
                 found, steps, redaction, STEPS_PER_PAGE, fields.number("steps_before")
             ),
             "finished": found.state in TERMINAL,
-            "from_events": observed is not None,
+            "from_events": result.source == "events",
+            "from_backend": result.source == "backend",
         },
         "findings": findings,
         "can_signal": can_wake,
         "can_run_now": can_wake and not why_not_run_now(found, steps, now),
+        "not_run_again": why_not_run_again(found),
         "can_keep_logs": job_logs.can_keep(store),
         "keeps_logs": context.app.config.job_logs
         or any(worker.meta.get("job_logs") for worker in context.sampler.snapshot().workers),

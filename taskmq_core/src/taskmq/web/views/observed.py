@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from typing import Any
 
 from msgspec.structs import asdict
 
+from taskmq.admin.backend_results import ONLY_IN_BACKEND
 from taskmq.admin.diagnosis import Finding, format_duration
-from taskmq.errors import TransportError
 from taskmq.model.scans import JobScan
-from taskmq.records import JobFilter, JobRecord
+from taskmq.records import JobRecord
 from taskmq.states import JobState
 from taskmq.web.context import Context
 from taskmq.web.monitor import Monitor
@@ -20,7 +19,6 @@ __all__ = [
     "correct_queue_rows",
     "failed_jobs",
     "findings_of",
-    "observed_job",
     "totals",
     "worker_rows",
 ]
@@ -86,24 +84,8 @@ def failed_jobs(context: Context, monitor: Monitor, wanted: JobScan) -> list[dic
     return [context.data.row(job) for job in monitor.state.scan(wanted).jobs]
 
 
-def observed_job(context: Context, job_id: str) -> JobRecord | None:
-    """The job as events describe it; ``None`` if the transport has a record, which says more."""
-    monitor, store = context.sampler.monitor, context.app.transport
-    job = None if monitor is None else monitor.state.get([job_id])[0]
-    if job is None:
-        return None
-    if context.job_monitor is None:
-        return job if store.get([job_id]) == [None] else None
-    if job.state is JobState.SUCCEEDED or context.sampler.broker_error:
-        return job
-    has_letters = any(queue.dead for queue in context.sampler.snapshot().queues)
-    with suppress(TransportError):
-        if has_letters and store.find(JobFilter(ids=(job_id,), dead=True, limit=1)):
-            return None
-    return job
-
-
-def findings_of(job: JobRecord, now: float) -> list[Finding]:
+def findings_of(job: JobRecord, now: float, *, from_backend: bool) -> list[Finding]:
+    """Explain a job that only events or the result backend know."""
     ago = format_duration(now - (job.finished_at or job.started_at or now))
     due = f"it is delayed for another {format_duration(job.visible_at - now)}"
     held = f"{job.worker} has received it, and has not started it yet"
@@ -121,4 +103,7 @@ def findings_of(job: JobRecord, now: float) -> list[Finding]:
             "or events were lost in an outage"
         ),
     }
-    return [Finding(job.state.value.lower(), texts[job.state])]
+    if not from_backend:
+        return [Finding(job.state.value.lower(), texts[job.state])]
+    known = texts[job.state] if job.finished_at else "it has started, and no end is recorded"
+    return [Finding(job.state.value.lower(), known), Finding("backend", ONLY_IN_BACKEND)]

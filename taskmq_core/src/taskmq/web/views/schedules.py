@@ -15,7 +15,7 @@ UPCOMING = 3
 
 def schedules(context: Context, fields: Fields) -> dict[str, Any]:
     rows = [_stored(info) for info in Schedules(context.app).all()]
-    if (external := external_schedules(context.app)) is not None:
+    for external in external_schedules(context.app):
         rows += [_external(schedule) for schedule in external.all()]
     return {"schedules": rows}
 
@@ -33,6 +33,7 @@ def _stored(info: ScheduleInfo) -> dict[str, Any]:
         "rule": "" if entry is None else str(entry.schedule.rule),
         "state": state,
         "detail": detail,
+        "external": False,
         "next_runs": upcoming,
         "last_run_at": None if last is None else last.due,
         "last_job": None if last is None else last.job_id,
@@ -56,8 +57,9 @@ def _external(schedule: ExternalSchedule) -> dict[str, Any]:
         "name": schedule.name,
         "task": schedule.task,
         "rule": schedule.rule,
-        "state": "beat",
-        "detail": "Celery beat runs it. To pause it, edit beat_schedule.",
+        "state": schedule.state,
+        "detail": schedule.detail,
+        "external": True,
         "next_runs": [] if schedule.next_run_at is None else [schedule.next_run_at],
         "last_run_at": schedule.last_run_at,
         "last_job": None,

@@ -1,15 +1,19 @@
 import pytest
-from django.contrib.auth.models import User
+from django.contrib.auth.models import Permission, User
+from django.core import checks
+from django.core.management import call_command
 from django.test import Client, override_settings
 from django.urls import path, reverse
 from shop.tasks import echo
 
 from taskmq import ConfigError
 from taskmq.integrations.django import app
+from taskmq.web.actions import ACTIONS, BASIC_ACTIONS
 from taskmq.web.django import dashboard_urls
 
 ROOT = "/ops/taskmq/"
 urlpatterns = [path("<slug:tenant>/jobs/", dashboard_urls(read_only=True))]
+urlpatterns += [path("checked/", dashboard_urls(permissions=True, allow_submit=True))]
 
 
 def client_of(name, **flags):
@@ -45,6 +49,41 @@ def test_a_project_without_the_admin_site():
     admin = client_of("root", is_staff=True, is_superuser=True)
     assert f'href="{root}queues"' in admin.get(root).content.decode()
     assert pause(admin, root).status_code == 403
+
+
+def post(client, action, root="/checked/", **fields):
+    return client.post(f"{root}api/{action}", fields, "application/json")
+
+
+@override_settings(ROOT_URLCONF=__name__)
+def test_permissions_decide_who_views_and_who_acts(caplog):
+    call_command("remove_stale_contenttypes", interactive=False)
+    clients = {}
+    for name in ("none", "view", "change"):
+        clients[name] = client_of(name, is_staff=True)
+        granted = Permission.objects.filter(codename=f"{name}_dashboard")
+        User.objects.get(username=name).user_permissions.set(granted)
+    for page in ("", "api/jobs", "static/dashboard.js"):
+        assert [each.get(f"/checked/{page}").status_code for each in clients.values()] == [
+            403,
+            200,
+            200,
+        ]
+    answers = [post(each, "jobs/submit", task=echo.name, args=[1]) for each in clients.values()]
+    assert [each.status_code for each in answers] == [403, 403, 200]
+    logged = [each.getMessage() for each in caplog.records if each.name == "taskmq.web.audit"]
+    assert [line.partition(":")[0] for line in logged] == ["'none'", "'view'", "'change'"]
+
+
+def test_the_form_without_permissions_warns_and_has_only_its_own_actions():
+    assert [each.id for each in checks.run_checks(tags=["urls"])].count("taskmq.W002") == 2
+    admin = client_of("root", is_staff=True, is_superuser=True)
+    echo.delay(1)
+    for action in ACTIONS.keys() - BASIC_ACTIONS.keys():
+        assert post(admin, action, ROOT).status_code == 403
+    assert b"queues/purge" not in admin.get(f"{ROOT}queues").content
+    with pytest.raises(ConfigError, match="add permissions=True"):
+        dashboard_urls(allow_submit=True)
 
 
 def test_links_follow_the_script_name():

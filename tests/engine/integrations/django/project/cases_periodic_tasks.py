@@ -10,6 +10,7 @@ from django.core.exceptions import ValidationError
 from django.core.management import call_command
 from django.db import OperationalError, connection
 from django.test import Client, override_settings
+from starlette.testclient import TestClient
 
 from taskmq import Middleware
 from taskmq.integrations.django import app
@@ -20,6 +21,7 @@ from taskmq.integrations.django.results.models import TaskResult
 from taskmq.integrations.django.results.recorder import ResultExpiry
 from taskmq.schedule import every
 from taskmq.scheduler import Scheduler, Schedules
+from taskmq.web import create_app
 
 START = datetime(2090, 1, 1, tzinfo=timezone.utc)
 ADMIN = "/admin/django_celery_beat/periodictask/"
@@ -69,6 +71,23 @@ def add(name="row", **fields):
 
 def crontab(**fields):
     return models.CrontabSchedule.objects.create(**fields)
+
+
+def test_the_dashboard_lists_rows_and_runs_one(poll):
+    add("hourly")
+    add("off", enabled=False)
+    add("wrong", args="[1, 2, 3, 4]")
+    web = TestClient(create_app(app), "http://localhost", client=("127.0.0.1", 1))
+    rows = {each["name"]: each for each in web.get("/api/schedules").json()["schedules"]}
+    assert [rows[name]["state"] for name in ("hourly", "off", "wrong")] == [
+        "active",
+        "inactive",
+        "broken",
+    ]
+    assert rows["hourly"]["next_runs"] == [(START + timedelta(hours=1)).timestamp()]
+    job = web.post("/api/schedules/run", json={"name": "hourly"}).json()["job"]
+    assert SUBMITTED.calls[job].task.name == "reports.report"
+    web.app.state.sampler.stop()
 
 
 def test_an_interval_counts_from_the_last_run_and_missed_runs_become_one(poll):

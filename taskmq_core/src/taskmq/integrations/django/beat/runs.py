@@ -8,14 +8,24 @@ from typing import Any
 from django.conf import settings
 
 from taskmq import App, ConfigError
+from taskmq.admin.schedules import ExternalSchedule
 from taskmq.call import Call
 from taskmq.compat import ConvertedApp
+from taskmq.integrations.django.schedule_rows import IN_ADMIN
 from taskmq.schedule import Cron, Schedule
 from taskmq.scheduler import SCHEDULE
 
 from .models import NO_SOLAR, PeriodicTask
 
-__all__ = ["call_of", "in_utc", "last_run", "next_run", "run_fields", "schedule_in_code"]
+__all__ = [
+    "call_of",
+    "described",
+    "in_utc",
+    "last_run",
+    "next_run",
+    "run_fields",
+    "schedule_in_code",
+]
 
 MAX_PRIORITY = 9
 NAIVE_TIME_ERROR = timedelta(hours=2)
@@ -111,3 +121,20 @@ def call_of(app: App, row: PeriodicTask) -> Call[Any]:
         expires=in_utc(row.expires) if row.expires else row.expire_seconds or None,
         headers={**row.decoded("headers"), SCHEDULE: row.name, "periodic_task_name": row.name},
     )
+
+
+def described(app: App, row: PeriodicTask) -> ExternalSchedule | None:
+    """A row for the dashboard; ``None`` if it only mirrors a schedule in code."""
+    state, detail, due = "active" if row.enabled else "inactive", IN_ADMIN, None
+    try:
+        if schedule_in_code(app, row):
+            return None
+        if row.enabled:
+            call_of(app, row)
+            due = next_run(row, app)
+    except ConfigError as error:
+        state, detail = "broken", str(error)
+    ran_at = last_run(row).timestamp() if row.last_run_at else None
+    rule = str(row.scheduler or "")
+    due_at = None if due is None else due.timestamp()
+    return ExternalSchedule(row.name, row.task, rule, due_at, ran_at, state, detail)

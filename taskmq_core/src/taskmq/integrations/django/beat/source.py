@@ -11,12 +11,14 @@ from django.db.models import F, Q, Value
 from django.db.models.functions import Concat
 
 from taskmq import App
+from taskmq.admin.schedules import ExternalSchedule
 from taskmq.errors import IdempotencyConflict, QueueFull, TransportError, UnknownSchedule
+from taskmq.integrations.django.schedule_rows import reading_rows
 from taskmq.scheduler import DUE_AT, Schedules
 from taskmq.scheduler.template import KEY_TTL
 
 from .models import RULES, PeriodicTask
-from .runs import call_of, in_utc, last_run, next_run, run_fields, schedule_in_code
+from .runs import call_of, described, in_utc, last_run, next_run, run_fields, schedule_in_code
 
 __all__ = ["PeriodicTaskSource"]
 
@@ -48,6 +50,20 @@ class PeriodicTaskSource:
             self.close()  # The next poll reconnects.
             raise
         return min([now + POLL_INTERVAL, *due_at]) - self._app.clock.now()
+
+    def all(self) -> list[ExternalSchedule]:
+        """See `taskmq.admin.schedules.ExternalSchedules`."""
+        with reading_rows():
+            rows = PeriodicTask.objects.select_related(*RULES).exclude(task=CELERY_CLEANUP)
+            return [each for row in rows.order_by("name") if (each := described(self._app, row))]
+
+    def run(self, name: str) -> str:
+        """See `taskmq.admin.schedules.ExternalSchedules`."""
+        with reading_rows():
+            row = PeriodicTask.objects.filter(name=name).first()
+            if row is None:
+                raise UnknownSchedule(f"no periodic task is named {name!r}")
+            return call_of(self._app, row).submit().id
 
     def close(self) -> None:
         connections.close_all()

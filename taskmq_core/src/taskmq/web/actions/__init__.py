@@ -1,0 +1,102 @@
+"""The table of actions, for both forms and the JSON API."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from taskmq.errors import ConfigError
+from taskmq.support.validation import nearest
+from taskmq.web.context import Context, Fields
+from taskmq.web.job_search import FILTERS
+
+from . import dead_letters, jobs, queues, schedules, workers, workflows
+from .outcome import Outcome
+
+__all__ = ["ACTIONS", "BASIC_ACTIONS", "SUBMIT", "Outcome", "enabled_actions", "perform"]
+
+logger = logging.getLogger("taskmq.web.audit")
+
+NOT_LOGGED = ("args", "kwargs", "value", "value_json", "key", "argument")
+"""Fields whose values may hold secrets."""
+SUBMIT = "jobs/submit"
+
+
+@dataclass(frozen=True)
+class Action:
+    run: Callable[[Context, Fields, str], Outcome]
+    fields: tuple[str, ...]
+
+
+LETTERS = ("ids", "task", "error", "queue", "all")
+MATCHES = (*FILTERS, "all")
+
+BASIC_ACTIONS = {
+    "queues/pause": Action(queues.pause, ("queue", "reason")),
+    "queues/resume": Action(queues.resume, ("queue",)),
+    "jobs/revoke": Action(jobs.revoke, ("ids",)),
+    "jobs/signal": Action(jobs.signal, ("id", "name", "value", "value_json", "key")),
+    "jobs/run-now": Action(jobs.run_now, ("id",)),
+    "dead-letters/replay": Action(dead_letters.replay, LETTERS),
+    "dead-letters/delete": Action(dead_letters.delete, LETTERS),
+    "dead-letters/edit": Action(dead_letters.edit, ("id", "args", "kwargs", "queue", "from_step")),
+    "schedules/pause": Action(schedules.pause, ("name",)),
+    "schedules/resume": Action(schedules.resume, ("name",)),
+    "schedules/run": Action(schedules.run, ("name",)),
+    "workflows/retry": Action(workflows.retry, ("id",)),
+    "workflows/cancel": Action(workflows.cancel, ("id",)),
+    "workflows/pause": Action(workflows.pause, ("id", "reason")),
+    "workflows/resume": Action(workflows.resume, ("id",)),
+}
+"""The actions of a Django dashboard that checks no permissions. Add none here."""
+ACTIONS = {
+    **BASIC_ACTIONS,
+    "queues/purge": Action(queues.purge, ("queue",)),
+    "jobs/terminate": Action(jobs.terminate, ("ids",)),
+    "jobs/run-again": Action(jobs.run_again, ("ids",)),
+    SUBMIT: Action(jobs.submit, ("task", "args", "kwargs", "queue")),
+    "matches/revoke": Action(jobs.revoke_matches, MATCHES),
+    "matches/terminate": Action(jobs.terminate_matches, MATCHES),
+    "matches/run-again": Action(jobs.run_matches_again, MATCHES),
+    "matches/replay": Action(dead_letters.replay_matches, MATCHES),
+    "matches/delete": Action(dead_letters.delete_matches, MATCHES),
+    "workers/stop": Action(workers.stop, ("name",)),
+    "workers/resize": Action(workers.resize, ("name", "concurrency")),
+}
+
+
+def enabled_actions(*, allow_submit: bool) -> frozenset[str]:
+    return frozenset(name for name in ACTIONS if allow_submit or name != SUBMIT)
+
+
+def perform(context: Context, name: str, fields: Fields, user: str) -> Outcome:
+    """Run an action and log one line, whether it succeeds or fails.
+
+    The line is a warning, because Python and Django drop lower levels by default.
+    """
+    action = ACTIONS[name]
+    target = {
+        field: "(not logged)" if field in NOT_LOGGED else fields.values[field]
+        for field in action.fields
+        if fields.values.get(field)
+    }
+    try:
+        _refuse_unknown(name, fields)
+        outcome = action.run(context, fields, user)
+    except Exception as error:
+        logger.warning("%r: %s %r failed: %s", user, name, target, type(error).__name__)
+        raise
+    finally:
+        context.sampler.invalidate()
+    logger.warning("%r: %s %r changed %d", user, name, target, outcome.count)
+    return outcome
+
+
+def _refuse_unknown(name: str, fields: Fields) -> None:
+    known = ACTIONS[name].fields
+    for field in sorted(fields.values.keys() - set(known)):
+        raise ConfigError(
+            f"nothing was changed: {name} takes only {', '.join(known)}, and not "
+            f"{field!r}{nearest(field, known)}"
+        )

@@ -1,0 +1,250 @@
+"""Find jobs in the store, in the broker's events and in the result backend, as one list."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+from itertools import islice
+from typing import Literal
+
+from taskmq.admin import jobs as stored_jobs
+from taskmq.admin.backend_results import backend_record_of
+from taskmq.admin.jobs import SearchPage, listed_jobs, look_up, search
+from taskmq.errors import ConfigError, TransportError, TransportUnavailable, UnknownJob
+from taskmq.model.scans import JobScan
+from taskmq.records import JobFilter, JobRecord
+from taskmq.states import TERMINAL, JobState
+from taskmq.steps.methods import STEP_TASKS
+from taskmq.support.slices import pages_of
+
+from .context import Context, Fields
+from .monitor import Monitor
+
+__all__ = [
+    "FILTERS",
+    "Found",
+    "Matches",
+    "all_matches",
+    "find_job",
+    "is_task_name",
+    "known_tasks",
+    "page_of_jobs",
+    "records_of",
+]
+
+FILTERS = ("state", "task", "argument", "queue", "since", "until")
+MAX_MATCHES = 50_000
+"""The jobs that one action changes, so that its request ends and its memory is bounded."""
+BATCH = 500
+
+Accept = Callable[[JobRecord], bool]
+
+
+@dataclass(frozen=True)
+class Found:
+    job: JobRecord
+    source: Literal["store", "events", "backend"]
+
+
+@dataclass(frozen=True)
+class Matches:
+    """``note`` says if there are more."""
+
+    jobs: list[JobRecord]
+    note: str = ""
+
+
+def find_job(context: Context, job_id: str) -> Found:
+    """The fullest account of a job. Raises `UnknownJob`, which says where it looked."""
+    monitor = context.sampler.monitor
+    observed = None if monitor is None else monitor.state.get([job_id])[0]
+    if stored := _stored_job(context, job_id, observed):
+        return Found(stored, "store")
+    if observed is not None and observed.state is not JobState.UNKNOWN:
+        return Found(observed, "events")
+    problem = ""
+    try:
+        recorded = backend_record_of(context.app, job_id)
+    except TransportUnavailable as error:
+        recorded, problem = None, f"; {error}"
+    if recorded is not None and (observed is None or recorded.state in TERMINAL):
+        return Found(recorded, "backend")
+    if observed is not None:
+        return Found(observed, "events")
+    if context.job_monitor is not None:
+        place = "is in none of the events that the dashboard remembers"
+    elif monitor is not None:
+        place = "is neither in the store nor in the events that the dashboard remembers"
+    else:
+        place = "is not in the store: it was never stored, or has expired"
+    raise UnknownJob(f"job {job_id} {place}{problem}")
+
+
+def _stored_job(context: Context, job_id: str, observed: JobRecord | None) -> JobRecord | None:
+    """It avoids searching the broker's queues for a job that events have placed elsewhere."""
+    store = context.app.transport
+    if context.job_monitor is None:
+        if observed is not None and observed.worker:
+            found = context.jobs.get([job_id])[0]
+            return None if found is observed else found
+        return look_up(context.jobs, job_id)
+    if context.sampler.broker_error:
+        return None
+    if observed is None:
+        return look_up(store, job_id)
+    has_letters = any(queue.dead for queue in context.sampler.snapshot().queues)
+    with suppress(TransportError):
+        if has_letters and observed.state is not JobState.SUCCEEDED:
+            return next(iter(store.find(JobFilter(ids=(job_id,), dead=True, limit=1))), None)
+    return None
+
+
+def records_of(context: Context, job_ids: Sequence[str]) -> dict[str, JobRecord | None]:
+    """What the store, the events or the result backend know. Queues are not searched."""
+    monitor, found = context.sampler.monitor, dict[str, JobRecord | None]()
+    for page in pages_of(job_ids, BATCH):
+        found.update(zip(page, context.jobs.get(page), strict=True))
+    missing = [job_id for job_id, job in found.items() if job is None]
+    if monitor is not None:
+        found.update(zip(missing, monitor.state.get(missing), strict=True))
+    with suppress(TransportUnavailable):
+        for job_id in [each for each in missing if found[each] is None][:BATCH]:
+            found[job_id] = backend_record_of(context.app, job_id)
+    return found
+
+
+def known_tasks(context: Context) -> set[str]:
+    """The tasks of the app and of the workers."""
+    context.app.load()
+    workers = context.sampler.snapshot().workers
+    return {*context.app.tasks.names(), *(task for worker in workers for task in worker.tasks)}
+
+
+def is_task_name(context: Context, text: str) -> bool:
+    """Whether the app, a worker or one of the latest jobs has a task with exactly this name."""
+    monitor = context.sampler.monitor
+    if text in context.app.tasks or (
+        monitor and monitor.state.scan(JobScan(task=text, limit=1)).jobs
+    ):
+        return True
+    return stored_jobs.is_task_name(context.jobs, text)
+
+
+def page_of_jobs(context: Context, fields: Fields, limit: int) -> SearchPage:
+    """One page of the jobs that match `FILTERS`, from the field ``cursor`` on."""
+    return _Search(context, fields, limit).page(fields.text("cursor"))
+
+
+def all_matches(context: Context, fields: Fields, applies: Accept) -> Matches:
+    """The jobs that `page_of_jobs` lists on all its pages, and to which an action ``applies``."""
+    if not (fields.is_set("all") or any(fields.text(name).strip() for name in FILTERS)):
+        raise ConfigError(f'no jobs selected: pass any of {", ".join(FILTERS)}, or "all": true')
+    found: dict[str, JobRecord] = {}
+    pages, cursor = _Search(context, fields, BATCH), ""
+    while len(found) <= MAX_MATCHES:
+        page = pages.page(cursor)
+        found.update((job.id, job) for job in page.jobs if applies(job))
+        if page.cursor is None:
+            break
+        cursor = page.cursor
+    note = f"One action takes at most {MAX_MATCHES:,} jobs: repeat it for the rest."
+    return Matches(list(islice(found.values(), MAX_MATCHES)), note * (len(found) > MAX_MATCHES))
+
+
+@dataclass(frozen=True)
+class _Position:
+    """Where a search of both the store and the events continues."""
+
+    before: float = math.inf
+    """The events' jobs from this instant on have been listed."""
+    is_repeat: bool = False
+    """Whether the store's page has been listed down to ``before``."""
+    store: str = ""
+
+    @classmethod
+    def of(cls, cursor: str) -> _Position:
+        if "~" not in cursor:
+            return cls(store=cursor)
+        try:
+            before, repeat, store = cursor.split("~", 2)
+            return cls(float(before), repeat == "1", store)
+        except ValueError:
+            raise ConfigError(f"cursor {cursor!r} is not valid: start the search again") from None
+
+    def __str__(self) -> str:
+        return f"{self.before!r}~{self.is_repeat:d}~{self.store}"
+
+
+class _Search:
+    def __init__(self, context: Context, fields: Fields, limit: int) -> None:
+        self._context, now = context, context.app.clock.now()
+        task, argument = fields.text("task").strip() or None, fields.text("argument").strip()
+        is_name = task is not None and is_task_name(context, task)
+        self._wanted = JobScan(
+            queue=fields.text("queue") or None,
+            task=task if is_name else None,
+            task_part=None if is_name else task,
+            since=fields.instant("since", now),
+            until=fields.instant("until", now),
+            limit=limit,
+        ).in_state(fields.text("state"), now)
+        self._accept = partial(context.data.has_argument, text=argument) if argument else None
+        # These lists must match the queues' counts, which are the store's.
+        self._is_counted = bool(self._wanted.status) or fields.text("state").upper() == "DEAD"
+
+    def page(self, cursor: str) -> SearchPage:
+        context, monitor = self._context, self._context.sampler.monitor
+        if monitor is None or context.job_monitor is not None or self._is_counted:
+            page = search(context.jobs, self._wanted, cursor, self._accept)
+        else:
+            page = self._merged(monitor, _Position.of(cursor))
+        listed = listed_jobs(page.jobs, self._wanted, STEP_TASKS)
+        return SearchPage(listed, page.cursor, page.newest_first, page.note)
+
+    def _merged(self, monitor: Monitor, start: _Position) -> SearchPage:
+        """A page of the store, with the jobs of the same period that only events know. If those
+        fill a page, the next one reads the same page of the store again."""
+        limit = self._wanted.limit
+        page = search(self._context.jobs, self._wanted, start.store, self._accept)
+        stored = [job for job in page.jobs if not start.is_repeat or _time(job) < start.before]
+        if page.cursor is None:
+            floor = -math.inf
+        else:
+            floor = min([start.before, *map(_time, page.jobs if page.newest_first else ())])
+        others = list(islice(self._only_in_events(monitor, floor, start.before), limit + 1))
+        following = None if page.cursor is None else _Position(floor, False, page.cursor)
+        if len(others) > limit:
+            floor = _time(others[limit - 1])
+            others = list(self._only_in_events(monitor, floor, start.before))  # with any ties
+            stored = [job for job in stored if _time(job) >= floor]
+            following = _Position(floor, True, start.store)
+        jobs = sorted([*stored, *others], key=_time, reverse=True) if others else stored
+        cursor = None if following is None else str(following)
+        return SearchPage(jobs, cursor, page.newest_first, page.note)
+
+    def _only_in_events(self, monitor: Monitor, floor: float, before: float) -> Iterator[JobRecord]:
+        """Newest first. An unfinished job counts only on a worker that does not use the store: any
+        other is in a queue, has just ended, or was deleted."""
+        store = self._context.app.transport
+        outside = {worker.id for worker in monitor.state.workers()}
+        outside -= {worker.id for worker in store.workers()} if outside else set()
+        candidates = [
+            job
+            for job in monitor.state.records()
+            if floor <= _time(job) < before
+            and (job.state in TERMINAL or job.worker in outside)
+            and self._wanted.matches(job)
+        ]
+        candidates.sort(key=_time, reverse=True)
+        accepted = filter(self._accept, candidates)
+        while jobs := list(islice(accepted, self._wanted.limit + 1)):
+            stored = store.get([job.id for job in jobs])
+            yield from (job for job, each in zip(jobs, stored, strict=True) if each is None)
+
+
+def _time(job: JobRecord) -> float:
+    """A message without a send time that no worker has started comes first."""
+    return job.enqueued_at or job.started_at or math.inf

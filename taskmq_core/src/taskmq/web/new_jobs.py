@@ -1,0 +1,79 @@
+"""Submit a job by its task's name, or a copy of a finished job."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from taskmq.admin.redaction import JSON_CODECS
+from taskmq.app import App
+from taskmq.envelope import load
+from taskmq.errors import ConfigError
+from taskmq.model.event_source import OBSERVED, event_source_of
+from taskmq.model.job_sending import NewJob, Sender
+from taskmq.model.kept_arguments import runnable_envelope
+from taskmq.model.payload_references import OFFLOADED
+from taskmq.records import JobRecord
+from taskmq.states import TERMINAL
+from taskmq.transport import keeps_jobs
+
+__all__ = ["Submitted", "copy_of", "submit", "why_not_run_again"]
+
+
+@dataclass(frozen=True)
+class Submitted:
+    """``created`` is false if the task's ``key`` or ``unique`` matched an existing job."""
+
+    id: str
+    created: bool = True
+
+
+def submit(app: App, job: NewJob) -> Submitted:
+    """Raises `ConfigError` if the arguments do not fit the task, and `TransportError`."""
+    try:
+        if isinstance(app, Sender):
+            return Submitted(app.send_job(job))
+        return _submit_native(app, job)
+    except TypeError as error:
+        raise ConfigError(f"the arguments do not fit {job.task}: {error}") from None
+
+
+def _submit_native(app: App, job: NewJob) -> Submitted:
+    is_celery = job.task not in app.tasks and event_source_of(app.transport) is not None
+    if is_celery or not keeps_jobs(app.transport):
+        raise ConfigError("sending a Celery task needs its app: start the dashboard with --app")
+    call = app.call(job.task, *job.args, **job.kwargs).options(queue=job.queue)
+    call.task.check(tuple(job.args), job.kwargs)
+    if (original := job.original) is not None:
+        call = call.options(
+            priority=original.priority,
+            timeout=original.timeout,
+            hard_timeout=original.hard_timeout,
+            headers=original.headers,
+        )
+    result = call.submit()
+    return Submitted(result.id, result.created)
+
+
+def why_not_run_again(job: JobRecord) -> str:
+    """Why `copy_of` refuses a job, as the end of a sentence; empty if it does not."""
+    if job.state not in TERMINAL:
+        return "it has not finished"
+    if (envelope := runnable_envelope(job.envelope)) is None:
+        return "its arguments were not kept whole, or some came from other jobs of its workflow"
+    if OBSERVED in envelope.headers:
+        return "its arguments are known only as a worker printed them"
+    if envelope.codec not in (*JSON_CODECS, OFFLOADED):
+        return "the dashboard decodes only JSON arguments"
+    return ""
+
+
+def copy_of(app: App, job: JobRecord) -> NewJob:
+    """A job with the same arguments, outside any workflow. Raises `ConfigError`, and the errors of
+    `App.arguments_of`."""
+    if reason := why_not_run_again(job):
+        raise ConfigError(reason)
+    envelope = app.fetch(load(job.envelope))
+    if envelope.codec not in JSON_CODECS:
+        raise ConfigError("the dashboard decodes only JSON arguments")
+    args, kwargs = app.arguments_of(envelope)
+    return NewJob(job.task, args, kwargs, job.queue, envelope)

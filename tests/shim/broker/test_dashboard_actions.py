@@ -1,0 +1,118 @@
+"""What on-call does in the dashboard of a Celery app, with our worker and with real Celery's."""
+
+import pytest
+from tests.waiting import wait_for
+
+TASKS = """
+@app.task(name="log_in", bind=True)
+def log_in(self, user, pin):
+    note(f"{user} {pin} {self.request.headers.get('tenant')} {self.request.kwargsrepr}")
+    raise PermissionError
+"""
+
+
+@pytest.fixture(params=["redis", "rabbitmq"])
+def site(request, deploy):
+    return deploy(request.getfixturevalue(f"{request.param}_url"))
+
+
+def test_a_job_is_terminated_and_a_worker_resized_and_stopped(site, start_worker, watch):
+    worker, web = start_worker(site), watch(site, allow_submit=True)
+    web.wait_for_events()
+    job = site.send("block", "stuck")
+    site.notes(1)
+    web.wait_for_state(job, "RUNNING")
+    assert "1 running job will be killed" in web.act("jobs/terminate", ids=[job])["message"]
+    web.wait_for_state(job, "REVOKED")
+    assert web.act("jobs/terminate", ids=[job])["count"] == 0
+
+    done = web.act("jobs/submit", task="block", args=["submitted"])["job"]
+    assert site.notes(2) == ["stuck", "submitted"]
+    site.unblock()
+    web.wait_for_state(done, "SUCCEEDED")
+    assert "stuck done" not in site.notes(3)
+
+    assert "3 slots" in web.act("workers/resize", name="w@test", concurrency=3)["message"]
+    web.until("workers", lambda page: page["workers"][0]["concurrency"] == 3)
+    assert "no live worker" in web.act("workers/stop", 400, name="other@test")["error"]
+    web.act("workers/stop", name="w@test")
+    assert worker.exit_code() == 0
+
+
+def test_a_queue_is_emptied(site, watch):
+    web = watch(site)
+    for number in range(7):
+        site.send("note", number)
+    site.send("note", "kept", queue="other")
+    assert web.act("queues/purge", queue="celery")["count"] == 7
+    site.worker("-Q", "celery,other")
+    site.send("note", "last")
+    assert sorted(site.notes(2)) == ["kept", "last"]
+
+
+def test_every_success_on_redis_is_listed_once_with_its_arguments(
+    deploy, redis_url, start_worker, watch
+):
+    site = deploy(redis_url)
+    site.configure(f"result_backend={redis_url!r}, taskmq_recent_successes=20")
+    start_worker(site)
+    web = watch(site)
+    web.wait_for_events()
+    sent = {site.send("note", f"customer {number}") for number in range(130)}
+
+    def listed():
+        rows, cursor = [], ""
+        while cursor is not None:
+            page = web.client.get("/api/jobs", params={"state": "succeeded", "cursor": cursor})
+            rows, cursor = rows + page.json()["jobs"], page.json()["cursor"]
+        return rows
+
+    wait_for(lambda: {row["id"] for row in listed() if row["arguments"]} == sent, "all successes")
+    assert len(listed()) == len(sent)
+    (row,) = web.api("jobs?argument=customer 42'")["jobs"]
+    assert "only as a worker printed" in web.act("jobs/run-again", ids=[row["id"]])["message"]
+    assert web.act("jobs/revoke", ids=[row["id"]])["count"] == 0
+
+
+def test_the_result_backend_is_asked_for_an_unknown_id(site, redis_url, watch):
+    site.configure(f"result_backend={redis_url!r}")
+    site.app.backend.mark_as_done("done", {"rows": 3})
+    site.app.backend.mark_as_failure("broken", KeyError("gone"), "Traceback: here")
+    web = watch(site)
+    job = web.api("jobs/done")["job"]
+    assert (job["state"], job["from_backend"]) == ("SUCCEEDED", True)
+    assert '"rows": 3' in job["result"]["text"]
+    assert "Traceback: here" in web.text("jobs/broken")
+    assert [each["state"] for each in web.api("jobs?id=broken")["jobs"]] == ["FAILED"]
+    assert web.client.get("/api/jobs/other").status_code == 404
+    command = site.program.taskmq("inspect", "done", "-A", "proj:app")
+    command.wait_for("only the result backend knows it")
+
+
+def test_an_unavailable_result_backend_is_named(deploy, redis_url, watch, tmp_path):
+    site = deploy(redis_url)
+    site.configure(f"result_backend='db+sqlite:///{tmp_path}/missing/results.db'")
+    response = watch(site).client.get("/api/jobs/any")
+    assert "the result backend cannot be read" in response.json()["error"]
+
+
+def test_a_job_runs_again_with_its_headers_and_hidden_arguments(deploy, redis_url, watch):
+    site = deploy(redis_url)
+    site.configure(code=TASKS)
+    site.worker()
+    options = {"headers": {"tenant": "acme"}, "kwargsrepr": "{'pin': '****'}"}
+    job = site.send("log_in", "ada", kwargs={"pin": "90210"}, **options)
+    web = watch(site)
+    web.wait_for_state(job, "FAILED")
+    again = web.act("jobs/run-again", ids=[job])["job"]
+    assert site.notes(2) == ["ada 90210 acme {'pin': '****'}"] * 2
+    assert "90210" not in web.text(f"jobs/{again}")
+
+
+def test_a_worker_without_remote_control_is_not_reported_as_stopped(deploy, redis_url, watch):
+    site = deploy(redis_url)
+    site.configure("worker_enable_remote_control=False")
+    site.worker()
+    web = watch(site)
+    (worker,) = web.api("workers")["workers"]
+    assert "did not answer" in web.act("workers/stop", 400, name=worker["id"])["error"]

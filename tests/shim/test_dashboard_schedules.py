@@ -1,0 +1,35 @@
+"""django-celery-beat's rows on the dashboard of a Celery app."""
+
+from datetime import datetime
+from zoneinfo import ZoneInfo
+
+from tests.shim.test_cli_beat_leader import DJANGO
+
+VISIT = """
+import json, proj
+from django.core.management import call_command
+from django_celery_beat.models import CrontabSchedule, PeriodicTask
+from starlette.testclient import TestClient
+from taskmq.web import create_app
+
+client = TestClient(create_app(proj.app), "http://localhost", client=("127.0.0.1", 1))
+without_tables = client.get("/api/schedules").json()["error"]
+call_command("migrate", verbosity=0)
+rule = CrontabSchedule.objects.create(minute="0", hour="9", timezone="Asia/Tokyo")
+for name in ("morning", "off"):
+    fields = {"crontab": rule, "args": "[1, 2]", "queue": "sums", "enabled": name != "off"}
+    PeriodicTask.objects.create(name=name, task="proj.add", **fields)
+job = client.post("/api/schedules/run", json={"name": "morning"}).json()["job"]
+shown = client.get("/api/schedules").json()["schedules"]
+print(json.dumps([without_tables, shown, client.get(f"/api/jobs/{job}").json()["job"]]))
+"""
+
+
+def test_rows_are_listed_in_their_own_zone_and_can_be_run(program):
+    program.add_to_tasks(DJANGO)
+    without_tables, (morning, off), job = program.ask(VISIT)
+    assert "periodic tasks cannot be read" in without_tables
+    due = datetime.fromtimestamp(morning["next_runs"][0], ZoneInfo("Asia/Tokyo"))
+    assert due.time().isoformat() == "09:00:00"
+    assert (off["state"], off["next_runs"]) == ("inactive", [])
+    assert (job["queue"], job["arguments"]) == ("sums", "1, 2")
