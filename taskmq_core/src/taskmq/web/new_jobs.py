@@ -6,11 +6,10 @@ from dataclasses import dataclass
 
 from taskmq.admin.redaction import JSON_CODECS
 from taskmq.app import App
-from taskmq.envelope import load
-from taskmq.errors import ConfigError
+from taskmq.envelope import has_arguments, load
+from taskmq.errors import ConfigError, MessageError
 from taskmq.model.event_source import OBSERVED, event_source_of
 from taskmq.model.job_sending import NewJob, Sender
-from taskmq.model.kept_arguments import runnable_envelope
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL
@@ -58,8 +57,14 @@ def why_not_run_again(job: JobRecord) -> str:
     """Why `copy_of` refuses a job, as the end of a sentence; empty if it does not."""
     if job.state not in TERMINAL:
         return "it has not finished"
-    if (envelope := runnable_envelope(job.envelope)) is None:
-        return "its arguments were not kept whole, or some came from other jobs of its workflow"
+    try:
+        envelope = load(job.envelope)
+    except MessageError:
+        envelope = None
+    if envelope is None or not has_arguments(envelope):
+        return "its arguments were not kept whole"
+    if any(each.into is not None for each in envelope.after):
+        return "it takes arguments from other jobs of its workflow"
     if OBSERVED in envelope.headers:
         return "its arguments are known only as a worker printed them"
     if envelope.codec not in (*JSON_CODECS, OFFLOADED):
