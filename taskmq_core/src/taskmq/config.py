@@ -329,7 +329,7 @@ class Config:
     keep_arguments: Bytes = initially(0)
     """Keep up to this many bytes of a succeeded job's arguments, for the dashboard and ``taskmq
     jobs``."""
-    secret_names: tuple[str, ...] = ()
+    secret_names: tuple[str, ...] = field(default=(), repr=False)
     """Further parameter names whose values are masked wherever jobs are shown."""
     retry_policies: Mapping[str, Retry] = field(default_factory=dict)
     """Retry policies by name, for ``@app.task(retry="name")``. One named ``default`` replaces
@@ -363,7 +363,8 @@ class Config:
             )
 
     def __repr__(self) -> str:
-        values = {each.name: getattr(self, each.name) for each in dataclasses.fields(self)}
+        shown = (each.name for each in dataclasses.fields(self) if each.repr)
+        values = {name: getattr(self, name) for name in shown}
         values |= {name: without_passwords(values[name]) for name in URLS if values[name]}
         return f"Config({', '.join(f'{name}={value!r}' for name, value in values.items())})"
 
