@@ -74,6 +74,19 @@ def test_every_success_on_redis_is_listed_once_with_its_arguments(
     assert web.act("jobs/revoke", ids=[row["id"]])["count"] == 0
 
 
+def test_a_revoked_message_keeps_its_name_and_can_run_again(deploy, redis_url, watch):
+    site = deploy(redis_url)
+    web, jobs = watch(site), [site.send("note", text) for text in ("spam", "ham")]
+    assert "until a worker discards it" in web.act("jobs/revoke", ids=jobs[:1])["message"]
+    assert web.act("matches/revoke", task="note")["count"] == 1
+    for query in ("state=revoked", "task=note"):
+        rows = web.api(f"jobs?{query}")["jobs"]
+        assert [(row["id"], row["task"]) for row in rows] == [(job, "note") for job in jobs[::-1]]
+    web.act("jobs/run-again", ids=jobs[1:])
+    site.worker()
+    assert site.notes(1) == ["ham"]
+
+
 def test_the_result_backend_is_asked_for_an_unknown_id(site, redis_url, watch):
     site.configure(f"result_backend={redis_url!r}")
     site.app.backend.mark_as_done("done", {"rows": 3})

@@ -42,8 +42,11 @@ class SourceOwner(Protocol):
     @property
     def schedule_sources(self) -> Sequence[object]: ...
 
+    def load(self) -> None: ...
+
 
 def external_schedules(app: SourceOwner) -> list[ExternalSchedules]:
     """Those of the app's front end, and its schedule sources that can be listed."""
+    app.load()  # a framework's integration adds its sources then
     own = [app.external_schedules()] if isinstance(app, HasExternalSchedules) else []
     return [*own, *(each for each in app.schedule_sources if isinstance(each, ExternalSchedules))]

@@ -87,7 +87,7 @@ def _stored_job(context: Context, job_id: str, observed: JobRecord | None) -> Jo
     """It avoids searching the broker's queues for a job that events have placed elsewhere."""
     store = context.app.transport
     if context.job_monitor is None:
-        if observed is not None and observed.worker:
+        if observed is not None and (observed.worker or observed.state in TERMINAL):
             found = context.jobs.get([job_id])[0]
             return None if found is observed else found
         return look_up(context.jobs, job_id)
@@ -103,7 +103,7 @@ def _stored_job(context: Context, job_id: str, observed: JobRecord | None) -> Jo
 
 
 def records_of(context: Context, job_ids: Sequence[str]) -> dict[str, JobRecord | None]:
-    """What the store, the events or the result backend know. Queues are not searched."""
+    """Like `find_job`, for many ids; ``None`` for one that nothing knows."""
     monitor, found = context.sampler.monitor, dict[str, JobRecord | None]()
     for page in pages_of(job_ids, BATCH):
         found.update(zip(page, context.jobs.get(page), strict=True))
@@ -113,6 +113,10 @@ def records_of(context: Context, job_ids: Sequence[str]) -> dict[str, JobRecord 
     with suppress(TransportUnavailable):
         for job_id in [each for each in missing if found[each] is None][:BATCH]:
             found[job_id] = backend_record_of(context.app, job_id)
+    unknown = tuple(job_id for job_id in missing if found[job_id] is None)
+    if unknown and monitor is not None and context.job_monitor is None:  # messages in Redis
+        messages = context.app.transport.find(JobFilter(ids=unknown, limit=len(unknown)))
+        found.update((job.id, job) for job in messages)
     return found
 
 
@@ -221,7 +225,8 @@ class _Search:
             others = list(self._only_in_events(monitor, floor, start.before))  # with any ties
             stored = [job for job in stored if _time(job) >= floor]
             following = _Position(floor, True, start.store)
-        jobs = sorted([*stored, *others], key=_time, reverse=True) if others else stored
+        by_id = {job.id: job for job in (*others, *stored)}
+        jobs = sorted(by_id.values(), key=_time, reverse=True) if others else stored
         cursor = None if following is None else str(following)
         return SearchPage(jobs, cursor, page.newest_first, page.note)
 
@@ -241,8 +246,9 @@ class _Search:
         candidates.sort(key=_time, reverse=True)
         accepted = filter(self._accept, candidates)
         while jobs := list(islice(accepted, self._wanted.limit + 1)):
-            stored = store.get([job.id for job in jobs])
-            yield from (job for job, each in zip(jobs, stored, strict=True) if each is None)
+            known = self._context.jobs.get([job.id for job in jobs])
+            pairs = zip(jobs, known, strict=True)
+            yield from (job for job, stored in pairs if stored is None or stored is job)
 
 
 def _time(job: JobRecord) -> float:

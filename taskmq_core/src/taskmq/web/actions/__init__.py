@@ -11,7 +11,7 @@ from taskmq.support.validation import nearest
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_search import FILTERS
 
-from . import dead_letters, jobs, queues, schedules, workers, workflows
+from . import dead_letters, jobs, queues, revocation, schedules, workers, workflows
 from .outcome import Outcome
 
 __all__ = ["ACTIONS", "BASIC_ACTIONS", "SUBMIT", "Outcome", "enabled_actions", "perform"]
@@ -35,7 +35,7 @@ MATCHES = (*FILTERS, "all")
 BASIC_ACTIONS = {
     "queues/pause": Action(queues.pause, ("queue", "reason")),
     "queues/resume": Action(queues.resume, ("queue",)),
-    "jobs/revoke": Action(jobs.revoke, ("ids",)),
+    "jobs/revoke": Action(revocation.revoke, ("ids",)),
     "jobs/signal": Action(jobs.signal, ("id", "name", "value", "value_json", "key")),
     "jobs/run-now": Action(jobs.run_now, ("id",)),
     "dead-letters/replay": Action(dead_letters.replay, LETTERS),
@@ -53,11 +53,11 @@ BASIC_ACTIONS = {
 ACTIONS = {
     **BASIC_ACTIONS,
     "queues/purge": Action(queues.purge, ("queue",)),
-    "jobs/terminate": Action(jobs.terminate, ("ids",)),
+    "jobs/terminate": Action(revocation.terminate, ("ids",)),
     "jobs/run-again": Action(jobs.run_again, ("ids",)),
     SUBMIT: Action(jobs.submit, ("task", "args", "kwargs", "queue")),
-    "matches/revoke": Action(jobs.revoke_matches, MATCHES),
-    "matches/terminate": Action(jobs.terminate_matches, MATCHES),
+    "matches/revoke": Action(revocation.revoke_matches, MATCHES),
+    "matches/terminate": Action(revocation.terminate_matches, MATCHES),
     "matches/run-again": Action(jobs.run_matches_again, MATCHES),
     "matches/replay": Action(dead_letters.replay_matches, MATCHES),
     "matches/delete": Action(dead_letters.delete_matches, MATCHES),

@@ -1,4 +1,4 @@
-"""Revoke, terminate, signal, run and submit jobs."""
+"""Signal, run and submit jobs."""
 
 from __future__ import annotations
 
@@ -6,16 +6,14 @@ import json
 from collections import Counter
 from collections.abc import Mapping
 
-from taskmq.admin.control import BATCH, note, revoke_ids
 from taskmq.admin.secret_masking import MASK
 from taskmq.admin.steps import run_delayed
 from taskmq.errors import ConfigError, TaskmqError, TransportError
+from taskmq.model.event_source import JobEvent
 from taskmq.model.job_sending import NewJob
 from taskmq.records import JobRecord
-from taskmq.states import TERMINAL, JobState
-from taskmq.support.slices import pages_of
+from taskmq.states import TERMINAL
 from taskmq.support.validation import nearest
-from taskmq.transport import keeps_jobs
 from taskmq.web import new_jobs
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_search import all_matches, is_task_name, known_tasks, records_of
@@ -23,38 +21,12 @@ from taskmq.web.job_search import all_matches, is_task_name, known_tasks, record
 from .outcome import Outcome, counted, sentences
 
 __all__ = [
-    "revoke",
-    "revoke_matches",
     "run_again",
     "run_matches_again",
     "run_now",
     "signal",
     "submit",
-    "terminate",
-    "terminate_matches",
 ]
-
-THREAD_POOLS = ("threads", "thread", "solo")
-"""The pools that cannot kill a job."""
-
-Selection = Mapping[str, JobRecord | None]
-"""Jobs by id. ``None`` is an id that nothing knows; its message may still be in the broker."""
-
-
-def revoke(context: Context, fields: Fields, user: str) -> Outcome:
-    return _revoke(context, records_of(context, fields.ids()), user, terminate=False)
-
-
-def terminate(context: Context, fields: Fields, user: str) -> Outcome:
-    return _revoke(context, records_of(context, fields.ids()), user, terminate=True)
-
-
-def revoke_matches(context: Context, fields: Fields, user: str) -> Outcome:
-    return _revoke_matches(context, fields, user, terminate=False)
-
-
-def terminate_matches(context: Context, fields: Fields, user: str) -> Outcome:
-    return _revoke_matches(context, fields, user, terminate=True)
 
 
 def run_again(context: Context, fields: Fields, user: str) -> Outcome:
@@ -81,7 +53,7 @@ def submit(context: Context, fields: Fields, user: str) -> Outcome:
         raise ConfigError(
             f"the arguments contain {MASK}, which stands for a hidden value: enter it"
         )
-    job = new_jobs.submit(context.app, NewJob(task, args, kwargs, queue or None))
+    job = _submit(context, NewJob(task, args, kwargs, queue or None))
     if not job.created:
         return Outcome(f"Nothing was submitted: job {job.id} has the same key.", 0, job.id)
     return Outcome(f"Submitted job {job.id}.", 1, job.id)
@@ -103,67 +75,14 @@ def run_now(context: Context, fields: Fields, user: str) -> Outcome:
     return Outcome("The job is ready to run.", 1)
 
 
-def _revoke_matches(context: Context, fields: Fields, user: str, *, terminate: bool) -> Outcome:
-    matches = all_matches(context, fields, lambda job: job.state not in TERMINAL)
-    outcome = _revoke(context, {job.id: job for job in matches.jobs}, user, terminate=terminate)
-    return Outcome(sentences(outcome.message, matches.note), outcome.count)
-
-
-def _revoke(context: Context, jobs: Selection, user: str, *, terminate: bool) -> Outcome:
-    store, control = context.app.transport, context.remote_control
-    ids = [job_id for job_id, job in jobs.items() if job is None or job.state not in TERMINAL]
-    problem = ""
-    if keeps_jobs(store) or control is None:
-        done = [
-            is_revoked
-            for page in pages_of(ids, BATCH)
-            for is_revoked in revoke_ids(store, page, terminate=terminate, by=note("by", user))
-        ]
-        ids = [job_id for job_id, is_revoked in zip(ids, done, strict=True) if is_revoked]
-        head = f"Revoked {counted(len(ids), 'job')}."
-    else:
-        head = f"Asked the workers to revoke {counted(len(ids), 'job')}."
-    if control is not None and context.sampler.monitor is not None:
-        try:  # real Celery workers do not read the store
-            for page in pages_of(ids, BATCH):
-                control.revoke(page, terminate=terminate)
-        except TransportError:
-            if not keeps_jobs(store):
-                raise
-            problem = "The broadcast failed, so real Celery workers were not told."
-    rest = len(jobs) - len(ids)
-    others = f"{counted(rest, 'job')} had already finished, or could not be found." if rest else ""
-    running = [job for job in map(jobs.get, ids) if job and job.state is JobState.RUNNING]
-    effect = _effect_on_running(context, running, terminate=terminate)
-    return Outcome(sentences(head, effect, others, problem), len(ids))
-
-
-def _effect_on_running(context: Context, running: list[JobRecord], *, terminate: bool) -> str:
-    if not running:
-        return ""
-    unless = "unless the task checks for cancellation"
-    if not terminate:
-        return f"{counted(len(running), 'running job')} may go on to the end, {unless}."
-    pools = {name: worker.pool for name, worker in context.live_workers().items()}
-    safe = sum(pools.get(job.worker or "") in THREAD_POOLS for job in running)
-    killed = len(running) - safe
-    return sentences(
-        f"{counted(killed, 'running job')} will be killed." if killed else "",
-        f"{counted(safe, 'running job')} cannot be killed, because the pool uses threads, and "
-        f"will go on {unless}."
-        if safe
-        else "",
-    )
-
-
-def _run_again(context: Context, jobs: Selection) -> Outcome:
+def _run_again(context: Context, jobs: Mapping[str, JobRecord | None]) -> Outcome:
     """An outage ends the loop, so that the message can say how many were submitted before it."""
     new: list[str] = []
     skipped, is_gated = Counter[str](), False
     for number, job in enumerate(jobs.values()):
         try:
             copy = _copy(context, job)
-            submitted = new_jobs.submit(context.app, copy)
+            submitted = _submit(context, copy)
         except TransportError:
             if not new:
                 raise
@@ -182,6 +101,16 @@ def _run_again(context: Context, jobs: Selection) -> Outcome:
     gate = "A worker skips a job whose dedup key is still held." if is_gated else ""
     reasons = (f"Skipped {count:,}: {reason}." for reason, count in skipped.most_common(5))
     return Outcome(sentences(head, gate, *reasons), len(new), only)
+
+
+def _submit(context: Context, job: NewJob) -> new_jobs.Submitted:
+    """The new job has a page at once, also where only a worker's event would name it."""
+    submitted, now = new_jobs.submit(context.app, job), context.app.clock.now()
+    if (monitor := context.job_monitor) is not None:
+        monitor.state.add_job_event(
+            JobEvent(kind="sent", job_id=submitted.id, at=now, task=job.task, queue=job.queue or "")
+        )
+    return submitted
 
 
 def _copy(context: Context, job: JobRecord | None) -> NewJob:

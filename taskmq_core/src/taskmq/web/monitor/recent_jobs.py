@@ -104,7 +104,16 @@ class RecentJobs:
             job.changed_at = event.at
         if event.attempt == 1 and (event.sent_at or event.kind == "sent"):
             job.sent_at = event.sent_at or event.at
-        self._in_order[event.job_id] = job
+        return self._keep(job)
+
+    def put(self, record: JobRecord, now: float) -> None:
+        """Keep a record that does not come from events."""
+        known = self._others.pop(record.id) or self._failed.pop(record.id)
+        position = next(self._positions) if known is None else known.position
+        self._keep(ObservedJob(position, record, changed_at=now, seen_at=now, has_arguments=True))
+
+    def _keep(self, job: ObservedJob) -> ObservedJob:
+        self._in_order[job.record.id] = job
         cache = self._failed if job.record.state is JobState.FAILED else self._others
         for evicted in cache.add(job):
             del self._in_order[evicted.record.id]

@@ -33,7 +33,7 @@ REPLY_DELAY = 3.0
 
 
 class ClusterState:
-    """One thread writes, and any thread reads."""
+    """One thread adds the broker's events. Any thread reads, and notes what an action did."""
 
     def __init__(self, clock: Clock) -> None:
         self.history: Documents = open_transport("memory://", clock=clock)
@@ -114,6 +114,14 @@ class ClusterState:
                 record = job.record
                 if record.queue == queue and record.state is JobState.QUEUED and not record.worker:
                     job.record = replace(record, state=JobState.REVOKED, finished_at=now)
+
+    def note_revoked(self, messages: Sequence[JobRecord], by: str) -> None:
+        """Remember revoked messages, which no event has named and no store keeps."""
+        now = self._clock.now()
+        ended = {"state": JobState.REVOKED, "finished_at": now, "revoked_by": by}
+        with self._lock:
+            for message in messages:
+                self._jobs.put(replace(message, **ended), now)
 
     def records(self) -> list[JobRecord]:
         with self._lock:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from taskmq.model.event_source import UNKNOWN
 from taskmq.model.forwarding import ForwardingTransport
 from taskmq.model.scans import JobScan, ScanPage, scan_of
 from taskmq.records import JobFilter, JobRecord
@@ -46,13 +47,18 @@ class CompletedStore(ForwardingTransport):
 
     def scan(self, wanted: JobScan) -> ScanPage | None:
         page = scan_of(self.inner, wanted)
-        return page and replace(page, jobs=list(map(self._completed, page.jobs)))
+        return page and replace(page, jobs=self._listed(page.jobs))
+
+    def _listed(self, jobs: list[JobRecord]) -> list[JobRecord]:
+        """Without the jobs that are listed from their events instead."""
+        pairs = ((job, self._completed(job)) for job in jobs)
+        return [completed for job, completed in pairs if completed.task == job.task]
 
     def _completed(self, stored: JobRecord) -> JobRecord:
         (observed,) = self._state.get([stored.id])
         if observed is None:
             return stored
-        if stored.state is JobState.REVOKED and observed.worker and stored.task != observed.task:
-            # A real Celery worker has the job, and the store has only a record of the revocation.
-            return observed
+        is_unstarted = stored.state is JobState.REVOKED and stored.started_at is None
+        if is_unstarted and observed.task not in (stored.task, UNKNOWN):
+            return observed  # of a revoked message, the store has only the id
         return stored if stored.envelope else replace(stored, envelope=observed.envelope)

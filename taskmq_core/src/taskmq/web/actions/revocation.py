@@ -1,0 +1,114 @@
+"""Revoke and terminate jobs, and say what that does to each kind of them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from itertools import compress
+
+from taskmq.admin.control import BATCH, note, revoke_ids
+from taskmq.errors import TransportError
+from taskmq.records import JobRecord
+from taskmq.states import TERMINAL, JobState
+from taskmq.support.slices import pages_of
+from taskmq.transport import keeps_jobs
+from taskmq.web.context import Context, Fields
+from taskmq.web.job_search import all_matches, records_of
+
+from .outcome import Outcome, counted, sentences
+
+__all__ = ["revoke", "revoke_matches", "terminate", "terminate_matches"]
+
+THREAD_POOLS = ("threads", "thread", "solo")
+"""The pools that cannot kill a job."""
+
+Selection = Mapping[str, JobRecord | None]
+"""Jobs by id. ``None`` is an id that nothing knows; its message may still be in the broker."""
+
+
+def revoke(context: Context, fields: Fields, user: str) -> Outcome:
+    return _revoke(context, records_of(context, fields.ids()), user, terminate=False)
+
+
+def terminate(context: Context, fields: Fields, user: str) -> Outcome:
+    return _revoke(context, records_of(context, fields.ids()), user, terminate=True)
+
+
+def revoke_matches(context: Context, fields: Fields, user: str) -> Outcome:
+    return _revoke_matches(context, fields, user, terminate=False)
+
+
+def terminate_matches(context: Context, fields: Fields, user: str) -> Outcome:
+    return _revoke_matches(context, fields, user, terminate=True)
+
+
+def _revoke_matches(context: Context, fields: Fields, user: str, *, terminate: bool) -> Outcome:
+    matches = all_matches(context, fields, lambda job: job.state not in TERMINAL)
+    outcome = _revoke(context, {job.id: job for job in matches.jobs}, user, terminate=terminate)
+    return Outcome(sentences(outcome.message, matches.note), outcome.count)
+
+
+def _revoke(context: Context, jobs: Selection, user: str, *, terminate: bool) -> Outcome:
+    store, control = context.app.transport, context.remote_control
+    ids = [job_id for job_id, job in jobs.items() if job is None or job.state not in TERMINAL]
+    remarks = []
+    if keeps_jobs(store) or control is None:
+        messages = _messages(context, [job for job in map(jobs.get, ids) if job])
+        ids = _revoke_stored(context, ids, user, terminate=terminate)
+        head = f"Revoked {counted(len(ids), 'job')}."
+        if messages and context.sampler.monitor is not None:
+            context.sampler.monitor.state.note_revoked(messages, user)
+            remarks.append("A revoked message counts as ready until a worker discards it.")
+    else:
+        head = f"Asked the workers to revoke {counted(len(ids), 'job')}."
+    if control is not None and context.sampler.monitor is not None:
+        try:  # real Celery workers do not read the store
+            for page in pages_of(ids, BATCH):
+                control.revoke(page, terminate=terminate)
+        except TransportError:
+            if not keeps_jobs(store):
+                raise
+            remarks.append("The broadcast failed, so real Celery workers were not told.")
+    if rest := len(jobs) - len(ids):
+        remarks.append(f"{counted(rest, 'job')} had already finished, or could not be found.")
+    running = [job for job in map(jobs.get, ids) if job and job.state is JobState.RUNNING]
+    effect = _effect_on_running(context, running, terminate=terminate)
+    return Outcome(sentences(head, effect, *remarks), len(ids))
+
+
+def _messages(context: Context, jobs: list[JobRecord]) -> list[JobRecord]:
+    """The jobs that still wait in a broker's queue, outside the store."""
+    waiting = [job for job in jobs if job.state is JobState.QUEUED and not job.worker]
+    return [
+        job
+        for page in pages_of(waiting if context.sampler.monitor else [], BATCH)
+        for job, stored in zip(page, context.jobs.get([each.id for each in page]), strict=True)
+        if stored is None
+    ]
+
+
+def _revoke_stored(context: Context, ids: list[str], user: str, *, terminate: bool) -> list[str]:
+    """Returns the ids that were revoked."""
+    store, by = context.app.transport, note("by", user)
+    return [
+        job_id
+        for page in pages_of(ids, BATCH)
+        for job_id in compress(page, revoke_ids(store, page, terminate=terminate, by=by))
+    ]
+
+
+def _effect_on_running(context: Context, running: list[JobRecord], *, terminate: bool) -> str:
+    if not running:
+        return ""
+    unless = "unless the task checks for cancellation"
+    if not terminate:
+        return f"{counted(len(running), 'running job')} may go on to the end, {unless}."
+    pools = {name: worker.pool for name, worker in context.live_workers().items()}
+    safe = sum(pools.get(job.worker or "") in THREAD_POOLS for job in running)
+    killed = len(running) - safe
+    return sentences(
+        f"{counted(killed, 'running job')} will be killed." if killed else "",
+        f"{counted(safe, 'running job')} cannot be killed, because the pool uses threads, and "
+        f"will go on {unless}."
+        if safe
+        else "",
+    )
