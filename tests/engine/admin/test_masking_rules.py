@@ -212,3 +212,15 @@ def test_an_edit_keeps_hidden_only_what_the_sender_hid(redis_url, edit, text, sh
         assert edit(app, job.id, {"n": 2, "card": "***" if text else SECRET})
         assert stored(app, job.id)["kwargs"] == {"n": 2, "card": SECRET}
         assert JobRows(app, None).row(app.transport.get([job.id])[0])["arguments"] == shown
+
+
+def test_periodic_tasks_without_names_are_masked_and_can_still_be_run(tmp_path):
+    with Celery("shop", broker=f"sqlite:///{tmp_path}/jobs.db", set_as_current=False) as celery:
+        login = celery.task(name="login", shared=False)(lambda user, password: None)
+        for password in ("first", "second"):
+            celery.add_periodic_task(60, login.s("ada", password))
+        with dashboard(celery) as client:
+            names = [each["name"] for each in client.get("/api/schedules").json()["schedules"]]
+            assert names == ["login('ada', '***')", "login('ada', '***') #2"]
+            job_id = client.post("/api/schedules/run", json={"name": names[1]}).json()["job"]
+        assert stored(celery.__taskmq_app__(), job_id)["args"] == ["ada", "second"]

@@ -282,7 +282,7 @@ def test_without_an_outbox_the_error_says_how_to_set_one():
 
 
 def test_the_outbox_setting_is_validated_and_hides_its_password():
-    assert "secret" not in repr(Config.from_env({"TASKMQ_OUTBOX": "postgres://a:secret@db/shop"}))
+    assert "s3cret" not in repr(Config.from_env({"TASKMQ_OUTBOX": "postgres://a:s3cret@db/shop"}))
     for url in ("mysql://a:secret@db/shop", "sqlite:///:memory:", "shop.db", 3):
         with pytest.raises(ConfigError, match="outbox must be the URL of") as refused:
             Config(outbox=url)

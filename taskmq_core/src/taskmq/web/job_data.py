@@ -10,6 +10,8 @@ from taskmq.admin.job_logs import log_of
 from taskmq.admin.job_rows import JobRows, error_kind
 from taskmq.admin.progress import report_of
 from taskmq.admin.redaction import JSON_CODECS, Redact, Redaction
+from taskmq.admin.schedule_masking import masked_schedules
+from taskmq.admin.schedules import ExternalSchedule, ExternalSchedules
 from taskmq.app import App
 from taskmq.codec import SKIPPED, Payload
 from taskmq.envelope import SHORTENED, load
@@ -17,6 +19,7 @@ from taskmq.errors import TaskmqError, TransportUnavailable
 from taskmq.model.event_source import TEXT
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.records import JobRecord
+from taskmq.schedule import Schedule
 
 __all__ = ["JobData", "Redact", "Value", "error_kind"]
 
@@ -94,6 +97,14 @@ class JobData(JobRows):
         """The job's ``lines`` and a ``note``; ``None`` if no log is stored."""
         log = log_of(self._app, self._hook, job)
         return None if log is None else log.as_document()
+
+    def schedules(self, source: ExternalSchedules) -> dict[str, ExternalSchedule]:
+        """Masked, by their real names."""
+        return masked_schedules(self._app, self._hook, source.all())
+
+    def schedule_error(self, schedule: Schedule, text: str) -> str:
+        call = (schedule.task, schedule.args, schedule.kwargs)
+        return Redaction.of_call(self._app, self._hook, *call).text("error", text)
 
     def _knows(self, json_codec: str) -> bool:
         try:

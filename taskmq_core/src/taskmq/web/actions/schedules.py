@@ -36,4 +36,7 @@ def _run(context: Context, name: str) -> str:
         for external in external_schedules(context.app):
             with suppress(UnknownSchedule):
                 return external.run(name)
+            for real_name, shown in context.data.schedules(external).items():
+                if shown.name == name:
+                    return external.run(real_name)
         raise

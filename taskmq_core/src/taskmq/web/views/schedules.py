@@ -14,19 +14,19 @@ UPCOMING = 3
 
 
 def schedules(context: Context, fields: Fields) -> dict[str, Any]:
-    rows = [_stored(info) for info in Schedules(context.app).all()]
+    rows = [_stored(context, info) for info in Schedules(context.app).all()]
     for external in external_schedules(context.app):
-        rows += [_external(schedule) for schedule in external.all()]
+        rows += map(_external, context.data.schedules(external).values())
     return {"schedules": rows}
 
 
-def _stored(info: ScheduleInfo) -> dict[str, Any]:
+def _stored(context: Context, info: ScheduleInfo) -> dict[str, Any]:
     entry, instant, upcoming = info.entry, info.next_run, list[float]()
     while entry is not None and instant is not None and len(upcoming) < UPCOMING:
         upcoming.append(instant.timestamp())
         instant = entry.schedule.after_run_at(instant).next_after(instant)
     last = info.journal.runs[-1] if info.journal is not None and info.journal.runs else None
-    state, detail = _state(info)
+    state, detail = _state(context, info)
     return {
         "name": info.name,
         "task": "" if entry is None else entry.schedule.task,
@@ -40,11 +40,11 @@ def _stored(info: ScheduleInfo) -> dict[str, Any]:
     }
 
 
-def _state(info: ScheduleInfo) -> tuple[str, str]:
+def _state(context: Context, info: ScheduleInfo) -> tuple[str, str]:
     if info.entry is None or info.broken:
         return "broken", info.broken
     if info.entry.disabled:
-        return "disabled", info.entry.disabled
+        return "disabled", context.data.schedule_error(info.entry.schedule, info.entry.disabled)
     if info.entry.paused_at is not None:
         return "paused", f"by {info.entry.paused_by}"
     if info.overdue is not None:

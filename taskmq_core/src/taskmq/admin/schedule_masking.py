@@ -1,0 +1,38 @@
+"""Mask the secrets in the names of external schedules.
+
+Celery names a periodic task without a name after its call, such as ``sync('acme', token='x')``.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import replace
+
+from .job_secrets import PayloadSource, Redact
+from .parameters import parameters_of
+from .printed_masking import mask_printed
+from .schedules import ExternalSchedule
+from .secret_masking import MASK, Secrets
+from .secret_names import SecretNames
+
+__all__ = ["masked_schedules"]
+
+
+def masked_schedules(
+    app: PayloadSource, hook: Redact | None, schedules: Iterable[ExternalSchedule]
+) -> dict[str, ExternalSchedule]:
+    """The schedules as they may be shown, by their real names. Masked names that would be equal
+    get a number, so that each still selects one schedule."""
+    names, seen, shown = SecretNames(app.config.secret_names), Counter[str](), {}
+    for each in schedules:
+        name, call = each.name, each.name.removeprefix(each.task)
+        if call != name and call.startswith("(") and call != "()":
+            printed = mask_printed(call, names, parameters_of(app, each.task))
+            # The hook filters JSON, so with one the whole text is masked.
+            text = Secrets(printed.values).mask(printed.text) if hook is None else f"({MASK})"
+            name = each.task + text
+        seen[name] += 1
+        name += f" #{seen[name]}" if seen[name] > 1 else ""
+        shown[each.name] = replace(each, name=name, detail=mask_printed(each.detail, names).text)
+    return shown
