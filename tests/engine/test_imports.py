@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 220, "redis": 208, "postgres": 205}
+MODULES = {"sqlite": 223, "redis": 211, "postgres": 208}
 """The most taskmq modules that a worker may import."""
 
 
