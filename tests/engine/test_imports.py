@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 223, "redis": 211, "postgres": 208}
+MODULES = {"sqlite": 221, "redis": 209, "postgres": 206}
 """The most taskmq modules that a worker may import."""
 
 

@@ -15,7 +15,6 @@ from taskmq.codec import CodecRegistry
 from taskmq.durations import Duration
 from taskmq.envelope import Envelope, Sealed, embed, has_arguments, load
 from taskmq.errors import DecodeError, MessageError, UnknownJob
-from taskmq.model.argument_reprs import reprs_of
 from taskmq.records import JobFilter, JobRecord
 from taskmq.support.slices import pages_of
 from taskmq.support.units import to_seconds
@@ -185,8 +184,8 @@ class DeadLetterBox:
                 "args": embed(a, is_json=is_json),
                 "kwargs": embed(k, is_json=is_json),
             }
-            if reprs_of(stored.headers):
-                from .sender_masking import headers_after_edit
+            if stored.headers:
+                from .sender_masking import headers_after_edit  # workers never need it
 
                 changes["headers"] = headers_after_edit(stored, a, k)
         edited = msgspec.structs.replace(envelope, **changes)

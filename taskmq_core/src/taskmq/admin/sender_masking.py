@@ -86,7 +86,7 @@ def headers_after_edit(stored: Envelope, args: bytes, kwargs: bytes) -> dict[str
             before, after = json.loads(bytes(old)), json.loads(new)
             if key in reprs and before != after and not hides_values(reprs[key], before):
                 reprs[key] = new.decode()
-    return with_reprs(stored.headers, reprs)
+    return with_reprs(stored.headers, reprs) if reprs else stored.headers
 
 
 def _count(form: str, text: str) -> int:

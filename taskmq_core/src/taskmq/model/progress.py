@@ -11,7 +11,6 @@ from taskmq.codec import CodecRegistry, Payload
 from taskmq.envelope import Envelope
 from taskmq.transport import Transport
 
-from .argument_reprs import envelope_for_masking
 from .documents import Document, DocumentChange
 from .ids import new_id, random_bits
 
@@ -50,6 +49,8 @@ class Report(msgspec.Struct, frozen=True):
 
 def copy_for_masking(envelope: Envelope) -> bytes:
     """The value of `Report.envelope`; empty if the arguments are too large."""
+    from .argument_reprs import envelope_for_masking  # most workers never need it
+
     size = len(memoryview(envelope.args)) + len(memoryview(envelope.kwargs))
     return envelope_for_masking(envelope) if size <= MAX_ARGUMENT_BYTES else b""
 

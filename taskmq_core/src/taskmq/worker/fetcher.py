@@ -17,7 +17,6 @@ from taskmq.errors import (
 )
 from taskmq.events import JobDropped, TransportFailed
 from taskmq.execution.executor import never_ran
-from taskmq.model.kept_arguments import with_kept_arguments
 from taskmq.records import Dropped
 from taskmq.transport import (
     Ack,
@@ -113,6 +112,8 @@ class Fetcher:
         """
         settlements, self.unsent = split_by_size(self.unsent)
         if max_bytes := self._app.config.keep_arguments:
+            from taskmq.model.kept_arguments import with_kept_arguments  # only with the setting
+
             settlements = [with_kept_arguments(each, max_bytes) for each in settlements]
         self.sending = settlements
         if settlements:
