@@ -1,4 +1,4 @@
-"""django-celery-beat's rows on the dashboard of a Celery app."""
+"""The dashboard of a Celery app whose tasks and schedules are outside its module."""
 
 from datetime import datetime
 from zoneinfo import ZoneInfo
@@ -33,3 +33,22 @@ def test_rows_are_listed_in_their_own_zone_and_can_be_run(program):
     assert due.time().isoformat() == "09:00:00"
     assert (off["state"], off["next_runs"]) == ("inactive", [])
     assert (job["queue"], job["arguments"]) == ("sums", "1, 2")
+
+
+SUBMIT = """
+import json, proj
+from starlette.testclient import TestClient
+from taskmq.web import create_app
+
+web = create_app(proj.app, allow_submit=True)
+client = TestClient(web, "http://localhost", client=("127.0.0.1", 1))
+calls = [{"task": "late.mail", "args": args} for args in ([], ["ada"])]
+print(json.dumps([client.post("/api/jobs/submit", json=each).json() for each in calls]))
+"""
+
+
+def test_a_task_that_only_workers_import_can_be_submitted(program):
+    program.write("from proj import app\n@app.task\ndef mail(to): ...\n", "late.py")
+    program.add_to_tasks("app.conf.include = ['late']")
+    refused, accepted = program.ask(SUBMIT)
+    assert ("do not fit late.mail" in refused["error"], accepted["count"]) == (True, 1)

@@ -41,7 +41,7 @@ def report(context, job_id, kind):
 
 @pytest.mark.parametrize("stored_share", [0, 0.1, 0.5, 0.9, 1])
 def test_every_job_is_listed_once_and_newest_first(context, stored_share):
-    draw, ids = random.Random(1), []  # noqa: S311  # a repeatable mix
+    draw, ids = random.Random(1), []  # a repeatable mix
     for number in range(83):
         context.app.clock.advance(1)
         is_stored = draw.random() < stored_share

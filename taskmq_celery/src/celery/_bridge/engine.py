@@ -11,7 +11,7 @@ from __future__ import annotations
 import logging
 import os
 import signal
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Sequence
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, NamedTuple, cast
 from weakref import WeakSet, WeakValueDictionary
@@ -21,6 +21,7 @@ from kombu.exceptions import EncodeError, OperationalError
 from kombu.serialization import registry
 
 import taskmq
+from celery._bridge.app.operator_ports import OperatorPorts
 from celery._bridge.app.task_decorators import check_decorators
 from celery._bridge.execution.coroutines import Steps, is_async_task, run_steps
 from celery._bridge.steps.hooks import AppWithCelerySteps
@@ -32,7 +33,7 @@ from taskmq.envelope import Envelope
 from taskmq.execution.builtin_tasks import BUILTIN_TASKS
 from taskmq.model.deliveries import ReleaseInPlace
 from taskmq.pools.forking import flush_standard_streams
-from taskmq.records import Failure, JobRecord
+from taskmq.records import Failure
 from taskmq.support.annotations import signature_of
 from taskmq.transport import Delivery
 from taskmq_celery.codec import JsonCodec, KombuCodec, StoredResult, codec_name
@@ -57,8 +58,6 @@ from taskmq_celery.wire.scripting import detect, known
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
-    from taskmq.model.job_sending import NewJob
-    from taskmq.model.remote_control import RemoteControl
     from taskmq_celery.wire.redis.transport import RedisWire
 
 __all__ = [
@@ -286,60 +285,18 @@ NativeSoftTimeLimit.__name__ = NativeSoftTimeLimit.__qualname__ = SoftTimeLimitE
 NativeSoftTimeLimit.__module__ = SoftTimeLimitExceeded.__module__
 
 
-class CeleryEngine(AppWithCelerySteps):
+class CeleryEngine(AppWithCelerySteps, OperatorPorts):
     """The engine's side of one Celery app."""
 
     interrupts_coroutines = False
     overlaps_children = False
     survives_fork_server = False
     hard_limit_grace = 0.5
-    _has_imported_tasks = False
-
-    def external_schedules(self) -> Any:
-        """The entries of ``beat_schedule``, as `taskmq.admin.schedules.ExternalSchedules`."""
-        from celery._bridge.control.beat_entries import BeatEntries
-
-        return BeatEntries(self._celery_app)
-
-    def remote_control(self) -> RemoteControl:
-        """See `taskmq.model.remote_control.HasRemoteControl`."""
-        from taskmq_celery.wire.monitoring.control import CeleryControl
-
-        return CeleryControl(self._celery_app)
-
-    def send_job(self, job: NewJob) -> str:
-        """See `taskmq.model.job_sending.Sender`."""
-        from celery._bridge.control.job_sending import send_job
-
-        return send_job(self._celery_app, job)
-
-    def backend_record(self, job_id: str) -> JobRecord | None:
-        """See `taskmq.admin.backend_results.HasBackendRecords`."""
-        from celery._bridge.results.backend_states import backend_record
-
-        return backend_record(self._celery_app, job_id)
 
     @property
     def job_store(self) -> taskmq.Transport:
         """Without an outbox a Celery app has no aliases, so an unknown id costs no further read."""
         return self.transport if self.config.outbox is None else super().job_store
-
-    def backend_state(self, job: JobRecord) -> Mapping[str, Any] | None:
-        """See `taskmq.admin.progress.ResultBackend`."""
-        from celery._bridge.results.backend_states import backend_state
-
-        return backend_state(self._celery_app, job)
-
-    def declared_function(self, task: str) -> Callable[..., Any] | None:
-        """See `taskmq.admin.parameters.DeclaredFunctions`."""
-        if task not in self._celery_app.tasks and not self._has_imported_tasks:
-            try:
-                self._celery_app.loader.import_default_modules()
-            except Exception as error:  # the application's modules can raise anything
-                logger.warning("Positional arguments are not masked by name: %r", error)
-            self._has_imported_tasks = True
-        found = self._celery_app.tasks.get(task)
-        return None if found is None else cast("Callable[..., Any]", found.run)
 
     def recover_outcome(
         self, context: taskmq.TaskContext, cause: BaseException, since: float

@@ -25,5 +25,8 @@ class NewJob:
 class Sender(Protocol):
     """An app whose jobs must be sent through its own front end, such as a Celery app."""
 
+    def task_names(self) -> list[str]:
+        """All its tasks, also those of modules that only a worker would import."""
+
     def send_job(self, job: NewJob) -> str:
         """Returns the job's id. Raises `TransportError`, and ``TypeError`` for wrong arguments."""

@@ -14,6 +14,7 @@ from taskmq.admin import jobs as stored_jobs
 from taskmq.admin.backend_results import backend_record_of
 from taskmq.admin.jobs import SearchPage, listed_jobs, look_up, search
 from taskmq.errors import ConfigError, TransportError, TransportUnavailable, UnknownJob
+from taskmq.model.job_sending import Sender
 from taskmq.model.scans import JobScan
 from taskmq.records import JobFilter, JobRecord
 from taskmq.states import TERMINAL, JobState
@@ -122,9 +123,10 @@ def records_of(context: Context, job_ids: Sequence[str]) -> dict[str, JobRecord 
 
 def known_tasks(context: Context) -> set[str]:
     """The tasks of the app and of the workers."""
-    context.app.load()
-    workers = context.sampler.snapshot().workers
-    return {*context.app.tasks.names(), *(task for worker in workers for task in worker.tasks)}
+    app = context.app
+    app.load()
+    own = app.task_names() if isinstance(app, Sender) else app.tasks.names()
+    return {*own, *(task for worker in context.sampler.snapshot().workers for task in worker.tasks)}
 
 
 def is_task_name(context: Context, text: str) -> bool:

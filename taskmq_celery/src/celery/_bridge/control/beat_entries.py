@@ -32,7 +32,7 @@ class BeatEntries:
         self._app = app
 
     def all(self) -> list[ExternalSchedule]:
-        rows = django_entries.listed(self._app)
+        rows = django_entries.listed()
         names = {row.name for row in rows}  # beat copies each entry to a row, which then rules
         entries = [each for each in self._entries() if each.name not in names]
         runs: list[Run | None] = [None] * len(entries)
@@ -45,7 +45,7 @@ class BeatEntries:
 
     def run(self, name: str) -> str:
         entries = (each for each in self._entries() if each.name == name)
-        entry = django_entries.entry_named(self._app, name) or next(entries, None)
+        entry = django_entries.entry_named(name) or next(entries, None)
         if entry is None:
             raise UnknownSchedule(f"beat_schedule has no entry {name!r}")
         signature = self._app.signature(entry.task, entry.args, entry.kwargs)
@@ -53,7 +53,6 @@ class BeatEntries:
             return str(signature.apply_async(**entry.options).id)
 
     def _entries(self) -> list[Any]:
-        self._app.loader.import_default_modules()
         self._app.finalize(auto=True)
         from celery.beat import ScheduleEntry
 

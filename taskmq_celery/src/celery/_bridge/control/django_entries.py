@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from datetime import datetime, timezone
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from kombu.utils.json import loads
 
@@ -12,9 +12,6 @@ from taskmq.admin.schedules import ExternalSchedule
 from taskmq.errors import ConfigError
 
 from .next_runs import next_run_after
-
-if TYPE_CHECKING:
-    from celery.app.base import Celery
 
 __all__ = ["entry_named", "listed"]
 
@@ -29,14 +26,14 @@ class Entry(NamedTuple):
     options: dict[str, Any]
 
 
-def listed(app: Celery) -> list[ExternalSchedule]:
+def listed() -> list[ExternalSchedule]:
     """Raises `TransportUnavailable`."""
-    return [_described(row) for row in _rows(app)]
+    return [_described(row) for row in _rows()]
 
 
-def entry_named(app: Celery, name: str) -> Entry | None:
+def entry_named(name: str) -> Entry | None:
     """The call of a row. Raises `ConfigError` and `TransportUnavailable`."""
-    for row in _rows(app, name=name):
+    for row in _rows(name=name):
         try:
             args, kwargs = loads(row.args or "[]"), loads(row.kwargs or "{}")
             headers = {**loads(row.headers or "{}"), "periodic_task_name": row.name}
@@ -48,8 +45,7 @@ def entry_named(app: Celery, name: str) -> Entry | None:
     return None
 
 
-def _rows(app: Celery, **wanted: str) -> list[Any]:
-    app.loader.import_default_modules()  # sets Django up
+def _rows(**wanted: str) -> list[Any]:
     if "django_celery_beat.models" not in sys.modules:
         return []
     from django.apps import apps

@@ -44,7 +44,7 @@ def run_matches_again(context: Context, fields: Fields, user: str) -> Outcome:
 def submit(context: Context, fields: Fields, user: str) -> Outcome:
     task, queue = fields.required("task").strip(), fields.text("queue").strip()
     known = known_tasks(context)
-    if not is_task_name(context, task):
+    if task not in known and not is_task_name(context, task):
         raise ConfigError(
             f"no app, worker or job has a task {task!r}{nearest(task, sorted(known))}"
         )

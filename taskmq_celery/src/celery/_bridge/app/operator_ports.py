@@ -1,0 +1,81 @@
+"""The methods through which the dashboard and ``taskmq``'s commands reach a Celery app.
+
+Each imports its module when it is called, because workers and producers need none of them.
+"""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping
+from typing import TYPE_CHECKING, Any, cast
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+    from taskmq.admin.schedules import ExternalSchedules
+    from taskmq.model.job_sending import NewJob
+    from taskmq.model.remote_control import RemoteControl
+    from taskmq.records import JobRecord
+
+__all__ = ["OperatorPorts"]
+
+logger = logging.getLogger("taskmq.web")
+
+
+class OperatorPorts:
+    """A base class of `celery._bridge.engine.CeleryEngine`."""
+
+    _celery_app: Celery
+    _has_imported_tasks = False
+
+    def external_schedules(self) -> ExternalSchedules:
+        """See `taskmq.admin.schedules.HasExternalSchedules`."""
+        from celery._bridge.control.beat_entries import BeatEntries
+
+        return BeatEntries(self._with_tasks())
+
+    def remote_control(self) -> RemoteControl:
+        """See `taskmq.model.remote_control.HasRemoteControl`."""
+        from taskmq_celery.wire.monitoring.control import CeleryControl
+
+        return CeleryControl(self._celery_app)
+
+    def task_names(self) -> list[str]:
+        """See `taskmq.model.job_sending.Sender`."""
+        return list(self._with_tasks().tasks)
+
+    def send_job(self, job: NewJob) -> str:
+        """See `taskmq.model.job_sending.Sender`."""
+        from celery._bridge.control.job_sending import send_job
+
+        return send_job(self._with_tasks(), job)
+
+    def backend_record(self, job_id: str) -> JobRecord | None:
+        """See `taskmq.admin.backend_results.HasBackendRecords`."""
+        from celery._bridge.results.backend_states import backend_record
+
+        return backend_record(self._celery_app, job_id)
+
+    def backend_state(self, job: JobRecord) -> Mapping[str, Any] | None:
+        """See `taskmq.admin.progress.ResultBackend`."""
+        from celery._bridge.results.backend_states import backend_state
+
+        return backend_state(self._celery_app, job)
+
+    def declared_function(self, task: str) -> Callable[..., Any] | None:
+        """See `taskmq.admin.parameters.DeclaredFunctions`."""
+        found = self._celery_app.tasks.get(task) or self._with_tasks().tasks.get(task)
+        return None if found is None else cast("Callable[..., Any]", found.run)
+
+    def _with_tasks(self) -> Celery:
+        """The app, after one attempt to import its task modules and set Django up."""
+        if not self._has_imported_tasks:
+            try:
+                self._celery_app.loader.import_default_modules()
+            except Exception as error:  # the application's modules can raise anything
+                logger.warning(
+                    "Cannot import the app's tasks, so their schedules may be missing and "
+                    "positional arguments are not masked by name: %r",
+                    error,
+                )
+            self._has_imported_tasks = True
+        return self._celery_app
