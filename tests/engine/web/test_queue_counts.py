@@ -1,9 +1,12 @@
 """Each count of a queue equals the length of its list, on every store."""
 
+import html
 import importlib
+import re
 from contextlib import closing
 
 import pytest
+from starlette.testclient import TestClient
 
 from taskmq import App, Config, ConfigError
 from taskmq.admin.jobs import search
@@ -11,6 +14,7 @@ from taskmq.model.scans import JobScan
 from taskmq.records import Failure
 from taskmq.testing import TransportWrapper
 from taskmq.transport import DeadLetter, Defer, Reservation, RetryLater
+from taskmq.web import create_app
 
 FAILURE = Failure(type="builtins.ValueError")
 STORES = ["memory", "sqlite", "redis", "redis_without_lua", "postgres"]
@@ -74,6 +78,19 @@ def test_each_count_matches_its_list(app, uses_index, monkeypatch):
     assert {state: listed(app, state) for state in expected} == expected
     without_scans = TransportWrapper(app.transport)
     assert {state: listed(app, state, without_scans) for state in expected} == expected
+
+
+def test_the_counts_on_the_pages_link_to_their_jobs(app):
+    expected = fill(app)
+    with TestClient(create_app(app), "http://localhost", client=("127.0.0.1", 1)) as web:
+        links = re.findall(r'href="/(jobs\?[^"]*state=(\w+)[^"]*)">(\d+)<', web.get("/queues").text)
+        assert len(links) == 5
+        for path, state, count in links:
+            ids = [job["id"] for job in web.get(f"/api/{html.unescape(path)}").json()["jobs"]]
+            assert (ids[::-1], len(ids)) == (expected[state.lower()], int(count))
+        totals = web.get("/api/overview").json()["totals"]
+        assert (totals["delayed"], totals["parked"], totals["suspended"]) == (2, 3, 3)
+        assert web.get("/jobs?state=parked").text.count('class="badge parked"') == 3
 
 
 def test_a_suspended_job_that_is_woken_counts_as_ready(app):

@@ -11,6 +11,7 @@ from taskmq.envelope import SHORTENED, Envelope, has_arguments, load
 from taskmq.errors import MessageError
 from taskmq.model.event_source import TEXT
 from taskmq.model.payload_references import OFFLOADED
+from taskmq.model.scans import queue_status_of
 from taskmq.records import JobRecord
 
 from .job_secrets import ARGUMENTS, JSON_CODECS, NOT_JSON, parsed, payloads_of
@@ -71,6 +72,7 @@ class JobRows:
             **fields,
             "enqueued_at": job.enqueued_at or None,
             "suspended": job.has_suspended and job.visible_at > self._app.clock.now(),
+            "parked": queue_status_of(job, self._app.clock.now()) == "parked",
             "arguments": _arguments_in_row(job, redaction),
             "error": error_kind(job),
             "message": message.partition("\n")[0][:MAX_MESSAGE],
