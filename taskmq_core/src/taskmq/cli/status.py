@@ -77,7 +77,9 @@ def status(arguments: argparse.Namespace) -> int:
 class Snapshot:
     """One reading of the store."""
 
-    def __init__(self, app: App, storage: StorageUsage | None, *, asks_workers: bool) -> None:
+    def __init__(
+        self, app: App, storage: StorageUsage | None = None, *, asks_workers: bool = False
+    ) -> None:
         """``asks_workers``: also look for workers that do not register in the store. Without a
         store, that is always done."""
         store = app.transport
