@@ -1,6 +1,7 @@
 """An error about one of Celery's names says what to write instead."""
 
 import re
+from contextlib import closing
 
 import pytest
 
@@ -93,3 +94,11 @@ def test_celerys_attributes_stay_absent_and_can_be_defined():
     assert not hasattr(task, "apply_async")
     assert "apply_async" not in dir(task)
     assert {"apply", "s", "si"} <= set(dir(task))
+
+
+def test_an_inspection_in_place_of_a_job_id(capsys, tmp_path):
+    url = f"sqlite:///{tmp_path}/jobs.db"
+    with closing(App(Config(transport=url))) as app:
+        app.check_connection()
+    assert main(["inspect", "active", "--transport", url]) != 0
+    assert "use taskmq jobs --state running" in capsys.readouterr().err

@@ -18,6 +18,7 @@ from taskmq.model import aliases, progress, workflow_plans
 from taskmq.model.storage import DISPOSABLE
 from taskmq.records import JobRecord, QueueStats
 from taskmq.states import JobState
+from taskmq.support.celery_words import advice
 
 from .app_loading import open_store
 from .exits import CommandFailed, Exit
@@ -41,7 +42,8 @@ def inspect(arguments: argparse.Namespace) -> int:
     if job is None and (job := backend_record_of(app, arguments.job)):
         findings = [Finding("backend", ONLY_IN_BACKEND)]
     if job is None:
-        raise UnknownJob(f"no job {arguments.job}: {findings[0].text}")
+        why = advice("inspection", arguments.job) or f": {findings[0].text}"
+        raise UnknownJob(f"no job {arguments.job}{why}")
     printer = Printer(timezone=app.display_timezone)
     redaction = redaction_of(app, job)
     findings = [Finding(each.code, redaction.without_secrets(each.text)) for each in findings]

@@ -11,8 +11,8 @@ from .validation import nearest
 __all__ = ["WORDS", "advice", "explain_attributes", "explain_keywords", "suggestion"]
 
 Place = Literal[
-    "app", "call", "command", "context", "flag", "keyword", "module", "option", "pool", "result",
-    "setting", "task",
+    "app", "call", "command", "context", "flag", "inspection", "keyword", "module", "option",
+    "pool", "result", "setting", "task",
 ]  # fmt: skip
 F = TypeVar("F", bound=Callable[..., Any])
 C = TypeVar("C", bound=type)
@@ -158,6 +158,15 @@ WORDS: dict[Place, dict[str, str]] = {
         "-b": "--transport",
         "-f": "a redirection of standard error",
         "-l": "--log-level",
+    },
+    "inspection": {  # in place of the job id of `taskmq inspect`
+        "active": "taskmq jobs --state running",
+        "active_queues": "taskmq status",
+        "ping": "taskmq ping",
+        "reserved": "taskmq jobs --state ready",
+        "revoked": "taskmq revoked",
+        "scheduled": "taskmq jobs --state delayed",
+        "stats": "taskmq status, or taskmq stats",
     },
     "command": {
         "control": "taskmq pause, resume or revoke",

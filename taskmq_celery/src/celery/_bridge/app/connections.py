@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from kombu.exceptions import LimitExceeded
 from kombu.utils.imports import symbol_by_name
 
+from taskmq.support.imports import import_optional
 from taskmq_celery.wire.pool_timeout import pool_timeout_error
 
 from .kombu_without_lua import tolerate_denied_scripts
@@ -139,9 +140,19 @@ class Connected:
         }
         if str(url).startswith("sqla"):  # SQLAlchemy refuses options that it does not know
             options = {k: v for k, v in options.items() if k not in ("lease", "state")}
-        connection = connection_cls(
-            connection_url(url), transport_options=options, **login, **address, **timeouts, **kwargs
-        )
+        try:
+            connection = connection_cls(
+                connection_url(url),
+                transport_options=options,
+                **login,
+                **address,
+                **timeouts,
+                **kwargs,
+            )
+        except AttributeError:  # how kombu's Redis transport fails without its driver
+            if str(url).startswith(REDIS_TRANSPORTS):
+                import_optional("redis", "redis")
+            raise
         if connection.transport_cls in REDIS_TRANSPORTS:
             tolerate_denied_scripts()
         if connection.ssl is True and connection.transport_cls in REDIS_TRANSPORTS:
