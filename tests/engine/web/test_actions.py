@@ -8,7 +8,7 @@ from tests.engine.web.shop import make_shop
 from tests.waiting import wait_for
 
 from taskmq import JobState, current_task
-from taskmq.web import job_search
+from taskmq.web import job_search, sampler
 from taskmq.web.actions import ACTIONS
 from taskmq.worker import Worker
 
@@ -124,6 +124,16 @@ def test_a_queue_is_emptied_of_its_waiting_jobs(shop, dashboard):
         "Deleted 2 jobs from queue email" in act(client, "queues/purge", queue="email")["message"]
     )
     assert (other.state, letters(shop)) == (JobState.QUEUED, 3)
+
+
+def test_slow_counts_are_taken_again_after_an_action(local, dashboard, monkeypatch):
+    monkeypatch.setattr(sampler, "MAX_INLINE_SAMPLE_TIME", 0.0)
+    monkeypatch.setattr(sampler, "MIN_INTERVAL", 600.0)
+    monkeypatch.setattr(sampler, "MAX_INTERVAL", 3600.0)
+    client = dashboard(local.app)
+    assert client.get("/api/overview").json()["totals"]["ready"] == 1
+    act(client, "queues/purge", queue="email")
+    wait_for(lambda: client.get("/api/overview").json()["totals"]["ready"] == 0)
 
 
 def test_a_confirmation_says_when_nothing_changed(local, dashboard):

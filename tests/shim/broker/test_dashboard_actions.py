@@ -1,7 +1,12 @@
 """What on-call does in the dashboard of a Celery app, with our worker and with real Celery's."""
 
+from functools import partial
+
 import pytest
 from tests.waiting import wait_for
+
+from celery import chord
+from celery.exceptions import MaxRetriesExceededError
 
 TASKS = """
 @app.task(name="log_in", bind=True)
@@ -85,6 +90,68 @@ def test_a_revoked_message_keeps_its_name_and_can_run_again(deploy, redis_url, w
     web.act("jobs/run-again", ids=jobs[1:])
     site.worker()
     assert site.notes(1) == ["ham"]
+
+
+@pytest.mark.parametrize("how", ["revoke", "empty", "command"])
+def test_ending_a_delayed_member_fails_its_chord(deploy, redis_url, watch, how):
+    site = deploy(redis_url)
+    site.configure(f"result_backend={redis_url!r}, taskmq_wire='celery'")
+    site.worker()
+    web, note = watch(site), partial(site.app.signature, "note")
+    web.wait_for_events()
+    later = note(["later"], countdown=3600)
+    member = later.freeze().id
+    result = chord([note(["now"]), later], note(), app=site.app).delay()
+    site.notes(1)
+    wait_for(lambda: (job := site.transport.get([member])[0]) and job.state == "QUEUED")
+    if how == "revoke":
+        web.act("jobs/revoke", ids=[member])
+    elif how == "empty":
+        assert web.act("queues/purge", queue="celery")["count"] == 1
+    else:
+        assert site.program.taskmq("revoke", member, "-A", "proj:app").exit_code() == 0
+    wait_for(result.failed, "the chord's failure")
+    job = web.api(f"jobs/{member}")["job"]
+    assert (job["state"], job["started_at"]) == ("REVOKED", None)
+
+
+def test_emptying_a_queue_names_a_real_worker_that_holds_its_tasks(
+    deploy, redis_url, real_celery, watch
+):
+    site = deploy(redis_url)
+    site.program.ready_worker("--without-mingle", "-n", "old@test", PYTHONPATH=str(real_celery))
+    web = watch(site)
+    web.wait_for_events()
+    held = site.send("note", "later", countdown=3600)
+    (row,) = web.until("jobs", lambda page: [j for j in page["jobs"] if j["worker"]])["jobs"]
+    assert row["enqueued_at"] is None  # its event does not say when it was sent
+    assert "old@test already received" in web.act("queues/purge", queue="celery")["message"]
+    assert web.states() == {held: "QUEUED"}
+
+
+def test_the_backend_has_the_end_that_no_event_reported(rabbit, redis_url, watch):
+    rabbit.configure(f"result_backend={redis_url!r}, task_send_sent_event=True")
+    web = watch(rabbit)
+    web.until("jobs", lambda page: page["events"]["since"])
+    job = rabbit.send("note", "text")
+    web.wait_for_state(job, "QUEUED")
+    rabbit.app.backend.mark_as_failure(job, KeyError("gone"))
+    assert web.api(f"jobs/{job}")["job"]["failure"]["type"] == "KeyError"
+    assert web.states() == {job: "FAILED"}
+
+
+def test_an_error_in_the_backend_shows_no_secret(deploy, redis_url, watch):
+    site = deploy(redis_url)
+    site.configure(f"result_backend={redis_url!r}")
+    text = "Can't retry pay[retried] args:() kwargs:{'card': 'plum-77'}"
+    site.app.backend.mark_as_failure("retried", MaxRetriesExceededError(text), f"Error: {text}")
+    site.app.backend.mark_as_failure("quoted", ValueError("bad plum-77"), "ValueError: bad plum-77")
+    web = watch(site)
+    assert "retry pay[retried]" in web.text("jobs/retried")
+    assert "plum-77" not in web.text("jobs/retried")
+    site.app.task(name="sign_in", shared=False)(lambda user, password: None)
+    assert "ValueError" in web.text("jobs/quoted")
+    assert "plum-77" not in web.text("jobs/quoted") + web.text("jobs?id=quoted")
 
 
 def test_the_result_backend_is_asked_for_an_unknown_id(site, redis_url, watch):

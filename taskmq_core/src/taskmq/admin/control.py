@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import os
 import socket
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
+from typing import Protocol, runtime_checkable
 
 import msgspec
 
@@ -16,6 +18,7 @@ from taskmq.support.text import storable
 from taskmq.transport import MAX_TEXT, Transport
 
 __all__ = [
+    "ReportsRevocations",
     "author",
     "note",
     "paused_workflows",
@@ -29,6 +32,14 @@ BATCH = 500
 MAX_RUNNING = 1_000_000
 OPEN = tuple(state for state in JobState if state not in TERMINAL | {JobState.UNKNOWN})
 SELECTION = ("task", "queue", "key", "workflow")
+
+
+@runtime_checkable
+class ReportsRevocations(Protocol):
+    """An app whose callers read outcomes outside the store."""
+
+    def report_revoked(self, job_ids: list[str], *, terminate: bool) -> None:
+        """These jobs were just revoked in the store. Raises `TransportError`."""
 
 
 def whoami() -> str:
@@ -66,22 +77,35 @@ def running_jobs(store: Transport, wanted: JobFilter) -> list[JobRecord]:
 
 
 def revoke_ids(
-    store: Transport, job_ids: Sequence[str], *, terminate: bool = False, by: str = ""
+    store: Transport,
+    job_ids: Sequence[str],
+    *,
+    terminate: bool = False,
+    by: str = "",
+    app: object = None,
 ) -> list[bool]:
-    """`JobStore.revoke`, which also revokes awaited children and releases dedup keys."""
+    """`JobStore.revoke`, which also revokes awaited children and releases dedup keys. If ``app``
+    is a Celery app, it writes the jobs' results and fails their chords."""
     answers = store.revoke(job_ids, terminate=terminate, by=by)
-    if any(answers) and store.capabilities.steps:
+    revoked = [job_id for job_id, done in zip(job_ids, answers, strict=True) if done]
+    if revoked and isinstance(app, ReportsRevocations):
+        app.report_revoked(revoked, terminate=terminate)
+    if revoked and store.capabilities.steps:
         from .revoked_jobs import release_revoked  # most processes never revoke
 
         # A built-in job would do it a moment later, when a child may have started.
         with suppress(TransportUnavailable):
-            revoked = [job_id for job_id, done in zip(job_ids, answers, strict=True) if done]
             release_revoked(store, revoked, terminate=terminate)
     return answers
 
 
 def revoke_where(
-    store: Transport, wanted: JobFilter, *, terminate: bool = False, by: str = ""
+    store: Transport,
+    wanted: JobFilter,
+    *,
+    terminate: bool = False,
+    by: str = "",
+    app: object = None,
 ) -> int:
     """Revoke every unfinished job that matches, in batches. Return the count (see
     `JobStore.revoke`).
@@ -92,22 +116,24 @@ def revoke_where(
     """
     if all(getattr(wanted, name) is None for name in SELECTION):
         raise ConfigError(f"no jobs selected: pass at least one of {', '.join(SELECTION)}")
-    count = 0
+    count, revoke = 0, partial(revoke_ids, store, terminate=terminate, by=by, app=app)
     if terminate:  # include jobs that were already revoked without terminate
         ids = [job.id for job in running_jobs(store, wanted)]
-        count += sum(revoke_ids(store, ids, terminate=True, by=by))
+        count += sum(revoke(ids))
     page = msgspec.structs.replace(wanted, states=OPEN, stopping=False, limit=BATCH, after=None)
-    while revoked := _revoke_pages(store, page, terminate=terminate, by=by):
+    while revoked := _revoke_pages(store, page, revoke):
         count += revoked
     return count
 
 
-def _revoke_pages(store: Transport, page: JobFilter, *, terminate: bool, by: str) -> int:
+def _revoke_pages(
+    store: Transport, page: JobFilter, revoke: Callable[[list[str]], list[bool]]
+) -> int:
     """One pass through the store. It can end early if a page's last job is deleted, so the caller
     repeats it."""
     count = 0
     while found := store.find(page):
         ids = [job.id for job in found]
-        count += sum(revoke_ids(store, ids, terminate=terminate, by=by))
+        count += sum(revoke(ids))
         page = msgspec.structs.replace(page, after=ids[-1])
     return count

@@ -13,11 +13,12 @@ from taskmq.model.event_source import TEXT
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.model.scans import queue_status_of
 from taskmq.records import JobRecord
+from taskmq.states import JobState
 
 from .job_secrets import ARGUMENTS, JSON_CODECS, NOT_JSON, parsed, payloads_of
 from .redaction import ENCODED_BODY, PayloadSource, Redact, Redaction
 
-__all__ = ["JobRows", "error_kind", "short_arguments"]
+__all__ = ["JobRows", "error_kind", "short_arguments", "start_of"]
 
 MAX_MESSAGE = 300
 MAX_ARGUMENTS = 120
@@ -38,6 +39,12 @@ def error_kind(job: JobRecord) -> str:
     if job.failure is not None and job.dead_reason != "worker_lost":
         return job.failure.type.removeprefix("builtins.")
     return job.dead_reason or ""
+
+
+def start_of(job: JobRecord) -> float | None:
+    """A store also notes a start when a worker only takes a job to put it aside until it is due."""
+    is_put_aside = job.max_deliveries and not job.deliveries and job.state is not JobState.SUCCEEDED
+    return None if is_put_aside else job.started_at
 
 
 def short_arguments(redaction: Redaction) -> str:
@@ -66,11 +73,12 @@ class JobRows:
         redaction = self.redaction(job)
         message = "" if job.failure is None else redaction.text("error", job.failure.message)
         names = ("id", "task", "queue", "state", "priority", "attempt", "worker", "workflow")
-        instants = ("started_at", "finished_at")
-        fields = {name: getattr(job, name) for name in (*names, *instants)}
+        fields = {name: getattr(job, name) for name in names}
         return {
             **fields,
             "enqueued_at": job.enqueued_at or None,
+            "started_at": start_of(job),
+            "finished_at": job.finished_at,
             "suspended": job.has_suspended and job.visible_at > self._app.clock.now(),
             "parked": queue_status_of(job, self._app.clock.now()) == "parked",
             "arguments": _arguments_in_row(job, redaction),

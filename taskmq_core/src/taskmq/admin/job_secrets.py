@@ -16,7 +16,7 @@ from taskmq.envelope import SHORTENED, Envelope, load
 from taskmq.errors import TaskmqError
 from taskmq.model import kept_arguments
 from taskmq.model.argument_reprs import REPR_KEYS, reprs_of
-from taskmq.model.event_source import TEXT
+from taskmq.model.event_source import TEXT, UNKNOWN
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.records import JobRecord
 from taskmq.transport import Transport
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from taskmq.payloads import Offload
 
 from .name_masking import NameMasking
-from .parameters import Parameters, TaskOwner, parameters_of
+from .parameters import Parameters, TaskOwner, all_parameter_names, parameters_of
 from .printed_masking import Printed, mask_printed
 from .secret_masking import MASK, Secrets, leaves
 from .secret_names import SecretNames
@@ -186,7 +186,10 @@ class JobSecrets:
 
     @cached_property
     def _secret_parameters(self) -> set[str]:
-        return {name for name in self._declared.names if name in self.names}
+        """A job whose task is unknown may belong to any task."""
+        is_unknown = self._job.task == UNKNOWN
+        names = all_parameter_names(self._app) if is_unknown else self._declared.names
+        return {name for name in names if name in self.names}
 
     @cached_property
     def _hiding_reprs(self) -> dict[str, str]:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from typing import Any, Protocol, runtime_checkable
 
-__all__ = ["DeclaredFunctions", "Parameters", "TaskOwner", "parameters_of"]
+__all__ = ["DeclaredFunctions", "Parameters", "TaskOwner", "all_parameter_names", "parameters_of"]
 
 Kind = inspect.Parameter
 POSITIONAL = (Kind.POSITIONAL_ONLY, Kind.POSITIONAL_OR_KEYWORD)
@@ -24,6 +24,7 @@ class DeclaredTask(Protocol):
 class TaskLookup(Protocol):
     @property
     def find(self) -> Callable[[str], DeclaredTask | None]: ...
+    def names(self) -> Sequence[str]: ...
 
 
 class TaskOwner(Protocol):
@@ -37,6 +38,8 @@ class DeclaredFunctions(Protocol):
 
     def declared_function(self, task: str) -> Callable[..., Any] | None:
         """The function that receives a job's arguments; ``None`` if the task is unknown."""
+
+    def task_names(self) -> list[str]: ...
 
 
 @dataclass(frozen=True)
@@ -66,6 +69,11 @@ def parameters_of(app: TaskOwner, task: str) -> Parameters:
         next((each.name for each in found if each.kind is Kind.VAR_POSITIONAL), ""),
         tuple(each.name for each in found),
     )
+
+
+def all_parameter_names(app: TaskOwner) -> set[str]:
+    tasks = app.task_names() if isinstance(app, DeclaredFunctions) else app.tasks.names()
+    return {name for task in tasks for name in parameters_of(app, task).names}
 
 
 def _signature(app: TaskOwner, name: str) -> inspect.Signature:

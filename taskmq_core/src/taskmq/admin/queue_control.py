@@ -97,7 +97,7 @@ class QueueOperations:
         1204
         """
         wanted = JobFilter(task=task, queue=queue, key=key, workflow=workflow)
-        return revoke_where(self.job_store, wanted, terminate=terminate, by=author(by))
+        return revoke_where(self.job_store, wanted, terminate=terminate, by=author(by), app=self)
 
     def revoke_jobs(self, ids: object, *, terminate: bool = False, by: str | None = None) -> int:
         """Like `revoke`, for one job id or an iterable of them. An id is a string or a UUID.
@@ -111,7 +111,8 @@ class QueueOperations:
         wanted, name = list(dict.fromkeys(wanted)), author(by)
         batches = pages_of(wanted, BATCH)
         return sum(
-            sum(revoke_ids(self.job_store, ids, terminate=terminate, by=name)) for ids in batches
+            sum(revoke_ids(self.job_store, ids, terminate=terminate, by=name, app=self))
+            for ids in batches
         )
 
     def revoked(

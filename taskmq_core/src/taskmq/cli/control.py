@@ -65,7 +65,9 @@ def revoke(arguments: argparse.Namespace) -> int:
     app, printer = open_store(arguments), Printer()
     terminate: bool = arguments.terminate
     if arguments.jobs:
-        answers = revoke_ids(app.job_store, arguments.jobs, terminate=terminate, by=whoami())
+        answers = revoke_ids(
+            app.job_store, arguments.jobs, terminate=terminate, by=whoami(), app=app
+        )
         for job_id, done in zip(arguments.jobs, answers, strict=True):
             printer.line(f"{job_id} {'revoked' if done else 'is finished or unknown'}")
         return Exit.OK if all(answers) else Exit.FAILED

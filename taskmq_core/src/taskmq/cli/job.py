@@ -11,6 +11,7 @@ import msgspec
 from taskmq import App, Progress
 from taskmq.admin.diagnosis import format_duration, is_indefinite
 from taskmq.admin.job_logs import ShownLog
+from taskmq.admin.job_rows import start_of
 from taskmq.admin.progress import report_of
 from taskmq.admin.redaction import JSON_CODECS, Redaction, load_hook
 from taskmq.envelope import SHORTENED, Envelope, load
@@ -73,7 +74,7 @@ def show_facts(stored: JobRecord, printer: Printer, app: App) -> None:
             "enqueued": instant(job.enqueued_at) if job.enqueued_at else "unknown",
             "visible": "" if has_no_time else instant(job.visible_at),
             "expires": instant(job.expires_at),
-            "started": instant(job.started_at),
+            "started": instant(start_of(job)),
             "finished": instant(job.finished_at),
             "lease until": instant(job.lease_until),
             "worker": job.worker,

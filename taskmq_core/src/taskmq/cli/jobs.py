@@ -50,6 +50,7 @@ def jobs(arguments: argparse.Namespace) -> int:
     if arguments.json:
         printer.json([rows.row(job) for job in shown])
         return Exit.OK
+    now = app.clock.now()  # a message without a send time is due from the moment it was read
     printer.table(COLUMNS, [_line(job, rows.row(job), now) for job in shown])
     if len(page.jobs) > len(shown):
         order = "newest" if page.newest_first else "oldest"

@@ -5,14 +5,14 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import datetime, timezone, tzinfo
+from datetime import timezone, tzinfo
 from typing import Any
 
 from taskmq.app import App
 from taskmq.errors import ConfigError
 from taskmq.model.remote_control import HasRemoteControl, RemoteControl
 from taskmq.records import WorkerRecord
-from taskmq.support.units import parse_duration
+from taskmq.support.units import parse_past_instant
 from taskmq.transport import Documents, Transport, keeps_jobs
 
 from .job_data import JobData
@@ -119,22 +119,8 @@ class Fields:
         return list(dict.fromkeys(_checked("each of ids", each) for each in ids))
 
     def instant(self, name: str, now: float) -> float | None:
-        """An ISO 8601 time (in ``zone`` unless it has an offset), or a duration before ``now``."""
-        text = self.text(name).strip()
-        if not text:
-            return None
-        try:
-            return now - parse_duration(text)
-        except ValueError:
-            pass
-        try:
-            moment = datetime.fromisoformat(text.replace("Z", "+00:00"))
-        except ValueError:
-            raise ConfigError(
-                f"{name} must be a time such as 2030-01-31T09:00 or an age such as 15m, "
-                f"got {text!r}"
-            ) from None
-        return moment.replace(tzinfo=moment.tzinfo or self.zone).timestamp()
+        """See `parse_past_instant`."""
+        return parse_past_instant(name, self.text(name), now, self.zone)
 
 
 def _checked(name: str, value: object) -> str:

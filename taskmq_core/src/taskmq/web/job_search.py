@@ -10,6 +10,8 @@ from functools import partial
 from itertools import islice
 from typing import Literal
 
+from msgspec.structs import replace
+
 from taskmq.admin import jobs as stored_jobs
 from taskmq.admin.backend_results import backend_record_of
 from taskmq.admin.jobs import SearchPage, listed_jobs, look_up, search
@@ -64,17 +66,14 @@ def find_job(context: Context, job_id: str) -> Found:
     observed = None if monitor is None else monitor.state.get([job_id])[0]
     if stored := _stored_job(context, job_id, observed):
         return Found(stored, "store")
-    if observed is not None and observed.state is not JobState.UNKNOWN:
-        return Found(observed, "events")
+    if observed is not None:
+        return Found(_with_outcome(context, observed), "events")
     problem = ""
     try:
-        recorded = backend_record_of(context.app, job_id)
+        if recorded := backend_record_of(context.app, job_id):
+            return Found(recorded, "backend")
     except TransportUnavailable as error:
-        recorded, problem = None, f"; {error}"
-    if recorded is not None and (observed is None or recorded.state in TERMINAL):
-        return Found(recorded, "backend")
-    if observed is not None:
-        return Found(observed, "events")
+        problem = f"; {error}"
     if context.job_monitor is not None:
         place = "is in none of the events that the dashboard remembers"
     elif monitor is not None:
@@ -82,6 +81,20 @@ def find_job(context: Context, job_id: str) -> Found:
     else:
         place = "is not in the store: it was never stored, or has expired"
     raise UnknownJob(f"job {job_id} {place}{problem}")
+
+
+def _with_outcome(context: Context, observed: JobRecord) -> JobRecord:
+    """The result backend has the end of a job whose last event was not sent, or was lost."""
+    ended, monitor = None, context.sampler.monitor
+    with suppress(TransportUnavailable):
+        ended = None if observed.state in TERMINAL else backend_record_of(context.app, observed.id)
+    # An older outcome belongs to an earlier task with the same id.
+    if monitor is None or ended is None or (ended.finished_at or 0.0) < observed.enqueued_at:
+        return observed
+    outcome = {"result": ended.result, "failure": ended.failure, "finished_at": ended.finished_at}
+    job = replace(observed, state=ended.state, **outcome)
+    monitor.state.remember([job])
+    return job
 
 
 def _stored_job(context: Context, job_id: str, observed: JobRecord | None) -> JobRecord | None:
@@ -112,8 +125,11 @@ def records_of(context: Context, job_ids: Sequence[str]) -> dict[str, JobRecord 
     if monitor is not None:
         found.update(zip(missing, monitor.state.get(missing), strict=True))
     with suppress(TransportUnavailable):
-        for job_id in [each for each in missing if found[each] is None][:BATCH]:
-            found[job_id] = backend_record_of(context.app, job_id)
+        for job_id in missing[:BATCH]:
+            job = found[job_id]
+            found[job_id] = (
+                _with_outcome(context, job) if job else backend_record_of(context.app, job_id)
+            )
     unknown = tuple(job_id for job_id in missing if found[job_id] is None)
     if unknown and monitor is not None and context.job_monitor is None:  # messages in Redis
         messages = context.app.transport.find(JobFilter(ids=unknown, limit=len(unknown)))

@@ -70,7 +70,7 @@ class Sampler:
         self._app = app
         self._sampling = threading.RLock()
         self._starting = threading.Lock()
-        self._stopped = threading.Event()
+        self._stopped, self._woken = threading.Event(), threading.Event()
         self._thread: threading.Thread | None = None
         self._snapshot: Snapshot | None = None
         self._points: deque[Point] = deque(maxlen=int(HISTORY / MIN_INTERVAL))
@@ -106,6 +106,8 @@ class Sampler:
     def invalidate(self) -> None:
         """Note that an action has changed the depths."""
         self._is_outdated = True
+        if self._cost >= MAX_INLINE_SAMPLE_TIME:  # no request will count them
+            self._woken.set()
 
     def sample(self) -> Snapshot:
         """Read the store now."""
@@ -137,6 +139,7 @@ class Sampler:
 
     def stop(self) -> None:
         self._stopped.set()
+        self._woken.set()
         if self.monitor is not None:
             self.monitor.stop()
         if self._thread is not None:
@@ -146,7 +149,9 @@ class Sampler:
         while time.monotonic() - self._requested_at < HISTORY:
             # The first sample includes connecting, and an outage should be seen to end promptly.
             cost = self._cost if len(self._points) > 1 and not self.broker_error else 0.0
-            if self._stopped.wait(min(MAX_INTERVAL, max(MIN_INTERVAL, REST_FACTOR * cost))):
+            self._woken.wait(min(MAX_INTERVAL, max(MIN_INTERVAL, REST_FACTOR * cost)))
+            self._woken.clear()
+            if self._stopped.is_set():
                 return
             try:
                 self.sample()

@@ -9,6 +9,10 @@ import logging
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, cast
 
+from kombu.exceptions import OperationalError
+
+from taskmq.errors import TransportUnavailable
+
 if TYPE_CHECKING:
     from celery.app.base import Celery
     from taskmq.admin.schedules import ExternalSchedules
@@ -38,6 +42,15 @@ class OperatorPorts:
         from taskmq_celery.wire.monitoring.control import CeleryControl
 
         return CeleryControl(self._celery_app)
+
+    def report_revoked(self, job_ids: list[str], *, terminate: bool) -> None:
+        """See `taskmq.admin.control.ReportsRevocations`."""
+        from celery._bridge.control.revocation import report_revoked
+
+        try:
+            report_revoked(self._with_tasks(), job_ids, terminate=terminate)
+        except OperationalError as error:
+            raise TransportUnavailable(str(error)) from error
 
     def task_names(self) -> list[str]:
         """See `taskmq.model.job_sending.Sender`."""

@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "claim_unannounced",
+    "report_revoked",
     "requested_signal",
     "revoke",
     "revoke_children",
@@ -53,12 +54,16 @@ def revoke(
     with translated():
         store = engine_for(app).job_store
         done = through_pauses(app.conf, lambda: store.revoke(job_ids, terminate=terminate))
-    ended = _ended_records(app, list(compress(job_ids, done)))
-    _report(app, ended, terminate=terminate)
+    report_revoked(app, list(compress(job_ids, done)), terminate=terminate)
     if known_capabilities(store).steps:
         with suppress(OperationalError):
             if continuing := continuing_jobs(app, job_ids):
                 revoke(app, continuing, terminate=terminate, signum=signum)
+
+
+def report_revoked(app: Celery, job_ids: list[str], *, terminate: bool) -> None:
+    """Write the results, and fail the chords, of jobs that were just revoked in the store."""
+    _report(app, _ended_records(app, job_ids), terminate=terminate)
 
 
 def _report(app: Celery, ended: list[JobRecord], *, terminate: bool) -> None:

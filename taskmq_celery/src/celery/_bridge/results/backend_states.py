@@ -18,6 +18,7 @@ from taskmq.records import Failure, JobRecord
 from taskmq.states import TERMINAL, JobState
 from taskmq_celery.configuration.engine_config import is_wanted
 from taskmq_celery.message import ID
+from taskmq_celery.wire.monitoring.reprs import without_call
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -55,8 +56,8 @@ def backend_record(app: Celery, task_id: str) -> JobRecord | None:
     if state is JobState.SUCCEEDED:
         result = Payload(JSON, json.dumps(value, default=str, skipkeys=True).encode())
     elif state in (JobState.FAILED, JobState.RETRYING):
-        trace = str(meta.get("traceback") or "")
-        failure = Failure(type=type(value).__name__, message=str(value), traceback=trace)
+        trace, message = without_call(str(meta.get("traceback") or "")), without_call(str(value))
+        failure = Failure(type=type(value).__name__, message=message, traceback=trace)
     task, retries = str(meta.get("name") or UNKNOWN), meta.get("retries")
     return JobRecord(
         id=task_id,

@@ -14,7 +14,7 @@ from taskmq.codec import JSON, Payload
 from taskmq.model.event_source import TEXT
 from taskmq.records import Failure
 
-__all__ = ["arguments_of", "clipped", "failure_of", "payload_of"]
+__all__ = ["arguments_of", "clipped", "failure_of", "payload_of", "without_call"]
 
 MAX_REPR = 4_096
 MAX_TRACEBACK = 16_384
@@ -25,6 +25,7 @@ JSON_TYPES = re.compile(r"datetime\.(datetime|date|time)|UUID|Decimal")
 EXCEPTION = re.compile(r"([A-Za-z_][\w.]{0,199})(\(.*)", re.DOTALL)
 INVALID_ESCAPE = re.compile(r"""\\[^\\'"nrtxuU]""")
 """No repr has one, and the parser would log a warning that quotes it."""
+QUOTED_CALL = re.compile(r"\] args:[(\[].*")
 UNPARSABLE = (SyntaxError, ValueError, TypeError, RecursionError, MemoryError)
 
 
@@ -67,9 +68,15 @@ def failure_of(exception: str, traceback: str) -> Failure:
         message = value if isinstance(value, str) else message
     return Failure(
         type=kind,
-        message=clipped(message, MAX_REPR),
-        traceback=clipped(traceback, 2 * MAX_TRACEBACK),
+        message=clipped(without_call(message), MAX_REPR),
+        traceback=clipped(without_call(traceback), 2 * MAX_TRACEBACK),
     )
+
+
+def without_call(text: str) -> str:
+    """An error's text without the arguments that Celery's ``MaxRetriesExceededError`` quotes. They
+    include those that the sender hid, which no event or result reveals for masking."""
+    return QUOTED_CALL.sub("]", text) if "retry " in text else text
 
 
 def _text(text: str) -> Payload:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from itertools import compress
 
+from msgspec.structs import replace
+
 from taskmq.admin.control import BATCH, note, revoke_ids
 from taskmq.errors import TransportError
 from taskmq.records import JobRecord
@@ -16,10 +18,15 @@ from taskmq.web.job_search import all_matches, records_of
 
 from .outcome import Outcome, counted, sentences
 
-__all__ = ["revoke", "revoke_matches", "terminate", "terminate_matches"]
+__all__ = ["revoke", "revoke_matches", "revoke_stored", "terminate", "terminate_matches"]
 
 THREAD_POOLS = ("threads", "thread", "solo")
 """The pools that cannot kill a job."""
+
+STAYS_IN_QUEUE = (
+    "A revoked message counts as ready until a worker discards it. A real Celery worker that "
+    "starts later may still run it: to rule that out, empty the queue."
+)
 
 Selection = Mapping[str, JobRecord | None]
 """Jobs by id. ``None`` is an id that nothing knows; its message may still be in the broker."""
@@ -53,11 +60,12 @@ def _revoke(context: Context, jobs: Selection, user: str, *, terminate: bool) ->
     remarks = []
     if keeps_jobs(store) or control is None:
         messages = _messages(context, [job for job in map(jobs.get, ids) if job])
-        ids = _revoke_stored(context, ids, user, terminate=terminate)
+        ids = revoke_stored(context, ids, user, terminate=terminate)
         head = f"Revoked {counted(len(ids), 'job')}."
         if messages and context.sampler.monitor is not None:
-            context.sampler.monitor.state.note_revoked(messages, user)
-            remarks.append("A revoked message counts as ready until a worker discards it.")
+            ended = {"state": JobState.REVOKED, "finished_at": context.app.clock.now()}
+            context.sampler.monitor.state.remember([replace(job, **ended) for job in messages])
+            remarks.append(STAYS_IN_QUEUE)
     else:
         head = f"Asked the workers to revoke {counted(len(ids), 'job')}."
     if control is not None and context.sampler.monitor is not None:
@@ -86,13 +94,15 @@ def _messages(context: Context, jobs: list[JobRecord]) -> list[JobRecord]:
     ]
 
 
-def _revoke_stored(context: Context, ids: list[str], user: str, *, terminate: bool) -> list[str]:
+def revoke_stored(context: Context, ids: list[str], user: str, *, terminate: bool) -> list[str]:
     """Returns the ids that were revoked."""
-    store, by = context.app.transport, note("by", user)
+    app, by = context.app, note("by", user)
     return [
         job_id
         for page in pages_of(ids, BATCH)
-        for job_id in compress(page, revoke_ids(store, page, terminate=terminate, by=by))
+        for job_id in compress(
+            page, revoke_ids(app.transport, page, terminate=terminate, by=by, app=app)
+        )
     ]
 
 

@@ -110,7 +110,8 @@ class RecentJobs:
         """Keep a record that does not come from events."""
         known = self._others.pop(record.id) or self._failed.pop(record.id)
         position = next(self._positions) if known is None else known.position
-        self._keep(ObservedJob(position, record, changed_at=now, seen_at=now, has_arguments=True))
+        sent_at = record.enqueued_at if known is None else known.sent_at
+        self._keep(ObservedJob(position, record, now, now, sent_at, has_arguments=True))
 
     def _keep(self, job: ObservedJob) -> ObservedJob:
         self._in_order[job.record.id] = job

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 from bisect import bisect_left
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from copy import copy
 from itertools import islice
 
@@ -106,22 +106,29 @@ class ClusterState:
                 if is_waiting and job.record.visible_at <= now:
                     job.record = replace(job.record, state=JobState.UNKNOWN)
 
-    def note_purge(self, queue: str) -> None:
-        """The jobs that were waiting in this queue of the broker will never run."""
+    def note_purge(self, queue: str, holders: Collection[str]) -> None:
+        """The jobs that were waiting in this queue will never run, unless one of the workers in
+        ``holders`` has received them."""
         now = self._clock.now()
         with self._lock:
             for job in self._jobs.all():
                 record = job.record
-                if record.queue == queue and record.state is JobState.QUEUED and not record.worker:
+                is_waiting = record.state in (JobState.QUEUED, JobState.RETRYING)
+                if is_waiting and record.queue == queue and record.worker not in holders:
                     job.record = replace(record, state=JobState.REVOKED, finished_at=now)
 
-    def note_revoked(self, messages: Sequence[JobRecord], by: str) -> None:
-        """Remember revoked messages, which no event has named and no store keeps."""
+    def remember(self, records: Sequence[JobRecord]) -> None:
+        """Keep what no event has reported, such as the revocation of a message."""
         now = self._clock.now()
-        ended = {"state": JobState.REVOKED, "finished_at": now, "revoked_by": by}
         with self._lock:
-            for message in messages:
-                self._jobs.put(replace(message, **ended), now)
+            for record in records:
+                self._jobs.put(record, now)
+
+    def is_first_sighting(self, record: JobRecord) -> bool:
+        """Whether its ``enqueued_at`` is only the time of its first event."""
+        with self._lock:
+            job = self._jobs.get(record.id)
+            return bool(job and not job.sent_at and job.record.enqueued_at == record.enqueued_at)
 
     def records(self) -> list[JobRecord]:
         with self._lock:

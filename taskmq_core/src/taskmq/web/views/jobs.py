@@ -40,7 +40,7 @@ def jobs(context: Context, fields: Fields) -> dict[str, Any]:
         page = page_of_jobs(context, fields, PAGE)
     tasks = {task for worker in snapshot.workers for task in worker.tasks}
     return {
-        "jobs": [context.data.row(each) for each in page.jobs],
+        "jobs": [_row(context, each) for each in page.jobs],
         "cursor": page.cursor,
         "newest_first": page.newest_first,
         "note": page.note,
@@ -48,6 +48,14 @@ def jobs(context: Context, fields: Fields) -> dict[str, Any]:
         "known_queues": [queue.queue for queue in snapshot.queues],
         "known_tasks": sorted({*tasks, *(each.task for each in page.jobs)}),
     }
+
+
+def _row(context: Context, job: JobRecord) -> dict[str, Any]:
+    """Beside stored jobs, the time of a first event must not pass for the enqueue time."""
+    row, monitor = context.data.row(job), context.sampler.monitor
+    if monitor is not None and context.job_monitor is None and monitor.state.is_first_sighting(job):
+        row["enqueued_at"] = None
+    return row
 
 
 def job(context: Context, fields: Fields) -> dict[str, Any]:
