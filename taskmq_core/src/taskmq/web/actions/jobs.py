@@ -16,7 +16,8 @@ from taskmq.states import TERMINAL
 from taskmq.support.validation import nearest
 from taskmq.web import new_jobs
 from taskmq.web.context import Context, Fields
-from taskmq.web.job_search import all_matches, is_task_name, known_tasks, records_of
+from taskmq.web.job_lookup import records_of
+from taskmq.web.job_search import all_matches, is_task_name, known_tasks
 
 from .outcome import Outcome, counted, sentences
 

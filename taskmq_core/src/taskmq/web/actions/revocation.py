@@ -14,7 +14,8 @@ from taskmq.states import TERMINAL, JobState
 from taskmq.support.slices import pages_of
 from taskmq.transport import keeps_jobs
 from taskmq.web.context import Context, Fields
-from taskmq.web.job_search import all_matches, records_of
+from taskmq.web.job_lookup import records_of
+from taskmq.web.job_search import all_matches
 
 from .outcome import Outcome, counted, sentences
 

@@ -17,7 +17,8 @@ from taskmq.records import JobRecord
 from taskmq.states import TERMINAL, JobState
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_data import error_kind
-from taskmq.web.job_search import find_job, page_of_jobs
+from taskmq.web.job_lookup import find_job
+from taskmq.web.job_search import page_of_jobs
 from taskmq.web.new_jobs import why_not_run_again
 
 from .observed import failed_jobs, findings_of

@@ -7,7 +7,8 @@ from typing import Any
 from taskmq.execution.builtin_tasks import BUILTIN_TASKS
 from taskmq.model.event_source import UNKNOWN
 from taskmq.web.context import Context, Fields
-from taskmq.web.job_search import find_job, known_tasks
+from taskmq.web.job_lookup import find_job
+from taskmq.web.job_search import known_tasks
 
 __all__ = ["submit"]
 
