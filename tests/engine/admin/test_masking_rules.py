@@ -15,6 +15,7 @@ from celery import Celery
 from celery.utils.saferepr import saferepr
 from taskmq import App, Config, current_task
 from taskmq.admin.job_rows import MAX_ARGUMENTS, JobRows
+from taskmq.admin.name_masking import NameMasking
 from taskmq.admin.secret_names import SecretNames
 from taskmq.admin.sender_masking import hides_values, mask_omitted
 from taskmq.cli.main import main
@@ -39,6 +40,12 @@ def test_a_secret_name_matches_in_any_spelling(name):
 )
 def test_an_ordinary_name_does_not_match(name):
     assert name not in SecretNames(["iban", ""])
+
+
+def test_a_pair_is_masked_like_a_dict_entry():
+    masking = NameMasking(App(Config(transport="memory://")), SecretNames([]))
+    headers = [["Authorization", SECRET], ["Accept", "text/csv"]]
+    assert masking.value(headers) == [["Authorization", "***"], ["Accept", "text/csv"]]
 
 
 def test_the_variable_adds_names_for_every_app(monkeypatch):

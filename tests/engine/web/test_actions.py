@@ -103,6 +103,7 @@ def test_an_action_on_all_matches_covers_every_page_and_nothing_else(shop, dashb
     assert act(client, "matches/replay", argument="nobody")["count"] == 1
     assert act(client, "matches/delete", task="send", since="1h")["count"] == 1
     assert act(client, "matches/run-again", state="revoked")["count"] == 20
+    assert "Skipped 20: it has not" in act(client, "matches/run-again", argument="ham@")["message"]
 
 
 def test_an_action_says_when_more_jobs_match_than_it_takes(local, dashboard, monkeypatch):
@@ -124,6 +125,18 @@ def test_a_queue_is_emptied_of_its_waiting_jobs(shop, dashboard):
         "Deleted 2 jobs from queue email" in act(client, "queues/purge", queue="email")["message"]
     )
     assert (other.state, letters(shop)) == (JobState.QUEUED, 3)
+
+
+def test_emptying_a_queue_leaves_the_jobs_that_wait_in_a_step(url, make_app, dashboard):
+    app = make_app(url)
+    order = app.task(name="order")(lambda: current_task().wait_for("approval") and None)
+    paid = order.delay()
+    Worker(app).run_until_idle()
+    junk, answer = order.delay(), act(dashboard(app), "queues/purge", queue="default")
+    assert (answer["count"], "Left 1 suspended job" in answer["message"]) == (1, True)
+    paid.signal("approval", "yes")
+    Worker(app).run_until_idle()
+    assert (paid.state, junk.state) == (JobState.SUCCEEDED, JobState.REVOKED)
 
 
 def test_slow_counts_are_taken_again_after_an_action(local, dashboard, monkeypatch):

@@ -37,6 +37,7 @@ def test_a_canvas_and_a_beat_entry_are_shown(start, tmp_path):
     graph = client.get(f"/api/workflows/{canvas['id']}").json()["graph"]
     assert (graph["boxes"][0]["size"], graph["boxes"][-1]["state"]) == (6, "WAITING")
     assert client.get("/api/schedules").json()["schedules"][0]["next_runs"]
+    assert "beat_schedule" in client.post("/api/schedules/pause", json={"name": "daily"}).text
     job = client.post("/api/schedules/run", json={"name": "daily"}).json()["job"]
     assert client.get(f"/api/jobs/{job}").json()["job"]["args"]["text"] == "[\n  1,\n  2\n]"
     assert {client.get(f"/{path}").status_code for path in LISTS} == {200}

@@ -90,6 +90,8 @@ def test_a_revoked_message_keeps_its_name_and_can_run_again(deploy, redis_url, w
     web.act("jobs/run-again", ids=jobs[1:])
     site.worker()
     assert site.notes(1) == ["ham"]
+    rows = web.api("jobs?state=revoked")["jobs"]
+    assert sorted(row["arguments"] for row in rows) == ["'ham'", "'spam'"]
 
 
 @pytest.mark.parametrize("how", ["revoke", "empty", "command"])

@@ -100,10 +100,20 @@ def is_task_name(store: Transport, text: str) -> bool:
 def listed_jobs(jobs: list[JobRecord], wanted: JobScan, builtin: Sequence[str]) -> list[JobRecord]:
     """The jobs, without those of the ``builtin`` tasks. Those are listed only if they failed, if
     the search names a task, or if it selects a state that the queues count."""
+    jobs = _without_tombstones(jobs)
     is_counted = any(state not in TERMINAL for state in wanted.states)
     if wanted.task or wanted.task_part or is_counted:
         return jobs
     return [job for job in jobs if job.task not in builtin or job.state is JobState.FAILED]
+
+
+def _without_tombstones(jobs: list[JobRecord]) -> list[JobRecord]:
+    """On Redis, a revoked message's id is taken by the record of its revocation. When a worker
+    discards the message, it becomes a second job, with the id ``ID~N``."""
+    revoked = [job for job in jobs if job.state is JobState.REVOKED]
+    taken = {job.id.rpartition("~")[0] for job in revoked}
+    tombstones = {job.id for job in revoked if job.id in taken and job.started_at is None}
+    return [job for job in jobs if job.id not in tombstones]
 
 
 def _scan(store: Transport, wanted: JobScan, accept: Accept | None) -> SearchPage | None:

@@ -28,6 +28,8 @@ class NameMasking:
                 value = self._nested_call(value)
             return {name: self.named(name, item) for name, item in value.items()}
         if isinstance(value, (list, tuple)):
+            if len(value) == 2 and isinstance(value[0], str):  # such as an HTTP header
+                return [self.value(value[0]), self.named(value[0], value[1])]
             return [self.value(item) for item in value]
         if isinstance(value, str) and value.startswith(("{", "[")):
             return self._json_text(value)

@@ -45,8 +45,8 @@ class QueueOperations:
         return sum(each.ready + each.held for each in self.transport.stats([queue]))
 
     def purge(self, *queues: str) -> int:
-        """Delete the due and delayed jobs of these queues, and return the count. Running jobs
-        continue; the dependents of a deleted job are skipped.
+        """Delete the due, delayed and suspended jobs of these queues, and return the count. Running
+        jobs continue; the dependents of a deleted job are skipped.
 
         >>> app.purge(*app.queues())
         12

@@ -12,7 +12,6 @@ from taskmq.errors import ConfigError, TaskmqError, TransportError
 from taskmq.model.event_source import JobEvent
 from taskmq.model.job_sending import NewJob
 from taskmq.records import JobRecord
-from taskmq.states import TERMINAL
 from taskmq.support.validation import nearest
 from taskmq.web import new_jobs
 from taskmq.web.context import Context, Fields
@@ -35,7 +34,7 @@ def run_again(context: Context, fields: Fields, user: str) -> Outcome:
 
 
 def run_matches_again(context: Context, fields: Fields, user: str) -> Outcome:
-    matches = all_matches(context, fields, lambda job: job.state in TERMINAL)
+    matches = all_matches(context, fields, lambda _: True)
     outcome = _run_again(context, {job.id: job for job in matches.jobs})
     # The same jobs would match again, so "repeat it" would run them twice.
     rest = "Older jobs match too: narrow the time range to reach them." if matches.note else ""

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 from taskmq.admin.control import BATCH, ReportsRevocations, note
+from taskmq.records import JobRecord
+from taskmq.states import JobState
 from taskmq.support.slices import pages_of
 from taskmq.transport import keeps_jobs
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_search import all_matches
 
 from .outcome import Outcome, changed, counted, sentences
-from .revocation import revoke_stored
+from .revocation import revoke_jobs, revoke_stored
 
 __all__ = ["pause", "purge", "resume"]
 
@@ -30,6 +32,8 @@ def resume(context: Context, fields: Fields, user: str) -> Outcome:
 
 def purge(context: Context, fields: Fields, user: str) -> Outcome:
     queue, has_store = fields.required("queue"), keeps_jobs(context.app.transport)
+    if suspended := sum(each.suspended for each in context.app.transport.stats([queue])):
+        return _empty_around_suspended(context, queue, suspended, user)
     count = _revoke_delayed(context, queue, user) if has_store else 0
     count += context.app.purge(queue)
     holders = _workers_outside_store(context, queue)
@@ -44,6 +48,20 @@ def purge(context: Context, fields: Fields, user: str) -> Outcome:
         else "",
     )
     return Outcome(message, count)
+
+
+def _empty_around_suspended(context: Context, queue: str, suspended: int, user: str) -> Outcome:
+    """A purge would also delete the jobs that wait in a step, with half of their work done."""
+
+    def is_unstarted(job: JobRecord) -> bool:
+        return job.state in (JobState.QUEUED, JobState.RETRYING) and not job.has_suspended
+
+    matches = all_matches(context, Fields({"queue": queue}), is_unstarted)
+    outcome = revoke_jobs(context, {job.id: job for job in matches.jobs}, user, terminate=False)
+    left = (
+        f"Left {counted(suspended, 'suspended job')}: revoke them under Jobs if they must go too."
+    )
+    return Outcome(sentences(outcome.message, left, matches.note), outcome.count)
 
 
 def _revoke_delayed(context: Context, queue: str, user: str) -> int:

@@ -19,7 +19,14 @@ from taskmq.web.job_search import all_matches
 
 from .outcome import Outcome, counted, sentences
 
-__all__ = ["revoke", "revoke_matches", "revoke_stored", "terminate", "terminate_matches"]
+__all__ = [
+    "revoke",
+    "revoke_jobs",
+    "revoke_matches",
+    "revoke_stored",
+    "terminate",
+    "terminate_matches",
+]
 
 THREAD_POOLS = ("threads", "thread", "solo")
 """The pools that cannot kill a job."""
@@ -34,11 +41,11 @@ Selection = Mapping[str, JobRecord | None]
 
 
 def revoke(context: Context, fields: Fields, user: str) -> Outcome:
-    return _revoke(context, records_of(context, fields.ids()), user, terminate=False)
+    return revoke_jobs(context, records_of(context, fields.ids()), user, terminate=False)
 
 
 def terminate(context: Context, fields: Fields, user: str) -> Outcome:
-    return _revoke(context, records_of(context, fields.ids()), user, terminate=True)
+    return revoke_jobs(context, records_of(context, fields.ids()), user, terminate=True)
 
 
 def revoke_matches(context: Context, fields: Fields, user: str) -> Outcome:
@@ -51,11 +58,11 @@ def terminate_matches(context: Context, fields: Fields, user: str) -> Outcome:
 
 def _revoke_matches(context: Context, fields: Fields, user: str, *, terminate: bool) -> Outcome:
     matches = all_matches(context, fields, lambda job: job.state not in TERMINAL)
-    outcome = _revoke(context, {job.id: job for job in matches.jobs}, user, terminate=terminate)
+    outcome = revoke_jobs(context, {job.id: job for job in matches.jobs}, user, terminate=terminate)
     return Outcome(sentences(outcome.message, matches.note), outcome.count)
 
 
-def _revoke(context: Context, jobs: Selection, user: str, *, terminate: bool) -> Outcome:
+def revoke_jobs(context: Context, jobs: Selection, user: str, *, terminate: bool) -> Outcome:
     store, control = context.app.transport, context.remote_control
     ids = [job_id for job_id, job in jobs.items() if job is None or job.state not in TERMINAL]
     remarks = []

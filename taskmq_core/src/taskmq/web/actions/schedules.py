@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 
 from taskmq.admin.schedules import external_schedules
-from taskmq.errors import UnknownSchedule
+from taskmq.errors import ConfigError, UnknownSchedule
 from taskmq.scheduler import Schedules
 from taskmq.web.context import Context, Fields
 
@@ -15,13 +16,13 @@ __all__ = ["pause", "resume", "run"]
 
 
 def pause(context: Context, fields: Fields, user: str) -> Outcome:
-    name = fields.required("name")
-    return changed(Schedules(context.app).pause(name, by=user), f"Schedule {name}", "paused")
+    with _stored_schedule(context, fields) as name:
+        return changed(Schedules(context.app).pause(name, by=user), f"Schedule {name}", "paused")
 
 
 def resume(context: Context, fields: Fields, user: str) -> Outcome:
-    name = fields.required("name")
-    return changed(Schedules(context.app).resume(name), f"Schedule {name}", "active")
+    with _stored_schedule(context, fields) as name:
+        return changed(Schedules(context.app).resume(name), f"Schedule {name}", "active")
 
 
 def run(context: Context, fields: Fields, user: str) -> Outcome:
@@ -39,4 +40,20 @@ def _run(context: Context, name: str) -> str:
             for real_name, shown in context.data.schedules(external).items():
                 if shown.name == name:
                     return external.run(real_name)
+        raise
+
+
+@contextmanager
+def _stored_schedule(context: Context, fields: Fields) -> Iterator[str]:
+    """Yields the name. If another scheduler has that schedule, the error says so."""
+    name = fields.required("name")
+    try:
+        yield name
+    except UnknownSchedule:
+        listed = (each for source in external_schedules(context.app) for each in source.all())
+        if any(each.name == name for each in listed):
+            raise ConfigError(
+                f"schedule {name!r} is not in the store: change it in beat_schedule or in "
+                "Django's admin"
+            ) from None
         raise
