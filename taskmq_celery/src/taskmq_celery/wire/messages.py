@@ -28,7 +28,7 @@ from taskmq_celery.codec import JsonCodec, content_types
 from taskmq_celery.configuration.engine_config import is_wanted, result_ttl
 from taskmq_celery.message import BODY, ID, MESSAGE, limits
 from taskmq_celery.wire.policy import runs_at_most_once
-from taskmq_celery.wire.send_time import PROPERTY, is_stamp, sent_at
+from taskmq_celery.wire.send_time import PREFIX, PROPERTY, sent_at
 
 __all__ = [
     "EMBEDDED",
@@ -251,7 +251,7 @@ def _protocol_1_headers(payload: Mapping[str, Any], headers: Mapping[str, Any]) 
 def _metadata(message: BrokerMessage, headers: Mapping[str, Any], embed: msgspec.Raw) -> str:
     """Headers, properties, delivery info and embedded canvas, as a list in kombu's JSON."""
     info, properties = message.delivery_info, message.properties
-    if is_stamp(properties.get(PROPERTY)):  # a task sees the properties that Celery would send
+    if str(properties.get(PROPERTY)).startswith(PREFIX):  # a task sees only Celery's properties
         properties = dict(properties)
         del properties[PROPERTY]
     delivery_info = {

@@ -14,6 +14,7 @@ from typing import Any
 
 __all__ = [
     "MAX_AHEAD",
+    "PREFIX",
     "PROPERTY",
     "SENT_AT",
     "UNKNOWN",
@@ -46,8 +47,11 @@ def is_stamp(value: object) -> bool:
 
 def sent_at(properties: Mapping[str, Any], now: float) -> float:
     """When a message was sent; `UNKNOWN` if it does not say, or the time is not plausible."""
-    value = properties.get(PROPERTY, "")
-    at = _number(value[len(PREFIX) :]) if is_stamp(value) else UNKNOWN
+    try:
+        _, number = properties[PROPERTY].split(PREFIX)
+        at = float(number)
+    except (KeyError, AttributeError, TypeError, ValueError):
+        return UNKNOWN
     return at if now - MAX_AGE <= at <= now + MAX_AHEAD else UNKNOWN
 
 
