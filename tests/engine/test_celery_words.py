@@ -96,6 +96,26 @@ def test_celerys_attributes_stay_absent_and_can_be_defined():
     assert {"apply", "s", "si"} <= set(dir(task))
 
 
+@pytest.mark.parametrize("kind", [App, Task, Result, TaskContext])
+def test_every_attribute_that_a_class_lists_can_be_read(kind):
+    assert [name for name in dir(kind) if not hasattr(kind, name)] == []
+
+
+def test_a_property_keeps_its_own_error_and_a_mixin_can_forward():
+    class Forwarding:
+        def __getattr__(self, name):
+            return name.upper()
+
+    class Broken(Task):
+        @property
+        def size(self):
+            return self.name.missing
+
+    assert type("Own", (Task, Forwarding), {})().apply == "APPLY"
+    with pytest.raises(AttributeError, match="missing"):
+        type("Named", (Broken,), {"name": "t"})().size  # noqa: B018  # the access raises
+
+
 def test_an_inspection_in_place_of_a_job_id(capsys, tmp_path):
     url = f"sqlite:///{tmp_path}/jobs.db"
     with closing(App(Config(transport=url))) as app:

@@ -10,7 +10,6 @@ from tests.migrate.test_plan import APP, CALLER, JOBS, PROJECT, convert
 import celery
 import taskmq
 from celery._bridge.native.celery_methods import CeleryMethods
-from taskmq.support.celery_words import WORDS
 from taskmq_migrate.cli.main import cli
 from taskmq_migrate.native.taskattributes import OF_CELERY, OF_NATIVE
 from taskmq_migrate.planning.decisions import FORWARDED
@@ -26,15 +25,8 @@ def is_native(run):
     return "@task" in run.files["jobs.py"] or "@app.engine.task" in run.files["jobs.py"]
 
 
-def native_attributes():
-    """`dir` also lists Celery's names, which only raise an error with advice."""
-    return {
-        name for name in dir(taskmq.Task) if name not in WORDS["task"] or hasattr(taskmq.Task, name)
-    }
-
-
 def test_no_forwarded_attribute_is_hidden_by_a_native_one():
-    hidden = native_attributes() - {*vars(CeleryMethods)}
+    hidden = {*dir(taskmq.Task)} - {*vars(CeleryMethods)}
     assert not (FORWARDED | SIGNATURE_ONLY) & hidden
 
 
@@ -268,7 +260,7 @@ def test_a_base_that_turns_argument_checks_off_blocks_the_last_step():
 
 def test_the_attribute_names_of_both_task_classes_are_known():
     assert {name for name in dir(celery.Task) if not name.startswith("_")} <= OF_CELERY
-    assert {name for name in native_attributes() if not name.startswith("_")} <= OF_NATIVE
+    assert {name for name in dir(taskmq.Task) if not name.startswith("_")} <= OF_NATIVE
 
 
 @pytest.mark.parametrize(("test", "expected"), [("not ", "is not None:"), ("", "is None:")])

@@ -67,7 +67,7 @@ class LazyApp(App):
                 with self._reading:
                     if not self._has_read_settings:
                         self._read_settings()
-            return object.__getattribute__(self, name)
+            return super().__getattr__(name)
 
     @property
     def _has_read_settings(self) -> bool:

@@ -207,41 +207,23 @@ def explain_keywords(function: F) -> F:
 
 
 def explain_attributes(place: Place) -> Callable[[C], C]:
-    """Add `advice` to a class's ``AttributeError`` for the attributes that only Celery has.
+    """Add `advice` to the ``AttributeError`` for an attribute that only Celery has.
 
-    It uses one descriptor for each name, because a ``__getattr__`` method would slow down every
-    attribute access on the class.
+    The method is set at run time, so that type checkers still report unknown attributes.
     """
 
     def decorate(kind: C) -> C:
-        missing = {
-            name: _Missing(kind, place, name) for name in WORDS[place] if name.isidentifier()
-        }
+        def missing(instance: object, name: str) -> object:
+            mro = type(instance).__mro__
+            for base in mro[mro.index(kind) + 1 :]:  # a mixin may forward attributes
+                if (forward := vars(base).get("__getattr__")) is not None:
+                    return forward(instance, name)
+            if hint := advice(place, name):
+                owner = type(instance).__name__
+                raise AttributeError(f"{owner!r} object has no attribute {name!r}{hint}")
+            return object.__getattribute__(instance, name)  # raises a property's own error
 
-        def list_attributes(instance: object) -> list[str]:  # mocks copy what `dir` lists
-            names = object.__dir__(instance)
-            return [name for name in names if name not in missing or hasattr(instance, name)]
-
-        for name, value in {**missing, "__dir__": list_attributes}.items():
-            setattr(kind, name, value)
+        setattr(kind, "__getattr__", missing)  # noqa: B010  # mypy forbids the plain assignment
         return kind
 
     return decorate
-
-
-class _Missing:
-    """An attribute that does not exist, unless a subclass, a mixin or the instance defines it."""
-
-    def __init__(self, owner: type, place: Place, name: str) -> None:
-        self._owner = owner
-        self._place: Place = place
-        self._name = name
-
-    def __get__(self, instance: object, kind: type) -> object:
-        later_bases = kind.__mro__[kind.__mro__.index(self._owner) + 1 :]
-        if any(self._name in vars(base) for base in later_bases):
-            return getattr(super(self._owner, kind if instance is None else instance), self._name)
-        raise AttributeError(
-            f"{kind.__name__!r} object has no attribute {self._name!r}"
-            + advice(self._place, self._name)
-        )
