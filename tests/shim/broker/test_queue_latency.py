@@ -11,8 +11,6 @@ from tests.waiting import wait_for
 from celery._bridge.engine import engine_for
 from taskmq_celery.wire.send_time import stamp
 
-from .test_dashboard_events import start_worker, watch  # noqa: F401  # fixtures
-
 TASKS = """
 @app.task(name="show", bind=True)
 def show(self):
@@ -28,7 +26,7 @@ def broker(request):
     return request.getfixturevalue(request.param)
 
 
-def test_the_dashboard_has_waits_without_sent_events(broker, watch):  # noqa: F811
+def test_the_dashboard_has_waits_without_sent_events(broker, watch):
     broker.program.ready_worker("--without-mingle", "--without-gossip", "-c", "2")
     web = watch(broker)
     web.wait_for_events()
@@ -42,7 +40,7 @@ def test_the_dashboard_has_waits_without_sent_events(broker, watch):  # noqa: F8
     assert web.api(f"jobs/{task_id}")["job"]["enqueued_at"] == pytest.approx(sent, abs=0.001)
 
 
-def test_a_retry_does_not_inherit_the_time_and_headers_stay_empty(rabbit, start_worker):  # noqa: F811
+def test_a_retry_does_not_inherit_the_time_and_headers_stay_empty(rabbit, start_worker):
     rabbit.configure(code=TASKS)
     start_worker(rabbit)
     first = stamp(time.time() - 600)
@@ -62,7 +60,7 @@ def test_the_oldest_age_is_known_on_redis_without_lua(no_lua):
     assert (stats.ready, stats.oldest_ready_at) == (2, sent)
 
 
-def test_status_lists_the_workers_and_marks_unknown_counts(rabbit, rabbitmq_url, start_worker):  # noqa: F811
+def test_status_lists_the_workers_and_marks_unknown_counts(rabbit, rabbitmq_url, start_worker):
     start_worker(rabbit, "-Q", "extra")
     rabbit.send("note", "waits")
 

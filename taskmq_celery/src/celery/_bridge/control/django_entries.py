@@ -15,7 +15,6 @@ from .next_runs import next_run_after
 
 __all__ = ["entry_named", "listed"]
 
-RULES = ("interval", "crontab", "solar", "clocked")
 OPTIONS = ("queue", "exchange", "routing_key", "priority")
 
 
@@ -48,13 +47,9 @@ def entry_named(name: str) -> Entry | None:
 def _rows(**wanted: str) -> list[Any]:
     if "django_celery_beat.models" not in sys.modules:
         return []
-    from django.apps import apps
+    from taskmq.integrations.django.schedule_rows import installed_rows
 
-    from taskmq.integrations.django.schedule_rows import reading_rows
-
-    with reading_rows():
-        rows = apps.get_model("django_celery_beat", "PeriodicTask").objects
-        return list(rows.select_related(*RULES).filter(**wanted))
+    return installed_rows(**wanted)
 
 
 def _described(row: Any) -> ExternalSchedule:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Any
 
+from django.apps import apps
 from django.db import Error, connections
 
 from taskmq.errors import TransportUnavailable
 
-__all__ = ["IN_ADMIN", "reading_rows"]
+__all__ = ["IN_ADMIN", "installed_rows", "reading_rows"]
 
 IN_ADMIN = "A periodic task in Django: change it in the admin."
 
@@ -26,3 +28,10 @@ def reading_rows() -> Iterator[None]:
     finally:
         for connection in unopened:
             connection.close()
+
+
+def installed_rows(**wanted: str) -> list[Any]:
+    """The matching rows of django-celery-beat, with their timing rules."""
+    rows = apps.get_model("django_celery_beat", "PeriodicTask").objects
+    with reading_rows():
+        return list(rows.select_related("interval", "crontab", "solar", "clocked").filter(**wanted))
