@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Any
 from kombu.exceptions import LimitExceeded
 from kombu.utils.imports import symbol_by_name
 
-from taskmq.support.imports import import_optional
 from taskmq_celery.wire.pool_timeout import pool_timeout_error
 
 from .kombu_without_lua import tolerate_denied_scripts
@@ -151,6 +150,8 @@ class Connected:
             )
         except AttributeError:  # how kombu's Redis transport fails without its driver
             if str(url).startswith(REDIS_TRANSPORTS):
+                from taskmq.support.imports import import_optional  # it loads the engine
+
                 import_optional("redis", "redis")
             raise
         if connection.transport_cls in REDIS_TRANSPORTS:
