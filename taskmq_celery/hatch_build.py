@@ -17,6 +17,7 @@ from hatchling.plugin.manager import PluginManager
 
 SHIM = Path(__file__).resolve().parent
 PACKAGES = (
+    SHIM.parent / "taskmq_core" / "src" / "_taskmq_aliases.py",
     SHIM.parent / "taskmq_core" / "src" / "taskmq",
     SHIM / "src" / "taskmq_celery",
     SHIM / "src" / "celery",
@@ -46,7 +47,7 @@ class BundlePackages(BuildHookInterface):  # type: ignore[type-arg]  # varies be
         if version == "editable":  # copies would shadow the checkout
             return
         for package in PACKAGES:
-            if not package.is_dir():
+            if not package.exists():
                 raise FileNotFoundError(f"{package} is missing: build from a complete checkout")
             if not package.is_relative_to(Path(self.root).resolve()):
                 build_data["force_include"][str(package)] = package.name

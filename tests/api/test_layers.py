@@ -113,7 +113,11 @@ def test_the_engine_imports_only_msgspec_outside_its_adapters_and_edges() -> Non
         "taskmq.transports.redis",
         "taskmq.web",
     )
-    assert third_party_imports("taskmq", outside=adapters_and_edges) <= {"msgspec", *NEW_STDLIB}
+    assert third_party_imports("taskmq", outside=adapters_and_edges) <= {
+        "_taskmq_aliases",
+        "msgspec",
+        *NEW_STDLIB,
+    }
 
 
 NEW_STDLIB = ("annotationlib",)  # Python 3.14
@@ -165,7 +169,7 @@ def test_every_module_listed_as_needing_an_extra_needs_it() -> None:
 def test_a_package_imports_only_what_its_distribution_requires(
     package: str, distribution: str
 ) -> None:
-    ours = {"celery", "taskmq", "taskmq_celery"}
+    ours = {"_taskmq_aliases", "celery", "taskmq", "taskmq_celery"}
     required = {
         requirement.name
         for requirement in map(Requirement, requires(distribution) or [])

@@ -16,7 +16,6 @@ IMPORTERS = {"import_module", "symbol_by_name", "__import__"}
 OURS = re.compile(r"(celery|taskmq|taskmq_celery)([.:]|$)")
 ALLOWED = {
     "celery/__init__.py",  # Celery's lazy top-level names
-    "taskmq/_moved_modules.py",  # released paths
     "taskmq/app.py",  # loads the Django integration if the program has set Django up
     "taskmq/model/type_adapters.py",  # loads the pydantic integration for a pydantic model
     "taskmq/integrations/commands.py",  # a framework's command runs the taskmq command

@@ -22,7 +22,7 @@ from taskmq.history.periods import TIERS
 from taskmq.model.documents import DocumentChange
 from taskmq.web import create_app
 from taskmq.worker import Worker
-from taskmq.worker.history import HistoryRecorder
+from taskmq.worker.monitoring.history import HistoryRecorder
 
 from .stores import a_store
 

@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 221, "redis": 209, "postgres": 206}
+MODULES = {"sqlite": 225, "redis": 213, "postgres": 210}
 """The most taskmq modules that a worker may import."""
 
 

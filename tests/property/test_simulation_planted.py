@@ -41,9 +41,9 @@ from taskmq.transports.memory.gates import MemoryGateState
 from taskmq.transports.memory.job import Job as StoredJob
 from taskmq.transports.memory.listener import Signals
 from taskmq.transports.memory.store import Store
-from taskmq.worker.fetcher import Fetcher
 from taskmq.worker.inbox import Inbox
-from taskmq.worker.lease_renewal import LeaseKeeper
+from taskmq.worker.leases.lease_renewal import LeaseKeeper
+from taskmq.worker.store.fetcher import Fetcher
 
 T = TypeVar("T")
 

@@ -1,7 +1,14 @@
 """What was written for a released commit, or stored by it, works today."""
 
+import os
+import sys
+from importlib import import_module
+from pathlib import Path
+
 import pytest
 from tests.upgrade.releases import FIRST, PROGRAMS, RELEASES, SECOND, THIRD, python
+
+from taskmq import worker
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_cover]
 since_second = pytest.mark.parametrize("release", RELEASES[1:])
@@ -97,6 +104,17 @@ for each in pkgutil.iter_modules(taskmq.__path__):
     names = python("-c", listing, source=source_of(release)).split()
     assert ("taskmq.sealing:Sealer" if release == FIRST else "taskmq.streams:Streams") in names
     python("-c", "import pkgutil, sys; [*map(pkgutil.resolve_name, sys.argv[1:])]", *names)
+
+
+def test_released_worker_modules_import_as_todays_modules(source_of):
+    folder = Path(source_of(THIRD).split(os.pathsep)[0], "taskmq", "worker")
+    released = {path.stem for path in folder.glob("[!_]*.py")}
+    today = {path.stem: path for path in Path(worker.__file__).parent.rglob("*.py")}
+    assert {"loop", "fetcher", "lease_helper_main"} <= released
+    for name in released:
+        module = import_module(f"taskmq.worker.{name}")
+        assert Path(module.__file__) == today[name]
+        assert module is sys.modules[module.__name__]
 
 
 @since_second

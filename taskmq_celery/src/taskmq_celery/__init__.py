@@ -3,6 +3,8 @@
 Nothing here imports ``celery``. The code that needs both is in ``celery._bridge``.
 """
 
+import _taskmq_aliases
+
 from . import _moved_modules
 
-_moved_modules.install()
+_taskmq_aliases.install(_moved_modules.MOVED)

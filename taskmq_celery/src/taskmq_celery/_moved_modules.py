@@ -1,15 +1,8 @@
-"""Keep the released import paths of the modules that are now in ``celery._bridge``."""
+"""The released import paths of the modules that are now in ``celery._bridge``."""
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Sequence
-from importlib import import_module
-from importlib.machinery import ModuleSpec
-from types import ModuleType
-from typing import Any
-
-__all__ = ["MOVED", "install"]
+__all__ = ["MOVED"]
 
 
 def _moved(old: str, new: str, names: str) -> dict[str, str]:
@@ -35,31 +28,3 @@ MOVED = {
     **_moved("taskmq_celery.wire", ".publishing", "stored_messages"),
 }
 """The new name of each module or package."""
-
-
-def _new_name(name: str) -> str | None:
-    package, _, module = name.rpartition(".")
-    return MOVED.get(name) or (f"{MOVED[package]}.{module}" if package in MOVED else None)
-
-
-class _Finder:
-    """Comes first in ``sys.meta_path``, because an upgrade can leave the old files on disk."""
-
-    def find_spec(
-        self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
-    ) -> ModuleSpec | None:
-        loader: Any = self
-        new = _new_name(name)
-        return None if new is None else ModuleSpec(name, loader)
-
-    def create_module(self, spec: ModuleSpec) -> None:
-        return None
-
-    def exec_module(self, module: ModuleType) -> None:
-        # The same object, so that patches take effect.
-        sys.modules[module.__name__] = import_module(str(_new_name(module.__name__)))
-
-
-def install() -> None:
-    """Make the old paths importable."""
-    sys.meta_path.insert(0, _Finder())

@@ -10,6 +10,8 @@
 from importlib import import_module as _import_module
 from typing import TYPE_CHECKING
 
+import _taskmq_aliases
+
 from . import _moved_modules
 from .app import App, task
 from .batching import batch, current_batch
@@ -99,11 +101,11 @@ __all__ = [
 
 __version__ = "0.3.0"
 
-_moved_modules.install()
+_taskmq_aliases.install(_moved_modules.MOVED, _moved_modules.RENAMED)
 
 if not TYPE_CHECKING:  # A type checker would accept any attribute.
 
     def __getattr__(name):
-        if name in _moved_modules.MOVED:
+        if f"taskmq.{name}" in _moved_modules.MOVED:
             return _import_module(f"taskmq.{name}")
         raise AttributeError(f"module 'taskmq' has no attribute {name!r}{_advice('module', name)}")

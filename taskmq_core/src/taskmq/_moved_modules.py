@@ -1,103 +1,65 @@
-"""Keep the old import paths of top-level modules that have moved into packages."""
+"""The released import paths of the engine's modules that have moved."""
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Mapping, Sequence
-from importlib import import_module
-from importlib.machinery import ModuleSpec
-from types import ModuleType
-from typing import Any, NamedTuple
-
-__all__ = ["MOVED", "install"]
+__all__ = ["MOVED", "RENAMED"]
 
 
-class Moved(NamedTuple):
-    """The new module, relative to ``taskmq``, and the exports that are not there under their old
-    name: each maps to ``"new_name"`` or ``"other.module:new_name"``."""
-
-    module: str
-    renamed: Mapping[str, str] = {}
+def _grouped(old: str, new: str, names: str) -> dict[str, str]:
+    return {f"taskmq{old}.{name}": f"taskmq{old}.{new}.{name}" for name in names.split()}
 
 
 MOVED = {
-    "aside": Moved("support.to_thread"),
-    "backpressure": Moved("client.backpressure"),
-    "builtin": Moved("execution.builtin_tasks"),
-    "checks": Moved("support.validation"),
-    "control": Moved("admin.control"),
-    "conversion": Moved("model.argument_conversion"),
-    "deadletters": Moved("admin.dead_letters"),
-    "decorators": Moved("client.decorators"),
-    "dedup": Moved("execution.dedup", {"dedup_of": "client.job_limits:dedup_of"}),
-    "demands": Moved(
-        "client.capability_checks",
-        {
-            "refuse_jobs": "check_jobs",
-            "refuse_program": "check_tasks_and_queues",
-            "refuse_required": "check_required",
-            "refuse_growth": "check_dynamic_workflows",
-            "refuse_pause": "check_workflow_pauses",
-        },
-    ),
-    "diagnose": Moved("admin.diagnosis", {"in_words": "format_duration"}),
-    "documents": Moved("model.documents"),
-    "eager": Moved("execution.eager", {"LeapingClock": "SkippingClock"}),
-    "executor": Moved("execution.executor", {"Leash": "Interrupter"}),
-    "failures": Moved("model.failures"),
-    "flow": Moved(
-        "client.job_limits",
-        {
-            "flow_of": "limits_of_call",
-            "Rules": "model.task_limits:Rules",
-            "rules_of": "model.task_limits:rules_of",
-            "goes_by_arguments": "model.task_limits:depends_on_arguments",
-        },
-    ),
-    "ids": Moved("model.ids", {"offspring_id": "child_id"}),
-    "inputs": Moved("model.dependency_inputs"),
-    "limits": Moved("model.limits"),
-    "patience": Moved("support.deadlines"),
-    "plans": Moved("model.workflow_plans"),
-    "policy": Moved("model.policy"),
-    "references": Moved("model.payload_references"),
-    "registry": Moved("client.registry"),
-    "sealing": Moved("client.envelope_builder", {"Sealer": "EnvelopeBuilder"}),
-    "turns": Moved("model.weighted_turns"),
-    "urls": Moved("support.urls"),
-    "verdicts": Moved(
-        "execution.outcomes", {"Verdicts": "OutcomeResolver", "PUT_OFF": "OUTAGE_DELAY"}
-    ),
+    "taskmq.aside": "taskmq.support.to_thread",
+    "taskmq.builtin": "taskmq.execution.builtin_tasks",
+    "taskmq.checks": "taskmq.support.validation",
+    "taskmq.conversion": "taskmq.model.argument_conversion",
+    "taskmq.deadletters": "taskmq.admin.dead_letters",
+    "taskmq.demands": "taskmq.client.capability_checks",
+    "taskmq.diagnose": "taskmq.admin.diagnosis",
+    "taskmq.flow": "taskmq.client.job_limits",
+    "taskmq.inputs": "taskmq.model.dependency_inputs",
+    "taskmq.patience": "taskmq.support.deadlines",
+    "taskmq.plans": "taskmq.model.workflow_plans",
+    "taskmq.references": "taskmq.model.payload_references",
+    "taskmq.sealing": "taskmq.client.envelope_builder",
+    "taskmq.turns": "taskmq.model.weighted_turns",
+    "taskmq.verdicts": "taskmq.execution.outcomes",
+    **_grouped("", "admin", "control"),
+    **_grouped("", "client", "backpressure decorators registry"),
+    **_grouped("", "execution", "dedup eager executor"),
+    **_grouped("", "model", "documents failures ids limits policy"),
+    **_grouped("", "support", "urls"),
+    **_grouped(".worker", "flow", "autoscale batches hook_deliveries pauses prefetch quotas"),
+    **_grouped(".worker", "flow", "rate_limits time_limits"),
+    **_grouped(".worker", "leases", "interrupt lease_helper lease_helper_main lease_renewal"),
+    **_grouped(".worker", "leases", "local_workers process_liveness solo_watchdog withdrawal"),
+    **_grouped(".worker", "monitoring", "health heartbeat history job_logs report stall_detection"),
+    **_grouped(".worker", "store", "backoff fetcher idle outcome_journal refused_settlements"),
+    **_grouped(".worker", "store", "wakeups"),
 }
+"""The new name of each module."""
 
-
-class _Finder:
-    """Comes first in ``sys.meta_path``, because an upgrade can leave the old files on disk."""
-
-    def find_spec(
-        self, name: str, path: Sequence[str] | None = None, target: ModuleType | None = None
-    ) -> ModuleSpec | None:
-        package, _, old = name.partition(".")
-        loader: Any = self
-        return ModuleSpec(name, loader) if package == "taskmq" and old in MOVED else None
-
-    def create_module(self, spec: ModuleSpec) -> None:
-        return None
-
-    def exec_module(self, module: ModuleType) -> None:
-        moved = MOVED[module.__name__.partition(".")[2]]
-        target = import_module(f"taskmq.{moved.module}")
-        if not moved.renamed:
-            sys.modules[module.__name__] = target  # The same object, so patches take effect.
-            return
-        names = vars(module)
-        names.update({key: value for key, value in vars(target).items() if key[:2] != "__"})
-        for old, new in moved.renamed.items():
-            home, _, name = new.rpartition(":")
-            names[old] = getattr(import_module(f"taskmq.{home}") if home else target, name)
-        names["__all__"] = sorted({*target.__all__, *moved.renamed})
-
-
-def install() -> None:
-    """Make the old paths importable."""
-    sys.meta_path.insert(0, _Finder())
+RENAMED = {
+    "taskmq.dedup": {"dedup_of": "taskmq.client.job_limits:dedup_of"},
+    "taskmq.demands": {
+        "refuse_jobs": "check_jobs",
+        "refuse_program": "check_tasks_and_queues",
+        "refuse_required": "check_required",
+        "refuse_growth": "check_dynamic_workflows",
+        "refuse_pause": "check_workflow_pauses",
+    },
+    "taskmq.diagnose": {"in_words": "format_duration"},
+    "taskmq.eager": {"LeapingClock": "SkippingClock"},
+    "taskmq.executor": {"Leash": "Interrupter"},
+    "taskmq.flow": {
+        "flow_of": "limits_of_call",
+        "Rules": "taskmq.model.task_limits:Rules",
+        "rules_of": "taskmq.model.task_limits:rules_of",
+        "goes_by_arguments": "taskmq.model.task_limits:depends_on_arguments",
+    },
+    "taskmq.ids": {"offspring_id": "child_id"},
+    "taskmq.sealing": {"Sealer": "EnvelopeBuilder"},
+    "taskmq.verdicts": {"Verdicts": "OutcomeResolver", "PUT_OFF": "OUTAGE_DELAY"},
+}
+"""The exports of a moved module that have another name, or another module, today."""

@@ -15,7 +15,7 @@ from tests.engine.admin.move_support import job, reserve
 from taskmq.cli.main import main
 from taskmq.plugins import open_transport
 from taskmq.records import WorkerRecord
-from taskmq.worker.process_liveness import mark_of_this_process
+from taskmq.worker.leases.process_liveness import mark_of_this_process
 
 NO_SERVER = "unix://:s3cret@{folder}/no-server.sock"
 

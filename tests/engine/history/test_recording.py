@@ -16,7 +16,7 @@ from taskmq.testing import FakeClock
 from taskmq.transport import Nack, Reservation
 from taskmq.web import create_app
 from taskmq.worker import Worker
-from taskmq.worker.history import HistoryRecorder
+from taskmq.worker.monitoring.history import HistoryRecorder
 
 MARKUP = "<script>alert(1)</script>/x"
 

@@ -27,8 +27,8 @@ from taskmq.testing import FakeClock
 from taskmq.testing.wrapper import TransportWrapper
 from taskmq.transport import Ack, DeadLetter, Defer, RetryLater
 from taskmq.transports.sqlite import transport as sqlite_transport
-from taskmq.worker import dead_workers
-from taskmq.worker.orphaned_documents import OrphanedDocuments
+from taskmq.worker.leases import dead_workers
+from taskmq.worker.store.orphaned_documents import OrphanedDocuments
 
 pytestmark = pytest.mark.integration
 

@@ -19,7 +19,7 @@ from taskmq.model.job_logs import LogLine
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, Reservation
 from taskmq.worker import Worker
-from taskmq.worker import job_logs as writing
+from taskmq.worker.monitoring import job_logs as writing
 
 logger = logging.getLogger("shop")
 

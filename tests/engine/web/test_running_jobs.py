@@ -6,7 +6,8 @@ from types import SimpleNamespace
 from tests.services.group import wait_until
 
 from taskmq.errors import TransportUnavailable
-from taskmq.worker import Worker, heartbeat
+from taskmq.worker import Worker
+from taskmq.worker.monitoring import heartbeat
 
 
 def test_a_worker_lists_running_jobs_but_not_prefetched_ones(url, make_app, dashboard):

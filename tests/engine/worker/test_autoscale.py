@@ -4,7 +4,7 @@ import pytest
 
 from taskmq import App, Config, ConfigError
 from taskmq.worker import Worker
-from taskmq.worker.autoscale import SCALE_DOWN_DELAY, Autoscale
+from taskmq.worker.flow.autoscale import SCALE_DOWN_DELAY, Autoscale
 
 pytestmark = pytest.mark.unit
 

@@ -19,7 +19,7 @@ from taskmq.envelope import Dependency
 from taskmq.testing.wrapper import TransportWrapper
 from taskmq.transport import MAX_YIELDS, Release, Reservation
 from taskmq.worker import Worker
-from taskmq.worker.pauses import Pauses
+from taskmq.worker.flow.pauses import Pauses
 
 R = TypeVar("R")
 RunWorker = Callable[..., Any]

@@ -10,8 +10,8 @@ from taskmq.envelope import load
 from taskmq.errors import TransportUnavailable
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, Delivery, Reservation
-from taskmq.worker.lease_renewal import RENEW_EVERY, LeaseKeeper
-from taskmq.worker.withdrawal import Recall
+from taskmq.worker.leases.lease_renewal import RENEW_EVERY, LeaseKeeper
+from taskmq.worker.leases.withdrawal import Recall
 
 pytestmark = pytest.mark.unit
 

@@ -12,9 +12,9 @@ from taskmq import App, Config
 from taskmq.errors import TransportUnavailable
 from taskmq.records import ProcessMark, WorkerRecord
 from taskmq.transport import Reservation
-from taskmq.worker import local_workers as module
-from taskmq.worker.heartbeat import Heartbeat, describe_worker
-from taskmq.worker.local_workers import LocalWorkers
+from taskmq.worker.leases import local_workers as module
+from taskmq.worker.leases.local_workers import LocalWorkers
+from taskmq.worker.monitoring.heartbeat import Heartbeat, describe_worker
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 

@@ -15,15 +15,15 @@ from taskmq.pools import Done, Execute
 from taskmq.pools.base import InProcess
 from taskmq.testing import FakeClock
 from taskmq.transport import MAX_YIELDS, Ack, Delivery, Release, Reservation, Revoke
-from taskmq.worker.fetcher import Fetcher
+from taskmq.worker.flow.prefetch import Prefetch
+from taskmq.worker.flow.rate_limits import Throttle
 from taskmq.worker.inbox import Inbox
-from taskmq.worker.lease_renewal import LeaseKeeper
+from taskmq.worker.leases.lease_renewal import LeaseKeeper
+from taskmq.worker.leases.withdrawal import Recall
 from taskmq.worker.loop import Loop, Parts
-from taskmq.worker.prefetch import Prefetch
-from taskmq.worker.rate_limits import Throttle
+from taskmq.worker.store.fetcher import Fetcher
+from taskmq.worker.store.wakeups import WakeupWatcher
 from taskmq.worker.timing import Timing
-from taskmq.worker.wakeups import WakeupWatcher
-from taskmq.worker.withdrawal import Recall
 
 pytestmark = pytest.mark.unit
 

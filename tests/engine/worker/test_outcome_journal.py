@@ -14,7 +14,7 @@ from taskmq.plugins import open_transport
 from taskmq.records import Failure
 from taskmq.transport import Ack, DeadLetter, Delegate, Release, RetryLater
 from taskmq.worker import Worker
-from taskmq.worker.outcome_journal import OutcomeJournal
+from taskmq.worker.store.outcome_journal import OutcomeJournal
 
 pytestmark = pytest.mark.integration
 

@@ -18,10 +18,10 @@ from taskmq.transport import (
     RetryLater,
     Revoke,
 )
-from taskmq.worker.backoff import Backoff
 from taskmq.worker.inbox import Inbox
+from taskmq.worker.monitoring.report import SettlementCounts
 from taskmq.worker.periodic import PeriodicRunner
-from taskmq.worker.report import SettlementCounts
+from taskmq.worker.store.backoff import Backoff
 
 pytestmark = pytest.mark.unit
 

@@ -5,7 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from taskmq.hooks import MOST_HELD
-from taskmq.worker.prefetch import BATCH_WAIT, HORIZON, MAX_BATCH_WAIT, Prefetch
+from taskmq.worker.flow.prefetch import BATCH_WAIT, HORIZON, MAX_BATCH_WAIT, Prefetch
 
 pytestmark = pytest.mark.unit
 

@@ -7,7 +7,7 @@ import pytest
 from taskmq import QueueConfig
 from taskmq.testing.conformance import Subject
 from taskmq.transports.memory import MemoryTransport
-from taskmq.worker.quotas import Quotas
+from taskmq.worker.flow.quotas import Quotas
 
 pytestmark = pytest.mark.unit
 

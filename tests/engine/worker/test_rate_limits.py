@@ -6,7 +6,7 @@ from taskmq import App, Config, ConfigError, QueueConfig, Rate
 from taskmq.envelope import load
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, Defer, Release, Reservation
-from taskmq.worker.rate_limits import LONGEST_PERIOD, SHORTEST_PERIOD, Throttle
+from taskmq.worker.flow.rate_limits import LONGEST_PERIOD, SHORTEST_PERIOD, Throttle
 
 pytestmark = pytest.mark.unit
 

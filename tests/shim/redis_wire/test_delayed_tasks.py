@@ -19,7 +19,7 @@ from taskmq.transport import Ack, Defer, Nack, Release, Reservation, RetryLater
 from taskmq.transports.redis import requeue
 from taskmq.transports.redis import transport as redis_transport
 from taskmq.transports.redis.server import Server
-from taskmq.worker.process_liveness import mark_of_this_process
+from taskmq.worker.leases.process_liveness import mark_of_this_process
 from taskmq_celery.wire.messages import timestamp
 from taskmq_celery.wire.placeholder import PLACEHOLDER_TAG
 from taskmq_celery.wire.redis import delayed_tasks

@@ -2,12 +2,13 @@
 
 import sys
 
+from taskmq.worker.outcome_journal import OutcomeJournal
+
 from taskmq import App, Config
 from taskmq.codec import Payload
 from taskmq.records import Failure
 from taskmq.transport import Ack, DeadLetter, Reservation
 from taskmq.worker import Worker
-from taskmq.worker.outcome_journal import OutcomeJournal
 
 app = App(Config(transport=sys.argv[2]))
 

@@ -6,7 +6,7 @@ import time
 
 from taskmq import Transport
 from taskmq.records import WorkerRecord
-from taskmq.worker.process_liveness import has_ended, mark_of_this_process
+from taskmq.worker.leases.process_liveness import has_ended, mark_of_this_process
 
 __all__ = ["is_gone", "is_local", "reclaim_from_gone"]
 

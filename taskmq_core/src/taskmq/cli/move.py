@@ -12,7 +12,7 @@ from taskmq.errors import ConfigError
 from taskmq.plugins import Plugins
 from taskmq.records import WorkerRecord
 from taskmq.support.urls import normalized, without_passwords
-from taskmq.worker.process_liveness import has_ended, mark_of_this_process
+from taskmq.worker.leases.process_liveness import has_ended, mark_of_this_process
 
 from .app_loading import plugins_of
 from .exits import CommandFailed, Exit

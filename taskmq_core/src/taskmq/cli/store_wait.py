@@ -7,7 +7,7 @@ import time
 
 from taskmq import App
 from taskmq.errors import TransportUnavailable
-from taskmq.worker.backoff import Backoff
+from taskmq.worker.store.backoff import Backoff
 
 __all__ = ["wait_for_store"]
 

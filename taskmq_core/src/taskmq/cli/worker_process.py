@@ -249,7 +249,9 @@ class WorkerProcess(WorkerHook):
 
             flush_agents()
             if self._worker.still_leased:
-                from taskmq.worker.release_after_exec import release_after_exec  # rarely needed
+                from taskmq.worker.leases.release_after_exec import (
+                    release_after_exec,  # rarely needed
+                )
 
                 release_after_exec(self._worker.app.transport, self._worker.still_leased, code)
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from taskmq.hooks import WorkerHook
 
-from .health import Health
-from .report import WorkerReport
+from .monitoring.health import Health
+from .monitoring.report import WorkerReport
 from .runner import Worker
 
 __all__ = ["Health", "Worker", "WorkerHook", "WorkerReport"]

@@ -17,7 +17,7 @@ from taskmq.records import Dropped
 from taskmq.support.bounded_waits import Wakeup
 from taskmq.transport import Delivery, Release, Settlement
 
-from .withdrawal import Recall
+from .leases.withdrawal import Recall
 
 __all__ = ["Inbox"]
 

@@ -26,22 +26,22 @@ from taskmq.pools.base import AnnouncesShutdown
 from taskmq.support.bounded_waits import wait_interruptibly
 from taskmq.transport import MAX_YIELDS, Defer, Delivery, Exchange, Release
 
-from .fetcher import Fetcher
-from .hook_deliveries import HookDeliveries
+from .flow.hook_deliveries import HookDeliveries
+from .flow.prefetch import Prefetch
+from .flow.rate_limits import Throttle
 from .inbox import Inbox
-from .interrupt import interrupted_settlement
-from .orphaned_documents import OrphanedDocuments
-from .outcome_journal import OutcomeJournal
-from .prefetch import Prefetch
-from .rate_limits import Throttle
-from .reconnection import Reconnection
-from .stall_detection import LoopPhase
+from .leases.interrupt import interrupted_settlement
+from .leases.withdrawal import Recall
+from .monitoring.stall_detection import LoopPhase
+from .store.fetcher import Fetcher
+from .store.orphaned_documents import OrphanedDocuments
+from .store.outcome_journal import OutcomeJournal
+from .store.reconnection import Reconnection
+from .store.wakeups import WakeupWatcher
 from .timing import REAL, Timing
-from .wakeups import WakeupWatcher
-from .withdrawal import Recall
 
 if TYPE_CHECKING:
-    from .batches import BatchCollector
+    from .flow.batches import BatchCollector
 
 __all__ = ["Loop", "Parts"]
 

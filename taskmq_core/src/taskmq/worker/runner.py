@@ -25,11 +25,11 @@ from taskmq.support.units import to_seconds
 from taskmq.support.validation import limits_in_order
 from taskmq.transport import Delivery, Settlement
 
-from .health import Health
 from .inbox import Inbox
-from .report import WorkerReport
+from .monitoring.health import Health
+from .monitoring.report import WorkerReport
+from .monitoring.stall_detection import STUCK_AFTER
 from .session import Session
-from .stall_detection import STUCK_AFTER
 
 __all__ = ["Worker"]
 

@@ -28,38 +28,38 @@ from taskmq.records import Dropped
 from taskmq.support.deadlines import within
 from taskmq.transport import Delivery, Release, Settlement, keeps_jobs
 
-from .autoscale import INTERVAL, Autoscale
-from .backoff import Backoff
-from .commands import command_reader
-from .fetcher import Fetcher
-from .health import Health
-from .heartbeat import Heartbeat, describe_worker
-from .history import HistoryRecorder
-from .hook_deliveries import HookDeliveries, Take
+from .flow.autoscale import INTERVAL, Autoscale
+from .flow.hook_deliveries import HookDeliveries, Take
+from .flow.pauses import Pauses
+from .flow.prefetch import Prefetch
+from .flow.rate_limits import Throttle
 from .inbox import Inbox
-from .interrupt import has_concurrency_key, interrupted_settlement
-from .lease_helper import LeaseHelper
-from .lease_renewal import RENEW_EVERY, LeaseKeeper
-from .local_workers import LocalWorkers
+from .leases.interrupt import has_concurrency_key, interrupted_settlement
+from .leases.lease_helper import LeaseHelper
+from .leases.lease_renewal import RENEW_EVERY, LeaseKeeper
+from .leases.local_workers import LocalWorkers
+from .leases.solo_watchdog import Watchdog
+from .leases.withdrawal import Recall
 from .loop import Loop, Parts
-from .overruns import OverrunWatch
-from .pauses import Pauses
+from .monitoring.commands import command_reader
+from .monitoring.health import Health
+from .monitoring.heartbeat import Heartbeat, describe_worker
+from .monitoring.history import HistoryRecorder
+from .monitoring.overruns import OverrunWatch
+from .monitoring.stall_detection import STORE_TIMEOUT
 from .periodic import PeriodicRunner
-from .prefetch import Prefetch
-from .rate_limits import Throttle
-from .solo_watchdog import Watchdog
-from .stall_detection import STORE_TIMEOUT
+from .store.backoff import Backoff
+from .store.fetcher import Fetcher
+from .store.wakeups import WakeupWatcher
 from .timing import REAL, Timing
-from .wakeups import WakeupWatcher
-from .withdrawal import Recall
 
 if TYPE_CHECKING:
     from taskmq.execution.log_capture import LogCapture
     from taskmq.outbox import Relay
 
-    from .batches import BatchCollector
-    from .idle import IdleGate
-    from .job_logs import JobLogWriter
+    from .flow.batches import BatchCollector
+    from .monitoring.job_logs import JobLogWriter
+    from .store.idle import IdleGate
 
 __all__ = ["Session"]
 
@@ -270,7 +270,7 @@ class Session:
         logger.info("rate limit of %s: %s", task, description)
 
     def _batch_collector(self, timing: Timing) -> BatchCollector:
-        from .batches import BatchCollector  # imported only if needed
+        from .flow.batches import BatchCollector  # imported only if needed
 
         return BatchCollector(
             self._setting.app.tasks,
@@ -285,7 +285,7 @@ class Session:
         interval = self._setting.config.idle_interval
         if interval is None:
             return None
-        from .idle import IdleGate  # imported only if configured
+        from .store.idle import IdleGate  # imported only if configured
 
         return IdleGate(interval, self._activity)
 
@@ -508,7 +508,7 @@ def _job_logs_of(
     from taskmq.execution.log_capture import LogCapture  # imported only if configured
     from taskmq.model.job_logs import can_keep
 
-    from .job_logs import JobLogWriter
+    from .monitoring.job_logs import JobLogWriter
 
     if not can_keep(app.transport):
         logger.warning("job logs are not kept: this broker has no job store")

@@ -14,7 +14,7 @@ from taskmq.plugins import open_transport
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.support.urls import without_passwords
 from taskmq.transport import Enqueued, Listener, Transport
-from taskmq.worker.idle import IdleGate
+from taskmq.worker.store.idle import IdleGate
 from taskmq_celery.wire.forwarding import ForwardingTransport
 
 from .drivers.base import logger

@@ -15,7 +15,7 @@ from taskmq import Transport
 from taskmq.clock import SystemClock
 from taskmq.plugins import open_transport
 from taskmq.transports.amqp.options import Options, parse
-from taskmq.worker.idle import IdleGate
+from taskmq.worker.store.idle import IdleGate
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.configuration.broker_urls import BROKERS, STORES, broker_url, store_of_results
 from taskmq_celery.configuration.local_store import existing_file, writable_file

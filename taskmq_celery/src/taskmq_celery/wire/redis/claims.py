@@ -27,7 +27,7 @@ import msgspec
 
 from taskmq.records import ProcessMark
 from taskmq.support.private_folder import list_private, write_private
-from taskmq.worker.process_liveness import has_ended, mark_of_this_process
+from taskmq.worker.leases.process_liveness import has_ended, mark_of_this_process
 
 from .pipelines import Command, Pipelines
 

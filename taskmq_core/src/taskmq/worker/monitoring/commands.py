@@ -11,8 +11,7 @@ from taskmq.model import worker_commands
 from taskmq.model.remote_control import HasRemoteControl
 from taskmq.records import WorkerRecord
 from taskmq.transport import Transport, keeps_jobs
-
-from .inbox import Inbox
+from taskmq.worker.inbox import Inbox
 
 __all__ = ["CommandReader", "command_reader"]
 

@@ -17,13 +17,13 @@ from typing import TYPE_CHECKING
 from taskmq.errors import TransportError
 from taskmq.records import Dropped, WorkerRecord
 from taskmq.transport import Transport
+from taskmq.worker.monitoring.heartbeat import Heartbeat
 
 from .dead_workers import DeadWorkers
-from .heartbeat import Heartbeat
 from .process_liveness import has_ended
 
 if TYPE_CHECKING:
-    from .idle import IdleGate
+    from taskmq.worker.store.idle import IdleGate
 
 __all__ = ["LocalWorkers"]
 

@@ -29,16 +29,16 @@ from taskmq.transport import (
     Settled,
     Settlement,
 )
+from taskmq.worker.flow.quotas import Quotas
+from taskmq.worker.flow.time_limits import TimeLimits
+from taskmq.worker.leases.lease_renewal import LeaseKeeper
+from taskmq.worker.leases.withdrawal import Recall
+from taskmq.worker.monitoring.report import SettlementCounts
+from taskmq.worker.monitoring.stall_detection import LoopPhase, StallDetector
+from taskmq.worker.timing import REAL, Timing
 
 from .backoff import FIRST_DELAY, Backoff
-from .lease_renewal import LeaseKeeper
-from .quotas import Quotas
 from .refused_settlements import FATAL, settle_separately, split_by_size
-from .report import SettlementCounts
-from .stall_detection import LoopPhase, StallDetector
-from .time_limits import TimeLimits
-from .timing import REAL, Timing
-from .withdrawal import Recall
 
 __all__ = ["Fetcher"]
 

@@ -10,8 +10,7 @@ from taskmq.envelope import load
 from taskmq.errors import MessageError, TransportError
 from taskmq.pools import Pool
 from taskmq.transport import Delivery, Transport
-
-from .lease_renewal import LeaseKeeper
+from taskmq.worker.leases.lease_renewal import LeaseKeeper
 
 if TYPE_CHECKING:
     from .batches import BatchCollector

@@ -20,14 +20,13 @@ from taskmq.model import lease_grace, worker_commands
 from taskmq.records import WorkerRecord
 from taskmq.support.deadlines import within
 from taskmq.transport import known_capabilities
-
-from .process_liveness import mark_of_this_process
+from taskmq.worker.leases.process_liveness import mark_of_this_process
 
 if TYPE_CHECKING:
     from taskmq.pools import RunningJob
+    from taskmq.worker.store.idle import IdleGate
 
     from .commands import CommandReader
-    from .idle import IdleGate
 
 __all__ = ["Heartbeat", "describe_worker"]
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 
 from taskmq.transport import Delivery, Settlement
-
-from .inbox import Inbox
+from taskmq.worker.inbox import Inbox
 
 __all__ = ["HookDeliveries", "Take"]
 

@@ -15,8 +15,8 @@ from taskmq.errors import TransportError
 from taskmq.model.deliveries import jobs_of
 from taskmq.pools import Pool
 from taskmq.transport import MAX_YIELDS, Release, Reserver
+from taskmq.worker.inbox import Inbox
 
-from .inbox import Inbox
 from .lease_renewal import LeaseKeeper
 
 __all__ = ["Watchdog"]

@@ -1,0 +1,1 @@
+"""Keep the leases of held deliveries, and return the jobs that a worker cannot finish."""

@@ -1,0 +1,1 @@
+"""Report a worker's state and jobs to operators, and take their commands."""
