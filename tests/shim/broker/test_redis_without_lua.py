@@ -18,7 +18,7 @@ from celery.backends import redis_transactions
 from celery.exceptions import TaskRevokedError
 from taskmq import ConfigError
 from taskmq.transports.redis import parse
-from taskmq_celery.wire.mode import wire_of
+from taskmq_celery.wire.mode import mode_of
 from taskmq_celery.wire.redis.claims import Claims, recover
 from taskmq_celery.wire.redis.pipelines import Pipelines
 
@@ -132,9 +132,9 @@ def test_an_outage_chooses_no_mode(no_lua_server):
         no_lua_server.stop()
         with pytest.raises(OperationalError):
             app.control.purge()
-        assert wire_of(app).canvases  # every worker can run messages
+        assert mode_of(app).sends_canvas_messages  # every worker can run messages
         no_lua_server.start()
-        wait_for(lambda: wire_of(app).broker == "kombu")
+        wait_for(lambda: mode_of(app).needs_store_without_lua)
         app.send_task("note")
         assert app.control.purge() == 1
 
@@ -142,13 +142,14 @@ def test_an_outage_chooses_no_mode(no_lua_server):
 def test_the_lua_option_selects_the_mode_without_a_connection():
     nowhere = "redis://127.0.0.1:1"
     with client(f"{nowhere}?lua=off") as app:
-        assert wire_of(app).broker == "kombu"
+        assert mode_of(app).needs_store_without_lua
     with client(nowhere, broker_transport_options={"lua": False}) as app:
-        assert wire_of(app).broker == "kombu"
+        assert mode_of(app).needs_store_without_lua
     with client(f"{nowhere}?lua=on") as app:
-        assert wire_of(app)[:3] == ("redis", True, False)
+        assert mode_of(app).sends_task_messages
+        assert mode_of(app).advances_canvases_in_broker
     with client(f"{nowhere}?lua=maybe") as app, pytest.raises(ConfigError, match="on, off or auto"):
-        wire_of(app)
+        mode_of(app)
 
 
 def test_modes_share_a_server(redis_url, deploy):

@@ -51,10 +51,10 @@ from taskmq_celery.message import (
     remaining_countdown,
     serializer_of,
 )
-from taskmq_celery.wire.mode import BrokerKind, broker_kind, is_redis, wire_of
+from taskmq_celery.wire.mode import Mode, awaits_lua_probe, broker_of, mode_of
 from taskmq_celery.wire.opening import connection_settings, open_transport
 from taskmq_celery.wire.policy import WorkerPolicy
-from taskmq_celery.wire.scripting import detect, known
+from taskmq_celery.wire.scripting import detect
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -408,7 +408,7 @@ class _Built(NamedTuple):
     engine: CeleryEngine
     workers: WeakSet[CeleryEngine]
     connection: tuple[Any, ...]
-    broker: BrokerKind
+    mode: Mode
     is_provisional: bool
     """Whether it was built before Redis had reported if it runs Lua."""
 
@@ -460,7 +460,7 @@ def purge(app: Celery, queues: Sequence[str]) -> int:
     """Delete the waiting jobs of these queues and return their number."""
     with translated():
         transport = engine_for(app).transport
-        if broker_kind(app.conf) == "redis":
+        if broker_of(app.conf).has_lua_intake:
             return sum(map(cast("RedisWire", transport).purge_as_celery, queues))
         return sum(map(transport.purge, queues))
 
@@ -499,9 +499,9 @@ def _build(app: Celery, before: _Built | None) -> _Built:
     conf = app.conf
     conf.load()  # may change the revision
     check_settings(conf)
-    wire = wire_of(app)
-    is_provisional = is_redis(conf) and known(conf) == "unknown"
-    config, connection = native_config(conf), connection_settings(conf, wire)
+    mode = mode_of(app)
+    is_provisional = awaits_lua_probe(conf)
+    config, connection = native_config(conf), connection_settings(conf, mode)
     transport, writer, workers = None, None, WeakSet[CeleryEngine]()
     if before is not None and before.pid == os.getpid():
         if before.connection == connection:
@@ -514,7 +514,7 @@ def _build(app: Celery, before: _Built | None) -> _Built:
     if in_memory and transport is None:
         transport = _memory_stores.get((os.getpid(), config.transport))
     if transport is None:
-        transport = open_transport(app, wire)
+        transport = open_transport(app, mode)
         writer = getattr(transport, "result_writer", None)
     engine = CeleryEngine(app, config, transport, writer)
     opened = engine.transport  # opens the store, while no other thread can
@@ -524,7 +524,7 @@ def _build(app: Celery, before: _Built | None) -> _Built:
         _memory_stores[os.getpid(), config.transport] = opened
         show_in_kombu(app)
     key = os.getpid(), conf.revision, _url_of(conf)
-    return _Built(*key, engine, workers, connection, wire.broker, is_provisional)
+    return _Built(*key, engine, workers, connection, mode, is_provisional)
 
 
 def _url_of(conf: Any) -> str | None:

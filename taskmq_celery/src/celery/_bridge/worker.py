@@ -27,7 +27,7 @@ from taskmq_celery.configuration.worker_rates import tasks_with_native_rates
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.task_ids import task_id_in
 from taskmq_celery.message import REVOKED_HEADER, limits
-from taskmq_celery.wire.mode import is_redis
+from taskmq_celery.wire.mode import broker_of
 from taskmq_celery.wire.policy import at_most_once_tasks
 from taskmq_celery.wire.polling import check_interval, idle_interval, lease_settings
 
@@ -212,7 +212,7 @@ class EngineWorker:
         # A crash loses every at-most-once job that the worker holds: it holds only running ones.
         prefetch = plan.concurrency if at_most_once_tasks(celery_app) else plan.prefetch
         timing = lease_settings(celery_app.conf) or (GREEN_LEASE if pool in LIBRARIES else {})
-        if is_redis(celery_app.conf):
+        if broker_of(celery_app.conf).is_idle_without_polling:
             timing = _with_idle_intervals(celery_app.conf, timing)
         self.engine = engine_for(
             celery_app,

@@ -18,7 +18,7 @@ from celery._bridge.results.retries import retried
 from celery.exceptions import TimeoutError
 from celery.result import result_from_tuple
 from celery.result.polling import poll
-from taskmq_celery.wire.mode import Wire, broker_kind, wire_of
+from taskmq_celery.wire.mode import Mode, broker_of, mode_of
 
 from .store_chords import StoreChords
 
@@ -69,18 +69,10 @@ class NativeBackend(StoreChords):
 
     # -- tasks that travel as messages -------------------------------------------------------
 
-    _kombu_wire: tuple[int, Wire] | None = None
-
     @property
-    def _wire(self) -> Wire:
-        revision = self.app.conf.revision
-        if self._kombu_wire is not None and self._kombu_wire[0] == revision:
-            return self._kombu_wire[1]
+    def _mode(self) -> Mode:
         with properly_configured():
-            wire = wire_of(self.app)
-        if wire.broker == "kombu":  # On Redis, it also depends on the queues.
-            self._kombu_wire = revision, wire
-        return wire
+            return mode_of(self.app)
 
     def needs_outcome(self, request: Any) -> bool:
         """Whether the tracer has to report this run, beside the engine's record."""
@@ -94,13 +86,13 @@ class NativeBackend(StoreChords):
         if not is_from_message(request):
             return True
         is_first = not (request.retries or request.replaced_task_nesting)
-        return is_first and broker_kind(self.app.conf) != "kombu"
+        return is_first and broker_of(self.app.conf).records_every_job
 
     def _can_block(self, task_ids: list[str]) -> bool:
         """Whether the engine will wake a caller that waits for these tasks."""
-        if not self._wire.tasks:
+        if not self._mode.sends_task_messages:
             return True
-        return not self._wire.canvases and records.are_held(self.app, task_ids)
+        return not self._mode.sends_canvas_messages and records.are_held(self.app, task_ids)
 
     def _finished(self, task_ids: Iterable[str]) -> dict[str, dict[str, Any]]:
         """The records of the tasks that have finished."""
@@ -142,7 +134,7 @@ class NativeBackend(StoreChords):
 
     def keep_children(self, task_id: str, request: Any) -> None:
         """Store the ids of the tasks that a task has sent. The tracer calls it if there are any."""
-        if is_from_message(request) and self._wire.broker == "kombu":
+        if is_from_message(request) and not self._mode.records_every_job:
             return  # they are in the reported outcome
         children = self.encode(self.current_task_children(request))
         with properly_configured():

@@ -108,10 +108,10 @@ class RPCBackend(NativeBackend):
     @property
     def replies_by_message(self) -> bool:
         """Whether every call needs the reply queue declared, and named in its signature."""
-        return self._wire.canvases
+        return self._mode.sends_canvas_messages
 
     def on_task_call(self, producer: Any, task_id: str) -> None:
-        if self._wire.broker == "kombu" and not task_join_will_block():
+        if self._mode.has_kombu_consumer and not task_join_will_block():
             # Unlimited retries, as in Celery, so that a connected caller survives a broker restart.
             producer.maybe_declare(self.binding, retry=self.app.conf.task_publish_retry)
 
@@ -134,7 +134,7 @@ class RPCBackend(NativeBackend):
         return not is_shim_caller(request.reply_to) or self.replies_by_message
 
     def _wants_reply(self, request: Any) -> bool:
-        return bool(getattr(request, "reply_to", None)) and self._wire.broker != "store"
+        return bool(getattr(request, "reply_to", None)) and self._mode.has_celery_queues
 
     def destination_for(self, task_id: str, request: Any) -> tuple[str, str]:
         """The routing key and correlation id of a reply. Raises ``RuntimeError`` outside a task."""
@@ -156,7 +156,7 @@ class RPCBackend(NativeBackend):
         **kwargs: Any,
     ) -> Any:
         request = request or getattr(get_current_task(), "request", None)
-        if self._has_store or (request is not None and not is_from_message(request)):
+        if self._mode.has_store or (request is not None and not is_from_message(request)):
             super()._store_result(task_id, result, state, traceback, request)
         if self._wants_reply(request):
             meta = self._get_result_meta(result, state, traceback, request)
@@ -186,11 +186,6 @@ class RPCBackend(NativeBackend):
 
     # -- in the caller -----------------------------------------------------------------------
 
-    @property
-    def _has_store(self) -> bool:
-        wire = self._wire
-        return wire.broker != "kombu" or not wire.tasks
-
     def get_task_meta(self, task_id: str, backlog_limit: int = 1000) -> Meta:
         """The latest state of a task. ``backlog_limit`` has no effect."""
         return super().get_task_meta(task_id)
@@ -203,9 +198,9 @@ class RPCBackend(NativeBackend):
 
     def _get_task_meta_for(self, task_id: str) -> Meta:
         meta: Meta = {"task_id": task_id, "status": states.PENDING, "result": None}
-        if self._has_store or records.is_known(self.app, task_id):
+        if self._mode.has_store or records.is_known(self.app, task_id):
             meta = super()._get_task_meta_for(task_id)
-        if not self._wire.tasks:
+        if not self._mode.sends_task_messages:
             return meta
         self._inbox.fetch()
         reply = self._inbox.latest(task_id)
@@ -218,9 +213,9 @@ class RPCBackend(NativeBackend):
 
     def _finished(self, task_ids: Iterable[str]) -> dict[str, Meta]:
         ids = list(task_ids)
-        latest = map(self._inbox.latest, ids if self._wire.tasks else ())
+        latest = map(self._inbox.latest, ids if self._mode.sends_task_messages else ())
         replies = {each["task_id"]: each for each in latest if each and self._is_ready(each)}
-        if self._has_store:
+        if self._mode.has_store:
             found = super()._finished(ids)
         else:
             unanswered = [each for each in ids if each not in replies]
@@ -230,7 +225,7 @@ class RPCBackend(NativeBackend):
         return found
 
     def read_finished(self, task_ids: list[str], *, in_engine: bool) -> dict[str, Meta]:
-        if self._wire.tasks:
+        if self._mode.sends_task_messages:
             self._inbox.fetch()
         return self._finished(task_ids)
 
@@ -242,7 +237,7 @@ class RPCBackend(NativeBackend):
         on_interval: Callable[[], Any] | None,
         on_message: Callable[..., Any] | None = None,
     ) -> Iterator[tuple[str, Meta]]:
-        if not self._wire.tasks:
+        if not self._mode.sends_task_messages:
             yield from super()._watch(task_ids, timeout, interval, on_interval, on_message)
             return
         left = set(task_ids)
@@ -301,10 +296,10 @@ class RPCBackend(NativeBackend):
 
     @property
     def _keeps_progress(self) -> bool:
-        return not self._wire.tasks  # otherwise updates are sent as replies
+        return not self._mode.sends_task_messages  # otherwise updates are sent as replies
 
     def _save_group(self, group_id: str, result: Any) -> Any:
-        if not self._has_store:
+        if not self._mode.has_store:
             logger.warning(
                 "Group %s is saved on this machine only: rpc:// has no storage on this "
                 "broker. Use Redis or a database as result_backend.",
@@ -313,8 +308,8 @@ class RPCBackend(NativeBackend):
         return super()._save_group(group_id, result)
 
     def _forget(self, task_id: str) -> None:
-        if self._wire.tasks:
+        if self._mode.sends_task_messages:
             self._inbox.fetch()
             self._inbox.forget(task_id)
-        if self._has_store or records.is_known(self.app, task_id):
+        if self._mode.has_store or records.is_known(self.app, task_id):
             super()._forget(task_id)

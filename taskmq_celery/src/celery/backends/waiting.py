@@ -10,7 +10,7 @@ from celery._bridge.results import fallback
 from celery.exceptions import ImproperlyConfigured
 from celery.result import AsyncResult, ResultSet
 from celery.result.polling import FIRST_PAUSE, SHORT_TIMEOUT, poll
-from taskmq_celery.wire.mode import first_url
+from taskmq_celery.wire.mode import is_in_process
 
 from .payloads import Payloads
 
@@ -34,7 +34,7 @@ class EngineWaits:
         """Whether these tasks' outcomes may be in the engine as well as in the backend."""
         if not self.asks_engine:
             return False
-        if not first_url(self.app.conf.broker_write_url).startswith("memory"):
+        if not is_in_process(self.app.conf):
             return True
         return all(fallback.is_known(self.app, each) for each in task_ids)
 

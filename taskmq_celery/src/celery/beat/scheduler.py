@@ -17,7 +17,7 @@ from celery.utils.log import get_logger
 from celery.utils.time import humanize_seconds, maybe_make_aware
 from taskmq_celery.configuration.broker_urls import carries_control
 from taskmq_celery.wire.kombu_sockets import close_idle_sockets
-from taskmq_celery.wire.mode import is_redis
+from taskmq_celery.wire.mode import broker_of
 
 from .entries import (
     ScheduleEntry,
@@ -349,7 +349,7 @@ class Scheduler:
         if not carries_control(self.app.conf.broker_write_url):
             return None
         producer = self.Producer(self._ensure_connected(), auto_declare=False)
-        if is_redis(self.app.conf):
+        if broker_of(self.app.conf).needs_socket_care:
             close_idle_sockets(producer.channel, keep_one=True)
         return producer
 

@@ -10,7 +10,7 @@ from celery._bridge.publishing.hooks import publish_hook
 from celery._bridge.publishing.route import AFTER_MESSAGE, AFTER_STEP, Form, Route, in_messages
 from celery._bridge.publishing.stepwise import as_steps, in_steps
 from taskmq_celery.graph.signatures import GROUP
-from taskmq_celery.wire.mode import Wire, wire_of
+from taskmq_celery.wire.mode import Mode, mode_of
 
 from .allow_list import reason_against_workflow
 from .walking import available, has_chord, is_canvas
@@ -27,15 +27,15 @@ def route_of_canvas(app: Celery, canvas: Any, options: Mapping[str, Any]) -> Rou
     """The route of one call of a canvas. Raises `ImproperlyConfigured`."""
     options = {**canvas["options"], **options}
     with properly_configured():
-        wire = wire_of(app)
-    reason = None if in_steps() else _reason_for_messages(app, wire, canvas, options)
+        mode = mode_of(app)
+    reason = None if in_steps() else _reason_for_messages(app, mode, canvas, options)
     if reason and _can_join(app, canvas):
         return Route(Form.MESSAGE, reason)
-    if wire.canvases and not in_steps():
+    if mode.sends_canvas_messages and not in_steps():
         return UNCOUNTED_CHORD
     hook = AFTER_STEP if in_steps() else publish_hook(app, [{**canvas, "options": options}])
     if hook is None:
-        return Route(Form.JOB, wire.reason)
+        return Route(Form.JOB, mode.reason)
     with as_steps():
         return Route(Form.STEP, hook) if _can_join(app, canvas) else UNCOUNTED_CHORD
 
@@ -48,23 +48,23 @@ def counts_chords(app: Celery) -> bool:
     except NotImplementedError:
         return False
     return bool(getattr(backend, "written_by_worker", True)) or (
-        in_steps() and backend.stores_chord_parts and not wire_of(app).canvases
+        in_steps() and backend.stores_chord_parts and not mode_of(app).sends_canvas_messages
     )
 
 
 def _reason_for_messages(
-    app: Celery, wire: Wire, canvas: Any, options: Mapping[str, Any]
+    app: Celery, mode: Mode, canvas: Any, options: Mapping[str, Any]
 ) -> str | None:
-    if wire.broker == "store":
+    if not mode.has_celery_queues:
         return None
-    if wire.canvases:
-        return wire.reason
-    if in_messages() or (wire.tasks and options.get("chord")):
+    if mode.sends_canvas_messages:
+        return mode.reason
+    if in_messages() or (mode.sends_task_messages and options.get("chord")):
         return AFTER_MESSAGE
     is_group = canvas["task"] == GROUP and not options.get("link")
-    if wire.tasks and is_group and all(map(_is_plain, available(canvas.tasks))):
+    if mode.sends_task_messages and is_group and all(map(_is_plain, available(canvas.tasks))):
         return "its tasks do not depend on each other"
-    if not wire.tasks or app.conf.get("taskmq_stepwise"):
+    if not mode.sends_task_messages or app.conf.get("taskmq_stepwise"):
         return None
     return reason_against_workflow(app, {**canvas, "options": options})
 

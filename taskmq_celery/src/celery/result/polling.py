@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from celery._bridge.results import fallback
 from celery.exceptions import TimeoutError
-from taskmq_celery.wire.mode import broker_kind
+from taskmq_celery.wire.mode import broker_of
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -35,7 +35,7 @@ def engine_wakeups(
                 listener.wait(seconds)
                 listener.clear()
                 return
-            if seconds and enabled and broker_kind(app.conf) != "kombu":
+            if seconds and enabled and broker_of(app.conf).records_every_job:
                 ids = list(task_ids)
                 listener = fallback.ask(app, lambda engine: engine.transport.listen(jobs=ids))
                 if listener is not None:

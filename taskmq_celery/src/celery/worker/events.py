@@ -27,7 +27,7 @@ from celery.utils.time import utcoffset
 from taskmq_celery.configuration.broker_urls import carries_control
 from taskmq_celery.wire.amqp_publishers import round_trip, watch_connections
 from taskmq_celery.wire.kombu_sockets import close_idle_sockets, is_py_amqp, socket_options
-from taskmq_celery.wire.mode import is_redis
+from taskmq_celery.wire.mode import broker_of
 from taskmq_celery.wire.send_time import SENT_AT, events_header
 
 from .heartbeat import Heart
@@ -201,7 +201,7 @@ class WorkerDispatcher(EventDispatcher):
                 serializer=self.serializer,
                 auto_declare=False,
             )
-            if is_redis(self.app.conf):
+            if broker_of(self.app.conf).needs_socket_care:
                 close_idle_sockets(self.producer.channel, keep_one=True)
         for group, events in groupby(batch, lambda event: group_from(event[0])):
             if group == "task":

@@ -12,7 +12,7 @@ from celery.utils.log import get_logger
 from celery.utils.shutdown_requests import shutdown_on_exit
 from taskmq_celery.wire.kombu_channels import own_channel
 from taskmq_celery.wire.kombu_sockets import SubscriptionCheck, is_py_amqp, socket_options
-from taskmq_celery.wire.mode import broker_kind, is_redis
+from taskmq_celery.wire.mode import broker_of
 
 from .control import Panel
 from .reconnecting import RetryLogger, one_line
@@ -56,7 +56,7 @@ class Pidbox:
 
     @property
     def _logs_outages(self) -> bool:
-        return broker_kind(self.consumer.app.conf) != "kombu"
+        return not broker_of(self.consumer.app.conf).has_kombu_consumer
 
     def start(self, c: Any) -> None:
         """Start the thread, and wait up to `START_TIMEOUT` for it to listen."""
@@ -167,7 +167,8 @@ class Pidbox:
             consumer.app.control.mailbox(connection),
             connection,
         )
-        if is_redis(conf):
+        subscribes = broker_of(conf).broadcasts_by_pubsub
+        if subscribes:
             source = SubscriptionCheck(conf, connection, channel)
             # The pool's connections have no timeout, so a reply could wait for ever.
             mailbox.uses_pool = conf.broker_read_url != conf.broker_write_url
@@ -184,7 +185,7 @@ class Pidbox:
         )
         self.node.listen(channel, callback=self.on_message)
         try:
-            if is_redis(conf):  # kombu subscribes in the first call, and Redis keeps no commands
+            if subscribes:  # kombu subscribes in the first call, and Redis keeps no commands
                 with suppress(TimeoutError):
                     source.drain_events(timeout=POLL_INTERVAL)
         finally:

@@ -16,7 +16,7 @@ from celery.concurrency.thread import PreforkSubstitute
 from celery.exceptions import ImproperlyConfigured
 from celery.utils.log import mlevel
 from celery.utils.nodenames import node_format, worker_direct
-from taskmq_celery.wire.mode import is_redis
+from taskmq_celery.wire.mode import broker_of
 
 from .sizing import resolve_concurrency
 
@@ -191,7 +191,9 @@ class StartupOptions:
         """Redis can answer the first check and then refuse, as when it has too many clients."""
         conf = self.app.conf
         retry = conf.broker_connection_retry_on_startup
-        if is_redis(conf) and (conf.broker_connection_retry if retry is None else retry):
+        if broker_of(conf).needs_connection_retries and (
+            conf.broker_connection_retry if retry is None else retry
+        ):
             return int(conf.broker_connection_max_retries or 0) or None
         return 0
 

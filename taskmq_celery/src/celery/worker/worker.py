@@ -23,7 +23,7 @@ from celery.utils.shutdown_requests import listening
 from celery.utils.text import str_to_list
 from taskmq_celery.configuration.broker_urls import carries_control
 from taskmq_celery.configuration.worker_rates import worker_rate
-from taskmq_celery.wire.mode import is_plain_broker, is_redis
+from taskmq_celery.wire.mode import awaits_lua_probe, broker_of
 from taskmq_celery.wire.scripting import detect
 
 from . import state
@@ -199,7 +199,7 @@ class WorkController(StartupOptions):
         before, self.consumed = self.consumed, dict(queues)
         if self._engine is not None:
             # Without any queue, the engine would not ask for the messages that are still held.
-            is_idle = not queues and is_plain_broker(self.app.conf)
+            is_idle = not queues and broker_of(self.app.conf).ties_messages_to_connection
             self._engine.consume([NO_QUEUE] if is_idle else list(queues))
         if self.on_queues_changed is not None:
             self.on_queues_changed(before, queues)
@@ -263,7 +263,7 @@ class WorkController(StartupOptions):
         name = "broker_connection_retry_on_startup"
         if retry is None:
             retry, name = conf.broker_connection_retry, "broker_connection_retry"
-        if retry and is_redis(conf):  # other brokers' transports retry by themselves
+        if retry and broker_of(conf).needs_connection_retries:
             max_retries = conf.broker_connection_max_retries
             with self.app.connection_for_read() as connection:
                 connection.ensure_connection(
@@ -286,7 +286,7 @@ class WorkController(StartupOptions):
 
     def _run(self) -> None:
         self._check_broker()
-        while is_redis(self.app.conf) and detect(self.app, now=True) == "unknown":
+        while awaits_lua_probe(self.app.conf) and detect(self.app, now=True) == "unknown":
             logger.warning("Redis has not said whether it runs Lua scripts; asking again")
             time.sleep(1)
             self._raise_if_stopping()

@@ -7,7 +7,7 @@ from typing import Any
 
 from taskmq import ConfigError
 from taskmq.support.celery_urls import TRANSPORT_OPTIONS
-from taskmq_celery.wire.mode import broker_kind, first_url
+from taskmq_celery.wire.mode import broker_of, first_url
 
 from .catalog import SETTINGS
 from .cluster_urls import applies_settings
@@ -74,7 +74,6 @@ NOT_USED_ON_STORES: Mapping[str, str] = {
     **NOT_USED_ON_REDIS,
     **dict.fromkeys(_MESSAGING, "applies to message brokers, and the broker URL names a store"),
 }
-BY_BROKER = {"kombu": NOT_USED, "redis": NOT_USED_ON_REDIS, "store": NOT_USED_ON_STORES}
 
 STORE_OPTIONS = frozenset({"lease", "master_name", "sentinel_kwargs", "state"})
 """The keys of ``broker_transport_options`` that the engine's stores read."""
@@ -83,9 +82,12 @@ TLS_IN_URL = ("rediss:", "rediss+", "sslmode=require", "sslmode=verify")
 
 def unused_settings(conf: Any) -> dict[str, str]:
     """The settings that were changed from their defaults and have no effect, with the reason."""
+    broker, unused = broker_of(conf), NOT_USED
+    if not broker.has_kombu_consumer:
+        unused = NOT_USED_ON_REDIS if broker.has_celery_queues else NOT_USED_ON_STORES
     return {
         name: reason
-        for name, reason in BY_BROKER[broker_kind(conf)].items()
+        for name, reason in unused.items()
         if conf.value_set_for(name) and _is_changed(name, conf[name]) and not _applies(name, conf)
     }
 
@@ -103,7 +105,7 @@ def _refused_settings(conf: Any) -> dict[str, str]:
     """Settings about encryption, credentials or isolation that this broker URL cannot honour,
     each with what to do. kombu applies all of them to Celery's own brokers."""
     url = first_url(conf.broker_write_url)
-    if broker_kind(conf) != "store" or url.startswith(("memory", "sqlite")):
+    if broker_of(conf).has_celery_queues or url.startswith(("memory", "sqlite")):
         return {}
     refused = {
         name: "put it in broker_url"

@@ -9,7 +9,7 @@ from typing import Any
 from taskmq import Config, ConfigError
 from taskmq.support.celery_urls import with_settings
 from taskmq.support.environment import variable_value
-from taskmq_celery.wire.mode import broker_kind, first_url
+from taskmq_celery.wire.mode import broker_of, first_url
 
 from .broker_urls import UnsupportedBroker, broker_url
 from .cluster_urls import applies_settings
@@ -132,7 +132,7 @@ def restarts_after_steps(conf: Any) -> bool:
 
 def _transport_url(conf: Any) -> str:
     """The store's URL. For Celery's brokers it is only a label: see `wire.opening`."""
-    if broker_kind(conf) == "store":
+    if not broker_of(conf).has_celery_queues:
         url = broker_url(conf.broker_write_url, conf.broker_transport_options)
         if applies_settings(conf.broker_write_url):
             url = with_settings(url, conf.broker_transport_options, conf.broker_use_ssl)

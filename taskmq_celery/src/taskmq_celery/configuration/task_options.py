@@ -10,7 +10,7 @@ from taskmq.model.policy import TaskPolicy
 from taskmq.support.validation import nearest
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.execution.rate_limits import rate_for
-from taskmq_celery.wire.mode import is_plain_broker, is_signed, named_store, wire_choice
+from taskmq_celery.wire.mode import broker_of, is_signed, named_store, wire_choice
 
 __all__ = ["OPTIONS", "check_store", "has_options", "policy_options"]
 
@@ -80,7 +80,7 @@ def check_store(app: CeleryApp, task: CeleryTask) -> None:
     """Raises `ConfigError` if the app's settings give the task's options no job store."""
     conf, options = app.conf, task.taskmq or {}
     subject = f"task {task.name!r} sets {', '.join(options)} in taskmq={{...}}"
-    if is_plain_broker(conf) and named_store(conf) is None:
+    if not broker_of(conf).can_hold_store and named_store(conf) is None:
         raise ConfigError(
             f"{subject}, which needs a job store beside this broker. Set "
             'broker_transport_options={"state": "postgresql://..."}, or a redis:// URL'

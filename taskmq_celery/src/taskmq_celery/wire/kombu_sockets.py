@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from .mode import is_redis
+from .mode import broker_of
 from .polling import check_interval
 
 __all__ = ["SubscriptionCheck", "close_idle_sockets", "is_py_amqp", "socket_options"]
@@ -19,7 +19,7 @@ def is_py_amqp(connection: Any) -> bool:
 
 def socket_options(conf: Any) -> dict[str, Any]:
     """Transport options that bound every wait; kombu sets no timeout. Empty for other brokers."""
-    if not is_redis(conf):
+    if not broker_of(conf).needs_socket_care:
         return {}
     given = conf.broker_transport_options or {}
     names = "socket_timeout", "socket_connect_timeout"

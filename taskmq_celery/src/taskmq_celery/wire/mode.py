@@ -1,8 +1,10 @@
-"""Decide whether an app publishes Celery messages or native jobs."""
+"""Choose an app's `Mode`: what its broker can do, and what it sends as Celery messages."""
 
 from __future__ import annotations
 
 import os
+from dataclasses import asdict
+from functools import cache
 from importlib.util import find_spec
 from typing import Any, Literal, NamedTuple
 from urllib.parse import parse_qsl
@@ -14,23 +16,22 @@ from taskmq.support.environment import variable_value
 from taskmq.support.urls import CLUSTER_SCHEMES
 from taskmq_celery.celery_app import CeleryApp
 
+from .capabilities import MESSAGE_BROKER, REDIS, REDIS_WITHOUT_LUA, STORE, Broker, Mode
 from .scripting import detect, known
 
 __all__ = [
-    "Wire",
-    "broker_kind",
+    "Broker",
+    "Mode",
+    "awaits_lua_probe",
+    "broker_of",
     "first_url",
     "has_socket_timeout",
-    "is_plain_broker",
-    "is_redis",
-    "is_redis_without_lua",
+    "is_in_process",
     "is_signed",
+    "mode_of",
     "named_store",
     "wire_choice",
-    "wire_of",
 ]
-
-BrokerKind = Literal["store", "redis", "kombu"]
 
 CHOICES = ("auto", "celery", "native")
 REDIS_SCHEMES = frozenset({"redis", "rediss", "redis+socket", "sentinel"})
@@ -41,44 +42,67 @@ STORE_SCHEMES = DATABASE_SCHEMES.union(
 """Broker URLs that only the engine can open."""
 
 
-class Wire(NamedTuple):
-    """The kind of an app's broker, and what the app publishes to it as Celery messages."""
+def mode_of(app: CeleryApp) -> Mode:
+    """The app's mode. It is chosen at first use, and again when a setting has changed.
 
-    broker: BrokerKind
-    tasks: bool
-    """Single tasks and plain groups."""
-    canvases: bool
-    """Chains, chords, links and retries."""
-    reason: str
-    """The explanation that ``celery doctor`` prints."""
-
-
-def wire_of(app: CeleryApp) -> Wire:
-    """The mode for the app's settings. Raises `ConfigError`.
-
-    The first call connects to a Redis broker, to see whether it runs Lua.
+    The first call connects to a Redis broker, to see whether it runs Lua. Raises `ConfigError`.
     """
     conf = app.conf
+    url = conf.broker_write_url  # loads the settings, which may change their revision
+    key = conf.revision, url, os.environ.get("TASKMQ_WIRE")
+    chosen: tuple[object, Mode] | None = vars(conf).get("_mode")
+    if chosen and chosen[0] == key:
+        return chosen[1]
+    mode = _choose_mode(app)
+    # Redis may still say that it lacks Lua, and a queue with an exchange may be added at any time.
+    if not (mode.has_lua_intake and (conf.task_queues or known(conf) == "unknown")):
+        vars(conf)["_mode"] = key, mode
+    return mode
+
+
+def broker_of(conf: Any) -> Broker:
+    """The part of the mode that needs no connection. Raises `ConfigError`.
+
+    Redis is taken to run Lua until `mode_of` has found that it does not.
+    """
+    broker = _broker_of_url(conf)
+    return REDIS_WITHOUT_LUA if broker is REDIS and known(conf) == "denied" else broker
+
+
+def awaits_lua_probe(conf: Any) -> bool:
+    """Whether the broker is a Redis that has not yet said if it runs Lua."""
+    return _broker_of_url(conf) is REDIS and known(conf) == "unknown"
+
+
+def _choose_mode(app: CeleryApp) -> Mode:
+    conf = app.conf
     choice = wire_choice(conf)
-    broker, scripting = _kind_of_url(conf), "allowed"
-    if broker == "redis":
+    broker, scripting = _broker_of_url(conf), "allowed"
+    if broker is REDIS:
         scripting = known(conf)
         if scripting == "unknown":
             scripting = "allowed" if conf.task_always_eager else detect(app)
         if scripting == "denied":
-            broker = "kombu"
-    if broker == "store":
-        return Wire(broker, False, False, "the broker is a job store")
+            broker = REDIS_WITHOUT_LUA
+    if broker is STORE:
+        return _mode(broker, False, False, "the broker is a job store")
     if choice != "auto":
-        return Wire(broker, choice == "celery", choice == "celery", f"taskmq_wire is {choice!r}")
+        return _mode(broker, choice == "celery", choice == "celery", f"taskmq_wire is {choice!r}")
     if scripting != "allowed":  # workers with and without Lua can run messages
-        return Wire(broker, True, True, "Redis is not known to run Lua")
-    if broker == "redis":
-        needed = _kombu_feature(app)
-        return Wire(broker, True, bool(needed), needed or "Redis runs Lua and advances them itself")
+        return _mode(broker, True, True, "Redis is not known to run Lua")
+    if broker is REDIS:
+        need = _kombu_feature(app)
+        return _mode(broker, True, bool(need), need or "Redis runs Lua and advances them itself")
     if named_store(conf) is None:
-        return Wire(broker, True, True, "the broker cannot hold a job store")
-    return Wire(broker, False, False, "the settings name a job store beside the broker")
+        return _mode(broker, True, True, "the broker cannot hold a job store")
+    return _mode(broker, False, False, "the settings name a job store beside the broker")
+
+
+@cache
+def _mode(broker: Broker, tasks: bool, canvases: bool, reason: str) -> Mode:
+    return Mode(
+        **asdict(broker), sends_task_messages=tasks, sends_canvas_messages=canvases, reason=reason
+    )
 
 
 def wire_choice(conf: Any) -> str:
@@ -118,6 +142,11 @@ def has_socket_timeout(conf: Any) -> bool:
     return bool(in_url or (conf.broker_transport_options or {}).get("socket_timeout"))
 
 
+def is_in_process(conf: Any) -> bool:
+    """Whether the queues are in this process's memory, as in tests."""
+    return first_url(conf.broker_write_url).startswith("memory")
+
+
 def is_signed(conf: Any) -> bool:
     """Whether workers accept signed messages only."""
     return list(conf.accept_content or ()) == ["auth"]
@@ -127,45 +156,21 @@ def _query(url: str) -> dict[str, str]:
     return dict(parse_qsl(url.partition("?")[2])) if "?" in url else {}
 
 
-def broker_kind(conf: Any) -> BrokerKind:
-    """Whether the broker is an engine store, Redis with kombu's lists, or another kombu broker.
-
-    Does not connect. A Redis that `wire_of` has found to run no Lua is another kombu broker.
-    """
-    kind = _kind_of_url(conf)
-    return "kombu" if kind == "redis" and known(conf) == "denied" else kind
-
-
-def is_redis(conf: Any) -> bool:
-    """Whether the broker is Redis with kombu's lists, with or without Lua."""
-    return _kind_of_url(conf) == "redis"
-
-
-def is_redis_without_lua(conf: Any) -> bool:
-    """Whether `wire_of` has found the broker to be a Redis that runs no Lua."""
-    return is_redis(conf) and known(conf) == "denied"
-
-
-def is_plain_broker(conf: Any) -> bool:
-    """Whether the broker cannot hold a job store, as with RabbitMQ or SQS."""
-    return _kind_of_url(conf) == "kombu"
-
-
-def _kind_of_url(conf: Any) -> BrokerKind:
+def _broker_of_url(conf: Any) -> Broker:
     url = first_url(conf.broker_write_url)
     scheme = url.partition(":")[0]
     if scheme == "memory" and wire_choice(conf) == "celery":
-        return "kombu"
+        return MESSAGE_BROKER
     if scheme in STORE_SCHEMES:
-        return "store"
+        return STORE
     if scheme.startswith(("sqla+sqlite", "sqla+postgresql")) and not find_spec("sqlalchemy"):
-        return "store"  # kombu cannot open it, and the engine can
+        return STORE  # kombu cannot open it, and the engine can
     if (conf.broker_transport or scheme) not in REDIS_SCHEMES:
         if "://" in url and not conf.broker_transport:
             _check_scheme(scheme)
-        return "kombu"
+        return MESSAGE_BROKER
     # kombu's lists know none of these options: using them would mix separate deployments.
-    return "store" if _query(url).keys() & {"cluster", "db", "namespace"} else "redis"
+    return STORE if _query(url).keys() & {"cluster", "db", "namespace"} else REDIS
 
 
 def _check_scheme(scheme: str) -> None:
@@ -187,3 +192,38 @@ def _kombu_feature(app: CeleryApp) -> str | None:
     else:
         has_exchange = conf.task_default_exchange_type != "direct"
     return "an exchange routes tasks to queues" if has_exchange else None
+
+
+# -- released names, which the shim no longer uses -------------------------------------------------
+
+BrokerKind = Literal["store", "redis", "kombu"]
+
+
+class Wire(NamedTuple):
+    broker: BrokerKind
+    tasks: bool
+    canvases: bool
+    reason: str
+
+
+def wire_of(app: CeleryApp) -> Wire:
+    mode = mode_of(app)
+    kind = broker_kind(app.conf)
+    return Wire(kind, mode.sends_task_messages, mode.sends_canvas_messages, mode.reason)
+
+
+def broker_kind(conf: Any) -> BrokerKind:
+    broker = broker_of(conf)
+    return "store" if broker is STORE else "redis" if broker is REDIS else "kombu"
+
+
+def is_redis(conf: Any) -> bool:
+    return _broker_of_url(conf) is REDIS
+
+
+def is_redis_without_lua(conf: Any) -> bool:
+    return broker_of(conf) is REDIS_WITHOUT_LUA
+
+
+def is_plain_broker(conf: Any) -> bool:
+    return broker_of(conf) is MESSAGE_BROKER

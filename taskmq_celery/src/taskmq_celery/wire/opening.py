@@ -8,7 +8,7 @@ from taskmq import Transport
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.configuration.cluster_urls import applies_settings
 
-from .mode import Wire
+from .mode import Mode
 
 __all__ = ["connection_settings", "open_transport"]
 
@@ -24,11 +24,11 @@ CONNECTION_SETTINGS = (
 )
 
 
-def open_transport(app: CeleryApp, wire: Wire) -> Transport | None:
+def open_transport(app: CeleryApp, mode: Mode) -> Transport | None:
     """The transport over Celery's queues; ``None`` for a store that the engine opens by URL."""
-    if wire.broker == "store":
+    if not mode.has_celery_queues:
         return None
-    if wire.broker == "redis":  # each package needs its broker's client library
+    if mode.has_lua_intake:  # each package needs its broker's client library
         from . import redis
 
         return redis.open_transport(app)
@@ -37,10 +37,10 @@ def open_transport(app: CeleryApp, wire: Wire) -> Transport | None:
     return broker.open_transport(app)
 
 
-def connection_settings(conf: Any, wire: Wire) -> tuple[Any, ...]:
+def connection_settings(conf: Any, mode: Mode) -> tuple[Any, ...]:
     """The settings that a transport was opened with. It is reopened when they change."""
-    if wire.broker == "store" and not applies_settings(conf.broker_write_url):
+    if not mode.has_celery_queues and not applies_settings(conf.broker_write_url):
         return (conf.broker_write_url,)
-    counts_steps = wire.broker == "redis" and not wire.canvases
+    layout = mode.has_lua_intake, mode.sends_task_messages, mode.advances_canvases_in_broker
     values = (repr(getattr(conf, name)) for name in CONNECTION_SETTINGS)
-    return (conf.broker_write_url, wire.broker, wire.tasks, counts_steps, *values)
+    return (conf.broker_write_url, mode.has_celery_queues, *layout, *values)

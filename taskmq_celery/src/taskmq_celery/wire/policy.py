@@ -29,7 +29,7 @@ from taskmq_celery.execution.worker_lost import worker_lost_message
 from taskmq_celery.message import BODY, MESSAGE
 
 from .forwarding import ForwardingTransport, with_fields
-from .mode import is_signed, wire_of
+from .mode import is_signed, mode_of
 
 __all__ = ["WorkerPolicy", "acks_failure", "at_most_once_tasks", "runs_at_most_once"]
 
@@ -67,7 +67,7 @@ class WorkerPolicy(ForwardingTransport):
         self._app = app
         self._at_most_once = at_most_once_tasks(app)
         self._accepts_json = accepts_codec(app.conf.accept_content, JsonCodec.name)
-        self._broker_acks = wire_of(app).broker == "kombu"
+        self._broker_acks = mode_of(app).has_kombu_consumer
         tasks = {} if self._broker_acks else dict(app._tasks)
         self._requeued_on_timeout = {
             name for name, task in tasks.items() if not acks_failure(task, "acks_on_timeout")

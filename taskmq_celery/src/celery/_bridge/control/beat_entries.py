@@ -11,7 +11,7 @@ from kombu.exceptions import OperationalError
 
 from taskmq.admin.schedules import ExternalSchedule
 from taskmq.errors import TransportUnavailable, UnknownSchedule
-from taskmq_celery.wire.mode import wire_of
+from taskmq_celery.wire.mode import mode_of
 
 from . import django_entries
 from .beat_state import LastRuns, Run
@@ -37,7 +37,7 @@ class BeatEntries:
         entries = [each for each in self._entries() if each.name not in names]
         runs: list[Run | None] = [None] * len(entries)
         # On a kombu broker the last runs are messages, and reading them hides them from a beat.
-        if entries and wire_of(self._app).broker != "kombu":
+        if entries and mode_of(self._app).records_every_job:
             with _engine_errors():
                 runs = LastRuns(self._app).read(*entries)
         described = map(self._described, entries, runs)

@@ -15,7 +15,7 @@ from taskmq import ConfigError, Transport
 from taskmq.clock import SystemClock
 from taskmq.errors import TransportError
 from taskmq.scheduler import leader
-from taskmq_celery.wire.mode import is_plain_broker, is_redis_without_lua, named_store
+from taskmq_celery.wire.mode import broker_of, named_store
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -39,7 +39,7 @@ def wants_leader(app: Celery) -> bool:
     with properly_configured():
         if wanted not in (None, True, False):
             raise ConfigError(f"taskmq_beat_leader must be True or False, got {wanted!r}")
-        if wanted and is_plain_broker(app.conf) and named_store(app.conf) is None:
+        if wanted and not broker_of(app.conf).can_hold_store and named_store(app.conf) is None:
             raise ConfigError(NO_STORE)
     return bool(wanted)
 
@@ -58,7 +58,8 @@ class _AppLeases:
 
     def _store(self) -> Transport:
         store = engine_for(self._app).transport  # also finds out whether Redis runs Lua
-        return self._store_without_lua if is_redis_without_lua(self._app.conf) else store
+        lacks_lua = broker_of(self._app.conf).needs_store_without_lua
+        return self._store_without_lua if lacks_lua else store
 
     @cached_property
     def _store_without_lua(self) -> Transport:

@@ -17,7 +17,7 @@ from taskmq.model.documents import DocumentChange
 from taskmq.model.ids import new_id
 from taskmq.transport import Documents
 from taskmq_celery.wire.broker.beat_log import BeatLog
-from taskmq_celery.wire.mode import wire_of
+from taskmq_celery.wire.mode import mode_of
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -66,8 +66,7 @@ class LastRuns:
     def __init__(self, app: Celery) -> None:
         self._app = app
         self._log: BeatLog | None = None
-        wire = wire_of(app)
-        if wire.broker == "kombu" and wire.tasks:
+        if not mode_of(app).has_store:
             transport: Any = engine_for(app).transport
             self._log = BeatLog(transport.queues.admin)
 

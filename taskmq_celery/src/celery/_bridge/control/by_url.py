@@ -6,7 +6,7 @@ from celery import Celery
 from celery._bridge.engine import engine_for
 from taskmq import Transport
 from taskmq_celery.configuration.broker_urls import BROKERS
-from taskmq_celery.wire.mode import is_redis, wire_of
+from taskmq_celery.wire.mode import mode_of
 
 __all__ = ["open_queues"]
 
@@ -17,13 +17,13 @@ def open_queues(url: str) -> Transport | None:
         return None
     app = Celery(set_as_current=False, fixups=[])
     app.conf.update(broker_read_url=url, broker_write_url=url)
-    wire = wire_of(app)
-    if not wire.tasks:
+    mode = mode_of(app)
+    if not mode.sends_task_messages:
         return None
-    if wire.broker == "kombu" and not is_redis(app.conf):
+    if not mode.can_hold_store:
         return engine_for(app).transport
     from taskmq_celery.wire import redis  # needs redis-py
 
-    if wire.broker == "kombu":
+    if mode.needs_store_without_lua:
         return engine_for(app).transport if redis.has_declared_queues(app, url) else None
     return redis.open_if_declared(app, url)

@@ -15,7 +15,7 @@ from celery.canvas.route import route_of_canvas
 from taskmq.support.urls import without_passwords
 from taskmq_celery.configuration.checks import PREFORK_ONLY, check_settings, unused_settings
 from taskmq_celery.configuration.engine_config import is_wanted
-from taskmq_celery.wire.mode import first_url, is_redis_without_lua, wire_of
+from taskmq_celery.wire.mode import Mode, first_url, mode_of
 from taskmq_celery.wire.policy import at_most_once_tasks
 
 if TYPE_CHECKING:
@@ -59,11 +59,11 @@ def _run(app: Celery, subject: str, check: Check) -> list[Finding]:
 
 
 def _settings(app: Celery) -> Iterator[Finding]:
-    conf, wire = app.conf, wire_of(app)
+    conf, mode = app.conf, mode_of(app)
     check_settings(conf)
-    if is_redis_without_lua(conf):
+    if mode.needs_store_without_lua:
         yield Finding("ok", "lua", "not used: workers claim messages with RPOPLPUSH, under a lease")
-    if wire.broker == "redis" and not wire.canvases:
+    if mode.advances_canvases_in_broker:
         text = "celery purge drops the ready steps of a canvas; deleting the Redis list does not"
         yield Finding("differs", "purge", text)
     for name, reason in unused_settings(conf).items():
@@ -97,7 +97,7 @@ def _routes(app: Celery) -> Iterator[Finding]:
     if chains.form is not Form.JOB:
         return
     form, reasons = Form.STEP, task_hooks(app)
-    if wire_of(app).tasks:
+    if mode_of(app).sends_task_messages:
         form = Form.MESSAGE
         reasons = {name: why for name in app.tasks if (why := reason_of_task(app, name))}
     if reasons:
@@ -109,13 +109,14 @@ def _route_finding(app: Celery, subject: str, route: Route) -> Finding:
     text = f"{subject} are {route.form.value}, because {route.reason}"
     if route.form is Form.MESSAGE:
         return Finding("ok", "wire", text)
-    advice = "" if wire_of(app).broker == "store" else ": set TASKMQ_WIRE=celery while any are left"
+    can_switch = mode_of(app).has_celery_queues
+    advice = ": set TASKMQ_WIRE=celery while any are left" if can_switch else ""
     return Finding("differs", "wire", f"{text}. Celery workers cannot run them{advice}")
 
 
 def _broker(app: Celery) -> Iterator[Finding]:
-    kind, url = wire_of(app).broker, without_passwords(first_url(app.conf.broker_write_url))
-    if kind != "store":
+    mode, url = mode_of(app), without_passwords(first_url(app.conf.broker_write_url))
+    if mode.has_celery_queues:
         for connect in (app.connection_for_read, app.connection_for_write):
             with connect() as connection:
                 connection.ensure_connection(max_retries=len(connection.alt), interval_start=0)
@@ -125,17 +126,17 @@ def _broker(app: Celery) -> Iterator[Finding]:
     for each in depths:
         counts = f"{each.ready} ready, {each.delayed} delayed, {each.dead} dead letters"
         yield Finding("ok", f"queue {each.queue}", counts)
-    for text in _broker_risks(app, kind):
+    for text in _broker_risks(app, mode):
         yield Finding("warning", "broker", text)
 
 
-def _broker_risks(app: Celery, kind: str) -> list[str]:
+def _broker_risks(app: Celery, mode: Mode) -> list[str]:
     """The broker's findings. Each package needs its own client library, so only one is imported."""
-    if kind == "redis":
+    if mode.has_lua_intake:
         from taskmq_celery.wire import redis
 
         return redis.findings(app, engine_for(app).transport)
-    if kind == "kombu":
+    if mode.has_kombu_consumer:
         from taskmq_celery.wire import broker
 
         return broker.findings(app)

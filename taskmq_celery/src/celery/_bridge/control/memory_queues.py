@@ -67,7 +67,7 @@ def _stores() -> list[tuple[Celery, Transport]]:
     found = {}
     for app in filter(None, (reference() for reference in _apps.valuerefs())):
         built = app._engine
-        if built is not None and built.pid == os.getpid() and built.broker == "store":
+        if built is not None and built.pid == os.getpid() and not built.mode.has_celery_queues:
             engine = built.engine
             if engine.config.transport.startswith("memory://"):
                 found[id(engine.transport)] = app, engine.transport

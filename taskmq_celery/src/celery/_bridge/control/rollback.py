@@ -22,7 +22,7 @@ from taskmq_celery.codec import PREFIX
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import delivery_of
 from taskmq_celery.wire.job_pages import pages
-from taskmq_celery.wire.mode import wire_of
+from taskmq_celery.wire.mode import mode_of
 from taskmq_celery.wire.policy import at_most_once_tasks
 from taskmq_celery.wire.republishing import publish_job
 from taskmq_celery.wire.worker_liveness import reclaim_from_gone
@@ -53,15 +53,15 @@ def roll_back(app: Celery, *, dry_run: bool = False) -> Report:
 
     Raises `ConfigError` if the broker is a job store, and `TaskmqError` while workers are running.
     """
-    kind = wire_of(app).broker
-    if kind == "store":
+    mode = mode_of(app)
+    if not mode.has_celery_queues:
         raise ConfigError(
             "broker_url names a taskmq store, which has no Celery queues to return to"
         )
     app.loader.import_default_modules()
     app.finalize(auto=True)
     report = Report()
-    if kind == "redis":  # each package needs its broker's client library
+    if mode.has_lua_intake:  # each package needs its broker's client library
         from taskmq_celery.wire import redis
 
         stores = redis.job_stores(engine_for(app).transport)
@@ -70,18 +70,18 @@ def roll_back(app: Celery, *, dry_run: bool = False) -> Report:
 
         stores = broker.job_stores(app)
     if not dry_run:
-        if kind == "kombu":
+        if mode.has_kombu_consumer:
             _reclaim_messages(engine_for(app).transport)
         for store in stores:
             _reclaim(store)
-        if kind == "redis":
+        if mode.has_lua_intake:
             report.returned += redis.return_delayed_tasks(engine_for(app).transport, app.conf)
     with app.connection_for_write(transport_options={"confirm_publish": True}) as connection:
         producer = None if dry_run else app.amqp.Producer(connection, auto_declare=False)
         with connection._reraise_as_library_errors():
             for store in stores:
                 _return_jobs(app, store, producer, report)
-    if kind == "redis" and not dry_run:
+    if mode.has_lua_intake and not dry_run:
         redis.delete_revoked_messages(engine_for(app).transport)
     return report
 

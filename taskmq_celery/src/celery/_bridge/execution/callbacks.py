@@ -23,7 +23,7 @@ from celery.canvas.walking import is_canvas
 from celery.result import result_from_tuple
 from celery.utils.log import get_logger
 from taskmq_celery.execution.request_state import ADDITIONS, PENDING_RETRY, SUCCESSORS
-from taskmq_celery.wire.mode import wire_of
+from taskmq_celery.wire.mode import mode_of
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -48,7 +48,10 @@ def follow_up(app: Celery, request: Any, retval: Any, task_id: str) -> None:
     successors = vars(request).get(SUCCESSORS)
     if successors is not None:
         # Where canvases are messages, a native one exists only because messages cannot carry it.
-        has_hooks = has_successor_hook(app, successors.upcoming()) and not wire_of(app).canvases
+        has_hooks = (
+            has_successor_hook(app, successors.upcoming())
+            and not mode_of(app).sends_canvas_messages
+        )
         take_over_successors(app, request, has_hooks=has_hooks)
     if request.callbacks or request.chain:
         with as_steps(ADDITIONS in vars(request)):

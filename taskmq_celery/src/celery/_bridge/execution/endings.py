@@ -53,7 +53,7 @@ from taskmq_celery.message import (
     requeued_envelope,
     retry_envelope,
 )
-from taskmq_celery.wire.mode import wire_of
+from taskmq_celery.wire.mode import mode_of
 
 from .resuming import ignored_ending
 from .retry_events import announce_retried, send_retry
@@ -190,7 +190,9 @@ def retry_ending(
     envelope: Sealed | None
     if getattr(retry, "next_attempt", None):
         envelope = next_attempt(app, ctx, *retry.next_attempt)
-    elif is_message and (getattr(retry.sig, "retry_changes", None) or wire_of(app).canvases):
+    elif is_message and (
+        getattr(retry.sig, "retry_changes", None) or mode_of(app).sends_canvas_messages
+    ):
         announce_retried(celery_task, ctx.worker, retry, partial(_traceback_text, retry))
         return _publish_retry(ctx, retry)
     else:

@@ -21,7 +21,7 @@ from celery.exceptions import Reject
 from celery.utils.log import get_logger
 from taskmq_celery.execution.request_state import ADDITIONS, EXITS, FROM_MESSAGE
 from taskmq_celery.execution.shutdown_deadline import call_bounded
-from taskmq_celery.wire.mode import broker_kind, wire_of
+from taskmq_celery.wire.mode import broker_of, mode_of
 
 from .context import Context
 from .outages import requeue_on_outage
@@ -93,7 +93,7 @@ def publish_retry(task: Any, request: Any, retry: Any) -> None:
     is_hooked = has_successor_hook(app, [{"task": task.name}])
     is_job = is_hooked and (additions is not None or is_step(request))
     is_message = additions is None and (
-        is_hooked or retry.sig.retry_changes or wire_of(app).canvases
+        is_hooked or retry.sig.retry_changes or mode_of(app).sends_canvas_messages
     )
     if is_job or (is_message and has_steps(app.conf)):
         retry.next_attempt = capture_step(request.id, partial(send_retry, retry))
@@ -223,7 +223,7 @@ def _is_only_record(backend: Any, request: Any) -> bool:
 
 def _has_no_store(app: Celery) -> bool:
     built = app._engine
-    return bool((built.broker if built else broker_kind(app.conf)) == "kombu")
+    return not (built.mode if built else broker_of(app.conf)).records_every_job
 
 
 def _is_read_by_chord(backend: Any, request: Any) -> bool:

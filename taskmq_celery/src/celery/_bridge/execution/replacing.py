@@ -23,7 +23,7 @@ from taskmq import current_task
 from taskmq_celery.execution.request_state import ADDITIONS, FOLLOWS
 from taskmq_celery.graph import Place
 from taskmq_celery.message import Member
-from taskmq_celery.wire.mode import wire_of
+from taskmq_celery.wire.mode import mode_of
 
 from .callbacks import take_over_successors
 from .outages import requeue_on_outage
@@ -123,7 +123,7 @@ def _needs_messages(app: Celery, request: Any, sig: Any) -> bool:
     additions = vars(request).get(ADDITIONS)
     if additions is None or not additions.is_in_workflow:
         return False
-    if not wire_of(app).tasks or app.conf.get("taskmq_stepwise"):
+    if not mode_of(app).sends_task_messages or app.conf.get("taskmq_stepwise"):
         return False
     if not counts_chords(app) and has_chord(sig):
         return False
@@ -142,8 +142,7 @@ def _is_replaced_in_engine(app: Celery, request: Any, sig: Any) -> bool:
     if not is_from_message(request):
         additions = vars(request).get(ADDITIONS)
         return additions is not None and (additions.is_in_workflow or not publish_hook(app, [sig]))
-    wire = wire_of(app)
-    if is_step(request) or wire.broker != "redis" or wire.canvases:
+    if is_step(request) or not mode_of(app).advances_canvases_in_broker:
         return False
     return not (request.chain or request.chord or reason_against_workflow(app, sig))
 

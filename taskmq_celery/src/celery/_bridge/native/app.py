@@ -21,7 +21,7 @@ from taskmq.events import EventSink
 from taskmq.schedule import Schedule
 from taskmq_celery.codec import JsonCodec
 from taskmq_celery.configuration.engine_config import is_wanted
-from taskmq_celery.wire.mode import is_plain_broker, wire_of
+from taskmq_celery.wire.mode import mode_of
 
 from .celery_methods import add_celery_methods
 from .counterpart import counterpart_of, register_counterpart
@@ -201,7 +201,8 @@ class EngineApp(App):
     def _store_natively(
         self, calls: Sequence[Call[R]], connection: object | None
     ) -> list[Result[R]]:
-        if wire_of(self.celery_app).tasks and is_plain_broker(self.celery_app.conf):
+        mode = mode_of(self.celery_app)
+        if mode.sends_task_messages and not mode.can_hold_store:
             raise ConfigError(
                 f"{calls[0].task.name}: workflows, keys, limits and connection= need a job store "
                 'beside this broker. Set broker_transport_options={"state": "postgresql://..."}'

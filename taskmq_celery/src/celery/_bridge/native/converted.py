@@ -22,7 +22,7 @@ from taskmq.errors import MessageError, TransportUnavailable
 from taskmq.records import JobRecord
 from taskmq_celery.codec import PREFIX
 from taskmq_celery.configuration.catalog import SETTINGS
-from taskmq_celery.wire.mode import broker_kind, is_redis
+from taskmq_celery.wire.mode import broker_of
 
 from .counterpart import register_counterpart
 from .drain import CeleryJobs, is_celery_job
@@ -81,10 +81,12 @@ class ConvertedMessages(CeleryJobs):
         self._is_prepared = True
         app, conf = self._app, self.celery.conf
         app.add_hook(LibrarySignals())
-        if broker_kind(conf) != "store" and conf.worker_enable_remote_control:
+        broker = broker_of(conf)
+        if broker.has_celery_queues and conf.worker_enable_remote_control:
             app.add_hook(RemoteRevocations(self.celery))
         # These are the periodic tasks that libraries have added to the current app.
-        app.schedule(*celery_schedules(conf.beat_schedule, reverse_priorities=is_redis(conf)))
+        reverse = broker.reverses_priorities
+        app.schedule(*celery_schedules(conf.beat_schedule, reverse_priorities=reverse))
 
     def send_task(self, name: str, *args: Any, **options: Any) -> Any:
         return self.celery.send_task(name, *args, **options)

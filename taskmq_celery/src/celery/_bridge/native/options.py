@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from taskmq import ConfigError
 from taskmq.call import Call, Options
 from taskmq.model.policy import TaskPolicy
-from taskmq_celery.wire.mode import broker_kind, is_redis
+from taskmq_celery.wire.mode import broker_of
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -105,7 +105,7 @@ def native_options(app: Celery, task: str, options: dict[str, Any]) -> dict[str,
         if value is None or name in ("producer", "add_to_parent", "reply_to", "retry"):
             continue
         if name == "priority":
-            found[name] = -value if is_redis(app.conf) else value
+            found[name] = -value if broker_of(app.conf).reverses_priorities else value
         elif name == "ignore_result":
             found["store_result"] = not value
         elif name in names:
@@ -130,6 +130,7 @@ def _seconds(when: Any) -> Any:
 def _priority(app: Celery, priority: int) -> int:
     """Convert a native priority, where higher runs first. In Celery's queues on Redis, 0 runs
     first."""
-    if broker_kind(app.conf) == "store":
+    broker = broker_of(app.conf)
+    if not broker.has_celery_queues:
         return priority
-    return max(0, -priority if is_redis(app.conf) else priority)
+    return max(0, -priority if broker.reverses_priorities else priority)

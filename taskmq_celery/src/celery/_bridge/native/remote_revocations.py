@@ -9,7 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from taskmq.hooks import WorkerHook
-from taskmq_celery.wire.mode import is_redis
+from taskmq_celery.wire.mode import broker_of
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -73,5 +73,5 @@ class RemoteRevocations(WorkerHook):
         ids = [ids] if isinstance(ids, str) else list(ids)
         terminate = bool(arguments.get("terminate"))
         revoke(self._celery, ids, terminate=terminate)
-        if not is_redis(self._celery.conf):  # Only the worker's own connection holds its messages.
+        if broker_of(self._celery.conf).ties_messages_to_connection:
             worker.app.transport.revoke(ids, terminate=terminate)

@@ -16,7 +16,7 @@ from kombu.exceptions import OperationalError
 from celery._bridge.engine import engine_for
 from celery._state import task_join_will_block
 from taskmq.errors import TransportUnavailable
-from taskmq_celery.wire.mode import is_redis
+from taskmq_celery.wire.mode import broker_of
 
 __all__ = ("retry_after_backend_outage", "wait_for_backend", "wait_for_cluster")
 
@@ -29,7 +29,7 @@ FAILOVER_POLL = 0.25
 
 def wait_for_backend(app: Any) -> bool:
     """Wait for the backend after a failed publish, and return whether to try once more."""
-    if task_join_will_block() or not is_redis(app.conf):
+    if task_join_will_block() or not broker_of(app.conf).needs_connection_retries:
         return False
     backend = app.backend
     if getattr(backend, "is_async", False) is not True or not hasattr(backend, "connparams"):

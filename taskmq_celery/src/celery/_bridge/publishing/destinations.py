@@ -10,7 +10,7 @@ from kombu.common import Broadcast
 
 from celery.exceptions import ImproperlyConfigured
 from celery.utils.nodenames import worker_direct
-from taskmq_celery.wire.mode import first_url
+from taskmq_celery.wire.mode import is_in_process
 
 __all__ = ("destination",)
 
@@ -45,7 +45,7 @@ def _only_queue(amqp: Any, exchange: str, key: str | None, named: Any) -> Any:
     bound = bound or ([named] if named else [])
     if len(bound) == 1 and not isinstance(bound[0], Broadcast):
         return bound[0]
-    if first_url(amqp.app.conf.broker_write_url).startswith("memory"):  # tests, with one worker
+    if is_in_process(amqp.app.conf):  # tests, with one worker
         return named or (bound[0] if bound else amqp.default_queue)
     reached = ", ".join("every worker" if isinstance(q, Broadcast) else q.name for q in bound)
     raise ImproperlyConfigured(

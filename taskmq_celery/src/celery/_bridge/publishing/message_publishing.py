@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from celery.utils.log import get_logger
-from taskmq_celery.wire.mode import broker_kind
+from taskmq_celery.wire.mode import broker_of
 
 from .message_builder import BuiltMessage, build_message
 
@@ -73,7 +73,7 @@ def _must_report_expiry(app: Celery, fields: dict[str, Any], queue: Any) -> bool
     if "x-dead-letter-exchange" in (getattr(queue, "queue_arguments", None) or ()):
         return False
     is_awaited = fields.get("chord") or fields.get("chain") or not fields.get("ignore_result")
-    return bool(is_awaited and app.conf.result_backend) and broker_kind(app.conf) == "kombu"
+    return bool(is_awaited and app.conf.result_backend) and broker_of(app.conf).has_kombu_consumer
 
 
 def _time_to_live(app: Celery, task_id: str, expires: Any) -> float:

@@ -14,7 +14,7 @@ from kombu.entity import maybe_delivery_mode
 from kombu.utils.json import JSONEncoder
 
 from taskmq_celery.codec import JsonCodec
-from taskmq_celery.wire.mode import wire_of
+from taskmq_celery.wire.mode import mode_of
 
 from .message_builder import BuiltMessage
 
@@ -47,7 +47,7 @@ def is_plain(app: Celery, built: BuiltMessage) -> bool:
         and JsonCodec.is_registered()
         and not conf.task_compression
         and conf.broker_read_url == conf.broker_write_url
-        and wire_of(app).tasks
+        and mode_of(app).sends_task_messages
     )
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from celery._bridge.app.configured import properly_configured
-from taskmq_celery.wire.mode import broker_kind
+from taskmq_celery.wire.mode import broker_of
 
 from .amqp_publishing import keep_amqp_template
 from .hooks import is_observed
@@ -46,6 +46,7 @@ def publish(app: Celery, name: str, args: Any, kwargs: Any, options: dict[str, A
         else:
             send_message(app, name, built.message, built.routing, options.get("producer"))
             if may_cache:
-                is_redis = broker_kind(app.conf) == "redis"
-                (keep_list_template if is_redis else keep_amqp_template)(app, name, options, built)
+                is_scripted = broker_of(app.conf).has_lua_intake
+                keep_template = keep_list_template if is_scripted else keep_amqp_template
+                keep_template(app, name, options, built)
     return Sent(options["task_id"], bool(options.get("ignore_result")), form is Form.MESSAGE)

@@ -9,7 +9,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from taskmq_celery.configuration.task_options import check_store, has_options
-from taskmq_celery.wire.mode import is_signed, wire_of
+from taskmq_celery.wire.mode import is_signed, mode_of
 
 from .hooks import publish_hook
 from .message_builder import INDEPENDENT
@@ -67,19 +67,19 @@ def route_of(app: Celery, name: str, options: Mapping[str, Any]) -> Route:
 
 
 def _usual_route(app: Celery, name: str, options: Mapping[str, Any]) -> Route:
-    wire = wire_of(app)
+    mode = mode_of(app)
     if is_captured(options.get("task_id")):
         return Route(Form.STEP, AFTER_STEP)
-    if wire.canvases:
-        return Route(Form.MESSAGE, wire.reason)
+    if mode.sends_canvas_messages:
+        return Route(Form.MESSAGE, mode.reason)
     if in_steps():
         return Route(Form.STEP, AFTER_STEP)
     if in_messages():
-        return Route(Form.STEP if wire.broker == "store" else Form.MESSAGE, AFTER_MESSAGE)
+        return Route(Form.MESSAGE if mode.has_celery_queues else Form.STEP, AFTER_MESSAGE)
     links = options.get("link")
-    if wire.tasks and not (links and app.conf.get("taskmq_stepwise")):
+    if mode.sends_task_messages and not (links and app.conf.get("taskmq_stepwise")):
         return Route(Form.MESSAGE, "Celery workers can run them")
     has_successors = links or options.get("chain")
     if has_successors and (hook := publish_hook(app, [{"task": name, "options": options}])):
         return Route(Form.STEP, hook)
-    return Route(Form.JOB, wire.reason)
+    return Route(Form.JOB, mode.reason)

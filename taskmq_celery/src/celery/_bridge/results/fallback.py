@@ -20,7 +20,7 @@ from taskmq.errors import TransportError
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL
 from taskmq.support.deadlines import within
-from taskmq_celery.wire.mode import is_redis
+from taskmq_celery.wire.mode import broker_of
 
 from .meta import PENDING, meta_of
 
@@ -60,7 +60,7 @@ class Schedule:
 def lookup_interval(app: Celery) -> float:
     """The minimum seconds between two lookups of a task. On Redis, Celery makes none."""
     try:
-        return MIN_INTERVAL if is_redis(app.conf) else 0.0
+        return MIN_INTERVAL if broker_of(app.conf).is_idle_without_polling else 0.0
     except ConfigError:
         return 0.0
 

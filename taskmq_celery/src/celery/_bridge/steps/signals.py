@@ -25,7 +25,7 @@ from taskmq.states import TERMINAL, JobState
 from taskmq.transport import checkpoints_of
 from taskmq_celery.configuration.engine_config import is_wanted
 from taskmq_celery.message import EDITED, MAILBOX, NO_JOB_ID
-from taskmq_celery.wire.mode import wire_of
+from taskmq_celery.wire.mode import mode_of
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -65,7 +65,7 @@ def _add_signal(app: Celery, task_id: str, document: str, data: bytes) -> bool:
     (record,) = store.get([task_id])
     is_continued = bool(continuing_jobs(app, [task_id]))
     if record is None and not (
-        is_continued or wire_of(app).tasks or is_observed() or app_hook(app)
+        is_continued or mode_of(app).sends_task_messages or is_observed() or app_hook(app)
     ):
         return False  # every task is stored when it is sent
     if is_over(app, task_id, record):

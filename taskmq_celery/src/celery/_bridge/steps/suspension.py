@@ -15,7 +15,7 @@ from taskmq.model.documents import job_kind
 from taskmq.model.step_records import OUTCOME, SIGNAL
 from taskmq.transport import known_capabilities
 from taskmq_celery.message import MESSAGE, STORED
-from taskmq_celery.wire.mode import broker_kind
+from taskmq_celery.wire.mode import broker_of
 
 __all__ = [
     "SUSPENDED",
@@ -59,7 +59,7 @@ def checking_steps() -> Iterator[None]:
 def is_broker_message(conf: object, envelope: Envelope) -> bool:
     """Whether a job is an unacknowledged message, which no store knows."""
     headers = envelope.headers
-    return MESSAGE in headers and STORED not in headers and broker_kind(conf) == "kombu"
+    return MESSAGE in headers and STORED not in headers and broker_of(conf).has_kombu_consumer
 
 
 def has_steps(conf: object, context: TaskContext | None = None) -> bool:

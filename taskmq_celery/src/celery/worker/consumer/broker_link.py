@@ -15,7 +15,7 @@ from celery.worker import state
 from celery.worker.reconnecting import NO_RETRY, RetryLogger
 from taskmq_celery.message import MESSAGE
 from taskmq_celery.wire.kombu_sockets import is_py_amqp, socket_options
-from taskmq_celery.wire.mode import is_redis
+from taskmq_celery.wire.mode import broker_of
 
 from .task_consumer import QoS
 
@@ -71,7 +71,8 @@ class BrokerLink:
             if is_stopped() or (self._consumer.closing and self._uri is None):
                 raise _ClosingError
             # kombu's backoff grows to 32 s, longer than the grace period for renewing leases.
-            if self._uri and tries.count and is_redis(self._conf) and _answers(connection):
+            is_retry = self._uri and tries.count
+            if is_retry and broker_of(self._conf).needs_connection_retries and _answers(connection):
                 raise _ReachableError
 
         connection = self._consumer.connection_for_read(heartbeat=self._consumer.amqheartbeat)

@@ -6,7 +6,7 @@ import threading
 from typing import Any
 
 from celery.utils.log import get_logger
-from taskmq_celery.wire.mode import broker_kind
+from taskmq_celery.wire.mode import broker_of
 
 __all__ = ("QoS", "TaskConsumer")
 
@@ -119,6 +119,6 @@ class QoS:
         return self.value
 
     def _warn_if_unused(self) -> None:
-        if not self._has_warned and broker_kind(self._consumer.app.conf) != "kombu":
+        if not self._has_warned and not broker_of(self._consumer.app.conf).has_kombu_consumer:
             self._has_warned = True
             logger.warning(NOT_APPLIED)

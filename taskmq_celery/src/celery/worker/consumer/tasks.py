@@ -8,7 +8,7 @@ from typing import Any
 from celery import bootsteps
 from celery._bridge.engine import engine_for
 from celery.worker.reconnecting import stop_if_out_of_retries
-from taskmq_celery.wire.mode import broker_kind, is_plain_broker
+from taskmq_celery.wire.mode import broker_of
 
 from .broker_link import BrokerLink
 from .mingle import Mingle
@@ -27,19 +27,19 @@ class Tasks(bootsteps.StartStopStep):
         super().__init__(c, **kwargs)
         c.strategies = c.Strategies()
         c._is_receiving = lambda: False  # for the readiness probe
-        if is_plain_broker(c.app.conf):
+        if not broker_of(c.app.conf).can_hold_store:
             c.app._confirm_publishes()
 
     def start(self, c: Any) -> None:
         """Returns when the queues are declared and consumed, or the worker stops."""
         c.update_strategies()
-        kind = broker_kind(c.app.conf)
-        if kind in ("store", "redis"):
+        broker = broker_of(c.app.conf)
+        if not broker.has_kombu_consumer:
             c._is_receiving = lambda: True  # the engine notices an outage by itself
-        if kind == "store" or getattr(c.controller, "runs", False) is not True:
+        if not broker.has_celery_queues or getattr(c.controller, "runs", False) is not True:
             return
         transport: Any = engine_for(c.app).transport
-        if kind == "redis":
+        if broker.has_lua_intake:
             transport.intake.on_outage = partial(stop_if_out_of_retries, c)
             c.controller.on_queues_changed = transport.cancelled.update
             return

@@ -16,7 +16,7 @@ from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.message import MAILBOX, SAVED_GROUP
 from taskmq_celery.wire.job_pages import UNFINISHED
 from taskmq_celery.wire.merged import MergedTransport
-from taskmq_celery.wire.mode import is_redis
+from taskmq_celery.wire.mode import broker_of
 
 from .stores import chosen_store, implicit_stores
 from .transport import QueueTransport
@@ -43,8 +43,10 @@ class BrokerTransport(MergedTransport):
         self.queues = QueueTransport(app)
         self.chosen = chosen_store(app)
         self.implicit = [] if self.chosen else implicit_stores(app, self.queues)
-        self._is_redis = is_redis(app.conf)
-        self._has_warned = self._is_redis  # every worker can open the store on its own broker
+        self._is_store_in_broker = broker_of(app.conf).can_hold_store
+        self._has_warned = (
+            self._is_store_in_broker
+        )  # every worker can open the store on its own broker
         if self.chosen:
             super().__init__(self.chosen, [self.queues])
         else:
@@ -53,7 +55,7 @@ class BrokerTransport(MergedTransport):
     @property
     def capabilities(self) -> Capabilities:
         """On Redis, native jobs can do what its store without Lua can."""
-        if self._is_redis and not self.chosen:
+        if self._is_store_in_broker and not self.chosen:
             from taskmq.transports.redis.watch import CAPABILITIES
 
             return CAPABILITIES
@@ -67,7 +69,7 @@ class BrokerTransport(MergedTransport):
     @property
     def keeps_job_logs(self) -> bool:
         """On Redis, the implicit store takes them."""
-        return self.keeps_jobs or self._is_redis
+        return self.keeps_jobs or self._is_store_in_broker
 
     def event_source(self) -> EventSource:
         return self.queues.event_source()
@@ -86,7 +88,7 @@ class BrokerTransport(MergedTransport):
         )
         enqueued = store.enqueue(sealed)
         # On Redis, the store is in the broker, where every worker finds it.
-        if not (self._has_warned or self._is_redis):
+        if not (self._has_warned or self._is_store_in_broker):
             self._has_warned = True
             sys.stderr.write(FALLBACK_WARNING.format(store.name))
         return enqueued
@@ -112,7 +114,9 @@ class BrokerTransport(MergedTransport):
     def _step_stores(self) -> list[Transport]:
         if self.chosen:
             return [self.chosen]
-        return [store for store in self.implicit if self._is_redis and store.probe(now=True)]
+        return [
+            store for store in self.implicit if self._is_store_in_broker and store.probe(now=True)
+        ]
 
     def write(self, changes: Sequence[DocumentChange]) -> list[bool]:
         if self.implicit and any(map(self._needs_store, changes)):
@@ -125,7 +129,7 @@ class BrokerTransport(MergedTransport):
 
     def _needs_store(self, change: DocumentChange) -> bool:
         is_log = change.kind.startswith(JOB_LOG_KINDS)
-        return change.kind in (SAVED_GROUP, MAILBOX) or (is_log and self._is_redis)
+        return change.kind in (SAVED_GROUP, MAILBOX) or (is_log and self._is_store_in_broker)
 
     def _document_store(self) -> Transport:
         return next(

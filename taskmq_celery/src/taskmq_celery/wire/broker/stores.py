@@ -19,7 +19,7 @@ from taskmq.worker.store.idle import IdleGate
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.configuration.broker_urls import BROKERS, STORES, broker_url, store_of_results
 from taskmq_celery.configuration.local_store import existing_file, writable_file
-from taskmq_celery.wire.mode import first_url, is_redis, named_store, wire_of
+from taskmq_celery.wire.mode import broker_of, first_url, mode_of, named_store
 from taskmq_celery.wire.polling import idle_interval
 
 from .admin import BrokerAdmin
@@ -40,14 +40,14 @@ _open = partial(open_transport, clock=SystemClock())
 def chosen_store(app: CeleryApp) -> Transport | None:
     """The store that the settings name, or that ``taskmq_wire="native"`` implies."""
     conf = app.conf
-    if is_redis(conf):
-        if wire_of(app).tasks:
+    if broker_of(conf).can_hold_store:
+        if mode_of(app).sends_task_messages:
             return None
         from taskmq_celery.wire.redis.native_store import open_store  # needs redis-py
 
         return open_store(app)
     named = named_store(conf)
-    if named is None and wire_of(app).tasks:
+    if named is None and mode_of(app).sends_task_messages:
         return None
     if _scheme(conf) in BROKERS:
         return _with_notices(_notice_options(app))
@@ -58,7 +58,7 @@ def implicit_stores(app: CeleryApp, queues: QueueTransport) -> list[OptionalStor
     """The stores that were used when none was named. New jobs go to the first possible one."""
     conf, stores = app.conf, []
     scheme = _scheme(conf)
-    if is_redis(conf):
+    if broker_of(conf).can_hold_store:
         from taskmq_celery.wire.redis import native_store
 
         exists, opener = (

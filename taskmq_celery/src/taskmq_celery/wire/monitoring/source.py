@@ -17,7 +17,7 @@ from taskmq.model.event_source import JobEvent, Unreadable, Update, WorkerEvent
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.configuration.broker_urls import carries_control
 from taskmq_celery.wire.kombu_sockets import SubscriptionCheck, is_py_amqp, socket_options
-from taskmq_celery.wire.mode import is_redis
+from taskmq_celery.wire.mode import broker_of
 from taskmq_celery.wire.queue_names import QueueNames
 from taskmq_celery.wire.send_time import with_send_times
 
@@ -101,7 +101,7 @@ class _Subscription:
             Consumer(channel, [queue], no_ack=True, on_message=callback).consume()
         self._producer = Producer(channel, self._mailbox.exchange)
         self._drain: Callable[..., object] = connection.drain_events
-        if is_redis(app.conf):
+        if broker_of(app.conf).broadcasts_by_pubsub:
             self._drain = SubscriptionCheck(app.conf, connection, channel).drain_events
 
     def receive(self, timeout: float) -> list[Update]:

@@ -9,7 +9,7 @@ from redis.exceptions import ResponseError
 
 from taskmq import Transport
 from taskmq_celery.celery_app import CeleryApp
-from taskmq_celery.wire.mode import wire_of
+from taskmq_celery.wire.mode import mode_of
 
 __all__ = ["connection_findings", "findings"]
 
@@ -24,7 +24,7 @@ def findings(app: CeleryApp, transport: Transport) -> list[str]:
     """Messages about the risks of this configuration on this server. Connects to it."""
     with app.connection_for_read() as connection:
         found = connection_findings(app, connection)
-    if not wire_of(app).canvases:
+    if not mode_of(app).sends_canvas_messages:
         ours = {worker.id for worker in transport.workers()}
         if others := sorted({name for reply in app.control.ping() for name in reply} - ours):
             found.append(

@@ -16,7 +16,7 @@ from taskmq.transports.redis.inbound import Lists
 from taskmq.transports.redis.options import PORT, SENTINEL_PORT, Options, batch_limit, lua_option
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.configuration.engine_config import failure_ttl, result_ttl
-from taskmq_celery.wire.mode import first_url, wire_of
+from taskmq_celery.wire.mode import first_url, mode_of
 from taskmq_celery.wire.placeholder import JOB_PLACEHOLDER, PLACEHOLDER, PLACEHOLDER_TAG
 from taskmq_celery.wire.priorities import DEFAULT_STEPS
 
@@ -31,8 +31,9 @@ STRATEGY_SAMPLE = 100
 
 def list_layout(app: CeleryApp) -> Lists:
     """The lists in which kombu keeps the app's queues. Raises `ConfigError`."""
-    wire, options = wire_of(app), app.conf.broker_transport_options or {}
-    return layout_of(app.conf, options, counts_steps=wire.tasks and not wire.canvases)
+    mode, options = mode_of(app), app.conf.broker_transport_options or {}
+    counts_steps = mode.sends_task_messages and not mode.sends_canvas_messages
+    return layout_of(app.conf, options, counts_steps=counts_steps)
 
 
 def layout_of(conf: Any, options: Mapping[str, Any], *, counts_steps: bool) -> Lists:

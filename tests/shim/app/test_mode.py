@@ -1,0 +1,57 @@
+"""An app's mode is chosen at first use, and follows its settings."""
+
+import pytest
+from kombu import Exchange, Queue
+
+from taskmq_celery.wire import mode
+from taskmq_celery.wire.mode import broker_of, mode_of
+
+RABBITMQ = "amqp://127.0.0.1:1"
+REDIS = "redis://127.0.0.1:1"
+
+
+def test_the_mode_is_chosen_once(app, monkeypatch):
+    app.conf.broker_url = RABBITMQ
+    first = mode_of(app)
+    monkeypatch.setattr(mode, "_choose_mode", lambda _: pytest.fail("chosen again"))
+    assert mode_of(app) is first
+
+
+def test_a_changed_setting_or_variable_chooses_again(app, monkeypatch):
+    app.conf.broker_url = RABBITMQ
+    assert not mode_of(app).has_store
+    app.conf.broker_transport_options = {"state": "sqlite:///jobs.db"}
+    assert mode_of(app).has_store
+    monkeypatch.setenv("TASKMQ_WIRE", "celery")
+    assert not mode_of(app).has_store
+    monkeypatch.setenv("CELERY_BROKER_URL", "sqlite:///jobs.db")
+    assert not mode_of(app).has_celery_queues
+
+
+def test_a_queue_that_is_added_later_can_turn_canvases_into_messages(app):
+    app.conf.update(broker_url=f"{REDIS}?lua=on", task_queues=[Queue("celery")])
+    assert mode_of(app).advances_canvases_in_broker
+    app.amqp.queues.add(Queue("news", Exchange("news", "topic")))
+    assert mode_of(app).sends_canvas_messages
+
+
+def test_questions_about_the_broker_do_not_connect(app, monkeypatch):
+    monkeypatch.setattr(mode, "detect", lambda _: pytest.fail("connected"))
+    app.conf.broker_url = REDIS
+    assert broker_of(app.conf).reverses_priorities
+
+
+@pytest.mark.parametrize(
+    ("url", "wire", "answers"),
+    [
+        ("memory://", ("store", False, False), (False, False, False)),
+        (f"{REDIS}?lua=on", ("redis", True, False), (True, False, False)),
+        (f"{REDIS}?lua=off", ("kombu", True, True), (True, True, False)),
+        (RABBITMQ, ("kombu", True, True), (False, False, True)),
+    ],
+)
+def test_the_released_functions_give_their_old_answers(app, url, wire, answers):
+    app.conf.broker_url = url
+    assert mode.wire_of(app)[:3] == wire
+    checks = mode.is_redis, mode.is_redis_without_lua, mode.is_plain_broker
+    assert tuple(check(app.conf) for check in checks) == answers
