@@ -2,7 +2,6 @@
 
 PYTHON ?= $(firstword $(foreach name,python3 python3.14 python3.13 python3.12 python3.11 python3.10,$(shell command -v $(name))))
 BIN := .venv/bin
-WORKSPACE := celery taskmq-celery taskmq-migrate taskmq-py
 # Further arguments for pytest, as in: make test ARGS="-k lease"
 ARGS ?=
 # Tests often wait for a process or a server, so two more workers than CPUs keep the CPUs busy. A file stays in one
@@ -33,20 +32,18 @@ env: ## make or refresh the virtual environment .venv
 	@test -n "$(PYTHON)" || { echo "make: no Python found: install Python 3.10 or newer" >&2; exit 1; }
 	@$(PYTHON) tools/environment.py
 
-lock: ## update requirements-dev.lock after a requirement changed; other pins stay
+lock: ## update tools/requirements-dev.lock after a requirement changed; other pins stay
 	@test -x $(BIN)/uv || $(MAKE) --no-print-directory env
-	@$(BIN)/uv pip compile --quiet --universal --python-version 3.10 --no-annotate \
-		--custom-compile-command "make lock" $(WORKSPACE:%=--no-emit-package %) \
-		--output-file requirements-dev.lock requirements-dev.txt $(ARGS)
+	@$(BIN)/python tools/lock.py $(ARGS)
 
-upgrade: ## move every pin in requirements-dev.lock to the newest release, and install them
+upgrade: ## move every pin in tools/requirements-dev.lock to the newest release, and install them
 	@$(MAKE) --no-print-directory lock env ARGS=--upgrade
 
 servers: env ## install the servers that tests use (as root), or say which are missing
 	@$(BIN)/python -m tools.install_servers
 
 demo: env ## watch an unmodified Celery program work on the engine, without any server
-	@$(BIN)/python demo/run.py
+	@$(BIN)/python examples/demo/run.py
 
 demo-web: env ## serve the dashboard of a sample app with live traffic
 	@$(BIN)/taskmq web --demo
@@ -55,7 +52,7 @@ check: lint contracts typecheck ## the quick loop: lint, types and the unit test
 	$(call step,unit tests,$(BIN)/pytest -q -n auto -m "unit and not system and not extended" tests/engine tests/docs $(ARGS),a test failed (see above))
 
 docs: env ## build the manual into build/site
-	@$(BIN)/pip install --quiet --disable-pip-version-check --requirement requirements-docs.txt
+	@$(BIN)/pip install --quiet --disable-pip-version-check --group docs
 	@$(BIN)/mkdocs build
 
 # Collecting first compiles the test modules once, not in each of pytest's workers. mypy leaves a CPU free for that.
@@ -74,7 +71,7 @@ test-full: lint contracts typecheck servers ## both, with further seeds and size
 	$(call pytest,tests of the shim and the tools,$(SHIM_RUN) --cov --cov-append --cov-report=term)
 
 test-web: env servers ## the dashboard in Chromium; installs Playwright, and as root on Debian Chromium
-	@$(BIN)/pip install --quiet --disable-pip-version-check 'playwright>=1.48'
+	@$(BIN)/pip install --quiet --disable-pip-version-check --group browser
 	@test -n "$$CHROMIUM" || command -v chromium >/dev/null \
 		|| { apt-get update -qq && apt-get install -y -qq --no-install-recommends chromium; } \
 		|| { echo "make $@: install Chromium, or set CHROMIUM to its path" >&2; exit 1; }

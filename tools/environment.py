@@ -14,6 +14,7 @@ moved, and none of the files that say what belongs into it has changed.
 import argparse
 import hashlib
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -21,11 +22,22 @@ from pathlib import Path
 
 VERSIONS = ("3.14", "3.13", "3.12", "3.11", "3.10")
 TOP = Path(__file__).resolve().parent.parent
-REQUIREMENTS = TOP / "requirements-dev.txt"
-LOCK = TOP / "requirements-dev.lock"
+LOCK = TOP / "tools" / "requirements-dev.lock"
+EXTRAS = (
+    "redis,postgres,amqp,fsspec,otel,prometheus,reload,web,"
+    "django,fastapi,flask,litestar,pydantic,sqlalchemy"
+)
+# The editable installs, by distribution. A dependency group cannot express them.
+WORKSPACE = {
+    "taskmq-py": f"./taskmq_core[{EXTRAS}]",
+    "taskmq-celery": "./taskmq_celery",
+    "celery": "./taskmq_celery/provider",
+    "taskmq-migrate": "./migrate",
+}
 CONTENTS = (
-    REQUIREMENTS,
     LOCK,
+    TOP / "tools" / "environment.py",  # WORKSPACE
+    TOP / "pyproject.toml",  # the dependency groups
     TOP / "taskmq_core" / "src" / "taskmq" / "__init__.py",  # the version
     TOP / "taskmq_core" / "pyproject.toml",
     TOP / "taskmq_celery" / "pyproject.toml",
@@ -147,11 +159,12 @@ class Environment:
             if subprocess.call(command):
                 raise Unusable(f"{interpreter} could not make {self.folder}")
         say(f"installing the workspace into {short(self.folder)}")
-        # Editable installs of this kind came with pip 21.3; the first 3.10 releases have 21.2.
-        self.install("pip>=22.3", "uv", "--constraint", str(LOCK))
-        workspace = ("--requirement", str(REQUIREMENTS), "--constraint", str(LOCK))
-        if not self.install_with_uv(*workspace):
-            self.install(*workspace)
+        # `--group` came with pip 25.1.
+        self.install("pip>=25.1", "uv", "--constraint", str(LOCK))
+        editable = ["--editable=" + path for path in WORKSPACE.values()]
+        workspace = (*editable, "--constraint", str(LOCK))
+        if not self.install_with_uv(*workspace, *uv_group("dev")):
+            self.install(*workspace, "--group", "dev")
         self.stamp.write_text(self.wanted())
 
     def install_with_uv(self, *what: str) -> bool:
@@ -168,6 +181,20 @@ class Environment:
             lines = [each.strip() for each in self.log.read_text(errors="replace").splitlines()]
             errors = [each for each in lines if each.startswith("ERROR:")] or ["no reason given"]
             raise Unusable(f"pip failed: {errors[-1]} (see {short(self.log)})")
+
+
+def uv_group(name: str) -> "list[str]":
+    """The arguments that select a dependency group for ``uv pip``.
+
+    uv does not read the groups of a project with ``managed = false``, the setting that keeps
+    ``uv run`` from changing .venv. So it gets a copy of that one table.
+    """
+    project = (TOP / "pyproject.toml").read_text(encoding="utf-8")
+    (table,) = re.findall(r"(?ms)^\[dependency-groups\]$.*?(?=^\[|\Z)", project)
+    copy = TOP / ".cache" / "dependency-groups" / "pyproject.toml"
+    copy.parent.mkdir(parents=True, exist_ok=True)
+    copy.write_text(table, encoding="utf-8")
+    return ["--group", f"{copy}:{name}"]
 
 
 def short(path: Path) -> str:

@@ -24,7 +24,6 @@ TOP = Path(__file__).resolve().parent.parent
 CACHE = TOP / ".cache" / "matrix"
 DRIVERS = ("redis", "psycopg", "kombu")
 SUITES = ("redis", "postgres", "amqp", "amqp_generic")
-KOMBU_EXTRAS = "kombu[azurestoragequeues,confluentkafka,consul,mongodb,pgmq,zookeeper]"
 
 
 @dataclass(frozen=True)
@@ -78,7 +77,7 @@ def install_server(package: str) -> tuple[Path, str]:
 def install_kombu_clients(python: Path) -> Path:
     """Install the client libraries and Azurite; return the folder of Azurite's programs."""
     pip: list[str | Path] = [python, "-m", "pip", "--disable-pip-version-check"]
-    subprocess.run([*pip, "install", "--quiet", KOMBU_EXTRAS, "python-etcd"], check=True)
+    subprocess.run([*pip, "install", "--quiet", "--group", "kombu-transports"], cwd=TOP, check=True)
     prefix = CACHE / "azurite"
     subprocess.run(["npm", "install", "--silent", "--prefix", prefix, "azurite"], check=True)
     return prefix / "node_modules" / ".bin"

@@ -15,6 +15,7 @@ import sys
 import tempfile
 from pathlib import Path
 
+from environment import LOCK, uv_group
 from install_servers import install
 from tests.windows.wine import PYTHON, ROOT, environment, running_server
 
@@ -55,8 +56,8 @@ def install_wheels() -> None:
         shim, codemod = sorted(Path(folder).glob("*.whl"))
         target = ["--target", PYTHON.parent / "Lib" / "site-packages"]
         platform = ["--python-platform", "windows", "--python-version", PYTHON_VERSION]
-        locked = ["--constraint", ROOT / "requirements-dev.lock"]
-        wanted = [shim, codemod, "redis", "pywin32"]  # kombu's filesystem:// needs pywin32
+        locked = ["--constraint", LOCK]
+        wanted = [shim, codemod, *uv_group("windows")]
         run(*uv, "pip", "install", *target, *platform, *locked, *wanted)
         offline = ["--no-index", "--no-deps", "--force-reinstall"]
         run("wine", PYTHON, "-m", "pip", "install", *offline, shim, codemod)

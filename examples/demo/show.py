@@ -23,7 +23,7 @@ TITLES = {
     "tutorial": "examples/tutorial",
     "next-steps": "examples/next-steps",
     "app": "examples/app",
-    "program": "demo/program",
+    "program": "examples/demo/program",
     "crash": "SIGKILL",
 }
 LOG_LINE = re.compile(r"\[\S+ (?P<time>[\d:]+),\d+: (?P<level>\w+)/\w+\] (?P<message>.*)")

@@ -21,7 +21,7 @@ from sdist import EXAMPLES, SDIST, VERSION, Example, Unavailable, fetch, unpack
 from show import Show
 from stage import Failed, Stage
 
-CACHE = Path(__file__).parent.parent / ".cache" / "demo"
+CACHE = Path(__file__).parents[2] / ".cache" / "demo"
 
 
 def main() -> int:
@@ -86,7 +86,7 @@ def perform(stage: Stage, show: Show, files: list[Example]) -> Iterator[Check]:
             lambda: next_steps(stage),
         ),
         (
-            "demo/program",
+            "examples/demo/program",
             f"{WORKER} orders worker -l INFO -Q celery,warehouse",
             "retries, a chain, a failure, a second queue",
             lambda: program(stage, place),
