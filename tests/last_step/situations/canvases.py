@@ -188,7 +188,6 @@ observed(
             "failure": outcome(delegates.delay().id),
         }
     """,
-    held_back_by="TMQ100",
 )
 
 observed(
