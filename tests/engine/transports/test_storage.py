@@ -200,7 +200,7 @@ def test_the_memory_store_keeps_nothing_that_grows(store, clock):
 
 
 def test_the_listed_keys_are_those_that_the_scripts_name():
-    scripts = files("taskmq.transports.redis").joinpath("lua").iterdir()
+    scripts = files("taskmq.transports.redis").joinpath("lua").rglob("*.lua")
     source = "\n".join(each.read_text() for each in scripts)
     in_store = r"Store\.\w+\((?:'[A-Z]+', )?"
     uses = rf"(?:{in_store}|(?<!'PUBLISH', )(?:PREFIX|prefix) \.\. |key = )'([a-z_:]+)'"

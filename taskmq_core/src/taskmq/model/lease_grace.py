@@ -10,7 +10,7 @@ A lease is postponed only once: the store records the end of the last grace peri
 the leases that end by then. Workers that crash in a loop therefore cannot put a reclaim off.
 
 Only leases of registered workers that ask for it (`META_KEY`) start a grace period. The same rule
-is in ``redis/lua/grace.lua`` and ``postgres/sql/functions/sweep.sql``.
+is in Redis's ``grace.lua`` and ``postgres/sql/functions/sweep.sql``.
 """
 
 from __future__ import annotations

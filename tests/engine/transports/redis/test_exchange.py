@@ -144,7 +144,7 @@ def test_the_wheel_holds_the_scripts(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "build", "--wheel", "--no-isolation", "--outdir"]
     subprocess.run([*command, str(tmp_path), str(CORE)], check=True, capture_output=True)
     (wheel,) = tmp_path.glob("*.whl")
-    here = {path.name for path in (CORE / "src/taskmq/transports/redis/lua").iterdir()}
+    here = {path.name for path in (CORE / "src/taskmq/transports/redis/lua").rglob("*.lua")}
     names = zipfile.ZipFile(wheel).namelist()
     assert {Path(name).name for name in names if "/redis/lua/" in name} == here
 
@@ -260,7 +260,7 @@ def test_a_search_by_state_does_not_look_at_every_job(
 
 
 def plain_and_other() -> tuple[Sealed, Sealed]:
-    """A job that lua/plain.lua sees to, and one that the other files do, since it could expire."""
+    """A job that plain.lua sees to, and one that the other files do, since it could expire."""
     return job(), job(expires_at=32503680000.0)
 
 

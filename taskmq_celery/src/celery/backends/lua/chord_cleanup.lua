@@ -1,8 +1,8 @@
 -- Delete a chord's parts after its body was sent, if the caller still holds the claim.
 --
--- KEYS  claim, results, number of added parts, size, counted parts
--- ARGV  token, seconds to remember that the body was sent ("0": do not remember)
--- Returns 1 if the caller held the claim.
+-- KEYS   claim, results, number of added parts, size, counted parts
+-- ARGV   token, seconds to remember that the body was sent ("0": do not remember)
+-- Reply  1 if the caller held the claim, otherwise 0
 if redis.call('GET', KEYS[1]) ~= ARGV[1] then
   return 0
 end

@@ -1,8 +1,8 @@
 -- Extend the claim on a chord's body, or take it again if it expired and is free.
 --
--- KEYS  claim, size
--- ARGV  token, seconds
--- Returns 1 if the caller holds the claim.
+-- KEYS   claim, size
+-- ARGV   token, seconds
+-- Reply  1 if the caller holds the claim, otherwise 0
 local holder = redis.call('GET', KEYS[1])
 if holder == ARGV[1] then
   return redis.call('EXPIRE', KEYS[1], ARGV[2])

@@ -1,11 +1,11 @@
 -- Count a finished chord part, once. After the last part, exactly one caller claims the body.
 --
--- KEYS  results (list or sorted set), number of added parts, size, counted parts, saved group,
---       claim on the body
--- ARGV  part id, its result, "1" for a sorted set, its score, TTL of the chord's keys, TTL of the
---       saved group ("" for none), TTL of the claim, the caller's token
--- Returns {number of results, number of added parts, size, 1 if the caller claimed the body};
---         {-1, 0, 0, 0} if the body was already sent.
+-- KEYS   results (list or sorted set), number of added parts, size, counted parts, saved group,
+--        claim on the body
+-- ARGV   part id, its result, "1" for a sorted set, its score, TTL of the chord's keys, TTL of the
+--        saved group ("" for none), TTL of the claim, the caller's token
+-- Reply  {number of results, number of added parts, size, 1 if the caller claimed the body};
+--        {-1, 0, 0, 0} if the body was already sent.
 local results, added, size, counted, group, claim = unpack(KEYS)
 local id, value, ordered, score, chord_ttl, group_ttl, claim_ttl, token = unpack(ARGV)
 if redis.call('GET', claim) == 'done' then

@@ -1,4 +1,7 @@
--- Store and publish a result. ARGV: value, TTL in seconds (0 for none).
+-- Store and publish a result.
+-- KEYS   result
+-- ARGV   value, TTL in seconds (0: none)
+-- Reply  subscriber count
 if ARGV[2] == '0' then
   redis.call('SET', KEYS[1], ARGV[1])
 else

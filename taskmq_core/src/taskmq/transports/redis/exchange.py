@@ -41,7 +41,7 @@ __all__ = [
 
 MAX_DETAIL = 500
 FAST_PATH, MESSAGE_FAST_PATH = b"exchange_one", b"exchange_message"
-"""The arguments that enable a fast path. Each is the name of its file in lua/."""
+"""The arguments that enable a fast path. Each is the name of its Lua file."""
 MAX_FAST_PATH_QUEUES = 20
 """The most queues for which the fast path is tried."""
 
@@ -175,7 +175,7 @@ class Answer(msgspec.Struct, gc=False):
     returned: set[str] = set()
     """The settled jobs that have gone back to their lists, as messages."""
     raised: set[str] = set()
-    """The deliveries that have priority 0 instead of their own; see lua/indexes.lua."""
+    """The deliveries that have priority 0 instead of their own; see indexes.lua."""
 
 
 def deliveries_of(

@@ -48,7 +48,7 @@ class ImportedJob(Stored, omit_defaults=True, gc=False, kw_only=True):
 
 
 class RedisImporter:
-    """A `taskmq.model.transfer.Importer`. Each call is one run of ``lua/move_in.lua``."""
+    """A `taskmq.model.transfer.Importer`. Each call is one run of ``move_in.lua``."""
 
     allows_nul = True
 
@@ -98,7 +98,7 @@ def _entry(job: JobSnapshot) -> Arguments:
 
 
 def _edge_value(edge: EdgeSnapshot) -> bytes:
-    """See ``lua/dependencies.lua``."""
+    """See ``dependencies.lua``."""
     if not edge.is_met:
         return b"x" if edge.is_lost else b"-"
     if (loss := edge.loss) is not None:

@@ -69,7 +69,7 @@ class Lists(msgspec.Struct, kw_only=True):
     """The four texts around a job's task, id and queue, in a placeholder that names it."""
     placeholder_tag: str
     unacked: str | None
-    """The key of the hash that shows the jobs that workers have taken; see lua/unacked.lua."""
+    """The key of the hash that shows the jobs that workers have taken; see unacked.lua."""
     result_ttl: float
 
     def of(self, queue: str) -> dict[int, str]:
@@ -182,7 +182,7 @@ class InboundStore(RedisTransport):
         self, arguments: Arguments, *, is_lone: bool
     ) -> tuple[Answer, Sequence[Any]]:
         """An exchange that is repeated if jobs have to be restored first. ``is_lone`` lets the
-        script try lua/exchange_message.lua."""
+        script try exchange_message.lua."""
         for _ in range(MAX_RESTORES):
             marker = arguments["marker"] = self._recovery.marker()
             unanswered = marker["unanswered"] = self._unanswered[-MAX_UNANSWERED:] or None
@@ -239,7 +239,7 @@ class InboundStore(RedisTransport):
         self._server.ask("HDEL", "placeholders", *self.lists.of(queue).values())
 
     def edges(self, job_id: str) -> list[tuple[bytes, bytes]]:
-        """A job's dependencies with their edge values; see lua/dependencies.lua."""
+        """A job's dependencies with their edge values; see dependencies.lua."""
         return self._server.ask_pairs(f"edges:{job_id}")
 
     def _finish_batch(self, name: str) -> None:

@@ -82,7 +82,7 @@ def _record_of(sealed: Sealed) -> bytes:
 
 def _new_record(envelope: Envelope) -> bytes:
     """A record prefix. A job that can only be leased and end gets the mark and the field layout
-    that lua/plain_records.lua expects."""
+    that plain_records.lua expects."""
     fields = fields_of(envelope)
     packed, skipped = encode(fields), len(encode("id")) + len(encode(fields.id))
     count = packed[0] - SMALL_MAP - len(("id",)) + ADDED_FIELDS

@@ -46,7 +46,7 @@ __all__ = ["Recovery"]
 logger = logging.getLogger("taskmq.redis")
 
 GONE, INTACT, DAMAGED = range(3)
-"""The statuses of lua/audit.lua."""
+"""The statuses of audit.lua."""
 AUDIT_INTERVAL = 1.0
 """The minimum number of seconds between audits."""
 OBJECTION_TIME = 2.0
@@ -173,7 +173,7 @@ class Recovery:
         self._unread = []
 
     def _keep_successors(self, found: Sequence[Any]) -> bool:
-        """Copy the jobs in a reply of lua/successors.lua. Returns whether all fit."""
+        """Copy the jobs in a reply of successors.lua. Returns whether all fit."""
         for name, names, *stored in found:
             job_id, dependents = name.decode(), _texts(names)
             if not stored:
@@ -399,5 +399,5 @@ def _of_successor(copy: Successor) -> Arguments:
 
 
 def _edge(result: Payload | None) -> msgspec.Raw:
-    """The edge value of a succeeded dependency, as lua/dependencies.lua stores it."""
+    """The edge value of a succeeded dependency, as dependencies.lua stores it."""
     return raw_bytes(b"+" if result is None else b"=%b\0%b" % (result.codec.encode(), result.data))

@@ -40,7 +40,7 @@ Rewrite = Callable[[QueuedMessage], bytes | None]
 
 
 class _Listed(NamedTuple):
-    """A job in the reply of lua/find_messages.lua."""
+    """A job in the reply of find_messages.lua."""
 
     id: bytes
     token: int
@@ -57,7 +57,7 @@ class _Listed(NamedTuple):
 
 
 class _Found(NamedTuple):
-    """A message in the reply of lua/read_messages.lua."""
+    """A message in the reply of read_messages.lua."""
 
     id: bytes
     token: int
@@ -128,7 +128,7 @@ def _pages(run: Run, wanted: Arguments) -> Iterator[tuple[list[Any], list[int]]]
 
 
 def _replace(run: Run, found: Sequence[_Found], rewrite: Rewrite) -> list[bytes]:
-    """Replace jobs by their messages. Returns the outcomes of lua/return_messages.lua."""
+    """Replace jobs by their messages. Returns the outcomes of return_messages.lua."""
     messages = []
     for each in found:
         payload = rewrite(QueuedMessage(each.message, each.attempt, float(each.visible_at)))

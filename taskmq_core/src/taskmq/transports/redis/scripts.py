@@ -1,6 +1,6 @@
 """Assemble the Lua scripts from their files and compute their hashes.
 
-Each command is a file of ``lua/``, appended to the files that it needs.
+Each command is a file of ``lua/commands/``, appended to the modules that it needs.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from taskmq.transport import MOST_READIED
 from taskmq.transports._files import read_text
 from taskmq.transports._unique import CHECK_INTERVAL, ID_PREFIX, KEY_PREFIX
 
+from .lua_files import PATHS
 from .receipts import RECEIPT_TTL
 
 __all__ = ["COMMANDS", "Script", "script", "script_with_receipt"]
@@ -176,7 +177,7 @@ def _part(name: str) -> str:
 @functools.cache
 def _read(name: str) -> str:
     """A file without its comments: a server keeps the source of every script."""
-    lines = read_text(__package__, f"lua/{name}.lua").splitlines()
+    lines = read_text(__package__, PATHS[name]).splitlines()
     return "\n".join(line for line in lines if line.strip() and not line.lstrip().startswith("--"))
 
 

@@ -126,12 +126,12 @@ class WatchLock:
         return [("PEXPIRE", self.key, f"{LOCK_TTL * 1000:.0f}")]
 
     def release(self) -> list[Command]:
-        """Give up the lock. Empty if it is not held. See also lua/watch_lock.lua."""
+        """Give up the lock. Empty if it is not held. See also watch_lock.lua."""
         was_held, self.is_held = self.is_held and self.age < LOCK_TTL, False
         return [("DEL", self.key), *self._push_token()] if was_held else []
 
     def script_argument(self) -> tuple[str, str, str, int] | None:
-        """What lua/watch_lock.lua needs to release the lock, if it is held."""
+        """What watch_lock.lua needs to release the lock, if it is held."""
         return (self.key, self.tokens, self.owner, TOKEN_TTL) if self.is_held else None
 
     def _push_token(self) -> list[Command]:

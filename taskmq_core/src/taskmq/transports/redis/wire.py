@@ -130,7 +130,7 @@ def fields_of(envelope: Envelope) -> Fields:
 
 
 def entry_of(sealed: Sealed) -> Arguments:
-    """Encode a new job for lua/intake.lua."""
+    """Encode a new job for intake.lua."""
     envelope = sealed.envelope
     entry: Arguments = {"job": fields_of(envelope), "data": raw_bytes(sealed.data)}
     if envelope.after:
@@ -239,7 +239,7 @@ def _held(job: Stored, running: int) -> Held | None:
 
 
 def record_from_reply(job_id: str, word: bytes) -> JobRecord | None:
-    """The record of a succeeded job, from a notification by lua/exchange_one.lua.
+    """The record of a succeeded job, from a notification by exchange_one.lua.
 
     ``None`` if the notification only says that the job has ended.
     """

@@ -1,6 +1,6 @@
 """Pass a failure through a large workflow in several short transactions.
 
-The two lists and their entries are those of ``lua/dependencies_cascade.lua``. A workflow's entry
+The two lists and their entries are those of ``dependencies_cascade.lua``. A workflow's entry
 also has the last position that was examined.
 """
 
