@@ -12,12 +12,10 @@ import pytest
 from taskmq_celery._moved_modules import MOVED
 
 SOURCES = [Path(__file__).parents[2] / name / "src" for name in ("taskmq_core", "taskmq_celery")]
-IMPORTERS = {"import_module", "symbol_by_name", "__import__"}
+IMPORTERS = {"import_module", "import_optional", "symbol_by_name", "__import__"}
 OURS = re.compile(r"(celery|taskmq|taskmq_celery)([.:]|$)")
 ALLOWED = {
     "celery/__init__.py",  # Celery's lazy top-level names
-    "taskmq/app.py",  # loads the Django integration if the program has set Django up
-    "taskmq/model/type_adapters.py",  # loads the pydantic integration for a pydantic model
     "taskmq/integrations/commands.py",  # a framework's command runs the taskmq command
     "taskmq/integrations/litestar/cli.py",  # the same
 }

@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 225, "redis": 213, "postgres": 210}
+MODULES = {"sqlite": 227, "redis": 215, "postgres": 212}
 """The most taskmq modules that a worker may import."""
 
 

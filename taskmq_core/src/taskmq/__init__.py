@@ -12,7 +12,10 @@ from typing import TYPE_CHECKING
 
 import _taskmq_aliases
 
-from . import _moved_modules
+from . import (
+    _moved_modules,
+    integrations,  # noqa: F401  # registers the integrations that need no setup
+)
 from .app import App, task
 from .batching import batch, current_batch
 from .call import Call

@@ -3,12 +3,16 @@
 from __future__ import annotations
 
 from contextvars import ContextVar
-from typing import TYPE_CHECKING
+from typing import Protocol
 
-if TYPE_CHECKING:
-    from .context import TaskContext
+__all__ = ["running_job"]
 
-__all__ = ["active_context"]
 
-active_context: ContextVar[TaskContext | None] = ContextVar("taskmq_context", default=None)
-"""Set by the executor."""
+class HasIntendedEnding(Protocol):
+    """The part of `taskmq.TaskContext` that `taskmq.errors` uses."""
+
+    intended_ending: object
+
+
+running_job: ContextVar[HasIntendedEnding | None] = ContextVar("taskmq_context", default=None)
+"""Set by the executor. Higher layers use it as `taskmq.support.active_job.active_context`."""

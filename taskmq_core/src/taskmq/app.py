@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import importlib
 import logging
 import pkgutil
 import sys
@@ -52,7 +51,7 @@ from .plugins import PREFIX, Plugins
 from .result import Result
 from .support.active_job import without_retries
 from .support.celery_words import explain_attributes, explain_keywords
-from .support.imports import import_optional, import_task_module
+from .support.imports import import_task_module
 from .support.to_thread import submit_in_thread
 from .tasks import CoroutineTask, FunctionTask, Task
 from .transport import Capabilities, Transport
@@ -73,6 +72,14 @@ P = ParamSpec("P")
 R = TypeVar("R")
 T = TypeVar("T")
 AnyTask = TypeVar("AnyTask", bound=Task[..., Any])
+
+# `taskmq.integrations` fills these three.
+LOAD_HOOKS: list[Callable[[App], None]] = []
+"""Called by each `App.load`, after the task modules are imported."""
+SENTRY_HOOKS: list[Callable[[App], bool]] = []
+"""Called by `App.detect_sentry` until they return true."""
+NAMED_SINKS: dict[str, Callable[[], EventSink]] = {}
+"""Further values of ``Config.events``."""
 
 
 @explain_attributes("app")
@@ -288,10 +295,8 @@ class App(QueueOperations, PoolSettings, StepHooks):
             self._setup = None
         self.include(*self._include)
         self._include = []  # cleared last, so that a failed import fails again
-        if (loaded := sys.modules.get("django.apps")) is not None and loaded.apps.ready:
-            importlib.import_module("taskmq.integrations.django.connections").manage_connections(
-                self
-            )
+        for hook in LOAD_HOOKS:
+            hook(self)
         if "sqlalchemy.orm" in sys.modules:
             from .transactions.watch import track_sessions
 
@@ -369,13 +374,7 @@ class App(QueueOperations, PoolSettings, StepHooks):
         """Start to report to Sentry if the program has initialized it. That can happen at any
         time, so this is called before each submit and each run."""
         if self.awaits_sentry and "sentry_sdk" in sys.modules:
-            try:
-                integration = importlib.import_module("taskmq.integrations.sentry")
-            except ImportError as error:
-                self.awaits_sentry = False
-                logger.warning("reporting jobs to Sentry needs sentry-sdk 2 or 3: %s", error)
-            else:
-                self.awaits_sentry = not integration.attach(self)
+            self.awaits_sentry = not all(attach(self) for attach in SENTRY_HOOKS)
 
     def load_plugins(self, *modules: str | ModuleType | Iterable[str | ModuleType]) -> None:
         """Load plugin modules that have no entry point. Each must define ``register(plugins)``.
@@ -398,8 +397,8 @@ class App(QueueOperations, PoolSettings, StepHooks):
             return
         if where.startswith(PREFIX):
             sink = self.plugins.make_sink(where)
-        elif where == "otel":
-            sink = import_optional("taskmq.observability.otel", "opentelemetry-api").OtelEventSink()
+        elif where in NAMED_SINKS:
+            sink = NAMED_SINKS[where]()
         else:
             sink = JsonLinesSink(getattr(sys, where))
         self._configured_sink = sink

@@ -54,7 +54,7 @@ import math
 from contextlib import suppress
 from typing import Any
 
-from ._active_context import active_context
+from ._active_context import running_job
 from .durations import DURATION_EXAMPLE, Duration, parse_duration
 
 __all__ = [
@@ -418,7 +418,7 @@ class JobCancelled(ControlSignal):
 
 
 def _expect_raise(signal: ControlSignal) -> None:
-    if (context := active_context.get()) is not None:
+    if (context := running_job.get()) is not None:
         context.intended_ending = signal
 
 

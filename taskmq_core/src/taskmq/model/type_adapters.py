@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import dataclasses
-import enum
-import importlib
-import sys
 import typing
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -24,9 +20,7 @@ from .standard_types import (
     restore_scalar,
 )
 
-__all__ = ["TypeAdapter", "TypeAdapters"]
-
-PYDANTIC_BASES = ("pydantic.main", "pydantic.v1.main")
+__all__ = ["ADAPTER_FINDERS", "TypeAdapter", "TypeAdapters"]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -60,6 +54,8 @@ STANDARD = (
     TypeAdapter(handles=is_restored_from_text, encode=str, decode=_construct, is_checked=True),
     TypeAdapter(handles=DICT_TYPES.__contains__, encode=dict, decode=_construct, is_checked=True),
 )
+ADAPTER_FINDERS: list[Callable[[type], TypeAdapter | None]] = []
+"""Integrations add to this list. It is searched after an app's own adapters, before `STANDARD`."""
 
 
 class TypeAdapters:
@@ -80,11 +76,9 @@ class TypeAdapters:
         for adapter in self._adapters:
             if adapter.handles(kind):
                 return adapter
-        is_model = any(base.__module__ in PYDANTIC_BASES for base in kind.__mro__[1:])
-        if is_model or _is_pydantic_type(kind):
-            pydantic = importlib.import_module("taskmq.integrations.pydantic")
-            found: TypeAdapter = pydantic.MODELS if is_model else pydantic.VALUES
-            return found
+        for find in ADAPTER_FINDERS:
+            if (found := find(kind)) is not None:
+                return found
         return next((adapter for adapter in STANDARD if adapter.handles(kind)), None)
 
     def decoder(self, hint: Any) -> Callable[[Any], Any] | None:
@@ -132,14 +126,3 @@ def _outer_types(hint: Any) -> list[Any]:
     """The types of an annotation, without those in the fields of records."""
     inner = [each for part in typing.get_args(hint) for each in _outer_types(part)]
     return [typing.get_origin(hint) or hint, *inner]
-
-
-def _is_pydantic_type(kind: type) -> bool:
-    """Whether pydantic alone knows the class, as with ``AwareDatetime`` and ``HttpUrl``."""
-    if issubclass(kind, enum.Enum) or dataclasses.is_dataclass(kind):
-        return False
-    if kind.__module__ in PYDANTIC_BASES:  # BaseModel itself does not say which model to make
-        return False
-    if (kind.__module__, kind.__name__) == ("pydantic.types", "Json"):  # its values are parsed
-        return False
-    return hasattr(kind, "__get_pydantic_core_schema__") and "pydantic" in sys.modules

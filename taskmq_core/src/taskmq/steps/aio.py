@@ -11,8 +11,9 @@ from weakref import WeakKeyDictionary
 
 from taskmq.support.to_thread import has_transaction_thread, in_job_thread, submit_in_thread
 
+from .definitions import Waiting
 from .journal import Journal
-from .methods import Wait, Waiting
+from .operations import Wait
 from .step_call import StepCall
 
 __all__ = ["beside_transactions", "blocking", "callers_of", "run_step", "wait"]

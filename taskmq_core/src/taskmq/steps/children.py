@@ -29,10 +29,10 @@ from taskmq.records import Loss
 from taskmq.states import TERMINAL, JobState
 
 from .commits import Held
+from .definitions import Invocation, Waiting
 from .inputs import digests
 from .internal_jobs import DELIVER_OUTCOME, cleanup_call, internal_call
 from .journal import Journal
-from .methods import Invocation, Waiting
 
 __all__ = ["Children"]
 

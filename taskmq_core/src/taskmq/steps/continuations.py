@@ -15,7 +15,7 @@ from taskmq.records import JobRecord
 from taskmq.states import JobState
 from taskmq.transport import Transport, checkpoints_of
 
-from .methods import REPLACES
+from .definitions import REPLACES
 
 __all__ = ["inherited_signals", "latest_job", "wake_continuation"]
 

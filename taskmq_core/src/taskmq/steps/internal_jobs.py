@@ -27,7 +27,7 @@ from taskmq.states import JobState
 from taskmq.transport import checkpoints_of
 
 from .continuations import latest_job
-from .methods import DELIVER_OUTCOME, DELIVER_SIGNAL, REVOKE_CHILDREN
+from .definitions import DELIVER_OUTCOME, DELIVER_SIGNAL, REVOKE_CHILDREN
 
 if TYPE_CHECKING:
     from taskmq.app import App

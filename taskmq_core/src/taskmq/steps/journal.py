@@ -38,10 +38,10 @@ from taskmq.transport import LeaseStatus, checkpoints_of, require_steps
 
 from .commits import Commits, Held
 from .continuations import inherited_signals
+from .definitions import Invocation
 from .identity import Keys, check_name
 from .internal_jobs import cleanup_call
 from .matching import Matcher
-from .methods import Invocation
 from .values import decode_value, encode_value, within_limit
 
 if TYPE_CHECKING:

@@ -12,8 +12,8 @@ from collections.abc import Mapping
 from taskmq.errors import StepError
 from taskmq.model.step_records import Step
 
+from .definitions import Invocation
 from .inputs import split_digests
-from .methods import Invocation
 
 __all__ = ["Matcher"]
 

@@ -3,7 +3,6 @@ their guide."""
 
 from __future__ import annotations
 
-import datetime
 import threading
 from collections.abc import (
     AsyncIterable,
@@ -14,13 +13,26 @@ from collections.abc import (
     Iterator,
     Sequence,
 )
-from typing import TYPE_CHECKING, Any, NamedTuple, ParamSpec, TypeVar, overload
+from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, overload
 
 from taskmq.call import Call
 from taskmq.errors import SignalTimeout, StepError
 
+from .definitions import (
+    DELIVER_OUTCOME,
+    DELIVER_SIGNAL,
+    REPLACES,
+    REVOKE_CHILDREN,
+    STEP_TASKS,
+    Duration,
+    Invocation,
+    Signal,
+    Waiting,
+)
+
 if TYPE_CHECKING:
     from .journal import Journal
+    from .operations import Wait
 
 __all__ = [
     "DELIVER_OUTCOME",
@@ -29,18 +41,13 @@ __all__ = [
     "REVOKE_CHILDREN",
     "STEP_TASKS",
     "Duration",
-    "Invocation",
     "Signal",
     "StepMethods",
-    "Wait",
     "Waiting",
 ]
 
 P = ParamSpec("P")
 T = TypeVar("T")
-
-Duration = float | str | datetime.timedelta | datetime.datetime
-"""Seconds, text such as ``"1h 30m"``, a timedelta, or the aware datetime at which it ends."""
 
 AsyncSource = (
     AsyncIterable[T]
@@ -48,66 +55,7 @@ AsyncSource = (
     | Callable[..., AsyncIterable[T] | Iterable[T] | Awaitable[Iterable[T]]]
 )
 
-DELIVER_OUTCOME = "taskmq.deliver_outcome"
-DELIVER_SIGNAL = "taskmq.deliver_signal"
-REVOKE_CHILDREN = "taskmq.revoke_children"
-STEP_TASKS = (DELIVER_OUTCOME, DELIVER_SIGNAL, REVOKE_CHILDREN)
-"""The built-in tasks of `taskmq.steps.internal_jobs`."""
-
-REPLACES = "taskmq.replaces"
-"""The header with the id of the job that this one has replaced."""
-
 NO_DEFAULT: Any = object()
-
-
-class Signal(NamedTuple):
-    """The signal that ended a wait for several names."""
-
-    name: str
-    value: Any
-
-
-class Waiting(NamedTuple):
-    """The answer of an operation that has to wait, until a deadline or until it is woken."""
-
-    deadline: float | None
-
-
-class Invocation(NamedTuple):
-    """What tells an operation from others with its name."""
-
-    inputs: bytes
-    """A hash of its arguments."""
-    caller: int
-    """Identifies its thread or asyncio task during this run."""
-
-
-class Wait:
-    """A sleep, a wait for a signal, or a run. Its methods block.
-
-    ``attempt`` takes the key and the invocation, and returns the result or `Waiting`.
-    """
-
-    def __init__(
-        self,
-        journal: Journal,
-        key: str,
-        attempt: Callable[[str, Invocation], object],
-        inputs: bytes = b"",
-    ) -> None:
-        self.key = key
-        self._journal, self._attempt, self._inputs, self._caller = journal, attempt, inputs, 0
-
-    def find(self, caller: int) -> bool:
-        """Look for the record, and return whether the wait has ended in an earlier run."""
-        self._caller = caller
-        if self._inputs:
-            self.key = self._journal.find(self.key, Invocation(self._inputs, caller))
-        step = self._journal.records.steps.get(self.key)
-        return step is not None and step.is_done
-
-    def attempt(self) -> object:
-        return self._attempt(self.key, Invocation(self._inputs, self._caller))
 
 
 class StepMethods:
@@ -365,7 +313,7 @@ class StepMethods:
         return AsyncItems(self._steps, name, source, Options(cursor, session, chunks))
 
     def _sleep(self, name: str, duration: Duration) -> Wait:
-        from .operations import sleep
+        from .operations import Wait, sleep
 
         journal = self._steps
         return Wait(
@@ -379,7 +327,7 @@ class StepMethods:
         default: object,
         hint: object,
     ) -> Wait:
-        from .operations import signal_names, wait_for
+        from .operations import Wait, signal_names, wait_for
 
         journal, names = self._steps, signal_names(given)
         is_single = len(given) == 1 and isinstance(given[0], str)
@@ -397,6 +345,7 @@ class StepMethods:
 
     def _run(self, name: str, given: Sequence[object]) -> Wait:
         from .children import Children
+        from .operations import Wait
 
         journal = self._steps
         children = Children(journal, name, given)

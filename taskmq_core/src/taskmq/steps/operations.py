@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import datetime
 import math
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import cast
 
@@ -15,14 +15,42 @@ from taskmq.model.ids import new_id
 from taskmq.model.step_records import Step
 from taskmq.support.units import DURATION_EXAMPLE, parse_duration
 
+from .definitions import Duration, Invocation, Signal, Waiting
 from .identity import check_name
 from .journal import Journal
-from .methods import Duration, Signal, Waiting
 
-__all__ = ["signal_names", "sleep", "wait_for"]
+__all__ = ["Wait", "signal_names", "sleep", "wait_for"]
 
 EARLY = 0.001
 """Seconds by which a deadline may be missed through rounding, and count as reached."""
+
+
+class Wait:
+    """A sleep, a wait for a signal, or a run. Its methods block.
+
+    ``attempt`` takes the key and the invocation, and returns the result or `Waiting`.
+    """
+
+    def __init__(
+        self,
+        journal: Journal,
+        key: str,
+        attempt: Callable[[str, Invocation], object],
+        inputs: bytes = b"",
+    ) -> None:
+        self.key = key
+        self._journal, self._attempt, self._inputs, self._caller = journal, attempt, inputs, 0
+
+    def find(self, caller: int) -> bool:
+        """Look for the record, and return whether the wait has ended in an earlier run."""
+        self._caller = caller
+        if self._inputs:
+            self.key = self._journal.find(self.key, Invocation(self._inputs, caller))
+        step = self._journal.records.steps.get(self.key)
+        return step is not None and step.is_done
+
+    def attempt(self) -> object:
+        return self._attempt(self.key, Invocation(self._inputs, self._caller))
 
 
 def sleep(journal: Journal, key: str, name: str, duration: Duration) -> Waiting | None:

@@ -14,10 +14,10 @@ from taskmq.model.step_records import Step
 from taskmq.transactions.base import Transaction
 from taskmq.transactions.watch import Snapshot, split_atomic, written_between
 
+from .definitions import Invocation
 from .handles import with_handles, without_handles
 from .inputs import bound_values, digests
 from .journal import Journal, active_step
-from .methods import Invocation
 
 __all__ = ["StepCall"]
 

@@ -6,12 +6,15 @@ import time
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import TypeVar
+from typing import TYPE_CHECKING, TypeVar, cast
 
-from taskmq._active_context import active_context
+from taskmq._active_context import running_job
 from taskmq.errors import TransportBusy
 
 from .bounded_waits import long_wait
+
+if TYPE_CHECKING:
+    from taskmq.context import TaskContext
 
 __all__ = ["active_context", "injected_values", "retries_while", "retry_in_job", "without_retries"]
 
@@ -19,6 +22,7 @@ R = TypeVar("R")
 BUSY_TIMEOUT = 120.0
 """Seconds for which a job's call is repeated while the store is busy."""
 
+active_context = cast("ContextVar[TaskContext | None]", running_job)
 injected_values: ContextVar[Collection[object]] = ContextVar("taskmq_injected", default=())
 """The injected arguments of the running job. Steps follow the connections among them."""
 _may_retry: ContextVar[Callable[[], bool]] = ContextVar("taskmq_may_retry", default=lambda: True)

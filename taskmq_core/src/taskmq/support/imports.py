@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import importlib
+from collections.abc import Iterator
+from contextlib import contextmanager
 from types import ModuleType
 
 from taskmq.errors import ConfigError
 
-__all__ = ["import_optional", "import_task_module", "missing_driver"]
+__all__ = ["import_optional", "import_task_module", "missing_driver", "requiring"]
 
 DRIVERS = {
     "amqp": "kombu",
@@ -48,7 +50,14 @@ def import_task_module(name: str) -> ModuleType:
 
 def import_optional(name: str, package: str) -> ModuleType:
     """Import a module that needs an optional dependency. Raises `ConfigError` without it."""
-    try:
+    with requiring(package):
         return importlib.import_module(name)
+
+
+@contextmanager
+def requiring(package: str) -> Iterator[None]:
+    """Turn a failed import in this block into a `ConfigError` that says to install ``package``."""
+    try:
+        yield
     except ModuleNotFoundError as error:
         raise ConfigError(f"{error.name} is not installed: pip install {package}") from error

@@ -9,6 +9,7 @@ import socket
 import threading
 import time
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from typing import Any
 
 from taskmq.app import App
@@ -16,11 +17,10 @@ from taskmq.config import Config
 from taskmq.durations import Duration
 from taskmq.errors import ConfigError
 from taskmq.events import WorkerStarted, WorkerStopped
-from taskmq.hooks import WorkerHook, hooks_of
+from taskmq.hooks import RUN_HOOKS, WorkerHook, hooks_of
 from taskmq.model.limits import Rate, check_rate, rate_of
 from taskmq.pools import RunningJob
 from taskmq.pools.base import ReportsLater, Suspendable
-from taskmq.support.imports import import_optional
 from taskmq.support.units import to_seconds
 from taskmq.support.validation import limits_in_order
 from taskmq.transport import Delivery, Settlement
@@ -82,7 +82,7 @@ class Worker:
         self.still_leased: Sequence[Delivery] = ()
         """The running deliveries that `hand_over` has not released."""
         self._hook = hook or WorkerHook()
-        self._metrics: list[Any] = []  # the metrics server, during a run that has one
+        self._run_hooks: list[WorkerHook] = []  # such as the metrics server, during a run
         self._inbox = Inbox()
         self._session: Session | None = None  # the last one, if it left jobs running
         self._processed = 0
@@ -321,13 +321,12 @@ class Worker:
         if not self._run_lock.acquire(blocking=False):
             raise RuntimeError(f"worker {self.name} is already running; create another Worker")
         try:
-            if self.config.metrics is not None:
-                prometheus = import_optional("taskmq.observability.prometheus", "prometheus-client")
-                self._metrics = [prometheus.MetricsServer(str(self.config.metrics))]
-            return self._run_once(work)
+            with ExitStack() as stack:
+                created = [create(self.config, stack) for create in RUN_HOOKS]
+                self._run_hooks = [hook for hook in created if hook is not None]
+                return self._run_once(work)
         finally:
-            while self._metrics:
-                self._metrics.pop().close()
+            self._run_hooks = []
             self._run_lock.release()
 
     def _run_once(self, work: Callable[[Session], None]) -> WorkerReport:
@@ -456,7 +455,7 @@ class Worker:
         return [each for result in self._call_hooks("take", deliveries) for each in result or ()]
 
     def _hooks(self) -> list[WorkerHook]:
-        return [*hooks_of(self.app), *self._metrics, self._hook]
+        return [*hooks_of(self.app), *self._run_hooks, self._hook]
 
     def _call_hooks(self, name: str, *arguments: object) -> list[Any]:
         results = []

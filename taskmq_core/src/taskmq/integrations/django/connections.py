@@ -13,9 +13,10 @@ from asgiref.sync import SyncToAsync, ThreadSensitiveContext
 from django.conf import settings
 from django.db import connections, reset_queries
 
-from taskmq import App, JobState, Middleware
+from taskmq.app import App
 from taskmq.hooks import WorkerHook
-from taskmq.middleware import Run
+from taskmq.middleware import Middleware, Run
+from taskmq.states import JobState
 from taskmq.support.job_threads import JobThreads, job_threads
 from taskmq.support.renewing_executor import renewals
 

@@ -1,0 +1,52 @@
+"""The constants and value types that the modules of this package share."""
+
+from __future__ import annotations
+
+import datetime
+from typing import Any, NamedTuple
+
+__all__ = [
+    "DELIVER_OUTCOME",
+    "DELIVER_SIGNAL",
+    "REPLACES",
+    "REVOKE_CHILDREN",
+    "STEP_TASKS",
+    "Duration",
+    "Invocation",
+    "Signal",
+    "Waiting",
+]
+
+Duration = float | str | datetime.timedelta | datetime.datetime
+"""Seconds, text such as ``"1h 30m"``, a timedelta, or the aware datetime at which it ends."""
+
+DELIVER_OUTCOME = "taskmq.deliver_outcome"
+DELIVER_SIGNAL = "taskmq.deliver_signal"
+REVOKE_CHILDREN = "taskmq.revoke_children"
+STEP_TASKS = (DELIVER_OUTCOME, DELIVER_SIGNAL, REVOKE_CHILDREN)
+"""The built-in tasks of `taskmq.steps.internal_jobs`."""
+
+REPLACES = "taskmq.replaces"
+"""The header with the id of the job that this one has replaced."""
+
+
+class Signal(NamedTuple):
+    """The signal that ended a wait for several names."""
+
+    name: str
+    value: Any
+
+
+class Waiting(NamedTuple):
+    """The answer of an operation that has to wait, until a deadline or until it is woken."""
+
+    deadline: float | None
+
+
+class Invocation(NamedTuple):
+    """What tells an operation from others with its name."""
+
+    inputs: bytes
+    """A hash of its arguments."""
+    caller: int
+    """Identifies its thread or asyncio task during this run."""
