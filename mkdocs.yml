@@ -41,6 +41,7 @@ nav:
       - celery/settings.md
       - celery/task-options.md
       - celery/worker.md
+      - celery/asyncio.md
       - celery/probes.md
       - celery/queue-latency.md
       - celery/steps.md
