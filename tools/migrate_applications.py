@@ -18,11 +18,11 @@ import zipfile
 from pathlib import Path
 
 from taskmq_migrate.model import Target
+from taskmq_migrate.output.writing import write
 from taskmq_migrate.planning.plan import TaskState
 from taskmq_migrate.problems import Refused
 from taskmq_migrate.project import Run, run
 from taskmq_migrate.registry import select
-from taskmq_migrate.writing import write
 
 TOP = Path(__file__).resolve().parent.parent
 CACHE = TOP / ".cache" / "applications"

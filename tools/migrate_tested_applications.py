@@ -19,10 +19,10 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 from taskmq_migrate.model import Target
+from taskmq_migrate.output.writing import write
 from taskmq_migrate.planning.plan import TaskState
 from taskmq_migrate.project import Run, run
 from taskmq_migrate.registry import select
-from taskmq_migrate.writing import write
 
 TOP = Path(__file__).resolve().parent.parent
 CACHE = TOP / ".cache" / "tested-applications"

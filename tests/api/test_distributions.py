@@ -18,7 +18,7 @@ from packaging.requirements import Requirement
 
 import celery
 import taskmq
-from taskmq_migrate import dependencies, pins
+from taskmq_migrate.requirements import dependencies, pins
 
 TOP = Path(__file__).parents[2]
 FOLDERS = {

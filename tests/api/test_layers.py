@@ -36,8 +36,9 @@ PLANTED = [
     ("transports", "taskmq/transports/sqlite/planted.py", "import taskmq.transports.amqp"),
     ("transports", "taskmq/transports/planted.py", "# a module without a layer"),
     ("pools", "taskmq/pools/solo.py", "import taskmq.pools.threads"),
-    ("codemod-layers", "taskmq_migrate/facts.py", "import taskmq_migrate.pythonfile"),
-    ("codemod-layers", "taskmq_migrate/planted.py", "# a module without a layer"),
+    ("codemod-layers", "taskmq_migrate/index/facts.py", "import taskmq_migrate.parsing.pythonfile"),
+    ("codemod-layers", "taskmq_migrate/text/kinds.py", "import taskmq_migrate.text.editing"),
+    ("codemod-packages", "taskmq_migrate/planted.py", "# a module without a layer"),
 ]
 
 
@@ -83,6 +84,18 @@ def test_a_planted_import_breaks_its_contract(broken_contracts, contract, file, 
         assert f"- {module}\n" in broken_contracts[contract]
     else:
         assert f"{module} -> {line.split()[1]}" in broken_contracts[contract]
+
+
+def test_every_module_in_an_ordered_package_of_the_codemod_has_a_layer():
+    contract = (TOP / "pyproject.toml").read_text().split('id = "codemod-layers"')[1]
+    listed = set(re.findall(r"(\w+)\.(\w+)", contract.split("\n\n")[0]))
+    source = TOP / "migrate" / "src" / "taskmq_migrate"
+    assert listed
+    assert listed == {
+        (package, path.stem)
+        for package, _ in listed
+        for path in (source / package).glob("[!_]*.py")
+    }
 
 
 def third_party_imports(package: str, *, outside: tuple[str, ...] = ()) -> set[str]:

@@ -8,7 +8,7 @@ from types import ModuleType
 import pytest
 from tests.migrate.tools import migrate
 
-from taskmq_migrate.brokers import brokers_in_text
+from taskmq_migrate.analysis.brokers import brokers_in_text
 
 HEAD = "import os\nfrom datetime import timedelta\nfrom celery import Celery, Task, shared_task\n\n"
 APP = f'{HEAD}app = Celery("shop", broker="redis://db", backend="redis://db/1")\n'

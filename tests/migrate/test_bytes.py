@@ -6,10 +6,10 @@ import random
 import pytest
 
 from taskmq_migrate.engine import rewrite
-from taskmq_migrate.facts import Facts
+from taskmq_migrate.index.facts import Facts
 from taskmq_migrate.model import Kind, Target
 from taskmq_migrate.registry import select
-from taskmq_migrate.textcoding import decode
+from taskmq_migrate.text.textcoding import decode
 
 RULES = select(Target.SHIM)
 OLD = "from celery.task import task"

@@ -19,9 +19,9 @@ from tests.conftest import unavailable
 from tests.migrate.tools import worker
 
 from taskmq_migrate.model import Status, Target
+from taskmq_migrate.output.writing import write
 from taskmq_migrate.project import Result, Run, run
 from taskmq_migrate.registry import select
-from taskmq_migrate.writing import write
 
 pytestmark = pytest.mark.slow
 RELEASE = "5.7.0"

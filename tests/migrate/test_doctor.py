@@ -6,8 +6,8 @@ import pytest
 from tests.migrate.tools import migrate
 
 from taskmq_celery.configuration.checks import NOT_USED, NOT_USED_ON_REDIS
+from taskmq_migrate.analysis.noeffect import PREFETCH, without_effect
 from taskmq_migrate.model import Target
-from taskmq_migrate.noeffect import PREFETCH, without_effect
 from taskmq_migrate.registry import select
 from taskmq_migrate.rule import AnyRule
 

@@ -7,10 +7,10 @@ import tomlkit
 from tests.migrate.test_commands import Call
 from tests.migrate.tools import shim
 
-from taskmq_migrate.dependencies import RELEASE
-from taskmq_migrate.dependencies import SHIM_VERSIONS as PIN
 from taskmq_migrate.environment.source import WHEEL
-from taskmq_migrate.pins import conflicts
+from taskmq_migrate.requirements.dependencies import RELEASE
+from taskmq_migrate.requirements.dependencies import SHIM_VERSIONS as PIN
+from taskmq_migrate.requirements.pins import conflicts
 
 URL = "https://example.org/queue.git"
 PROJECT = '[project]\nname = "shop"\ndependencies = ["celery[redis]>=5"]\n'

@@ -14,9 +14,9 @@ import pytest
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq_migrate.model import Target
+from taskmq_migrate.output.writing import write
 from taskmq_migrate.project import Run, run
 from taskmq_migrate.registry import select
-from taskmq_migrate.writing import write
 
 pytestmark = pytest.mark.system
 

@@ -9,7 +9,7 @@ from tests.migrate.test_plan import APP, JOBS, PROJECT, convert
 from taskmq_migrate.cli.main import cli
 from taskmq_migrate.planning.plan import TaskState
 from taskmq_migrate.problems import Refused
-from taskmq_migrate.workercommands import apps_in_commands
+from taskmq_migrate.shell.workercommands import apps_in_commands
 
 TASKS = 'from main import queue\n\n\n@queue.task(name="pack")\ndef pack(): ...\n'
 FROM_LIBRARY = {"main.py": "from housekit import Queue\n\nqueue = Queue()\n", "jobs.py": TASKS}

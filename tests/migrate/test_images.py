@@ -5,8 +5,8 @@ import subprocess
 import pytest
 from tests.migrate.test_commands import Call
 
-from taskmq_migrate.dependencies import SHIM_VERSIONS as PIN
 from taskmq_migrate.environment.source import WHEEL
+from taskmq_migrate.requirements.dependencies import SHIM_VERSIONS as PIN
 
 FILES = {
     "requirements.txt": "celery\n",

@@ -2,7 +2,7 @@
 
 import pytest
 
-from taskmq_migrate.facts import Facts, ModuleFacts
+from taskmq_migrate.index.facts import Facts, ModuleFacts
 
 
 @pytest.mark.parametrize(

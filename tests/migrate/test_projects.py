@@ -19,9 +19,9 @@ import pytest
 from tests.migrate.tools import worker
 
 from taskmq_migrate.model import Status, Target
+from taskmq_migrate.output.writing import write
 from taskmq_migrate.project import Result, Run, run
 from taskmq_migrate.registry import select
-from taskmq_migrate.writing import write
 
 PROJECTS = Path(__file__).parent / "projects"
 SITES = {

@@ -2,7 +2,7 @@
 
 import pytest
 
-from taskmq_migrate.quotes import match_quotes
+from taskmq_migrate.text.quotes import match_quotes
 
 SINGLE = "a = ['x', 'y', 'z', 'w', \"old\"]\r\n"
 

@@ -5,10 +5,10 @@ from click.testing import CliRunner
 from tests.migrate.tools import migrate
 
 from taskmq_migrate.cli.main import cli
-from taskmq_migrate.kinds import kind_of
 from taskmq_migrate.model import Example, Safety, Status
 from taskmq_migrate.registry import all_rules
 from taskmq_migrate.rule import AnyRule
+from taskmq_migrate.text.kinds import kind_of
 
 EXAMPLES = [
     pytest.param(rule, example, id=f"{rule.id}-{number}")

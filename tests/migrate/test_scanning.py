@@ -4,8 +4,8 @@ import pytest
 from tests.migrate.test_plan import APP, PROJECT, convert
 from tests.migrate.tools import migrate
 
-from taskmq_migrate.facts import Facts, ModuleFacts
-from taskmq_migrate.pruning import unrelated_tests
+from taskmq_migrate.index.facts import Facts, ModuleFacts
+from taskmq_migrate.parsing.pruning import unrelated_tests
 
 TASK = "from main import app\n\n\n@app.task\ndef send(to): ...\n"
 

@@ -9,8 +9,8 @@ import pytest
 from tests.migrate.test_commands import Call
 from tests.migrate.tools import migrate, shim
 
-from taskmq_migrate.dependencies import SHIM_VERSIONS as PIN
 from taskmq_migrate.environment.source import WHEEL
+from taskmq_migrate.requirements.dependencies import SHIM_VERSIONS as PIN
 
 N = 20_000
 EXPRESSIONS = {

@@ -5,7 +5,7 @@ import py_compile
 import subprocess
 import sys
 
-from taskmq_migrate.writing import replace_file
+from taskmq_migrate.output.writing import replace_file
 
 
 def test_an_edit_of_the_same_size_in_the_same_second_is_seen(tmp_path):

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from taskmq_migrate.model import Target
+from taskmq_migrate.output.writing import write
 from taskmq_migrate.project import Result, Run, run
 from taskmq_migrate.registry import select
 from taskmq_migrate.rule import AnyRule
-from taskmq_migrate.writing import write
 
 
 @dataclass(frozen=True)

@@ -8,8 +8,8 @@ from pathlib import Path
 from typing import Any
 
 from .model import Target
+from .parsing.tomlfile import parse_toml
 from .problems import Refused, Unreadable
-from .tomlfile import parse_toml
 
 __all__ = ["Settings", "load"]
 

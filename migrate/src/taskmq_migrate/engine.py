@@ -5,19 +5,19 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 
-from .document import Document
-from .editing import EditTree
-from .facts import Facts
-from .imports import DIRECTIVES, change_imports
-from .markers import clean, is_ignored, is_marked, marker_edits
+from .edits.imports import DIRECTIVES, change_imports
+from .edits.markers import clean, is_ignored, is_marked, marker_edits
+from .index.facts import Facts
 from .model import Action, Edit, Kind, NewImport, Safety, Site, Span, Status
+from .parsing.document import Document
+from .parsing.pythonfile import PythonFile
+from .parsing.tomlfile import TomlFile
+from .parsing.yamlfile import YamlFile
 from .problems import Unreadable
-from .pythonfile import PythonFile
-from .quotes import match_quotes
 from .rule import AnyRule
-from .textcoding import decode
-from .tomlfile import TomlFile
-from .yamlfile import YamlFile
+from .text.editing import EditTree
+from .text.quotes import match_quotes
+from .text.textcoding import decode
 
 __all__ = [
     "Finding",

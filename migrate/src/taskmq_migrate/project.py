@@ -6,18 +6,18 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
-from .discovery import Filter, find_files
 from .engine import Finding, Outcome, rewrite, unmark
-from .facts import APP_OPTION, Facts, ModuleFacts
-from .gather import gather_text
-from .installed import library_members
+from .index.facts import APP_OPTION, Facts, ModuleFacts
 from .model import Kind, Stage, Status, Target
 from .planning.plan import Plan
 from .planning.planner import Planner, has_native_app
 from .problems import NoTasks
 from .registry import find_rule, select
 from .rule import AnyRule
-from .scanning import Progress, decorator_forms, gather_facts, process_pool, silent
+from .scan.discovery import Filter, find_files
+from .scan.gather import gather_text
+from .scan.installed import library_members
+from .scan.scanning import Progress, decorator_forms, gather_facts, process_pool, silent
 
 __all__ = ["Change", "Result", "Run", "run"]
 

@@ -6,11 +6,11 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from typing import Generic, TypeVar
 
-from .document import Document
 from .model import Kind, Page, Safety, Site, Stage, Target
-from .pythonfile import PythonFile
-from .tomlfile import TomlFile
-from .yamlfile import YamlFile
+from .parsing.document import Document
+from .parsing.pythonfile import PythonFile
+from .parsing.tomlfile import TomlFile
+from .parsing.yamlfile import YamlFile
 
 __all__ = ["AnyRule", "PythonRule", "Rule", "TextRule", "TomlRule", "YamlRule"]
 

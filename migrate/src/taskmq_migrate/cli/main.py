@@ -18,10 +18,12 @@ import click
 from rich.console import Console
 
 from taskmq_migrate.configuration import load
-from taskmq_migrate.diffing import diff as make_diff
 from taskmq_migrate.engine import Outcome
 from taskmq_migrate.environment.conversion import Conversion, lacks_source, prepare_environment
 from taskmq_migrate.model import Status, Target
+from taskmq_migrate.output.diffing import diff as make_diff
+from taskmq_migrate.output.writing import refuse_dirty, write
+from taskmq_migrate.output.writing import undo as undo_last
 from taskmq_migrate.problems import Refused
 from taskmq_migrate.project import Change, Result, run
 from taskmq_migrate.reports.machine import as_json as make_json
@@ -30,8 +32,6 @@ from taskmq_migrate.reports.page import as_html
 from taskmq_migrate.reports.plan import plan_as_json, print_plan
 from taskmq_migrate.reports.text import print_report
 from taskmq_migrate.verification.stepwise import Stepwise
-from taskmq_migrate.writing import refuse_dirty, write
-from taskmq_migrate.writing import undo as undo_last
 
 from .options import RunOptions, app_option, common
 from .progress import watched

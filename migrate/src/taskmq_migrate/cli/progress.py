@@ -8,8 +8,8 @@ from contextlib import contextmanager
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeElapsedColumn
 
-from taskmq_migrate.scanning import Progress as Watcher
-from taskmq_migrate.scanning import silent
+from taskmq_migrate.scan.scanning import Progress as Watcher
+from taskmq_migrate.scan.scanning import silent
 
 __all__ = ["watched"]
 

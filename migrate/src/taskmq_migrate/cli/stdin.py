@@ -5,14 +5,14 @@ from __future__ import annotations
 import sys
 
 from taskmq_migrate.engine import Outcome, open_document, rewrite, unmark
-from taskmq_migrate.facts import Facts
-from taskmq_migrate.gather import gather
-from taskmq_migrate.kinds import kind_of
+from taskmq_migrate.index.facts import Facts
 from taskmq_migrate.model import Kind
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Refused, Unreadable
 from taskmq_migrate.project import Run
-from taskmq_migrate.pythonfile import PythonFile
-from taskmq_migrate.textcoding import decode
+from taskmq_migrate.scan.gather import gather
+from taskmq_migrate.text.kinds import kind_of
+from taskmq_migrate.text.textcoding import decode
 
 __all__ = ["from_stdin"]
 

@@ -7,14 +7,14 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import PurePosixPath
 
-from taskmq_migrate.dependencies import SHIM_VERSIONS
-from taskmq_migrate.discovery import find_files
 from taskmq_migrate.engine import Finding, Outcome
-from taskmq_migrate.kinds import kind_of
 from taskmq_migrate.model import Kind, Status
 from taskmq_migrate.problems import Unreadable
 from taskmq_migrate.project import Change, Result, Run
-from taskmq_migrate.textcoding import decode, searchable
+from taskmq_migrate.requirements.dependencies import SHIM_VERSIONS
+from taskmq_migrate.scan.discovery import find_files
+from taskmq_migrate.text.kinds import kind_of
+from taskmq_migrate.text.textcoding import decode, searchable
 
 from .dockerfiles import with_wheel
 from .ignore_files import kept_by_docker, kept_by_git

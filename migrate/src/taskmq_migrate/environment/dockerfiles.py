@@ -13,9 +13,9 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field, replace
 from pathlib import Path, PurePosixPath
 
-from taskmq_migrate.dependencies import SHIM_VERSIONS
-from taskmq_migrate.kinds import kind_of
 from taskmq_migrate.model import Kind
+from taskmq_migrate.requirements.dependencies import SHIM_VERSIONS
+from taskmq_migrate.text.kinds import kind_of
 
 from .docker_syntax import Copy, Instruction, copy_line, instructions
 from .manifests import is_package_metadata

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from pathlib import PurePosixPath
 
-from taskmq_migrate.dependencies import names_shim
+from taskmq_migrate.requirements.dependencies import names_shim
 
 __all__ = ["LOCK_FILES", "compile_advice", "lock_advice"]
 

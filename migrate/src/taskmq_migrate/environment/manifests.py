@@ -12,10 +12,10 @@ from typing import Any
 import tomlkit
 from tomlkit.items import InlineTable
 
-from taskmq_migrate.dependencies import SHIM, SHIM_COMMENT, SHIM_VERSIONS, names_shim
 from taskmq_migrate.model import Kind
-from taskmq_migrate.requirementlists import arrays, tables
-from taskmq_migrate.tomlfile import parse_toml
+from taskmq_migrate.parsing.tomlfile import parse_toml
+from taskmq_migrate.requirements.dependencies import SHIM, SHIM_COMMENT, SHIM_VERSIONS, names_shim
+from taskmq_migrate.requirements.requirementlists import arrays, tables
 
 from .source import GitSource, Source, WheelSource
 

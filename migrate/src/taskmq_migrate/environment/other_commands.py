@@ -6,8 +6,8 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from taskmq_migrate.kinds import kind_of
-from taskmq_migrate.textcoding import searchable
+from taskmq_migrate.text.kinds import kind_of
+from taskmq_migrate.text.textcoding import searchable
 
 __all__ = ["lines_with_commands"]
 

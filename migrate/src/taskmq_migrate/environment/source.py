@@ -8,8 +8,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import urlsplit, urlunsplit
 
-from taskmq_migrate.dependencies import SHIM, SHIM_VERSIONS
 from taskmq_migrate.problems import Refused
+from taskmq_migrate.requirements.dependencies import SHIM, SHIM_VERSIONS
 
 __all__ = ["WHEEL", "GitSource", "Source", "WheelSource", "parse_source"]
 

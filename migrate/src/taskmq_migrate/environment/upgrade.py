@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from taskmq_migrate.dependencies import names_shim
+from taskmq_migrate.requirements.dependencies import names_shim
 
 from .source import WHEEL, GitSource, Source
 

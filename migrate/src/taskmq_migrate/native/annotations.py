@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import libcst as cst
 
-from taskmq_migrate.facts import APP_CLASSES, TASK_CLASSES
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.index.facts import APP_CLASSES, TASK_CLASSES
+from taskmq_migrate.parsing.pythonfile import PythonFile
 
 from .handles import CLASSES
 

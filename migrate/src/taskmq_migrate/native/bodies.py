@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, is_literal
+from taskmq_migrate.analysis.taskmakers import callee
+from taskmq_migrate.edits.arguments import Arguments, is_literal
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
-from taskmq_migrate.taskmakers import callee
 
 from .taskclasses import methods, task_classes
 from .taskoptions import decorator_options

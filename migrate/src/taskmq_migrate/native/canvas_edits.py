@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Parts, comma_separated
+from taskmq_migrate.edits.arguments import Arguments, Parts, comma_separated
 from taskmq_migrate.model import Edit, NewImport, Site, Span
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 
 from .bodies import uses_of_self
 from .canvas import Canvas, Link, kind_of

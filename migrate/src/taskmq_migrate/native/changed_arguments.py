@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.names import literal_text
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 
 from .flows import method_call
 

@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import pairwise
 
-from taskmq_migrate.commands import Command
-from taskmq_migrate.document import Document
 from taskmq_migrate.model import Edit, Span
+from taskmq_migrate.parsing.document import Document
 from taskmq_migrate.problems import Unclear
+from taskmq_migrate.shell.commands import Command
 
 __all__ = ["Option", "Rewriting", "options_of"]
 

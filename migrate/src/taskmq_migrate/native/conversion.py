@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import libcst as cst
 
-from taskmq_migrate.arguments import is_literal
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.edits.arguments import is_literal
+from taskmq_migrate.parsing.pythonfile import PythonFile
 
 from .bodies import bound_parameter
 

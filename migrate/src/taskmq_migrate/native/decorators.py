@@ -7,13 +7,13 @@ from dataclasses import dataclass, field, replace
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Parts
-from taskmq_migrate.decoratorforms import DecoratorForm
+from taskmq_migrate.analysis.taskmakers import callee, outermost_call
+from taskmq_migrate.edits.arguments import Arguments, Parts
+from taskmq_migrate.index.decoratorforms import DecoratorForm
 from taskmq_migrate.model import Edit, NewImport
-from taskmq_migrate.names import literal_text
+from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
-from taskmq_migrate.taskmakers import callee, outermost_call
 
 from .expansion import expansion_of
 from .flows import method_call

@@ -7,10 +7,10 @@ from dataclasses import dataclass, field
 
 import libcst as cst
 
-from taskmq_migrate.arguments import dict_items, is_literal
+from taskmq_migrate.edits.arguments import dict_items, is_literal
 from taskmq_migrate.model import NewImport
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 
 from .schedules import rule_of
 

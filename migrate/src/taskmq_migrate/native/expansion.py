@@ -6,12 +6,12 @@ from collections.abc import Iterator, Sequence
 
 import libcst as cst
 
-from taskmq_migrate.decoratorforms import Code, Expansion, Global
-from taskmq_migrate.names import dotted, literal_text
+from taskmq_migrate.analysis.taskmakers import callee, outermost_call
+from taskmq_migrate.index.decoratorforms import Code, Expansion, Global
+from taskmq_migrate.parsing.names import dotted, literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
+from taskmq_migrate.parsing.scopes import Assignment
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
-from taskmq_migrate.scopes import Assignment
-from taskmq_migrate.taskmakers import callee, outermost_call
 
 from .flows import method_call
 from .makers import maker_references, options_call, owner_of

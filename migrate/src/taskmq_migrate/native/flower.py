@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from taskmq_migrate.facts import Facts
+from taskmq_migrate.index.facts import Facts
 from taskmq_migrate.problems import Unclear
 
 from .commandedits import Option, Rewriting

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 import libcst as cst
 
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.pythonfile import PythonFile
 
 __all__ = ["Use", "call_with", "method_call", "uses_of", "uses_of_variable"]
 

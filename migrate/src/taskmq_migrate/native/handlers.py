@@ -6,10 +6,10 @@ from collections.abc import Collection, Iterator
 
 import libcst as cst
 
-from taskmq_migrate.facts import Facts
-from taskmq_migrate.names import literal_text
+from taskmq_migrate.index.facts import Facts
+from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 
 from .flows import Use, method_call, uses_of, uses_of_variable
 

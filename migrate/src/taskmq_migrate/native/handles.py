@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.names import dotted
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.names import dotted
+from taskmq_migrate.parsing.pythonfile import PythonFile
 
 from .bodies import uses_of_self
 from .canvas import CHORD, KINDS

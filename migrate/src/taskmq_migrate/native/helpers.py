@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 import libcst as cst
 
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.pythonfile import PythonFile
 
 from .bodies import bound_parameter
 from .flows import call_with

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import libcst as cst
 
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 
 from .taskclasses import members_of
 from .taskhooks import HookEdits, hook_edits

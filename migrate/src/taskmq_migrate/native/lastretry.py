@@ -6,11 +6,11 @@ from dataclasses import dataclass
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Parts
+from taskmq_migrate.edits.arguments import Parts
 from taskmq_migrate.model import Edit, Span
-from taskmq_migrate.names import dotted
+from taskmq_migrate.parsing.names import dotted
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 
 __all__ = ["EXHAUSTED", "LastRetry", "handled_last", "is_handled_exception"]
 

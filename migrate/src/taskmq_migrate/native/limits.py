@@ -7,10 +7,10 @@ from fractions import Fraction
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Parts, is_literal, number, operand
-from taskmq_migrate.names import literal_text
+from taskmq_migrate.edits.arguments import Parts, is_literal, number, operand
+from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 
 __all__ = ["rate_of", "time_limit_of"]
 

@@ -6,15 +6,15 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments
-from taskmq_migrate.names import LOCAL, dotted
-from taskmq_migrate.pythonfile import PythonFile
-from taskmq_migrate.taskmakers import (
+from taskmq_migrate.analysis.taskmakers import (
     is_inner_function,
     is_untraced_maker,
     outermost_call,
     top_level_name,
 )
+from taskmq_migrate.edits.arguments import Arguments
+from taskmq_migrate.parsing.names import LOCAL, dotted
+from taskmq_migrate.parsing.pythonfile import PythonFile
 
 from .flows import call_with
 

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, number, spread, spread_keywords
+from taskmq_migrate.edits.arguments import Arguments, number, spread, spread_keywords
 from taskmq_migrate.model import Edit
-from taskmq_migrate.names import literal_text
+from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 
 from .flows import Use, uses_of
 from .mocks import ignores_arguments

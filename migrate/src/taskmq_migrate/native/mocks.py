@@ -7,10 +7,10 @@ from collections.abc import Sequence
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments
-from taskmq_migrate.names import dotted
-from taskmq_migrate.pythonfile import PythonFile
-from taskmq_migrate.settingfacts import key_of
+from taskmq_migrate.analysis.settingfacts import key_of
+from taskmq_migrate.edits.arguments import Arguments
+from taskmq_migrate.parsing.names import dotted
+from taskmq_migrate.parsing.pythonfile import PythonFile
 
 from .flows import Use, method_call, uses_of, uses_of_variable
 

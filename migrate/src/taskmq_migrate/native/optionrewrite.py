@@ -7,11 +7,11 @@ from math import inf
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Parts, is_literal, number, operand
+from taskmq_migrate.edits.arguments import Parts, is_literal, number, operand
 from taskmq_migrate.model import NewImport
-from taskmq_migrate.names import literal_text
+from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 
 from .layout import Option
 from .limits import rate_of, time_limit_of

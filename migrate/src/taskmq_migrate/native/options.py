@@ -6,10 +6,10 @@ import re
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Parts, is_literal
-from taskmq_migrate.names import literal_text
+from taskmq_migrate.edits.arguments import Parts, is_literal
+from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 
 from .limits import time_limit_of
 from .priorities import priority_of

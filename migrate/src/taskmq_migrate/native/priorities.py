@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Parts, number, operand
+from taskmq_migrate.edits.arguments import Parts, number, operand
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 
 __all__ = ["priority_of"]
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import re
 
-from taskmq_migrate.commands import Command
-from taskmq_migrate.document import Document
-from taskmq_migrate.facts import Facts
+from taskmq_migrate.index.facts import Facts
+from taskmq_migrate.parsing.document import Document
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.shellwords import ENTRY_POINT, PROGRAM_NAME
+from taskmq_migrate.shell.commands import Command
+from taskmq_migrate.shell.shellwords import ENTRY_POINT, PROGRAM_NAME
 
 from .commandedits import Option, Rewriting, options_of
 from .djangoapps import DATABASE_SCHEDULERS

@@ -7,11 +7,11 @@ from typing import NamedTuple
 
 import libcst as cst
 
-from taskmq_migrate.facts import FOREIGN, Facts
+from taskmq_migrate.index.facts import FOREIGN, Facts
 from taskmq_migrate.model import Edit, NewImport
-from taskmq_migrate.names import dotted, root_name
+from taskmq_migrate.parsing.names import dotted, root_name
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 
 __all__ = ["CURRENT_APP", "AppReference", "app_at", "compat_at", "is_any_app"]
 

@@ -7,12 +7,20 @@ from dataclasses import dataclass, field
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Part, Parts, dict_items, is_literal, number, operand
+from taskmq_migrate.analysis.settingfacts import key_of
+from taskmq_migrate.edits.arguments import (
+    Arguments,
+    Part,
+    Parts,
+    dict_items,
+    is_literal,
+    number,
+    operand,
+)
 from taskmq_migrate.model import Span
-from taskmq_migrate.names import dotted
+from taskmq_migrate.parsing.names import dotted
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
-from taskmq_migrate.settingfacts import key_of
 
 from .changed_arguments import argument_with_progress
 from .settingvalues import all_values

@@ -7,11 +7,11 @@ from dataclasses import dataclass
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Part, number
+from taskmq_migrate.edits.arguments import Arguments, Part, number
 from taskmq_migrate.model import NewImport, Span
-from taskmq_migrate.names import literal_text
+from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 
 __all__ = ["CRONTAB", "SCHEDULE", "Rule", "rule_of"]
 

@@ -6,9 +6,9 @@ from collections.abc import Collection, Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, dict_items, is_literal
+from taskmq_migrate.edits.arguments import Arguments, dict_items, is_literal
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 
 from .flows import method_call
 from .options import OF_SUBMIT, options_of

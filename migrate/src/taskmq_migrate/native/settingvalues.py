@@ -9,10 +9,10 @@ from typing import NamedTuple
 
 import libcst as cst
 
-from taskmq_migrate.facts import Facts
-from taskmq_migrate.pythonfile import PythonFile
-from taskmq_migrate.settingfacts import CONF, is_setting, key_of, named_values, owner_of
-from taskmq_migrate.settingnames import OLD_TO_NEW
+from taskmq_migrate.analysis.settingfacts import CONF, is_setting, key_of, named_values, owner_of
+from taskmq_migrate.analysis.settingnames import OLD_TO_NEW
+from taskmq_migrate.index.facts import Facts
+from taskmq_migrate.parsing.pythonfile import PythonFile
 
 __all__ = ["UNKNOWN", "Given", "all_values", "given_settings", "literal", "possible_values"]
 

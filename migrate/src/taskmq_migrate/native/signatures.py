@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Parts
+from taskmq_migrate.edits.arguments import Arguments, Parts
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 
 from .options import options_of
 

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments
+from taskmq_migrate.analysis.settingfacts import key_of
+from taskmq_migrate.edits.arguments import Arguments
 from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
-from taskmq_migrate.settingfacts import key_of
 
 __all__ = [
     "ENGINE",

@@ -8,9 +8,9 @@ from dataclasses import dataclass, field
 import libcst as cst
 
 from taskmq_migrate.model import Edit, NewImport, Span
-from taskmq_migrate.names import literal_text
+from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 
 __all__ = ["HOOKS", "HookEdits", "hook_edits", "is_super"]
 

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 import libcst as cst
 
-from taskmq_migrate.names import literal_text
+from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 
 __all__ = [
     "DROPPED",

@@ -7,9 +7,9 @@ from collections.abc import Iterator, Sequence
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Part, Parts, comma_separated
+from taskmq_migrate.edits.arguments import Part, Parts, comma_separated
 from taskmq_migrate.model import Span
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.pythonfile import PythonFile
 
 from .layout import WIDTH
 

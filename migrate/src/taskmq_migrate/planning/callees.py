@@ -7,15 +7,15 @@ from pathlib import Path
 
 import libcst as cst
 
-from taskmq_migrate.discovery import read
-from taskmq_migrate.facts import Facts
+from taskmq_migrate.analysis.taskmakers import callee as task_callee
+from taskmq_migrate.index.facts import Facts
 from taskmq_migrate.model import Kind
-from taskmq_migrate.names import dotted
 from taskmq_migrate.native.helpers import callee_of, class_of, parameter_for
+from taskmq_migrate.parsing.names import dotted
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unreadable
-from taskmq_migrate.pythonfile import PythonFile
-from taskmq_migrate.taskmakers import callee as task_callee
-from taskmq_migrate.textcoding import decode
+from taskmq_migrate.scan.discovery import read
+from taskmq_migrate.text.textcoding import decode
 
 __all__ = ["Callees"]
 

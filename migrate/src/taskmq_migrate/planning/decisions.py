@@ -8,11 +8,11 @@ from dataclasses import dataclass, field
 from itertools import chain
 
 from taskmq_migrate.engine import Finding
-from taskmq_migrate.facts import UNKNOWN, Facts
-from taskmq_migrate.kinds import is_test_file
+from taskmq_migrate.index.facts import UNKNOWN, Facts
 from taskmq_migrate.model import Status
 from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
 from taskmq_migrate.native.taskattributes import OF_NATIVE
+from taskmq_migrate.text.kinds import is_test_file
 
 from .hints import Hints, Mock
 from .plan import PlannedTask, TaskState

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
-from taskmq_migrate.moduleindex import ModuleIndex
+from taskmq_migrate.index.moduleindex import ModuleIndex
 
 __all__ = ["Hints", "Mock", "find_hints"]
 

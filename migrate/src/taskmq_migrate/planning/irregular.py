@@ -6,11 +6,11 @@ from collections.abc import Iterator, Sequence
 
 import libcst as cst
 
+from taskmq_migrate.analysis.settingfacts import key_of
+from taskmq_migrate.analysis.taskmakers import callee, has_function_argument, outermost_call
 from taskmq_migrate.native.bodies import is_task_function
 from taskmq_migrate.native.makers import decorated_by, is_in_wrapper, is_template
-from taskmq_migrate.pythonfile import PythonFile
-from taskmq_migrate.settingfacts import key_of
-from taskmq_migrate.taskmakers import callee, has_function_argument, outermost_call
+from taskmq_migrate.parsing.pythonfile import PythonFile
 
 __all__ = ["NOT_DECORATED", "irregular_tasks"]
 

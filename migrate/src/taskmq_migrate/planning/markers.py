@@ -7,11 +7,11 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from difflib import SequenceMatcher
 
-from taskmq_migrate.document import Document
-from taskmq_migrate.editing import EditTree
+from taskmq_migrate.edits.markers import is_marked, marker_edits
 from taskmq_migrate.engine import Finding
-from taskmq_migrate.markers import is_marked, marker_edits
 from taskmq_migrate.model import Status
+from taskmq_migrate.parsing.document import Document
+from taskmq_migrate.text.editing import EditTree
 
 __all__ = ["line_map", "relocate", "with_markers"]
 

@@ -6,9 +6,9 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 
-from taskmq_migrate.discovery import read
-from taskmq_migrate.facts import Facts
+from taskmq_migrate.index.facts import Facts
 from taskmq_migrate.problems import NoTasks
+from taskmq_migrate.scan.discovery import read
 
 __all__ = ["refuse_without_tasks"]
 

@@ -9,17 +9,17 @@ from functools import partial
 from pathlib import Path
 from typing import TypeVar
 
-from taskmq_migrate.discovery import read
 from taskmq_migrate.engine import Finding, Outcome, open_document, settle
-from taskmq_migrate.facts import Facts
-from taskmq_migrate.kinds import is_test_file
+from taskmq_migrate.index.facts import Facts
 from taskmq_migrate.model import Kind, Stage, Status, Target
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unreadable
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.registry import select
-from taskmq_migrate.related import module_index
-from taskmq_migrate.scanning import Progress, Spread
-from taskmq_migrate.textcoding import decode
+from taskmq_migrate.scan.discovery import read
+from taskmq_migrate.scan.related import module_index
+from taskmq_migrate.scan.scanning import Progress, Spread
+from taskmq_migrate.text.kinds import is_test_file
+from taskmq_migrate.text.textcoding import decode
 
 from .callees import Callees
 from .decisions import Decisions, decide

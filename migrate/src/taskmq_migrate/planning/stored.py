@@ -11,7 +11,7 @@ import re
 from collections.abc import Callable, Collection, Iterable
 from pathlib import PurePosixPath
 
-from taskmq_migrate.kinds import is_test_file
+from taskmq_migrate.text.kinds import is_test_file
 
 __all__ = ["conflicts_of"]
 

@@ -8,11 +8,12 @@ from dataclasses import dataclass, replace
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments
-from taskmq_migrate.decoratorforms import DecoratorForm
-from taskmq_migrate.document import Document
+from taskmq_migrate.analysis.settingfacts import key_of
+from taskmq_migrate.analysis.taskmakers import callee
+from taskmq_migrate.edits.arguments import Arguments
 from taskmq_migrate.engine import drops_directive, is_unsafe
-from taskmq_migrate.facts import APP_CLASSES
+from taskmq_migrate.index.decoratorforms import DecoratorForm
+from taskmq_migrate.index.facts import APP_CLASSES
 from taskmq_migrate.model import Action, Site, Span, Stage
 from taskmq_migrate.native.bodies import bound_parameter, is_task_function, uses_of_self
 from taskmq_migrate.native.helpers import self_as_value
@@ -25,10 +26,9 @@ from taskmq_migrate.native.makers import (
 from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
 from taskmq_migrate.native.taskclasses import members_of
 from taskmq_migrate.native.taskoptions import IGNORED_BY_CELERY, NATIVE
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.document import Document
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import AnyRule
-from taskmq_migrate.settingfacts import key_of
-from taskmq_migrate.taskmakers import callee
 
 from .callees import Callees
 from .irregular import irregular_tasks

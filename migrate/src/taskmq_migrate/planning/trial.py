@@ -9,16 +9,16 @@ from pathlib import Path
 
 import libcst as cst
 
-from taskmq_migrate.document import Document
+from taskmq_migrate.edits.markers import is_ignored
 from taskmq_migrate.engine import Finding, Outcome, finding_of, open_document, settle, unmark
-from taskmq_migrate.facts import Facts
-from taskmq_migrate.markers import is_ignored
+from taskmq_migrate.index.facts import Facts
 from taskmq_migrate.model import Kind, Site, Stage, Status, Target
+from taskmq_migrate.parsing.document import Document
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unreadable
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.registry import select
 from taskmq_migrate.rule import AnyRule
-from taskmq_migrate.textcoding import decode, searchable
+from taskmq_migrate.text.textcoding import decode, searchable
 
 from .decisions import STAYS
 from .markers import relocate, with_markers

@@ -8,13 +8,13 @@ from typing import NamedTuple
 
 import libcst as cst
 
-from taskmq_migrate.kinds import is_test_file
-from taskmq_migrate.names import dotted, literal_text
 from taskmq_migrate.native.bodies import bound_parameter, task_named
 from taskmq_migrate.native.flows import Use as Flow
 from taskmq_migrate.native.flows import call_with, method_call, uses_of, uses_of_variable
 from taskmq_migrate.native.helpers import helper_attributes, self_as_value
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.names import dotted, literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
+from taskmq_migrate.text.kinds import is_test_file
 
 from .callees import Callees
 

@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
-from taskmq_migrate.decoratorforms import DecoratorForm
-from taskmq_migrate.facts import Facts
+from taskmq_migrate.index.decoratorforms import DecoratorForm
+from taskmq_migrate.index.facts import Facts
 
 from .plan import PlannedTask, TaskState
 from .survey import Survey

@@ -9,7 +9,7 @@ from importlib.resources import files
 
 from taskmq_migrate.engine import Finding
 from taskmq_migrate.project import Change, Result
-from taskmq_migrate.textcoding import searchable
+from taskmq_migrate.text.textcoding import searchable
 
 from .summary import FileRow, rows, totals
 

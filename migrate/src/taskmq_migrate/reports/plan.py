@@ -10,10 +10,10 @@ from rich.console import Console
 from rich.text import Text
 
 from taskmq_migrate.engine import Finding
-from taskmq_migrate.kinds import is_test_file
 from taskmq_migrate.model import Status
 from taskmq_migrate.planning.decisions import STAYS
 from taskmq_migrate.planning.plan import Plan, PlannedTask, TaskState
+from taskmq_migrate.text.kinds import is_test_file
 
 from .differences import AFTER_LAST_STEP, AROUND_THE_PROJECT
 

@@ -5,10 +5,16 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from taskmq_migrate.dependencies import SHIM, SHIM_COMMENT, SHIM_VERSIONS, find_celery, names_shim
-from taskmq_migrate.document import Document
 from taskmq_migrate.model import Example, Kind, Page, Site
-from taskmq_migrate.requirementlists import lines
+from taskmq_migrate.parsing.document import Document
+from taskmq_migrate.requirements.dependencies import (
+    SHIM,
+    SHIM_COMMENT,
+    SHIM_VERSIONS,
+    find_celery,
+    names_shim,
+)
+from taskmq_migrate.requirements.requirementlists import lines
 from taskmq_migrate.rule import TextRule
 
 __all__ = ["RULE"]

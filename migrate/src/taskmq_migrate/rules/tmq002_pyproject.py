@@ -7,11 +7,11 @@ from collections.abc import Iterator
 import tomlkit
 from tomlkit.items import String
 
-from taskmq_migrate.dependencies import SHIM, SHIM_VERSIONS, find_celery
 from taskmq_migrate.model import Example, Page, Site, Span
-from taskmq_migrate.requirementlists import arrays
+from taskmq_migrate.parsing.tomlfile import TomlFile
+from taskmq_migrate.requirements.dependencies import SHIM, SHIM_VERSIONS, find_celery
+from taskmq_migrate.requirements.requirementlists import arrays
 from taskmq_migrate.rule import TomlRule
-from taskmq_migrate.tomlfile import TomlFile
 
 __all__ = ["RULE"]
 

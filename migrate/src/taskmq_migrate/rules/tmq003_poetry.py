@@ -7,11 +7,11 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from typing import Any
 
-from taskmq_migrate.dependencies import SHIM, SHIM_COMMENT, SHIM_VERSIONS, names_shim
 from taskmq_migrate.model import Edit, Example, Page, Site, Span
-from taskmq_migrate.requirementlists import Keys, tables
+from taskmq_migrate.parsing.tomlfile import TomlFile
+from taskmq_migrate.requirements.dependencies import SHIM, SHIM_COMMENT, SHIM_VERSIONS, names_shim
+from taskmq_migrate.requirements.requirementlists import Keys, tables
 from taskmq_migrate.rule import TomlRule
-from taskmq_migrate.tomlfile import TomlFile
 
 __all__ = ["RULE"]
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from taskmq_migrate.dependencies import SHIM, SHIM_VERSIONS, find_celery
-from taskmq_migrate.document import Document
 from taskmq_migrate.model import Example, Kind, Page, Site
-from taskmq_migrate.requirementlists import configured
+from taskmq_migrate.parsing.document import Document
+from taskmq_migrate.requirements.dependencies import SHIM, SHIM_VERSIONS, find_celery
+from taskmq_migrate.requirements.requirementlists import configured
 from taskmq_migrate.rule import TextRule
 
 __all__ = ["RULE"]

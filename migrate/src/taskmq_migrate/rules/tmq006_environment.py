@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from taskmq_migrate.dependencies import SHIM, SHIM_VERSIONS, find_celery
 from taskmq_migrate.model import Example, Page, Site
+from taskmq_migrate.parsing.yamlfile import YamlFile
+from taskmq_migrate.requirements.dependencies import SHIM, SHIM_VERSIONS, find_celery
 from taskmq_migrate.rule import YamlRule
-from taskmq_migrate.yamlfile import YamlFile
 
 __all__ = ["RULE"]
 

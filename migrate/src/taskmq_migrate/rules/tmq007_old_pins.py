@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from taskmq_migrate.declared import Declared, declared, insert_before
-from taskmq_migrate.dependencies import SHIM, needs_celery
-from taskmq_migrate.document import Document
 from taskmq_migrate.model import Example, Kind, Page, Site
-from taskmq_migrate.pins import (
+from taskmq_migrate.parsing.document import Document
+from taskmq_migrate.requirements.declared import Declared, declared, insert_before
+from taskmq_migrate.requirements.dependencies import SHIM, needs_celery
+from taskmq_migrate.requirements.pins import (
     EXTENSIONS,
     EXTRAS,
     NEW_KOMBU,
@@ -17,7 +17,7 @@ from taskmq_migrate.pins import (
     REQUIRED,
     conflicts,
 )
-from taskmq_migrate.requirementlists import has_hashes
+from taskmq_migrate.requirements.requirementlists import has_hashes
 from taskmq_migrate.rule import TextRule
 
 __all__ = ["RULE"]

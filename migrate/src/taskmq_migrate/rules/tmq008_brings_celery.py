@@ -5,11 +5,11 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from taskmq_migrate.declared import declared, insert_before
-from taskmq_migrate.dependencies import SHIM, SHIM_VERSIONS, needs_celery
-from taskmq_migrate.document import Document
 from taskmq_migrate.model import Example, Kind, Page, Site
-from taskmq_migrate.requirementlists import has_hashes
+from taskmq_migrate.parsing.document import Document
+from taskmq_migrate.requirements.declared import declared, insert_before
+from taskmq_migrate.requirements.dependencies import SHIM, SHIM_VERSIONS, needs_celery
+from taskmq_migrate.requirements.requirementlists import has_hashes
 from taskmq_migrate.rule import TextRule
 
 __all__ = ["RULE"]

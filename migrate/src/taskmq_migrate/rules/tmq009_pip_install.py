@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from taskmq_migrate.commandfiles import in_files
-from taskmq_migrate.commands import commands
-from taskmq_migrate.dependencies import SHIM, SHIM_VERSIONS, find_celery
-from taskmq_migrate.document import Document
 from taskmq_migrate.model import Example, Kind, Page, Site
+from taskmq_migrate.parsing.document import Document
+from taskmq_migrate.requirements.dependencies import SHIM, SHIM_VERSIONS, find_celery
 from taskmq_migrate.rule import TextRule
-from taskmq_migrate.shellwords import packages_from
+from taskmq_migrate.shell.commandfiles import in_files
+from taskmq_migrate.shell.commands import commands
+from taskmq_migrate.shell.shellwords import packages_from
 
 __all__ = ["RULE"]
 

@@ -6,10 +6,10 @@ from collections.abc import Iterator, Sequence
 
 import libcst as cst
 
+from taskmq_migrate.analysis.movednames import MODULES, NAMES, moved_to
 from taskmq_migrate.model import Edit, Example, NewImport, Page, Site
-from taskmq_migrate.movednames import MODULES, NAMES, moved_to
-from taskmq_migrate.names import dotted, root_name
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.names import dotted, root_name
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

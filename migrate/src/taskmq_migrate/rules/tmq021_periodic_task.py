@@ -7,7 +7,7 @@ from collections.abc import Iterator
 import libcst as cst
 
 from taskmq_migrate.model import Edit, Example, Page, Safety, Site
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

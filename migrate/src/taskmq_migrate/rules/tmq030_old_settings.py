@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.configstyle import Renames, django_style, renames
+from taskmq_migrate.analysis.configstyle import Renames, django_style, renames
 from taskmq_migrate.model import Example, Page, Safety, Site
-from taskmq_migrate.names import dotted
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.names import dotted
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

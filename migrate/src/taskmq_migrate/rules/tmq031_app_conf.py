@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 import libcst as cst
 
+from taskmq_migrate.analysis.settingnames import OLD_TO_NEW
 from taskmq_migrate.model import Example, Page, Site
-from taskmq_migrate.names import dotted, literal_text
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.names import dotted, literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
-from taskmq_migrate.settingnames import OLD_TO_NEW
 
 __all__ = ["RULE"]
 

@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 import libcst as cst
 
+from taskmq_migrate.analysis.settingnames import GONE
 from taskmq_migrate.model import Example, Page, Safety, Site
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
-from taskmq_migrate.settingnames import GONE
 
 __all__ = ["RULE"]
 

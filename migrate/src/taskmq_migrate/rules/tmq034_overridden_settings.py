@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.configstyle import django_style
+from taskmq_migrate.analysis.configstyle import django_style
 from taskmq_migrate.model import Example, Page, Site, Target
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 from taskmq_migrate.rules.tmq032_settings_readers import renamed
 

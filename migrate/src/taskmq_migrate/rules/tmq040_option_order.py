@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from taskmq_migrate.commandfiles import in_files
-from taskmq_migrate.commands import Command, commands, moved
-from taskmq_migrate.document import Document
 from taskmq_migrate.model import Example, Kind, Page, Site, Span
+from taskmq_migrate.parsing.document import Document
 from taskmq_migrate.rule import TextRule
-from taskmq_migrate.shellwords import celery_at, subcommand_at
+from taskmq_migrate.shell.commandfiles import in_files
+from taskmq_migrate.shell.commands import Command, commands, moved
+from taskmq_migrate.shell.shellwords import celery_at, subcommand_at
 
 __all__ = ["RULE"]
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from taskmq_migrate.commandfiles import in_files
-from taskmq_migrate.commands import Command, commands
-from taskmq_migrate.document import Document
 from taskmq_migrate.model import Example, Kind, Page, Site
+from taskmq_migrate.parsing.document import Document
 from taskmq_migrate.rule import TextRule
 from taskmq_migrate.rules.tmq040_option_order import RULE as OPTION_ORDER
-from taskmq_migrate.shellwords import celery_at
+from taskmq_migrate.shell.commandfiles import in_files
+from taskmq_migrate.shell.commands import Command, commands
+from taskmq_migrate.shell.shellwords import celery_at
 
 __all__ = ["RULE"]
 

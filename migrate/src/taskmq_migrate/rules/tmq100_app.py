@@ -6,16 +6,16 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, is_literal
-from taskmq_migrate.brokers import WITH_STORE
-from taskmq_migrate.facts import APP_CLASSES, Facts
+from taskmq_migrate.analysis.brokers import WITH_STORE
+from taskmq_migrate.analysis.settingfacts import key_of
+from taskmq_migrate.edits.arguments import Arguments, is_literal
+from taskmq_migrate.index.facts import APP_CLASSES, Facts
 from taskmq_migrate.model import Edit, Example, Page, Safety, Site, Span, Target
 from taskmq_migrate.native.settingvalues import all_values, literal
 from taskmq_migrate.native.taskclasses import check_default_base
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
-from taskmq_migrate.settingfacts import key_of
 
 __all__ = ["RULE"]
 

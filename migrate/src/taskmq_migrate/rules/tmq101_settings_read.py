@@ -6,18 +6,18 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments
+from taskmq_migrate.analysis.settingfacts import CONF, key_of
+from taskmq_migrate.analysis.settingnames import NEW_NAMES, OLD_TO_NEW
+from taskmq_migrate.edits.arguments import Arguments
 from taskmq_migrate.model import Example, Page, Site, Target
-from taskmq_migrate.names import literal_text
 from taskmq_migrate.native.flows import method_call
 from taskmq_migrate.native.references import CURRENT_APP, AppReference, app_at
 from taskmq_migrate.native.settings import READABLE
 from taskmq_migrate.native.settingvalues import all_values
+from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
-from taskmq_migrate.settingfacts import CONF, key_of
-from taskmq_migrate.settingnames import NEW_NAMES, OLD_TO_NEW
 
 __all__ = ["RULE"]
 

@@ -7,13 +7,13 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, dict_items
+from taskmq_migrate.analysis.settingfacts import key_of
+from taskmq_migrate.edits.arguments import Arguments, dict_items
 from taskmq_migrate.model import Example, Page, Site, Target
 from taskmq_migrate.native.settings import NOT_APPLIED, REFUSED
 from taskmq_migrate.native.settingvalues import Given, all_values, given_settings, possible_values
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
-from taskmq_migrate.settingfacts import key_of
 
 __all__ = ["RULE"]
 

@@ -7,8 +7,9 @@ from dataclasses import replace
 
 import libcst as cst
 
-from taskmq_migrate.arguments import is_literal
-from taskmq_migrate.decoratorforms import DecoratorForm
+from taskmq_migrate.analysis.taskmakers import callee
+from taskmq_migrate.edits.arguments import is_literal
+from taskmq_migrate.index.decoratorforms import DecoratorForm
 from taskmq_migrate.model import Example, Page, Site, Stage, Target
 from taskmq_migrate.native.bodies import is_engine_decorator, tasks_that_ask_for_retry, uses_of_self
 from taskmq_migrate.native.conversion import needs_convert_false
@@ -36,10 +37,9 @@ from taskmq_migrate.native.taskoptions import (
     decorator_options,
     unpacked,
 )
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
-from taskmq_migrate.taskmakers import callee
 
 __all__ = ["RULE"]
 

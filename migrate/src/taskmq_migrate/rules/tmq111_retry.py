@@ -6,14 +6,14 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Parts, comma_separated, dict_items, is_literal
+from taskmq_migrate.edits.arguments import Arguments, Parts, comma_separated, dict_items, is_literal
 from taskmq_migrate.model import Example, Page, Site, Stage, Target
-from taskmq_migrate.names import dotted
 from taskmq_migrate.native.bodies import uses_of_self
 from taskmq_migrate.native.lastretry import handled_last
 from taskmq_migrate.native.retrying import ceiling_in_body, own_option
+from taskmq_migrate.parsing.names import dotted
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

@@ -8,9 +8,8 @@ from dataclasses import replace
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Parts, comma_separated
+from taskmq_migrate.edits.arguments import Arguments, Parts, comma_separated
 from taskmq_migrate.model import Example, NewImport, Page, Site, Stage, Target
-from taskmq_migrate.names import dotted, literal_text
 from taskmq_migrate.native.bodies import bound_parameter, tasks_that_ask_for_retry, uses_of_self
 from taskmq_migrate.native.flows import call_with
 from taskmq_migrate.native.helpers import helper_attributes, owner_of_callee, self_as_value
@@ -18,7 +17,8 @@ from taskmq_migrate.native.lastretry import is_handled_exception
 from taskmq_migrate.native.retrying import own_option
 from taskmq_migrate.native.taskattributes import OF_CELERY, OF_NATIVE
 from taskmq_migrate.native.taskclasses import members_of
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.names import dotted, literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Parts, is_literal
+from taskmq_migrate.edits.arguments import Arguments, Parts, is_literal
 from taskmq_migrate.model import Example, Page, Site, Stage, Target
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["MOVED", "RULE"]

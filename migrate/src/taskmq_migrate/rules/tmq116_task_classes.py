@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import libcst as cst
 
-from taskmq_migrate.arguments import comma_separated, is_literal
+from taskmq_migrate.edits.arguments import comma_separated, is_literal
 from taskmq_migrate.model import Action, Edit, Example, NewImport, Page, Safety, Site, Target
 from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
 from taskmq_migrate.native.retrying import policy_of
@@ -21,8 +21,8 @@ from taskmq_migrate.native.taskclasses import (
 )
 from taskmq_migrate.native.taskhooks import HOOKS, hook_edits, is_super
 from taskmq_migrate.native.taskoptions import DROPPED, RENAMED
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

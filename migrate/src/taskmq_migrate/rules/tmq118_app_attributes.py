@@ -6,17 +6,17 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, comma_separated, spread, spread_keywords
+from taskmq_migrate.analysis.settingfacts import key_of
+from taskmq_migrate.edits.arguments import Arguments, comma_separated, spread, spread_keywords
 from taskmq_migrate.model import Example, Page, Site, Target
-from taskmq_migrate.names import literal_text
 from taskmq_migrate.native.options import options_of
 from taskmq_migrate.native.references import CURRENT_APP, app_at
 from taskmq_migrate.native.signatures import references_to
 from taskmq_migrate.native.taskclasses import check_default_base
+from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
-from taskmq_migrate.settingfacts import key_of
 
 from .tmq126_broker import CONNECTIONS
 

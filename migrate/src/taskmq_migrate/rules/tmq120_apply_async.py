@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import libcst as cst
 
-from taskmq_migrate.arguments import (
+from taskmq_migrate.edits.arguments import (
     Arguments,
     Parts,
     comma_separated,
@@ -16,14 +16,14 @@ from taskmq_migrate.arguments import (
     spread_keywords,
 )
 from taskmq_migrate.model import Example, NewImport, Page, Safety, Site, Stage, Target
-from taskmq_migrate.names import dotted
 from taskmq_migrate.native.bodies import task_named
 from taskmq_migrate.native.flows import call_with
 from taskmq_migrate.native.options import has_unknown_instant, may_reuse_id, options_of
 from taskmq_migrate.native.sending import PARAMETERS, fits_submit
 from taskmq_migrate.native.wrapping import rewritten_call
+from taskmq_migrate.parsing.names import dotted
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

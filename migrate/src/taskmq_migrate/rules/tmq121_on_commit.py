@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Part
+from taskmq_migrate.edits.arguments import Part
 from taskmq_migrate.model import Example, Page, Site, Span, Target
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

@@ -6,16 +6,16 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Parts
-from taskmq_migrate.decoratorforms import Code, Expansion, Global
+from taskmq_migrate.analysis.taskmakers import callee
+from taskmq_migrate.edits.arguments import Arguments, Parts
+from taskmq_migrate.index.decoratorforms import Code, Expansion, Global
 from taskmq_migrate.model import Example, NewImport, Page, Site, Stage, Target
 from taskmq_migrate.native.layout import Option, with_options
 from taskmq_migrate.native.optionrewrite import as_text
 from taskmq_migrate.native.taskoptions import unpacked
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
-from taskmq_migrate.taskmakers import callee
 
 __all__ = ["RULE"]
 

@@ -7,7 +7,8 @@ from dataclasses import replace
 
 import libcst as cst
 
-from taskmq_migrate.decoratorforms import DecoratorForm
+from taskmq_migrate.analysis.taskmakers import callee
+from taskmq_migrate.index.decoratorforms import DecoratorForm
 from taskmq_migrate.model import Example, Page, Site, Stage, Target
 from taskmq_migrate.native.decorators import rewrite_definition
 from taskmq_migrate.native.makers import (
@@ -18,10 +19,9 @@ from taskmq_migrate.native.makers import (
     maker_references,
     owner_of,
 )
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
-from taskmq_migrate.taskmakers import callee
 
 __all__ = ["RULE"]
 

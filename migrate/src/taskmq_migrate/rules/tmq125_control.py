@@ -6,16 +6,16 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Parts, comma_separated, is_literal
-from taskmq_migrate.kinds import is_test_file
+from taskmq_migrate.analysis.settingfacts import key_of
+from taskmq_migrate.edits.arguments import Arguments, Parts, comma_separated, is_literal
 from taskmq_migrate.model import Example, Page, Site, Target
-from taskmq_migrate.names import literal_text
 from taskmq_migrate.native.flows import method_call, uses_of
 from taskmq_migrate.native.references import compat_at
+from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
-from taskmq_migrate.settingfacts import key_of
+from taskmq_migrate.text.kinds import is_test_file
 
 __all__ = ["RULE"]
 

@@ -7,13 +7,13 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Parts
+from taskmq_migrate.edits.arguments import Arguments, Parts
 from taskmq_migrate.model import Edit, Example, NewImport, Page, Site, Target
-from taskmq_migrate.names import literal_text
 from taskmq_migrate.native.flows import method_call, uses_of, uses_of_variable
 from taskmq_migrate.native.references import app_at
+from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["CONNECTIONS", "RULE"]

@@ -9,8 +9,8 @@ import libcst as cst
 from taskmq_migrate.model import Example, Page, Site, Target
 from taskmq_migrate.native.canvas import KINDS, canvases_in
 from taskmq_migrate.native.canvas_edits import CanvasEditor
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.imports import is_unused, without_aliases
+from taskmq_migrate.edits.imports import is_unused, without_aliases
 from taskmq_migrate.model import Example, Page, Site, Target
 from taskmq_migrate.native.canvas import KINDS, canvases_in
 from taskmq_migrate.native.handles import CLASSES
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

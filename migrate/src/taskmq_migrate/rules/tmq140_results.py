@@ -6,14 +6,14 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Parts
+from taskmq_migrate.edits.arguments import Arguments, Parts
 from taskmq_migrate.model import Example, Page, Site, Target
-from taskmq_migrate.names import literal_text
 from taskmq_migrate.native.flows import call_with
 from taskmq_migrate.native.handles import CLASSES
 from taskmq_migrate.native.references import AppReference, app_at, is_any_app
+from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

@@ -8,7 +8,7 @@ import libcst as cst
 
 from taskmq_migrate.model import Example, Page, Site, Target
 from taskmq_migrate.native.references import compat_at
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["CONSTANTS", "RULE"]

@@ -7,14 +7,14 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments
+from taskmq_migrate.edits.arguments import Arguments
 from taskmq_migrate.model import Example, Page, Site, Target
-from taskmq_migrate.names import dotted, literal_text
 from taskmq_migrate.native.bodies import is_task_function
 from taskmq_migrate.native.flows import Use, call_with, uses_of
 from taskmq_migrate.native.handles import handles_in
 from taskmq_migrate.native.references import compat_at
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.names import dotted, literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

@@ -5,16 +5,16 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from taskmq_migrate.commandfiles import in_files
-from taskmq_migrate.commands import Command, commands
-from taskmq_migrate.document import Document
 from taskmq_migrate.model import Example, Kind, Page, Safety, Site, Span, Target
 from taskmq_migrate.native.flower import DEFAULTS
 from taskmq_migrate.native.programs import rewritten
+from taskmq_migrate.parsing.document import Document
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.rule import TextRule
 from taskmq_migrate.rules.tmq040_option_order import RULE as OPTION_ORDER
-from taskmq_migrate.shellwords import celery_at, subcommand_at
+from taskmq_migrate.shell.commandfiles import in_files
+from taskmq_migrate.shell.commands import Command, commands
+from taskmq_migrate.shell.shellwords import celery_at, subcommand_at
 
 __all__ = ["RULE"]
 

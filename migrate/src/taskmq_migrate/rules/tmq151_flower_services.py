@@ -5,14 +5,14 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from taskmq_migrate.commands import commands
-from taskmq_migrate.document import Document
 from taskmq_migrate.model import Example, Kind, Page, Site, Span, Target
 from taskmq_migrate.native.flower import DEFAULTS, app_option
+from taskmq_migrate.parsing.document import Document
+from taskmq_migrate.parsing.yamlfile import Scalar, YamlFile
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.rule import TextRule
-from taskmq_migrate.shellwords import celery_at, subcommand_at
-from taskmq_migrate.yamlfile import Scalar, YamlFile
+from taskmq_migrate.shell.commands import commands
+from taskmq_migrate.shell.shellwords import celery_at, subcommand_at
 
 __all__ = ["RULE"]
 

@@ -7,19 +7,19 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.commandfiles import in_files
-from taskmq_migrate.commands import commands
-from taskmq_migrate.declared import Declared, declared
-from taskmq_migrate.dependencies import parsed
-from taskmq_migrate.document import Document
 from taskmq_migrate.model import Edit, Example, Kind, Page, Site, Span, Target
-from taskmq_migrate.names import literal_text
-from taskmq_migrate.pins import EXTRAS, conflicts
+from taskmq_migrate.parsing.document import Document
+from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
-from taskmq_migrate.requirementlists import has_hashes
+from taskmq_migrate.requirements.declared import Declared, declared
+from taskmq_migrate.requirements.dependencies import parsed
+from taskmq_migrate.requirements.pins import EXTRAS, conflicts
+from taskmq_migrate.requirements.requirementlists import has_hashes
 from taskmq_migrate.rule import TextRule
-from taskmq_migrate.shellwords import packages_from
+from taskmq_migrate.shell.commandfiles import in_files
+from taskmq_migrate.shell.commands import commands
+from taskmq_migrate.shell.shellwords import packages_from
 
 __all__ = ["RULE"]
 

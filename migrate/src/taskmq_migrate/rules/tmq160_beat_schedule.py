@@ -6,17 +6,17 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import dict_items, is_literal
+from taskmq_migrate.analysis.settingfacts import key_of, named_values
+from taskmq_migrate.edits.arguments import dict_items, is_literal
 from taskmq_migrate.model import Example, Page, Site, Target
-from taskmq_migrate.names import literal_text
 from taskmq_migrate.native.entries import Schedules
 from taskmq_migrate.native.schedules import CRONTAB, SCHEDULE, rule_of
 from taskmq_migrate.native.settingvalues import all_values
 from taskmq_migrate.native.signatures import references_to
+from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
-from taskmq_migrate.settingfacts import key_of, named_values
 
 __all__ = ["RULE"]
 

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Part, Parts, comma_separated, is_literal
+from taskmq_migrate.edits.arguments import Arguments, Part, Parts, comma_separated, is_literal
 from taskmq_migrate.model import Edit, Example, NewImport, Page, Site, Span, Target
 from taskmq_migrate.native.schedules import rule_of
 from taskmq_migrate.native.signatures import is_signature, plain
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

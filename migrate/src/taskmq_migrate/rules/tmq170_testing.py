@@ -6,14 +6,14 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments
+from taskmq_migrate.analysis.settingfacts import is_setting, key_of, named_values
+from taskmq_migrate.analysis.settingnames import OLD_TO_NEW
+from taskmq_migrate.edits.arguments import Arguments
 from taskmq_migrate.model import Example, Page, Site, Target
-from taskmq_migrate.names import literal_text
 from taskmq_migrate.native.mocks import target_count
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
-from taskmq_migrate.settingfacts import is_setting, key_of, named_values
-from taskmq_migrate.settingnames import OLD_TO_NEW
 
 __all__ = ["RULE"]
 

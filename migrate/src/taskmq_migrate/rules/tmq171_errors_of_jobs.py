@@ -7,10 +7,10 @@ from collections.abc import Iterator
 import libcst as cst
 
 from taskmq_migrate.model import Example, Page, Site, Target
-from taskmq_migrate.names import dotted
 from taskmq_migrate.native.handles import handles_in
 from taskmq_migrate.native.references import compat_at
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.names import dotted
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

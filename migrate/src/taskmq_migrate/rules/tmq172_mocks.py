@@ -12,8 +12,8 @@ from taskmq_migrate.native.flows import Use, call_with
 from taskmq_migrate.native.mockcalls import edits_for
 from taskmq_migrate.native.mocks import mock_uses
 from taskmq_migrate.native.sending import ANY_CALL
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

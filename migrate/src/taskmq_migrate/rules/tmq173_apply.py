@@ -6,7 +6,13 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Parts, comma_separated, spread, spread_keywords
+from taskmq_migrate.edits.arguments import (
+    Arguments,
+    Parts,
+    comma_separated,
+    spread,
+    spread_keywords,
+)
 from taskmq_migrate.model import Example, Page, Safety, Site, Span, Target
 from taskmq_migrate.native.canvas import is_canvas
 from taskmq_migrate.native.layout import WIDTH
@@ -14,8 +20,8 @@ from taskmq_migrate.native.options import options_of
 from taskmq_migrate.native.references import compat_at
 from taskmq_migrate.native.signatures import is_signature
 from taskmq_migrate.native.wrapping import indent_of, rewritten_call, wrapped_call
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

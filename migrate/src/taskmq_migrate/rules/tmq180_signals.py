@@ -6,13 +6,13 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments
+from taskmq_migrate.edits.arguments import Arguments
 from taskmq_migrate.model import Example, NewImport, Page, Site, Target
 from taskmq_migrate.native.flows import method_call
 from taskmq_migrate.native.handlers import check_arguments, connected_function
 from taskmq_migrate.native.references import compat_at
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

@@ -6,12 +6,12 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Parts
+from taskmq_migrate.edits.arguments import Arguments, Parts
 from taskmq_migrate.model import Example, Page, Site, Target
 from taskmq_migrate.native.handlers import SIGNALS, check_handler, connected_function
 from taskmq_migrate.native.references import app_at, compat_at
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

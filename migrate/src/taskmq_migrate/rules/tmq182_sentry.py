@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.arguments import Arguments, Parts, is_literal
+from taskmq_migrate.edits.arguments import Arguments, Parts, is_literal
 from taskmq_migrate.model import Edit, Example, Page, Site, Target
-from taskmq_migrate.names import root_name
+from taskmq_migrate.parsing.names import root_name
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

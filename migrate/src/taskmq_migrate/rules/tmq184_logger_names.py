@@ -7,8 +7,8 @@ from collections.abc import Iterator
 import libcst as cst
 
 from taskmq_migrate.model import Example, Page, Safety, Site, Target
-from taskmq_migrate.names import literal_text
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 __all__ = ["RULE"]

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.document import Document
 from taskmq_migrate.model import Example, Kind, Page, Site, Span, Target
-from taskmq_migrate.names import dotted, literal_text
 from taskmq_migrate.native.djangoapps import APPS, DATABASE_SCHEDULERS, native_name
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.document import Document
+from taskmq_migrate.parsing.names import dotted, literal_text
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import TextRule
 
 __all__ = ["RULE"]

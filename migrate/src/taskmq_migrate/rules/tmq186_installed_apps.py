@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 import libcst as cst
 
+from taskmq_migrate.analysis.settingfacts import key_of
 from taskmq_migrate.model import Example, Page, Site, Span, Target
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
-from taskmq_migrate.settingfacts import key_of
 
 __all__ = ["RULE"]
 

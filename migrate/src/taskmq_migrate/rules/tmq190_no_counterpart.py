@@ -7,15 +7,15 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.document import Document
+from taskmq_migrate.analysis.settingfacts import key_of
 from taskmq_migrate.model import Example, Kind, Page, Safety, Site, Target
-from taskmq_migrate.names import dotted
 from taskmq_migrate.native.annotations import annotation_type
 from taskmq_migrate.native.djangoapps import DATABASE_SCHEDULERS, is_label
 from taskmq_migrate.native.settingvalues import given_settings
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.document import Document
+from taskmq_migrate.parsing.names import dotted
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import TextRule
-from taskmq_migrate.settingfacts import key_of
 
 __all__ = ["RULE"]
 

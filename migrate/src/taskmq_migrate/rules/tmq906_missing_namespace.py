@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.configstyle import django_style, is_django_settings
+from taskmq_migrate.analysis.configstyle import django_style, is_django_settings
+from taskmq_migrate.analysis.settingnames import NEW_NAMES, OLD_TO_NEW
 from taskmq_migrate.model import Example, Page, Safety, Site
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
-from taskmq_migrate.settingnames import NEW_NAMES, OLD_TO_NEW
 
 __all__ = ["RULE"]
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from taskmq_migrate.analysis.noeffect import PREFETCH
+from taskmq_migrate.analysis.settingsites import settings_in
 from taskmq_migrate.model import Example, Page, Safety, Site
-from taskmq_migrate.noeffect import PREFETCH
-from taskmq_migrate.pythonfile import PythonFile
+from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
-from taskmq_migrate.settingsites import settings_in
 
 __all__ = ["RULE"]
 

@@ -6,11 +6,11 @@ import re
 from dataclasses import dataclass
 from pathlib import Path, PurePosixPath
 
-from taskmq_migrate.discovery import find_files
-from taskmq_migrate.kinds import is_test_file, kind_of
 from taskmq_migrate.model import Kind
 from taskmq_migrate.problems import Refused
-from taskmq_migrate.workercommands import apps_in_commands
+from taskmq_migrate.scan.discovery import find_files
+from taskmq_migrate.shell.workercommands import apps_in_commands
+from taskmq_migrate.text.kinds import is_test_file, kind_of
 
 from .trees import Tree
 

@@ -7,13 +7,13 @@ import tempfile
 from collections.abc import Callable, Sequence
 from dataclasses import replace
 
-from taskmq_migrate.discovery import find_files
 from taskmq_migrate.engine import Outcome
 from taskmq_migrate.environment.conversion import Conversion
 from taskmq_migrate.model import Status
+from taskmq_migrate.output.writing import UndoRecord, replace_file, write_unrecorded
 from taskmq_migrate.problems import Refused
 from taskmq_migrate.project import Change, Result
-from taskmq_migrate.writing import UndoRecord, replace_file, write_unrecorded
+from taskmq_migrate.scan.discovery import find_files
 
 __all__ = ["Stepwise"]
 

@@ -8,9 +8,9 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from taskmq_migrate.discovery import find_files, is_git_tree
+from taskmq_migrate.output.writing import recorded_originals
 from taskmq_migrate.problems import Refused
-from taskmq_migrate.writing import recorded_originals
+from taskmq_migrate.scan.discovery import find_files, is_git_tree
 
 __all__ = ["Tree", "old_tree", "working_tree"]
 

@@ -1,0 +1,1 @@
+"""Recognize Celery's settings, names and task decorators in Python code."""

@@ -1,0 +1,1 @@
+"""Edits that many rules share: arguments, imports and markers."""

@@ -1,0 +1,1 @@
+"""What is known about a whole project: its modules, apps and tasks."""

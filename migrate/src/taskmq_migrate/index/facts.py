@@ -1,0 +1,363 @@
+"""What the names of a project stand for: apps, tasks, task decorators and task classes."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from functools import cached_property
+
+from taskmq_migrate.text.kinds import is_test_file
+
+from .appindex import APP_CLASSES, APP_OPTION, NATIVE_APPS, AppIndex
+from .decoratorforms import DecoratorForm
+from .moduleindex import FOREIGN, ConfigSource, ModuleFacts, SettingFact
+
+__all__ = [
+    "APP_CLASSES",
+    "APP_OPTION",
+    "FOREIGN",
+    "NATIVE_APPS",
+    "QUEUE_PACKAGES",
+    "TASK_CLASSES",
+    "UNKNOWN",
+    "UNTRACED_MAKER",
+    "ConfigSource",
+    "Facts",
+    "ModuleFacts",
+    "SettingFact",
+]
+
+TASK_DECORATORS = frozenset(
+    {
+        "celery.shared_task",
+        "celery.app.shared_task",
+        "celery.task",
+        "celery.decorators.task",
+        "celery.decorators.periodic_task",
+        "celery.task.task",
+        "celery.task.periodic_task",
+        "celery.task.base.task",
+        "celery.contrib.django.task.shared_task",
+    }
+)
+TASK_CLASSES = frozenset(
+    {"celery.Task", "celery.app.task.Task", "celery.task.Task", "celery.task.base.Task"}
+)
+BROKERS = {
+    **dict.fromkeys(("redis", "rediss", "sentinel", "redis+socket"), "redis"),
+    **dict.fromkeys(("amqp", "amqps", "amqp+state", "pyamqp", "librabbitmq"), "amqp"),
+}
+UNKNOWN = "<unknown>"
+UNTRACED_MAKER = "<untraced>.task"
+"""``task`` of an object whose origin cannot be seen, such as a parameter."""
+QUEUE_PACKAGES = ("billiard", "celery", "kombu", "taskmq")
+
+
+class Facts(AppIndex):
+    """The facts of all modules. Immutable once built, and sent to every process."""
+
+    def __init__(
+        self,
+        modules: Iterable[ModuleFacts] = (),
+        *,
+        skips_tests: bool = False,
+        sent_indirectly: Iterable[str] = (),
+        library_members: Mapping[str, frozenset[str]] | None = None,
+        forms: Iterable[DecoratorForm] = (),
+    ) -> None:
+        """With ``skips_tests``, files are parsed without the tests that no rule can match.
+        ``sent_indirectly`` are the tasks with callers that `send_methods` does not see.
+        ``library_members`` are those of `installed.library_members`."""
+        super().__init__(modules)
+        self.sent_indirectly = frozenset(sent_indirectly)
+        self.skips_tests = skips_tests
+        self.library_members = library_members or {}
+        self.forms = {each.name: each for each in forms}
+        self._wrapped: dict[tuple[str, str], list[tuple[str, str]]] = {}
+        self._offers: dict[str, frozenset[str]] = {}
+        self._tasks: dict[tuple[str, str], bool] = {}
+
+    def __getstate__(self) -> dict[str, object]:
+        """Pickle the facts without the caches."""
+        caches = ("_canonical", "_places", "_makers", "_tasks", "_wrapped")
+        return {**self.__dict__, **{name: {} for name in caches}}
+
+    def with_forms(self, forms: Iterable[DecoratorForm]) -> Facts:
+        """The same facts with other forms of the project's decorators."""
+        return Facts(
+            self.modules.values(),
+            skips_tests=self.skips_tests,
+            library_members=self.library_members,
+            forms=forms,
+        )
+
+    def for_tests(self, sent_indirectly: Iterable[str]) -> Facts:
+        """The same facts, for a trial that parses test files completely."""
+        return Facts(
+            self.modules.values(),
+            sent_indirectly=sent_indirectly,
+            library_members=self.library_members,
+            forms=self.forms.values(),
+        )
+
+    def app_members(self, name: str, near: str = "") -> frozenset[str]:
+        """The members of Celery's class that an app's own class, or an assignment, may replace."""
+        app = self.canonical(name, near)
+        members = set(self.library_members.get(app, ()))
+        members.update(*(self.members(*each) for each in self.origins(app, near)))
+        return frozenset(members | ({"task"} if app in self._replaced_makers else set()))
+
+    @cached_property
+    def _replaced_makers(self) -> frozenset[str]:
+        modules = [each for each in self.modules.values() if not is_test_file(each.path)]
+        return frozenset(
+            self.canonical(name, each.path) for each in modules for name in each.replaced_makers
+        )
+
+    def is_task_decorator(self, name: str, near: str = "") -> bool:
+        """Whether decorating with a name makes a task: ``shared_task``, ``app.task``."""
+        name = self.canonical(name, near)
+        if name in TASK_DECORATORS:
+            return True
+        owner, _, last = name.rpartition(".")
+        return last == "task" and bool(owner) and self.is_app(owner, near)
+
+    def is_task_name(self, name: str, near: str = "") -> bool:
+        """Whether a task of the project is registered under this name."""
+        is_given = any(name in module.task_names for module in self.modules.values())
+        return is_given or self.is_task(name, near)
+
+    def is_wrapper(self, name: str, near: str = "") -> bool:
+        """Whether a name is a project's own decorator that makes Celery tasks."""
+        return not self.is_task_decorator(name, near) and any(
+            maker == UNTRACED_MAKER
+            or self.is_task_decorator(maker, path)
+            or (maker.endswith(".task") and self.makes_app(maker.removesuffix(".task"), path))
+            for maker, path in self._makers_behind(name, near)
+        )
+
+    def is_native_wrapper(self, name: str, near: str = "") -> bool:
+        """Whether a name is a project's own decorator that makes only native tasks."""
+        makers = self._makers_behind(name, near)
+        is_native = any(self._is_native_decorator(*each) for each in makers)
+        return is_native and not self.is_wrapper(name, near)
+
+    def _makers_behind(self, name: str, near: str) -> list[tuple[str, str]]:
+        """The callables that a decorator may hand its function to, directly or through others."""
+        if (name, near) not in self._wrapped:
+            found = list(dict.fromkeys(self._delegates(name, near)))
+            for each in found:  # The list grows while it is read.
+                found += [one for one in dict.fromkeys(self._delegates(*each)) if one not in found]
+            self._wrapped[name, near] = found
+        return self._wrapped[name, near]
+
+    def _delegates(self, name: str, near: str) -> Iterator[tuple[str, str]]:
+        name = self.canonical(name, near)
+        found = self.locate(name, near)
+        if found is None:
+            return
+        module, inner, method = found
+        places = [(module, inner)]
+        if method:
+            owner = name.removesuffix(method)
+            classes = [*self.origins(owner, near), *self.lineage(owner, near)]
+            places = [each for one in classes if (each := self.bound_in(*one)) is not None]
+        for module, inner in places:
+            yield from ((each, module.path) for each in module.wrappers.get(inner + method, ()))
+
+    @cached_property
+    def own_decorators(self) -> list[tuple[str, str]]:
+        """The file and name of each global wrapper, and of each alias of ``app.task``."""
+        return [
+            (module.path, name)
+            for module in self.modules.values()
+            for name in sorted({*module.wrappers, *module.aliases} & module.names)
+            for full in [f"{module.module}.{name}"]
+            if (name in module.wrappers and self.is_wrapper(full, module.path))
+            or (
+                self.is_task_decorator(full, module.path)
+                and self.canonical(full, module.path) not in TASK_DECORATORS
+            )
+        ]
+
+    @cached_property
+    def maker_names(self) -> frozenset[str]:
+        """The last part of every name that may make Celery tasks."""
+        return frozenset({"task", "shared_task"}).union(
+            name.rpartition(".")[2]
+            for module in self.modules.values()
+            for name in {*module.wrappers, *module.aliases, *module.bindings}
+            for full in [f"{module.module}.{name}"]
+            if self.is_wrapper(full, module.path) or self.is_task_decorator(full, module.path)
+        )
+
+    def form(self, name: str, near: str = "") -> DecoratorForm | None:
+        """The form of a project's own decorator, or of an alias of ``app.task``."""
+        if not self.forms:
+            return None
+        own = self.forms.get(self.defined_as(name, near))
+        return own or self.forms.get(self.canonical(name, near))
+
+    def is_task(self, name: str, near: str = "") -> bool:
+        """Whether a name is a task: a decorated function, or an instance that an app registers.
+
+        Native ones count too, so that a second run recognizes converted code.
+        """
+        if (name, near) not in self._tasks:
+            self._tasks[name, near] = self._is_task(self.canonical(name, near), near)
+        return self._tasks[name, near]
+
+    def _is_task(self, name: str, near: str) -> bool:
+        found = self.locate(name, near)
+        if found is None or found[2]:
+            return False
+        module, inner, _ = found
+        decorators = module.decorated.get(inner, ())
+        if any(
+            self.is_task_decorator(each, module.path)
+            or self._is_native_decorator(each, module.path)
+            or self.is_wrapper(each, module.path)
+            or self.is_native_wrapper(each, module.path)
+            for each in decorators
+        ):
+            return True
+        return any(
+            each.endswith(".register_task") and self.is_app(each.rpartition(".")[0], module.path)
+            for each in module.results.get(inner, ())
+        )
+
+    def _is_native_decorator(self, name: str, near: str) -> bool:
+        """Whether a name is a native task decorator: ``task`` or ``app.task``."""
+        name = self.canonical(name, near)
+        owner, _, last = name.rpartition(".")
+        if last != "task":
+            return False
+        if owner.endswith(".engine") and self.is_app(owner.removesuffix(".engine"), near):
+            return True
+        return owner == "taskmq" or any(
+            each == "taskmq.App" for each, _ in self.origins(owner, near)
+        )
+
+    def is_task_class(self, name: str, near: str = "") -> bool:
+        """Whether a name is ``celery.Task``, ``app.Task`` or a class derived from one."""
+        return any(self.is_base_of_tasks(*each) for each in self.lineage(name, near))
+
+    def is_base_of_tasks(self, name: str, near: str = "") -> bool:
+        """Whether a name is ``celery.Task`` or ``app.Task`` itself."""
+        owner, _, last = name.rpartition(".")
+        return name in TASK_CLASSES or (last == "Task" and bool(owner) and self.is_app(owner, near))
+
+    def offers(self, module: ModuleFacts) -> frozenset[str]:
+        """A module's names for apps, tasks, task classes and Celery's own objects."""
+        if module.path not in self._offers:
+            tests = (self.is_app, self.makes_app, self.is_task, self.is_task_class, self._has_maker)
+            self._offers[module.path] = frozenset(
+                name
+                for name in module.names
+                for full in [self.canonical(f"{module.module}.{name}", module.path)]
+                if full.partition(".")[0] in QUEUE_PACKAGES
+                or self.is_task_decorator(full, module.path)
+                or any(test(full, module.path) for test in tests)
+            )
+        return self._offers[module.path]
+
+    def _has_maker(self, name: str, near: str) -> bool:
+        """Whether a name is a wrapper, or an object with a method that is one."""
+        classes = [each for one in self.origins(name, near) if (each := self.bound_in(*one))]
+        methods = [each for module, inner in classes for each in module.methods.get(inner, ())]
+        return any(
+            self.is_wrapper(each, near) or self.is_native_wrapper(each, near)
+            for each in (name, *(f"{name}.{method}" for method in methods))
+        )
+
+    def is_watched(self, path: str, name: str) -> bool:
+        """Whether a file's global name may lead to something that a module `offers`."""
+        module = self.modules.get(path)
+        if module is None:
+            return False
+        if name not in module.names or name in self.offers(module):  # A rule may have added it.
+            return True
+        targets = module.bindings.get(name, ())
+        return any(each.rpartition(".")[2] in self._offering_packages for each in targets)
+
+    @cached_property
+    def _offering_packages(self) -> frozenset[str]:
+        """Each part of the name of each module that offers something."""
+        modules = [each for each in self.modules.values() if self.offers(each)]
+        return frozenset(part for each in modules for part in each.module.split("."))
+
+    @cached_property
+    def send_methods(self) -> dict[str, set[str]]:
+        """The native methods through which each task's visible callers will submit it."""
+        found: dict[str, set[str]] = {}
+        for module in self.modules.values():
+            for name, method in module.sends:
+                if self.is_task(name, module.path):
+                    found.setdefault(self.canonical(name, module.path), set()).add(method)
+        return found
+
+    @cached_property
+    def default_task_members(self) -> frozenset[str]:
+        """What the apps' default task classes define. It includes `UNKNOWN` if one of them, or a
+        base, is not in the project."""
+        members: set[str] = {UNKNOWN} if self.library_apps else set()
+        for module in self.modules.values():
+            members |= module.default_members
+            for base in module.default_bases:
+                members |= self.members(base, module.path)
+                if not all(self._is_known_class(*each) for each in self.lineage(base, module.path)):
+                    members.add(UNKNOWN)
+        return frozenset(members)
+
+    def _is_known_class(self, name: str, near: str) -> bool:
+        found = self.locate(name, near)
+        is_own = found is not None and found[1] in found[0].classes
+        is_library = name.startswith(("celery.", "builtins.", "abc.", "typing."))
+        return is_own or is_library or self.is_base_of_tasks(name, near)
+
+    @cached_property
+    def tracks_started(self) -> bool:
+        """Whether running tasks have the state STARTED."""
+        return any(module.tracks_started for module in self.modules.values())
+
+    @cached_property
+    def has_shared_tasks(self) -> bool:
+        """Whether there are tasks that belong to no app by their decorator."""
+        return any(
+            self.canonical(each, module.path) in TASK_DECORATORS | {"taskmq.task"}
+            for module in self.modules.values()
+            for decorators in (*module.decorated.values(), *module.wrappers.values())
+            for each in decorators
+        )
+
+    # -- configuration ------------------------------------------------------------------------
+
+    @cached_property
+    def configuration(self) -> tuple[ConfigSource, ...]:
+        """Every way in which an app of the project gets its settings."""
+        return tuple(each for module in self.modules.values() for each in module.configuration)
+
+    @cached_property
+    def broker(self) -> str:
+        """``redis`` or ``amqp``, if every broker whose URL can be seen is of that kind."""
+        schemes = {each for module in self.modules.values() for each in module.brokers}
+        kinds = {BROKERS.get(each, "other") for each in schemes - {"memory", "filesystem"}}
+        return kinds.pop() if len(kinds) == 1 else ""
+
+    @cached_property
+    def django_settings(self) -> frozenset[str]:
+        """The paths of Django's settings modules, including the modules that they import from."""
+        named = [
+            found.path
+            for module in self.modules.values()
+            for name in module.django_settings
+            if (found := self.module(name, module.path))
+        ]
+        queue, paths = list(named), set(named)
+        while queue:
+            module = self.modules[queue.pop()]
+            for star in module.stars:
+                found = self.module(star, module.path)
+                if found is not None and found.path not in paths:
+                    paths.add(found.path)
+                    queue.append(found.path)
+        return frozenset(paths)

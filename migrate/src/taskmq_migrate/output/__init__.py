@@ -1,0 +1,1 @@
+"""Turn the changes of a run into a diff, or write them to disk."""

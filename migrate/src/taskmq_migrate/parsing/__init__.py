@@ -1,0 +1,1 @@
+"""Parsed files as rules see them: Python, TOML, YAML and plain text."""

@@ -1,0 +1,1 @@
+"""Find and rewrite the requirements that a project declares."""

@@ -1,0 +1,1 @@
+"""Find shell commands in files, and the programs that they run."""

@@ -1,0 +1,1 @@
+"""Files as plain text: their kind, their encoding, and edits to them."""
