@@ -1,4 +1,4 @@
-"""Async Celery tasks together with other features. See also tests/shim/test_asyncio_pool.py."""
+"""Async Celery tasks together with other features. See also pools/test_asyncio_pool.py."""
 
 import asyncio
 import threading

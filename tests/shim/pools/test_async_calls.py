@@ -7,7 +7,7 @@ from contextlib import ExitStack
 
 import pytest
 from tests import services
-from tests.shim.test_asyncio_pool import ask
+from tests.shim.pools.test_asyncio_pool import ask
 from tests.waiting import PATIENCE
 
 from celery import Celery, exceptions, group

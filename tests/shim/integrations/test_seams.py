@@ -2,7 +2,7 @@
 
 One test for each habit that was found in 35 libraries and 33 applications and that no other test
 here has. (Tracers: ``test_trace_patched.py``. Producers: ``test_producer_patched.py``. Schedulers:
-``beat/test_seams.py``. Steps: ``test_bootsteps.py``. Requests: ``test_requests.py``.)
+``beat/test_seams.py``. Steps: ``worker/test_bootsteps.py``. Requests: ``worker/test_requests.py``.)
 """
 
 from __future__ import annotations

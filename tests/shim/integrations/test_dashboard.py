@@ -3,7 +3,7 @@
 from datetime import datetime
 from zoneinfo import ZoneInfo
 
-from tests.shim.test_cli_beat_leader import DJANGO
+from tests.shim.cli.test_beat_leader import DJANGO
 
 VISIT = """
 import json, proj
