@@ -26,5 +26,6 @@ MOVED = {
     **_moved("taskmq_celery.graph", ".publishing", "id_reuse submission"),
     **_moved("taskmq_celery.wire", ".control", "by_url store_channel"),
     **_moved("taskmq_celery.wire", ".publishing", "stored_messages"),
+    "taskmq_celery.wire.forwarding": "taskmq.model.forwarding",
 }
 """The new name of each module or package."""

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportError
 from taskmq.model.documents import JOB_KIND_PREFIX, Document
+from taskmq.model.forwarding import ForwardingTransport
 from taskmq.model.merging import added_stats, combined, remainder
 from taskmq.model.scans import JobScan, ScanPage
 from taskmq.records import (
@@ -39,8 +40,6 @@ from taskmq.transport import (
     prefetched,
     reopen_specs,
 )
-
-from .forwarding import ForwardingTransport
 
 __all__ = ["MergedTransport"]
 

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from taskmq.envelope import Envelope, limits_of, load
 from taskmq.errors import MessageError
 from taskmq.model.failures import describe
+from taskmq.model.forwarding import ForwardingTransport, with_fields
 from taskmq.records import Dropped
 from taskmq.transport import (
     DeadLetter,
@@ -28,7 +29,6 @@ from taskmq_celery.codec import JsonCodec, accepts_codec
 from taskmq_celery.execution.worker_lost import worker_lost_message
 from taskmq_celery.message import BODY, MESSAGE
 
-from .forwarding import ForwardingTransport, with_fields
 from .mode import is_signed, mode_of
 
 __all__ = ["WorkerPolicy", "acks_failure", "at_most_once_tasks", "runs_at_most_once"]

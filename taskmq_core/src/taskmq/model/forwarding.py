@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from typing import Any
 
-from taskmq.envelope import Sealed
+import msgspec
+from msgspec.structs import replace
+
+from taskmq.envelope import Envelope, Sealed
 from taskmq.errors import ConfigError
 from taskmq.model.documents import Document, DocumentChange
 from taskmq.model.event_source import EventSource, event_source_of
@@ -46,7 +50,12 @@ from taskmq.transport import (
     require_steps,
 )
 
-__all__ = ["ForwardingTransport"]
+__all__ = ["ForwardingTransport", "with_fields"]
+
+
+def with_fields(delivery: Delivery, envelope: Envelope, **fields: Any) -> Delivery:
+    """A delivery to pass on with a changed envelope. The stored job stays as it is."""
+    return replace(delivery, envelope=msgspec.json.encode(replace(envelope, **fields)))
 
 
 class ForwardingTransport:

@@ -10,12 +10,12 @@ from contextlib import nullcontext, suppress
 from taskmq.clock import SystemClock
 from taskmq.envelope import Sealed
 from taskmq.errors import TaskmqError, TransportUnavailable
+from taskmq.model.forwarding import ForwardingTransport
 from taskmq.plugins import open_transport
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.support.urls import without_passwords
 from taskmq.transport import Enqueued, Listener, Transport
 from taskmq.worker.store.idle import IdleGate
-from taskmq_celery.wire.forwarding import ForwardingTransport
 
 from .drivers.base import logger
 

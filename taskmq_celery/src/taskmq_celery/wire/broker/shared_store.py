@@ -12,9 +12,9 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from taskmq import JobState
+from taskmq.model.forwarding import ForwardingTransport
 from taskmq.records import JobFilter
 from taskmq.transport import Exchange, Reservation, Settlement, Transport
-from taskmq_celery.wire.forwarding import ForwardingTransport
 
 from .drivers.base import logger
 

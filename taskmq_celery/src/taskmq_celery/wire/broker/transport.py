@@ -15,6 +15,7 @@ from taskmq import ConfigError, JobState
 from taskmq.clock import SystemClock
 from taskmq.envelope import Sealed
 from taskmq.model.event_source import EventSource
+from taskmq.model.forwarding import ForwardingTransport
 from taskmq.plugins import open_transport
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.transport import (
@@ -30,7 +31,6 @@ from taskmq.transport import (
 )
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.configuration.broker_urls import carries_control
-from taskmq_celery.wire.forwarding import ForwardingTransport
 from taskmq_celery.wire.polling import polling_interval
 from taskmq_celery.wire.queue_names import QueueNames
 

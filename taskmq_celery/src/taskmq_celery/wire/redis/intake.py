@@ -15,6 +15,7 @@ from taskmq.envelope import DAY, Envelope, Sealed
 from taskmq.errors import TransportError
 from taskmq.model.deliveries import is_full
 from taskmq.model.failures import describe
+from taskmq.model.forwarding import ForwardingTransport, with_fields
 from taskmq.records import MaintenanceReport
 from taskmq.transport import (
     Ack,
@@ -33,7 +34,6 @@ from taskmq.transports.redis.inbound import InboundStore, taken_at, wrapped_mess
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.execution.backend_record import NO_RECORD, Unrecorded
 from taskmq_celery.message import ID, KEY, MESSAGE, REVOKED_HEADER, TRANSIENT
-from taskmq_celery.wire.forwarding import ForwardingTransport, with_fields
 from taskmq_celery.wire.messages import MalformedMessage, MessageReader
 
 from .failure_budget import budgeted_failures, dead_letter_bytes

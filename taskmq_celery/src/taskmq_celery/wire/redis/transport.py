@@ -13,6 +13,7 @@ from taskmq.clock import SystemClock
 from taskmq.envelope import Sealed
 from taskmq.errors import StoreFull, TransportError, TransportUnavailable
 from taskmq.model.event_source import EventSource
+from taskmq.model.forwarding import ForwardingTransport
 from taskmq.model.scans import JobScan, ScanPage, scan_of
 from taskmq.records import JobFilter, JobRecord, QueueStats, WorkerRecord
 from taskmq.states import JobState
@@ -22,7 +23,6 @@ from taskmq.transports.redis.options import Options, parse
 from taskmq.transports.redis.receipts import Receipt, with_receipt
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.graph.pauses import through_pauses
-from taskmq_celery.wire.forwarding import ForwardingTransport
 from taskmq_celery.wire.messages import MessageReader
 from taskmq_celery.wire.priorities import priority_step
 from taskmq_celery.wire.queue_names import QueueNames

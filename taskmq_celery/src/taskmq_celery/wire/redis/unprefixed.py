@@ -13,6 +13,7 @@ from functools import cached_property
 
 from taskmq.clock import SystemClock
 from taskmq.errors import TransportError, TransportUnavailable
+from taskmq.model.forwarding import ForwardingTransport
 from taskmq.transport import (
     Capabilities,
     Exchange,
@@ -23,7 +24,6 @@ from taskmq.transport import (
 from taskmq.transports.redis.inbound import InboundStore
 from taskmq.transports.redis.options import Options
 from taskmq.transports.redis.transport import RedisTransport
-from taskmq_celery.wire.forwarding import ForwardingTransport
 from taskmq_celery.wire.merged import MergedTransport
 
 __all__ = ["Draining", "claim_store"]
