@@ -13,6 +13,7 @@ from celery.utils.shutdown_requests import shutdown_on_exit
 from taskmq_celery.wire.kombu_channels import own_channel
 from taskmq_celery.wire.kombu_sockets import SubscriptionCheck, is_py_amqp, socket_options
 from taskmq_celery.wire.mode import broker_of
+from taskmq_celery.wire.reconnecting import connect_unless
 
 from .control import Panel
 from .reconnecting import RetryLogger, one_line
@@ -94,9 +95,8 @@ class Pidbox:
         while not self._should_stop:
             self._listening.clear()
             try:
-                self._serve_once()
-            except _StoppedError:
-                return
+                if (connection := self._connect()) is not None:
+                    self._serve_and_close(connection)
             except Exception as error:  # any error: a new connection may succeed
                 if self._listening.is_set():
                     backoff = POLL_INTERVAL
@@ -112,8 +112,8 @@ class Pidbox:
             finally:
                 self.on_stop()
 
-    def _serve_once(self) -> None:
-        with self._connect() as connection:
+    def _serve_and_close(self, connection: Any) -> None:
+        with connection:
             if not is_py_amqp(connection):
                 self._serve(connection)
                 return
@@ -131,7 +131,7 @@ class Pidbox:
             time.sleep(min(POLL_INTERVAL, seconds))
 
     def _connect(self) -> Any:
-        """Open a connection, with retries. Raises `_StoppedError`."""
+        """Open a connection, with retries. Returns ``None`` if the pidbox stops meanwhile."""
         app = self.consumer.app
         options = socket_options(app.conf)
         if options:
@@ -142,17 +142,14 @@ class Pidbox:
         )
         self._errors = (*connection.recoverable_connection_errors, OSError)
         tries = RetryLogger(connection, app.conf.broker_connection_max_retries)
-
-        def raise_if_stopped() -> None:
-            if self._should_stop:
-                raise _StoppedError
-
-        connection.ensure_connection(
-            tries if self._logs_outages else None,
-            callback=raise_if_stopped,
+        if not connect_unless(
+            lambda: self._should_stop,
+            connection,
+            errback=tries if self._logs_outages else None,
             reraise_as_library_errors=False,
             **RETRY_POLICY,
-        )
+        ):
+            return None
         if self._logs_outages and (self._was_connected or tries.count):
             connection_logger.info("Connected to %s", connection.as_uri())
         self._was_connected = True
@@ -218,7 +215,3 @@ class Pidbox:
 
 gPidbox = Pidbox  # noqa: N816  # Celery's name
 """Celery has a separate class for green pools. `Pidbox` works with every pool."""
-
-
-class _StoppedError(Exception):
-    """Raised to abandon reconnecting when the pidbox stops."""

@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import TYPE_CHECKING, Any
 
 from taskmq.hooks import WorkerHook
+from taskmq_celery.wire.reconnecting import connect_unless
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -69,15 +70,8 @@ class _Link:
         return default
 
     def connect(self, is_stopped: Callable[[], bool]) -> Any:
-        def check() -> None:
-            if is_stopped():
-                raise _StoppedError
-
         connection = self._celery.connection_for_read(heartbeat=self._celery.conf.broker_heartbeat)
-        try:
-            return connection.ensure_connection(callback=check, interval_max=4)
-        except _StoppedError:
-            return None
+        return connection if connect_unless(is_stopped, connection, interval_max=4) else None
 
     def on_error(self, error: Exception, *, is_recoverable: bool) -> bool:
         if is_recoverable:
@@ -93,7 +87,3 @@ class _Link:
     def has_revoke_request(self, task_id: str) -> bool:
         """`RemoteRevocations` has stored the revocation already."""
         return True
-
-
-class _StoppedError(BaseException):
-    """Ends kombu's retries, which would take an `Exception` for a connection error."""

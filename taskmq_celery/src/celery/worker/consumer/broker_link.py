@@ -16,6 +16,7 @@ from celery.worker.reconnecting import NO_RETRY, RetryLogger
 from taskmq_celery.message import MESSAGE
 from taskmq_celery.wire.kombu_sockets import is_py_amqp, socket_options
 from taskmq_celery.wire.mode import broker_of
+from taskmq_celery.wire.reconnecting import connect_unless
 
 from .task_consumer import QoS
 
@@ -66,14 +67,14 @@ class BrokerLink:
         self._controller.announce(deliveries)
 
     def connect(self, is_stopped: Callable[[], bool]) -> Any:
-        def check() -> None:
+        def is_closing() -> bool:
             # A worker that is finishing its tasks still has to renew and acknowledge them.
-            if is_stopped() or (self._consumer.closing and self._uri is None):
-                raise _ClosingError
+            return is_stopped() or (self._consumer.closing and self._uri is None)
+
+        def is_back() -> bool:
             # kombu's backoff grows to 32 s, longer than the grace period for renewing leases.
-            is_retry = self._uri and tries.count
-            if is_retry and broker_of(self._conf).needs_connection_retries and _answers(connection):
-                raise _ReachableError
+            is_urgent = self._uri and tries.count and broker_of(self._conf).needs_connection_retries
+            return bool(is_urgent) and _answers(connection)
 
         connection = self._consumer.connection_for_read(heartbeat=self._consumer.amqheartbeat)
         if options := socket_options(self._conf):
@@ -83,12 +84,9 @@ class BrokerLink:
             connection.recoverable_connection_errors = (Exception,)
         max_retries = self._conf.broker_connection_max_retries
         tries = RetryLogger(connection, max_retries)
-        try:
-            connection.ensure_connection(tries, max_retries or None, callback=check)
-        except _ClosingError:
-            return None
-        except _ReachableError:
-            return self.connect(is_stopped)
+        policy = {"errback": tries, "max_retries": max_retries or None}
+        if not connect_unless(lambda: is_closing() or is_back(), connection, **policy):
+            return None if is_closing() else self.connect(is_stopped)
         if self._uri or tries.count:  # the worker has logged its broker at start
             connection_logger.info("Connected to %s", connection.as_uri())
         self._uri = connection.as_uri()
@@ -128,14 +126,3 @@ def _answers(connection: Any) -> bool:
         probe.ensure_connection(max_retries=0)
         return True
     return False
-
-
-class _ReachableError(BaseException):
-    """Raised to cut a backoff short, because the server is back."""
-
-
-class _ClosingError(BaseException):
-    """Raised to abandon reconnecting when the worker stops.
-
-    kombu would treat an `Exception` as a connection error, and raise `OperationalError` instead.
-    """
