@@ -29,3 +29,4 @@ pytestmark = pytest.mark.unit
 )
 def test_passwords_are_not_shown(url: str, shown: str) -> None:
     assert without_passwords(url) == shown
+    assert without_passwords(url, "**") == shown.replace("***", "**")

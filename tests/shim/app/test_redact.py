@@ -9,6 +9,7 @@ import pytest
 from celery import Celery
 from celery._bridge.app.redact import sanitize_url
 from celery.app.utils import filter_hidden_settings
+from celery.apps.banner import masked
 
 pytestmark = pytest.mark.unit
 
@@ -65,3 +66,9 @@ def test_settings_can_be_cleared(app: Celery) -> None:
     assert app.conf.task_always_eager is False
     app.add_defaults({"mine": 1})
     assert app.conf.table()["mine"] == 1
+
+
+@pytest.mark.parametrize("login", ["ann:pw@host", "ann:p/pw@host", "a:p@pw@h", "h/0?password=pw"])
+def test_banners_show_no_password(login: str) -> None:
+    assert "pw" not in masked(f"redis://{login}")
+    assert masked("amqp://guest:guest@host//") == "amqp://guest:**@host//"

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import datetime
 import platform
-import re
 from typing import TYPE_CHECKING, Any
 
 from celery import VERSION_BANNER
 from celery.utils.imports import qualname
+from taskmq_celery.configuration.broker_urls import masked
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -58,11 +58,6 @@ def banner(worker: Any, *, art: bool) -> str:
         return "\n".join(lines)
     left = [*(f"{prefix} " for prefix in ART), *([MARGIN] * (len(lines) - len(ART)))]
     return "\n".join(f"{prefix}{line}".rstrip() for prefix, line in zip(left, lines, strict=True))
-
-
-def masked(url: str | None) -> str:
-    """The URL with its password hidden."""
-    return re.sub(r"(://[^:/@]*):[^@/]*@", r"\1:**@", url or "")
 
 
 def _app(app: Celery) -> str:

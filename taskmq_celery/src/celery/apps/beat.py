@@ -16,8 +16,7 @@ from celery.platforms import signals as os_signals
 from celery.utils.imports import qualname
 from celery.utils.log import LOG_LEVELS, get_logger
 from celery.utils.time import humanize_seconds
-
-from .banner import masked
+from taskmq_celery.configuration.broker_urls import masked
 
 if TYPE_CHECKING:
     from celery.app.base import Celery

@@ -28,10 +28,11 @@ from celery.platforms import signals as os_signals
 from celery.utils.log import get_logger
 from celery.utils.text import pluralize
 from celery.worker import WorkController
+from taskmq_celery.configuration.broker_urls import masked
 from taskmq_celery.configuration.checks import PREFORK_ONLY, unused_settings
 from taskmq_celery.execution import shutdown_deadline
 
-from .banner import banner, masked
+from .banner import banner
 from .shutdown_watchdog import watch_shutdown
 
 __all__ = ("Worker",)

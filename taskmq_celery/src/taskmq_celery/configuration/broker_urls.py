@@ -24,6 +24,7 @@ __all__ = [
     "broker_url",
     "carries_control",
     "connection_url",
+    "masked",
     "store_connection",
     "store_of_results",
     "tls_from_url",
@@ -223,6 +224,11 @@ def store_connection(app: Any, url: Any) -> dict[str, Any] | None:
         "hostname": without_passwords(url.partition("?")[0]),
         "transport_options": {"app_id": id(app)},
     }
+
+
+def masked(url: str | None) -> str:
+    """The URL for a banner or a log line, with kombu's two stars for each password."""
+    return without_passwords(url or "", "**")
 
 
 CONTROLLED = frozenset(

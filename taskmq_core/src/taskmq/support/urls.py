@@ -86,8 +86,8 @@ def _cluster_url(url: str) -> str:
     return f"{scheme}://{login}{','.join(hosts)}{path}?{query}{'&' if query else ''}cluster=1"
 
 
-def without_passwords(url: str) -> str:
-    """The URL with ``***`` in place of every password: before a host, in options, and in nested
+def without_passwords(url: str, mask: str = "***") -> str:
+    """The URL with ``mask`` in place of every password: before a host, in options, and in nested
     URLs.
 
     >>> without_passwords("redis://ann:secret@host/0")
@@ -96,10 +96,10 @@ def without_passwords(url: str) -> str:
     start = 0
     while (found := _password_at(url, start)) is not None:
         start = found[0]
-        url = f"{url[:start]}***{url[found[1] :]}"
+        url = f"{url[:start]}{mask}{url[found[1] :]}"
     if "://" not in url:  # a URL that lacks its scheme
-        url = re.sub(r":[^@]*@(?:.*@)?", ":***@", url, count=1)
-    return OPTIONS.sub(r"\1***", IN_NESTED_URL.sub(r"\1:***", url))
+        url = re.sub(r":[^@]*@(?:.*@)?", f":{mask}@", url, count=1)
+    return OPTIONS.sub(rf"\1{mask}", IN_NESTED_URL.sub(rf"\1:{mask}", url))
 
 
 def rename_prefix(options: dict[str, str], name: str) -> None:
