@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import ast
 import datetime
-import sys
 from collections.abc import Callable
+from contextlib import suppress
 from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
 from taskmq.records import Failure
+from taskmq.support.exception_classes import imported_class, stand_in_class
 
 __all__ = ["RETRY_SIGNAL", "rebuild"]
 
@@ -34,15 +35,12 @@ def rebuild(failure: Failure) -> Exception:
     arguments; otherwise of a new class with the same name."""
     args = _arguments(failure)
     if failure.type in CELERY_NAMES:
-        return _substitute("celery.exceptions", CELERY_NAMES[failure.type], args)
-    module, _, name = failure.type.rpartition(".")
-    kind = _imported_class(failure.type)
-    if kind is not None:
-        try:
+        return stand_in_class(f"celery.exceptions.{CELERY_NAMES[failure.type]}")(*args)
+    kind = imported_class(failure.type)
+    if kind is not None and issubclass(kind, Exception):
+        with suppress(Exception):  # its constructor may take other arguments than it stores
             return kind(*args)
-        except Exception:  # its constructor takes other arguments than it stores
-            return _substitute(module, name, args)
-    return _substitute(module, name, args)
+    return stand_in_class(failure.type)(*args)
 
 
 def _arguments(failure: Failure) -> list[Any]:
@@ -64,19 +62,3 @@ def _value(node: ast.expr) -> Any:
     if isinstance(node, ast.Attribute) and ast.unparse(node) == "datetime.timezone.utc":
         return datetime.timezone.utc
     return ast.literal_eval(node)
-
-
-def _substitute(module: str, name: str, args: list[Any]) -> Exception:
-    error: Exception = type(name, (Exception,), {"__module__": module})(*args)
-    return error
-
-
-def _imported_class(full_name: str) -> type[Exception] | None:
-    parts = full_name.split(".")
-    for length in range(len(parts) - 1, 0, -1):
-        found: object = sys.modules.get(".".join(parts[:length]))
-        for part in parts[length:]:
-            found = getattr(found, "__dict__", {}).get(part)
-        if isinstance(found, type) and issubclass(found, Exception):
-            return found
-    return None

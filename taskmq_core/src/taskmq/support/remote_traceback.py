@@ -8,6 +8,8 @@ from collections.abc import Iterator
 from functools import lru_cache
 from types import FrameType, FunctionType, ModuleType, TracebackType
 
+from .exception_classes import stand_in_class
+
 __all__ = ["rebuild_exception"]
 
 FRAME = re.compile(r'^(?:  \| )?  File "(.+)", line (\d{1,9}), in (.+)$', re.MULTILINE)
@@ -43,8 +45,7 @@ def rebuild_exception(qualified_name: str, message: str, traceback: str) -> Exce
 
 
 def _exception(qualified_name: str, message: str, text: str) -> Exception:
-    module, _, name = qualified_name.rpartition(".")
-    error: Exception = type(name, (Exception,), {"__module__": module or "builtins"})(message)
+    error = stand_in_class(qualified_name)(message)
     own, mark, members = text.partition(GROUP_MEMBERS)
     if members:
         vars(error)["__notes__"] = [(mark + members).strip("\n")]

@@ -7,13 +7,13 @@ arguments are plain literals.
 from __future__ import annotations
 
 import ast
-import sys
 from typing import Any
 
 from billiard.exceptions import TimeLimitExceeded
 from kombu.exceptions import EncodeError
 
 from taskmq.records import Failure
+from taskmq.support.exception_classes import imported_class, stand_in_class
 from taskmq_celery.encoded_failures import decode_failure
 
 __all__ = ["class_named", "failure_fields", "rebuild_exception"]
@@ -52,27 +52,7 @@ def _instantiate(kind: type[BaseException], arguments: tuple[Any, ...]) -> BaseE
 
 def class_named(path: str) -> type[BaseException]:
     """Find an exception class by its path, without importing anything."""
-    parts = path.split(".")
-    for cut in range(len(parts) - 1, 0, -1):
-        module = sys.modules.get(".".join(parts[:cut]))
-        if module is None:
-            continue
-        found = _attribute(module, parts[cut:])
-        if isinstance(found, type) and issubclass(found, BaseException):
-            return found
-        break
-    module_name, _, name = path.rpartition(".")
-    return type(name or path, (Exception,), {"__module__": module_name or __name__})
-
-
-def _attribute(module: Any, names: list[str]) -> Any:
-    """Look up nested classes without running descriptors or ``__getattr__``."""
-    found: Any = module
-    for name in names:
-        found = vars(found).get(name) if hasattr(found, "__dict__") else None
-        if not isinstance(found, type):
-            return None
-    return found
+    return imported_class(path) or stand_in_class(path)
 
 
 def _literal(text: str) -> Any:

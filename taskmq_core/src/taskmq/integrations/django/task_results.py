@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import sys
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime, timezone
@@ -21,6 +20,7 @@ from taskmq.errors import JobExpired, JobRevoked, ResultError, TransportError, W
 from taskmq.model.failures import describe
 from taskmq.records import Failure, JobRecord
 from taskmq.states import TERMINAL, Event, JobState
+from taskmq.support.exception_classes import imported_class, stand_in_class
 from taskmq.tasks import task_name
 
 __all__ = [
@@ -66,19 +66,8 @@ class StoredError(TaskError):  # type: ignore[misc]  # Django has no type annota
     @property
     def exception_class(self) -> type[BaseException]:
         """The class if its module is imported, or else an exception class of the same name."""
-        module, _, name = self.exception_class_path.rpartition(".")
-        parts = [name]
-        while module and module not in sys.modules:  # The class may be nested in another.
-            module, _, outer = module.rpartition(".")
-            parts.insert(0, outer)
-        found: object = sys.modules.get(module)
-        for part in parts:
-            found = getattr(found, "__dict__", {}).get(part)
-        if isinstance(found, type) and issubclass(found, BaseException):
-            return found
-        return type(
-            name, (Exception,), {"__module__": self.exception_class_path.rpartition(".")[0]}
-        )
+        path = self.exception_class_path
+        return imported_class(path) or stand_in_class(path)
 
 
 def changed(task: Any, **changes: Any) -> Any:
