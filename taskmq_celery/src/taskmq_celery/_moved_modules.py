@@ -27,5 +27,6 @@ MOVED = {
     **_moved("taskmq_celery.wire", ".control", "by_url store_channel"),
     **_moved("taskmq_celery.wire", ".publishing", "stored_messages"),
     "taskmq_celery.wire.forwarding": "taskmq.model.forwarding",
+    "celery.result.watcher": "celery._bridge.results.watcher",
 }
 """The new name of each module or package."""

@@ -209,7 +209,7 @@ class ResultSet(ResultBase):
         disable_sync_subtasks: bool = True,
     ) -> list[Any]:
         """`get` for coroutines; see `AsyncResult.aget`. The first error is raised at once."""
-        from .watcher import wait_for_results  # loads asyncio
+        from celery._bridge.results.watcher import wait_for_results  # loads asyncio
 
         if disable_sync_subtasks:
             assert_may_await()

@@ -173,7 +173,7 @@ class AsyncResult(Relatives, Subscriptable):
         The backend is read at least every ``interval`` seconds. Tasks of the asyncio pool may call
         it. Cancelling it does not revoke the task.
         """
-        from .watcher import wait_for_results  # loads asyncio
+        from celery._bridge.results.watcher import wait_for_results  # loads asyncio
 
         if self.ignored:
             return None

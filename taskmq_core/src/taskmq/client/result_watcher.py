@@ -2,14 +2,16 @@
 
 from __future__ import annotations
 
-import contextlib
 import logging
 import os
 import threading
 import time
+from abc import ABC, abstractmethod
+from collections import defaultdict
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, Protocol, TypeVar
 
 from taskmq.errors import ResultTimeout, TransportUnavailable, UnknownJob
 from taskmq.records import JobRecord
@@ -19,7 +21,7 @@ from taskmq.transport import Listener, Transport
 if TYPE_CHECKING:
     import asyncio
 
-__all__ = ["ResultWatcher", "outage_pause", "timed_out", "unknown", "unreachable"]
+__all__ = ["ResultWatcher", "WaiterThread", "outage_pause", "timed_out", "unknown", "unreachable"]
 
 log = logging.getLogger("taskmq.client")
 
@@ -62,6 +64,76 @@ def outage_pause(failures: int, error: TransportUnavailable) -> float:
     return OUTAGE_PAUSES[min(failures, len(OUTAGE_PAUSES) - 1)]
 
 
+class HasFuture(Protocol):
+    future: asyncio.Future[Any]
+
+
+W = TypeVar("W", bound=HasFuture)
+
+
+class WaiterThread(ABC, Generic[W]):
+    """Lets coroutines of any event loop wait for answers that one thread finds.
+
+    It keeps the waiters and starts the thread on demand. A subclass finds the answers.
+    """
+
+    thread_name: ClassVar[str]
+
+    def __init__(self) -> None:
+        self._lock = threading.Condition()
+        self._waiters: set[W] = set()
+        self._is_running = False
+
+    @abstractmethod
+    def _run(self) -> None:
+        """The thread's body. Before it ends, it clears ``_is_running`` while it holds the lock."""
+
+    @abstractmethod
+    def _wake(self) -> None:
+        """Interrupt the thread's sleep. It is called with the lock held."""
+
+    async def wait(self, waiter: W) -> Any:
+        """Return the waiter's answer, or raise it if it is an exception."""
+        with self._lock:
+            self._waiters.add(waiter)
+            self._wake()
+            if not self._is_running:
+                self._start()
+        try:
+            return await waiter.future
+        finally:
+            with self._lock:
+                if waiter in self._waiters:  # cancelled
+                    self._waiters.remove(waiter)
+                    if not self._waiters:
+                        self._wake()
+
+    def answer(self, answers: Sequence[tuple[W, object]]) -> None:
+        """End these waits, from any thread. Each event loop is woken once."""
+        by_loop = defaultdict(list)
+        for waiter, answer in answers:
+            by_loop[waiter.future.get_loop()].append((waiter.future, answer))
+        with self._lock:
+            self._waiters.difference_update(waiter for waiter, _ in answers)
+        for loop, batch in by_loop.items():
+            with suppress(RuntimeError):  # the loop is closed
+                loop.call_soon_threadsafe(_resolve, batch)
+
+    def _start(self) -> None:
+        threading.Thread(target=self._run, name=self.thread_name, daemon=True).start()
+        self._is_running = True
+
+
+def _resolve(answers: list[tuple[asyncio.Future[Any], object]]) -> None:
+    for future, answer in answers:
+        if future.done():  # cancelled, or answered twice
+            continue
+        if isinstance(answer, BaseException):
+            future.set_exception(answer)
+        else:
+            future.set_result(answer)
+
+
 @dataclass(eq=False, slots=True)
 class _Waiter:
     job_id: str
@@ -70,20 +142,20 @@ class _Waiter:
     future: asyncio.Future[JobRecord]
 
 
-class ResultWatcher:
+class ResultWatcher(WaiterThread[_Waiter]):
     """Serves one app and any number of event loops. Its thread runs only while a coroutine
     waits."""
+
+    thread_name = "taskmq-results"
 
     def __init__(self, transport: Callable[[], Transport]) -> None:
         self._transport = transport
         self._reset()
 
     def _reset(self) -> None:
+        super().__init__()
         self._pid = os.getpid()
-        self._lock = threading.Lock()
-        self._waiters: set[_Waiter] = set()
         self._listener: Listener | None = None
-        self._is_running = False
 
     async def finished(self, job_id: str, timeout: float | None) -> JobRecord:
         """The job once it has ended, or as it is after ``timeout``. Waits across an outage.
@@ -97,20 +169,8 @@ class ResultWatcher:
             self._reset()
         deadline = float("inf") if timeout is None else time.monotonic() + timeout
         waiter = _Waiter(job_id, timeout, deadline, asyncio.get_running_loop().create_future())
-        with self._lock:
-            self._waiters.add(waiter)
-            self._wake()
-            if not self._is_running:
-                threading.Thread(target=self._run, name="taskmq-results", daemon=True).start()
-                self._is_running = True
-        try:
-            return await waiter.future
-        except asyncio.CancelledError:
-            with self._lock:
-                self._waiters.discard(waiter)
-                if not self._waiters:
-                    self._wake()
-            raise
+        record: JobRecord = await self.wait(waiter)
+        return record
 
     def _wake(self) -> None:
         if self._listener is not None:
@@ -129,7 +189,7 @@ class ResultWatcher:
                     self._wait_out_outage(waiters, error, failures)
                     failures += 1
                 else:
-                    self._answer([(waiter, error) for waiter in waiters])
+                    self.answer([(waiter, error) for waiter in waiters])
 
     def _wait_out_outage(
         self, waiters: list[_Waiter], error: TransportUnavailable, failures: int
@@ -137,7 +197,7 @@ class ResultWatcher:
         """During an outage, fail the waiters that have timed out, then pause."""
         now = time.monotonic()
         late = [waiter for waiter in waiters if now >= waiter.deadline]
-        self._answer([(each, unreachable(each.job_id, each.timeout, error)) for each in late])
+        self.answer([(each, unreachable(each.job_id, each.timeout, error)) for each in late])
         time.sleep(min(outage_pause(failures, error), _time_left(waiters)))
 
     def _next_round(self) -> list[_Waiter]:
@@ -183,15 +243,8 @@ class ResultWatcher:
                 else:
                     waiter.job_id = record.id  # wake-ups name the job, not an alias
                     waiting.append(waiter)
-            self._answer(answers)
+            self.answer(answers)
         return waiting
-
-    def _answer(self, answers: Sequence[tuple[_Waiter, JobRecord | Exception]]) -> None:
-        with self._lock:
-            self._waiters.difference_update(waiter for waiter, _ in answers)
-        for waiter, answer in answers:
-            with contextlib.suppress(RuntimeError):  # its event loop is closed
-                waiter.future.get_loop().call_soon_threadsafe(_resolve, waiter.future, answer)
 
     def _replace_listener(self, listener: Listener | None) -> None:
         with self._lock:
@@ -203,12 +256,3 @@ class ResultWatcher:
 def _time_left(waiters: Sequence[_Waiter]) -> float:
     left = min(waiter.deadline for waiter in waiters) - time.monotonic()
     return max(0.0, min(left, MAX_WAIT))
-
-
-def _resolve(future: asyncio.Future[JobRecord], answer: JobRecord | Exception) -> None:
-    if future.done():  # cancelled
-        return
-    if isinstance(answer, Exception):
-        future.set_exception(answer)
-    else:
-        future.set_result(answer)

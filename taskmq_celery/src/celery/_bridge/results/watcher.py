@@ -9,22 +9,21 @@ import asyncio
 import logging
 import math
 import os
-import threading
 import time
 from collections import defaultdict
 from collections.abc import Sequence
-from contextlib import suppress
 from typing import Any
 from weakref import WeakValueDictionary
 
 from kombu.exceptions import OperationalError
 
 from celery import _state, states
-from celery._bridge.results import fallback
-from celery._bridge.results.retries import is_outage
 from celery.exceptions import TimeoutError
+from celery.result.polling import FIRST_PAUSE
+from taskmq.client.result_watcher import WaiterThread
 
-from .polling import FIRST_PAUSE
+from . import fallback
+from .retries import is_outage
 
 __all__ = ("wait_for_results",)
 
@@ -72,14 +71,6 @@ class _Wait:
         error.__cause__ = self.outage
         return error
 
-    def resolve(self, error: BaseException | None) -> None:
-        if self.future.done():
-            return
-        if error is None:
-            self.future.set_result(None)
-        else:
-            self.future.set_exception(error)
-
 
 async def wait_for_results(
     needed: Sequence[Any], fail_on: Sequence[Any], timeout: float | None, interval: float
@@ -89,15 +80,13 @@ async def wait_for_results(
     wait = _Wait(needed, fail_on, timeout, interval)
     if not wait.has_ended():
         watcher, timer = _watcher_of(wait.needed[0].app), None
-        watcher.add(wait)
         if timeout is not None:
             timer = wait.future.get_loop().call_later(
-                timeout + LAST_READ_TIMEOUT, lambda: wait.resolve(wait.timed_out())
+                timeout + LAST_READ_TIMEOUT, lambda: watcher.answer([(wait, wait.timed_out())])
             )
         try:
-            await wait.future
+            await watcher.wait(wait)
         finally:
-            watcher.discard(wait)
             if timer is not None:
                 timer.cancel()
     if (failed := _first_failed(fail_on)) is not None:
@@ -109,36 +98,25 @@ def _first_failed(results: Sequence[Any]) -> Any:
     return next(failed, None)
 
 
-class _Watcher:
+class _Watcher(WaiterThread[_Wait]):
     """Serves the coroutines of one thread. Its own thread ends when it has been idle a while."""
 
+    thread_name = "celery-results"
+
     def __init__(self) -> None:
+        super().__init__()
         self._owner = _state.thread_id()
-        self._changed = threading.Condition()
-        self._waits: set[_Wait] = set()
-        self._is_running = self._is_in_outage = False
+        self._is_in_outage = False
 
-    def add(self, wait: _Wait) -> None:
-        with self._changed:
-            self._waits.add(wait)
-            self._changed.notify()
-            if not self._is_running:
-                self._start()
-
-    def discard(self, wait: _Wait) -> None:
-        with self._changed:
-            self._waits.discard(wait)
-
-    def _start(self) -> None:
-        threading.Thread(target=self._run, name="celery-results", daemon=True).start()
-        self._is_running = True
+    def _wake(self) -> None:
+        self._lock.notify()
 
     def _run(self) -> None:
         _state.act_for(self._owner)
         while waits := self._due():
             began = time.monotonic()
             errors = self._read(waits)
-            self._answer(waits, errors)
+            self._end_or_reschedule(waits, errors)
             del waits
             rest = min(THROTTLE_FACTOR * (time.monotonic() - began), OUTAGE_PAUSE)
             time.sleep(rest)
@@ -148,14 +126,14 @@ class _Watcher:
 
     def _due(self) -> list[_Wait]:
         """Sleep until a read is due. Returns nothing if the thread is to end."""
-        with self._changed:
-            while self._waits or self._changed.wait(IDLE_TIMEOUT) or self._waits:
+        with self._lock:
+            while self._waiters or self._lock.wait(IDLE_TIMEOUT) or self._waiters:
                 now = time.monotonic()
-                pause = min((wait.due_at for wait in self._waits), default=now) - now
+                pause = min((wait.due_at for wait in self._waiters), default=now) - now
                 if pause > 0:
-                    self._changed.wait(pause)
-                elif self._waits:  # Read a little early what would be due soon, to form batches.
-                    return [w for w in self._waits if w.due_at <= now + _pause(w, now) / 2]
+                    self._lock.wait(pause)
+                elif self._waiters:  # Read a little early what would be due soon, to form batches.
+                    return [w for w in self._waiters if w.due_at <= now + _pause(w, now) / 2]
             self._is_running = False
         return []
 
@@ -177,9 +155,9 @@ class _Watcher:
         self._is_in_outage = outage is not None
         return errors
 
-    def _answer(self, waits: list[_Wait], errors: dict[Any, Exception]) -> None:
+    def _end_or_reschedule(self, waits: list[_Wait], errors: dict[Any, Exception]) -> None:
         now = time.monotonic()
-        answers: dict[Any, list[tuple[_Wait, BaseException | None]]] = defaultdict(list)
+        answers: list[tuple[_Wait, Exception | None]] = []
         for wait in waits:
             ids = (each.id for each in (*wait.needed, *wait.fail_on)) if errors else ()
             error = next((errors[each] for each in ids if each in errors), None)
@@ -192,20 +170,12 @@ class _Watcher:
                     wait.due_at = min(now + pause, wait.deadline)
                     continue
                 error = wait.timed_out()
-            self.discard(wait)
-            answers[wait.future.get_loop()].append((wait, error))
-        for loop, resolved in answers.items():
-            with suppress(RuntimeError):  # the loop is closed
-                loop.call_soon_threadsafe(_resolve, resolved)
+            answers.append((wait, error))
+        self.answer(answers)
 
 
 def _pause(wait: _Wait, now: float) -> float:
     return max(FIRST_PAUSE, min(PAUSE_SHARE * (now - wait.started_at), wait.interval))
-
-
-def _resolve(answers: list[tuple[_Wait, BaseException | None]]) -> None:
-    for wait, error in answers:
-        wait.resolve(error)
 
 
 def _read_page(results: list[Any], *, in_engine: bool) -> dict[Any, Exception]:
