@@ -27,7 +27,7 @@ from celery.exceptions import TimeoutError
 from celery.result.bulk import read_together
 from celery.utils.log import get_logger
 
-from .waiting import EngineWaits
+from .waiting import EngineFallbackMixin
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -188,7 +188,7 @@ class geventDrainer(greenletDrainer):  # noqa: N801  # Celery's name
         return import_module("gevent.event").Event()
 
 
-class AsyncBackendMixin(EngineWaits):
+class AsyncBackendMixin(EngineFallbackMixin):
     """Waits for results on backends that push them."""
 
     result_consumer: Any

@@ -1,4 +1,8 @@
-"""Wait for results by polling."""
+"""Wait for results by polling the result backend.
+
+A worker cannot always write an outcome to the backend, for example when it is killed. The engine
+still records that the job has ended. So a waiting caller also polls the engine, as a fallback.
+"""
 
 from __future__ import annotations
 
@@ -17,68 +21,85 @@ from .payloads import Payloads
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ("EngineWaits", "SyncBackendMixin")
+__all__ = ("EngineFallbackMixin", "SyncBackendMixin")
 
 
-class EngineWaits:
-    """Waiting that also finds the outcomes which no worker could write to the backend."""
+Meta = dict[str, Any]
+"""A task's result record, with its ``status`` and ``result``."""
 
-    app: Celery
+
+class EngineFallbackMixin:
+    """Reads results from the backend, and from the engine if the backend has none."""
+
     asks_engine = False
+    """Whether this backend uses the fallback."""
+
+    # The backend class provides these.
+    app: Celery
+    READY_STATES: frozenset[str]
     supports_native_join: bool
     get_many: Callable[..., Iterator[Any]]
-    READY_STATES: frozenset[str]
-    get_task_meta: Callable[..., dict[str, Any]]
+    get_task_meta: Callable[..., Meta]
 
-    def _polls_both(self, task_ids: Iterable[str]) -> bool:
-        """Whether these tasks' outcomes may be in the engine as well as in the backend."""
+    def read_finished(self, task_ids: list[str], *, in_engine: bool) -> dict[str, Meta]:
+        """The records of the tasks that have finished. It does not wait for the others."""
+        return self._read_finished(
+            task_ids, in_engine=in_engine and self.asks_engine, in_bulk=self.supports_native_join
+        )
+
+    def _read_finished(
+        self, task_ids: list[str], *, in_engine: bool, in_bulk: bool
+    ) -> dict[str, Meta]:
+        # Workers write the backend before the engine. Reading in the opposite order ensures that
+        # the engine's record is used only if the backend really has none.
+        found = fallback.ended_among(self.app, task_ids) if in_engine else {}
+        if in_bulk and len(task_ids) > 1:
+            return found | dict(self.get_many(task_ids, interval=0, max_iterations=1))
+        for task_id in task_ids:
+            meta = self.get_task_meta(task_id)
+            if meta["status"] in self.READY_STATES:
+                found[task_id] = meta
+        return found
+
+    def _needs_fallback(self, task_ids: Iterable[str]) -> bool:
+        """Whether the engine may have an outcome of these tasks."""
         if not self.asks_engine:
             return False
-        if not is_in_process(self.app.conf):
-            return True
-        return all(fallback.is_known(self.app, each) for each in task_ids)
+        if is_in_process(self.app.conf):  # an in-memory store has only this process's tasks
+            return all(fallback.is_known(self.app, task_id) for task_id in task_ids)
+        return True
 
-    def _finished_anywhere(
-        self, task_ids: list[str], *, in_engine: bool = True
-    ) -> dict[str, dict[str, Any]]:
-        """The results of finished tasks: the backend's, or else the engine's."""
-        # The engine comes first, since workers write the backend first.
-        found = fallback.ended_among(self.app, task_ids) if in_engine else {}
-        if len(task_ids) > 1:
-            return found | dict(self.get_many(task_ids, interval=0, max_iterations=1))
-        meta = self.get_task_meta(task_ids[0])
-        return {task_ids[0]: meta} if meta["status"] in self.READY_STATES else found
-
-    def read_finished(self, task_ids: list[str], *, in_engine: bool) -> dict[str, dict[str, Any]]:
-        """The records of the tasks that have finished. It does not wait for the others."""
-        found = fallback.ended_among(self.app, task_ids) if in_engine and self.asks_engine else {}
-        if self.supports_native_join and len(task_ids) > 1:
-            return found | dict(self.get_many(task_ids, interval=0, max_iterations=1))
-        metas = {task_id: self.get_task_meta(task_id) for task_id in task_ids}
-        return found | {k: meta for k, meta in metas.items() if meta["status"] in self.READY_STATES}
-
-    def _poll_both(
+    def _poll_with_fallback(
         self,
         task_ids: Iterable[str],
         timeout: float | None,
         interval: float,
         on_interval: Callable[[], Any] | None,
-    ) -> Iterator[tuple[str, dict[str, Any]]]:
-        """Poll the backend and the engine. If engine lookups are rate-limited, most polls skip
-        it."""
+    ) -> Iterator[tuple[str, Meta]]:
+        """Yield the id and record of each task as it finishes. Raises `TimeoutError`.
+
+        Every poll reads the backend. If engine lookups are rate-limited, only the first poll and
+        occasional later ones read the engine too.
+        """
         is_rate_limited = fallback.lookup_interval(self.app) > 0
-        schedule, is_first = fallback.Schedule(), True
+        engine_lookups, is_first_poll = fallback.Schedule(), True
 
-        def finished(ids: list[str]) -> dict[str, dict[str, Any]]:
-            nonlocal is_first
-            in_engine, is_first = is_first or not is_rate_limited or schedule.take_turn(), False
-            return self._finished_anywhere(ids, in_engine=in_engine)
+        def read(pending_ids: list[str]) -> dict[str, Meta]:
+            nonlocal is_first_poll
+            in_engine = is_first_poll or not is_rate_limited or engine_lookups.take_turn()
+            is_first_poll = False
+            return self._read_finished(pending_ids, in_engine=in_engine, in_bulk=True)
 
-        timing = timeout, interval, on_interval
-        return poll(self.app, finished, task_ids, *timing, wakeups=not is_rate_limited)
+        return poll(
+            self.app, read, task_ids, timeout, interval, on_interval, wakeups=not is_rate_limited
+        )
 
 
-class SyncBackendMixin(EngineWaits):
+EngineWaits = EngineFallbackMixin
+"""The released name."""
+
+
+class SyncBackendMixin(EngineFallbackMixin):
     """Waits for results on backends that must be polled."""
 
     _ensure_not_eager: Callable[[], None]
@@ -96,21 +117,21 @@ class SyncBackendMixin(EngineWaits):
         """Yield the id and record of each member as it finishes. Nested groups are yielded
         immediately."""
         self._ensure_not_eager()
-        members: dict[Any, list[Any]] = {}
-        for each in result.results:
-            if isinstance(each, ResultSet):
-                yield getattr(each, "id", None), each.results
-            elif isinstance(each, AsyncResult) and each._cache is not None:
-                yield each.id, each._cache
+        pending: dict[Any, list[Any]] = {}  # by task id, which may occur twice in a group
+        for member in result.results:
+            if isinstance(member, ResultSet):
+                yield getattr(member, "id", None), member.results
+            elif isinstance(member, AsyncResult) and member._cache is not None:
+                yield member.id, member._cache
             else:
-                members.setdefault(each.id, []).append(each)
-        if not members:
+                pending.setdefault(member.id, []).append(member)
+        if not pending:
             return
-        if on_message is None and self._polls_both(members):
-            finished = self._poll_both(members, timeout, interval, on_interval)
+        if on_message is None and self._needs_fallback(pending):
+            finished = self._poll_with_fallback(pending, timeout, interval, on_interval)
         else:
             finished = self.get_many(
-                set(members),
+                set(pending),
                 timeout=timeout,
                 interval=interval,
                 no_ack=no_ack,
@@ -118,8 +139,9 @@ class SyncBackendMixin(EngineWaits):
                 on_interval=on_interval,
             )
         for task_id, meta in finished:
-            for each in members.get(task_id, ()) if isinstance(self, Payloads) else ():
-                each._maybe_set_cache(dict(meta))
+            if isinstance(self, Payloads):  # only a full backend returns decoded records
+                for member in pending.get(task_id, ()):
+                    member._maybe_set_cache(dict(meta))
             yield task_id, meta
 
     def wait_for_pending(
@@ -137,9 +159,9 @@ class SyncBackendMixin(EngineWaits):
         self._ensure_not_eager()
         if on_message is not None:
             raise ImproperlyConfigured("Backend does not support on_message callback")
-        is_patient = timeout is None or timeout >= SHORT_TIMEOUT
-        if self.asks_engine and is_patient and isinstance(result, AsyncResult):
-            # A poll right after the publish finds nothing, and delays the one that would.
+        has_long_timeout = timeout is None or timeout >= SHORT_TIMEOUT
+        if self.asks_engine and has_long_timeout and isinstance(result, AsyncResult):
+            # Postpone the first poll: right after the publish, it would find nothing.
             pause = result._checked_at + FIRST_PAUSE - time.monotonic()
             if pause > 0:
                 time.sleep(pause)
@@ -158,11 +180,12 @@ class SyncBackendMixin(EngineWaits):
         interval: float = 0.5,
         no_ack: bool = True,
         on_interval: Callable[[], Any] | None = None,
-    ) -> dict[str, Any]:
+    ) -> Meta:
         """Block until a task finishes, and return its record. Raises `TimeoutError`."""
         self._ensure_not_eager()
-        if self._polls_both([task_id]):
-            return dict(self._poll_both([task_id], timeout, interval, on_interval))[task_id]
+        if self._needs_fallback([task_id]):
+            finished = self._poll_with_fallback([task_id], timeout, interval, on_interval)
+            return dict(finished)[task_id]
         waited = 0.0
         while True:
             meta = self.get_task_meta(task_id)
