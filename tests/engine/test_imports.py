@@ -80,7 +80,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 227, "redis": 215, "postgres": 212}
+MODULES = {"sqlite": 230, "redis": 218, "postgres": 215}
 """The most taskmq modules that a worker may import."""
 
 

@@ -231,7 +231,7 @@ def test_a_paused_queue_takes_no_entry_and_shows_its_backlog(make_app, client):
 
 def test_an_idle_worker_is_woken_by_a_new_entry(make_app, client, running, monkeypatch):
     monkeypatch.setattr("taskmq.streams.listener.SWEEP_INTERVAL", 600)
-    monkeypatch.setattr("taskmq.worker.loop.MAINTENANCE_INTERVAL", 600)
+    monkeypatch.setattr("taskmq.worker.store.maintenance.MAINTENANCE_INTERVAL", 600)
     app, streams = make_app()
     got = []
     streams.subscribe("s", group="g", name="h")(lambda value: got.append(value))

@@ -28,7 +28,7 @@ from taskmq.testing.wrapper import TransportWrapper
 from taskmq.transport import Ack, DeadLetter, Defer, RetryLater
 from taskmq.transports.sqlite import transport as sqlite_transport
 from taskmq.worker.leases import dead_workers
-from taskmq.worker.store.orphaned_documents import OrphanedDocuments
+from taskmq.worker.store.maintenance import OrphanedDocuments
 
 pytestmark = pytest.mark.integration
 

@@ -247,7 +247,7 @@ def test_the_buffer_is_bounded(make_app, monkeypatch):
 def test_a_store_that_hangs_delays_no_job(make_app, monkeypatch):
     app, answer = make_app("memory://", job_logs=True, history=False), threading.Event()
     monkeypatch.setattr(app.transport, "documents", lambda *_: answer.wait(30) and [])
-    monkeypatch.setattr("taskmq.worker.session.LAST_LOGS_TIMEOUT", 0)
+    monkeypatch.setattr("taskmq.worker.job_runner.LAST_LOGS_TIMEOUT", 0)
     app.task(name="say")(lambda: logger.warning("hello")).delay()
     try:
         assert Worker(app).run_until_idle().succeeded == 1

@@ -238,7 +238,7 @@ def test_recalled_deliveries_never_start(why: Recall) -> None:
     jobs = fill(bench, priority=0)
     bench.inbox.recall([(bench.pool.waiting[0], why), (bench.pool.running[0], why)])
     recalled, others = bench.pool.waiting[0], list(bench.pool.waiting)[1:]
-    bench.loop._release_unwanted()
+    bench.loop._dispatcher.release_unwanted()
     assert list(bench.pool.waiting) == others
     assert bench.fetcher.unsent == [Release(recalled)]
     assert bench.loop.in_pool == 10
@@ -252,7 +252,7 @@ def test_a_revoked_unstarted_job_is_reported_after_it_is_settled() -> None:
     revoked = list(bench.pool.waiting)[:2]
     bench.app.transport.revoke([delivery.job_id for delivery in revoked])
     bench.inbox.recall([(delivery, Recall.REVOKED) for delivery in revoked])
-    bench.loop._release_unwanted()
+    bench.loop._dispatcher.release_unwanted()
     assert bench.fetcher.unsent == [Revoke(delivery) for delivery in revoked]
     assert bench.sink.events == []
     bench.loop.step()

@@ -210,7 +210,7 @@ def test_a_new_plan_without_jobs_is_kept(app: App, clock: FakeClock) -> None:
 
 
 def test_a_worker_prunes_plans(app: App, clock: FakeClock, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("taskmq.worker.loop.PLANS_INTERVAL", 0.0)
+    monkeypatch.setattr("taskmq.worker.store.maintenance.PLANS_INTERVAL", 0.0)
     flow = Workflow()
     flow.add(app.tasks["take"].call(1).options(result_ttl=0.0))
     run = flow.submit()

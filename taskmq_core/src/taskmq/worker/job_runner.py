@@ -1,0 +1,165 @@
+"""The executor and the pool of one run of a worker, checked against the app's tasks."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING
+
+from taskmq.app import App
+from taskmq.batching import batch_policy_of
+from taskmq.config import Config
+from taskmq.errors import ConfigError
+from taskmq.execution.dedup import Dedup
+from taskmq.execution.executor import Executor
+from taskmq.hooks import WorkerHook
+from taskmq.pools import Pool, RunningJob, Setting
+from taskmq.pools.green import GreenPool
+from taskmq.pools.lifespans import Lifespans
+from taskmq.transport import Delivery
+
+from .inbox import Inbox
+
+if TYPE_CHECKING:
+    from taskmq.execution.log_capture import LogCapture
+
+    from .monitoring.job_logs import JobLogWriter
+
+__all__ = ["JobRunner"]
+
+logger = logging.getLogger("taskmq.worker")
+
+LAST_LOGS_TIMEOUT = 1.0
+"""Seconds for which a stopping worker waits for its last log lines to be stored."""
+
+
+class JobRunner:
+    """Everything that runs a task's code. ``extend`` renews the lease of a running job.
+
+    Raises `ConfigError` if the pool or a hook does not suit the app.
+    """
+
+    def __init__(
+        self,
+        app: App,
+        config: Config,
+        *,
+        name: str,
+        inbox: Inbox,
+        hooks: Sequence[WorkerHook],
+        extend: Callable[[Delivery], bool],
+        on_job_start: Callable[[str], None] | None,
+        pools: Callable[[str, int, Setting], Pool],
+    ) -> None:
+        self._app, self._hooks = app, hooks
+        self.dedup = Dedup(app, lease=config.lease)
+        self.has_batches = any(map(batch_policy_of, app.tasks))
+        executor = Executor
+        if self.has_batches:
+            from taskmq.execution.batches import BatchExecutor  # imported only if needed
+
+            executor = BatchExecutor
+        self.executor = executor(app, worker=name, extend=extend, dedup=self.dedup)
+        self.executor.is_stopping = lambda: inbox.stop
+        self.executor.on_start = on_job_start
+        self._logs = _job_logs_of(app, config, self.executor)
+        keep_log = None if self._logs is None else self._logs[1].add
+        setting = Setting(
+            app, config, name, hooks, self.executor, lambda: inbox.stop, keep_log, on_job_start
+        )
+        slots = config.concurrency if config.autoscale is None else config.autoscale[0]
+        self.pool = pools(config.pool, slots, setting)
+        if config.autoscale is not None and not self.controls_slots:
+            raise ConfigError(
+                f"autoscale requires the processes pool: {config.pool!r} has a fixed size"
+            )
+        for hook in hooks:
+            hook.validate(app)
+        self._check_tasks(config)
+        self.lifespans = Lifespans(app, () if self.pool.has_children else hooks)
+        remote = self.pool.remote
+        self.running: Mapping[str, RunningJob] = self.executor.running if remote is None else remote
+
+    @property
+    def controls_slots(self) -> bool:
+        """Whether the pool can end a running job and change its size."""
+        return self.pool.has_children or isinstance(self.pool, GreenPool)
+
+    @property
+    def terminates_jobs(self) -> bool:
+        """Whether ``terminate`` does more in this pool than a plain revocation."""
+        ends_coroutines = self.pool.runs_coroutines and not self._app.interrupts_coroutines
+        return self.controls_slots or ends_coroutines
+
+    def start_logs(self) -> None:
+        for part in self._logs or ():
+            part.start()
+
+    def stop(self, timeout: float) -> None:
+        """Stop the pool, and then store the last log lines."""
+        self.pool.stop(timeout)
+        if self._logs is not None:
+            capture, writer = self._logs
+            capture.stop()
+            writer.stop(LAST_LOGS_TIMEOUT)
+
+    def call_hooks(self, name: str) -> None:
+        """Call a child-process hook in this process, for pools without children."""
+        for hook in self._hooks:
+            try:
+                getattr(hook, name)(self._app)
+            except Exception:
+                logger.exception("%s of the worker hook failed", name)
+
+    def _check_tasks(self, config: Config) -> None:
+        """Raise `ConfigError` if the pool cannot run a task or enforce its limit."""
+        app, pool, unlimited = self._app, self.pool, []
+        shared = app.transport.capabilities.shared
+        for task in app.tasks:
+            if task.injection is not None:
+                task.injection.check_supplied()
+            if task.is_async and not pool.runs_coroutines:
+                raise ConfigError(
+                    f"task {task.name!r} is async def, which the {config.pool} pool cannot run: "
+                    "use pool='asyncio', or make it a plain function (asyncio.run inside it works)"
+                )
+            if task.policy.dedup is not None and pool.has_children and not shared:
+                raise ConfigError(
+                    f"task {task.name!r} has a dedup key, and the store {app.store_name} "
+                    f"is local to one process: children of the {config.pool} pool cannot reach it"
+                    " (use another store, e.g. sqlite:///jobs.db, or pool='threads')"
+                )
+            if task.policy.hard_timeout is not None and not self.controls_slots:
+                unlimited.append(task)
+        if not unlimited:
+            return
+        if config.unsupported_limits == "refuse":
+            raise ConfigError(
+                f"task {unlimited[0].name!r} has a hard_timeout, and the {config.pool} "
+                "pool cannot kill jobs: use"
+                " pool='processes', or unsupported_limits='warn' to go without the limit"
+            )
+        names = ", ".join(repr(task.name) for task in unlimited)
+        logger.warning(
+            "hard_timeout has NO EFFECT in the %s pool, which cannot kill jobs: "
+            "task %s may run forever (use pool='processes' to enforce it)",
+            config.pool,
+            names,
+        )
+
+
+def _job_logs_of(
+    app: App, config: Config, executor: Executor
+) -> tuple[LogCapture, JobLogWriter] | None:
+    if not config.job_logs:
+        return None
+    from taskmq.execution.log_capture import LogCapture  # imported only if configured
+    from taskmq.model.job_logs import can_keep
+
+    from .monitoring.job_logs import JobLogWriter
+
+    if not can_keep(app.transport):
+        logger.warning("job logs are not kept: this broker has no job store")
+        return None
+    writer = JobLogWriter(app.transport, app.clock, config.job_log_bytes)
+    return LogCapture(executor.running, writer.add, config.job_log_bytes), writer
