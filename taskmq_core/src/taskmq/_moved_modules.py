@@ -25,6 +25,7 @@ MOVED = {
     "taskmq.sealing": "taskmq.client.envelope_builder",
     "taskmq.turns": "taskmq.model.weighted_turns",
     "taskmq.verdicts": "taskmq.execution.outcomes",
+    "taskmq.web.monitor.workers": "taskmq.admin.remote_workers",
     **_grouped("", "admin", "control"),
     **_grouped("", "client", "backpressure decorators registry"),
     **_grouped("", "execution", "dedup eager executor"),

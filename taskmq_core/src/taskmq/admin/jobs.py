@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError
+from taskmq.model.event_source import UNKNOWN
 from taskmq.model.scans import JobScan, scan_of
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.states import TERMINAL, JobState
@@ -23,6 +24,7 @@ __all__ = [
     "SearchPage",
     "dependencies_of",
     "is_task_name",
+    "is_tombstone",
     "listed_jobs",
     "look_up",
     "search",
@@ -39,6 +41,8 @@ MAX_CHILDREN = 100
 """Awaited children whose state is read to explain their parent."""
 
 Accept = Callable[[JobRecord], bool]
+Observed = Callable[[Sequence[str]], Sequence[JobRecord | None]]
+"""Looks up what events have reported about jobs."""
 
 
 @dataclass(frozen=True)
@@ -97,23 +101,37 @@ def is_task_name(store: Transport, text: str) -> bool:
     return bool(search(store, JobScan(task=text, limit=1)).jobs)
 
 
-def listed_jobs(jobs: list[JobRecord], wanted: JobScan, builtin: Sequence[str]) -> list[JobRecord]:
+def listed_jobs(
+    jobs: list[JobRecord], wanted: JobScan, builtin: Sequence[str], observed: Observed | None = None
+) -> list[JobRecord]:
     """The jobs, without those of the ``builtin`` tasks. Those are listed only if they failed, if
     the search names a task, or if it selects a state that the queues count."""
-    jobs = _without_tombstones(jobs)
+    jobs = _without_tombstones(jobs, observed)
     is_counted = any(state not in TERMINAL for state in wanted.states)
     if wanted.task or wanted.task_part or is_counted:
         return jobs
     return [job for job in jobs if job.task not in builtin or job.state is JobState.FAILED]
 
 
-def _without_tombstones(jobs: list[JobRecord]) -> list[JobRecord]:
-    """On Redis, a revoked message's id is taken by the record of its revocation. When a worker
-    discards the message, it becomes a second job, with the id ``ID~N``."""
-    revoked = [job for job in jobs if job.state is JobState.REVOKED]
-    taken = {job.id.rpartition("~")[0] for job in revoked}
-    tombstones = {job.id for job in revoked if job.id in taken and job.started_at is None}
-    return [job for job in jobs if job.id not in tombstones]
+def is_tombstone(job: JobRecord, observed: JobRecord) -> bool:
+    """Whether ``job`` only records the revocation of the message that events call ``observed``.
+    On Redis, such a record takes the message's id, and has nothing else of it."""
+    return _is_revoked_unstarted(job) and observed.task not in (job.task, UNKNOWN)
+
+
+def _is_revoked_unstarted(job: JobRecord) -> bool:
+    return job.state is JobState.REVOKED and job.started_at is None
+
+
+def _without_tombstones(jobs: list[JobRecord], observed: Observed | None) -> list[JobRecord]:
+    """Hide a tombstone if its message is listed in another way: from events, or as the job ``ID~N``
+    that it becomes when a worker discards it."""
+    discarded = {job.id.rpartition("~")[0] for job in jobs if job.state is JobState.REVOKED}
+    jobs = [job for job in jobs if not (job.id in discarded and _is_revoked_unstarted(job))]
+    if observed is None:
+        return jobs
+    pairs = zip(jobs, observed([job.id for job in jobs]), strict=True)
+    return [job for job, seen in pairs if seen is None or not is_tombstone(job, seen)]
 
 
 def _scan(store: Transport, wanted: JobScan, accept: Accept | None) -> SearchPage | None:

@@ -19,13 +19,13 @@ from taskmq.model.storage import DISPOSABLE
 from taskmq.records import JobRecord, QueueStats
 from taskmq.states import JobState
 from taskmq.support.celery_words import advice
+from taskmq.support.text import counted
 
 from .app_loading import open_store
 from .exits import CommandFailed, Exit
 from .job import as_document, progress_of, redaction_of, show_facts, show_history, show_log
 from .output import Printer
 from .steps import show_steps
-from .values import counted
 
 __all__ = ["confirm", "inspect", "purge"]
 

@@ -15,6 +15,7 @@ from types import FrameType
 from taskmq import App, ConfigError
 from taskmq.hooks import call_hooks, hooks_of
 from taskmq.scheduler import Scheduler
+from taskmq.support.text import counted
 from taskmq.worker import Worker, WorkerHook, WorkerReport
 
 from .app_loading import open_store, program_of, run_front_end
@@ -22,7 +23,6 @@ from .exits import Exit
 from .logging_setup import set_up_logging
 from .schedule_source import load_schedules
 from .systemd import ServiceManager
-from .values import counted
 
 __all__ = ["EmbeddedScheduler", "beat"]
 

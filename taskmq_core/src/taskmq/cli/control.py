@@ -8,6 +8,7 @@ import sys
 from taskmq import App, ConfigError
 from taskmq.admin.control import revoke_ids, whoami
 from taskmq.admin.diagnosis import format_duration
+from taskmq.support.text import counted
 from taskmq.support.validation import nearest
 
 from .admin import confirm
@@ -15,7 +16,6 @@ from .app_loading import open_store
 from .exits import CommandFailed, Exit
 from .job import as_document, redaction_of
 from .output import Printer
-from .values import counted
 
 __all__ = ["pause", "resume", "revoke", "revoked"]
 

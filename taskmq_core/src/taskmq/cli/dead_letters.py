@@ -13,6 +13,7 @@ from taskmq.admin.steps import steps_of
 from taskmq.codec import Payload
 from taskmq.envelope import load
 from taskmq.records import JobRecord
+from taskmq.support.text import counted
 
 from .admin import confirm
 from .app_loading import open_store
@@ -20,7 +21,7 @@ from .exits import CommandFailed, Exit
 from .job import as_document, redaction_of, show_facts, show_history
 from .output import Printer
 from .steps import show_steps
-from .values import counted, parse_json, shorten
+from .values import parse_json, shorten
 
 __all__ = ["list_letters", "purge_letters", "replay", "show"]
 

@@ -8,13 +8,13 @@ from typing import TYPE_CHECKING, Any
 from taskmq import App, ConfigError
 from taskmq.admin.diagnosis import format_duration
 from taskmq.errors import TransportError
+from taskmq.support.text import counted
 
 from .admin import confirm
 from .app_loading import open_store
 from .exits import Exit
 from .output import Printer
 from .spool import report_forwarded, show_backlog
-from .values import counted
 
 if TYPE_CHECKING:
     from taskmq.outbox import Outbox, OutboxStatus

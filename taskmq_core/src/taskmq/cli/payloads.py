@@ -8,12 +8,12 @@ import msgspec
 
 from taskmq import ConfigError
 from taskmq.payloads import sweep
+from taskmq.support.text import counted
 
 from .admin import confirm
 from .app_loading import open_store
 from .exits import Exit
 from .output import Printer
-from .values import counted
 
 __all__ = ["collect"]
 

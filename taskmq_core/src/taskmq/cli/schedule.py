@@ -15,11 +15,12 @@ from taskmq.admin.redaction import Redaction, load_hook
 from taskmq.schedule import At, Cron, Every, Rule, Schedule
 from taskmq.scheduler import ScheduleInfo, Schedules
 from taskmq.scheduler.storage import Entry
+from taskmq.support.text import counted
 
 from .app_loading import open_app, open_store
 from .exits import CommandFailed, Exit
 from .output import Printer
-from .values import counted, parse_instant, parse_json, shorten
+from .values import parse_instant, parse_json, shorten
 
 __all__ = [
     "add_schedule",

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 from taskmq import App, ConfigError
 from taskmq.admin.redaction import Redaction, load_hook
 from taskmq.errors import TransportUnavailable
+from taskmq.support.text import counted
 
 from .admin import confirm
 from .app_loading import open_store
 from .exits import Exit
 from .output import Printer
-from .values import counted
 
 if TYPE_CHECKING:
     from taskmq.outbox.backlog import OutboxBacklog

@@ -21,6 +21,7 @@ from taskmq.model.event_source import event_source_of
 from taskmq.model.storage import OTHER_KEYS, StorageUsage, storage_usage_of
 from taskmq.model.stream_stats import stream_stats_of
 from taskmq.records import JobFilter, PausedQueue, PausedWorkflow, QueueStats, WorkerRecord
+from taskmq.support.text import counted
 from taskmq.support.urls import without_passwords
 from taskmq.transport import keeps_jobs
 
@@ -28,7 +29,7 @@ from .app_loading import open_store
 from .exits import Exit
 from .outbox import OutboxReading
 from .output import Printer
-from .values import counted, shorten
+from .values import shorten
 
 __all__ = ["status"]
 

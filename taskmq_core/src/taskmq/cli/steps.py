@@ -6,11 +6,12 @@ import argparse
 
 from taskmq.admin.step_display import ShownStep, ShownSteps
 from taskmq.admin.steps import run_delayed
+from taskmq.support.text import counted
 
 from .app_loading import open_store
 from .exits import CommandFailed, Exit
 from .output import Printer
-from .values import counted, parse_value, shorten
+from .values import parse_value, shorten
 
 __all__ = ["run_now", "show_steps", "signal"]
 

@@ -11,7 +11,7 @@ from taskmq.codec import BUILT_IN, SKIPPED, Payload
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.support.units import parse_duration
 
-__all__ = ["counted", "parse_instant", "parse_json", "parse_value", "payload_text", "shorten"]
+__all__ = ["parse_instant", "parse_json", "parse_value", "payload_text", "shorten"]
 
 EXAMPLES = {list: '[1, "a"]', dict: '{"name": 1}'}
 
@@ -60,11 +60,6 @@ def payload_text(payload: Payload) -> str:
     if payload.codec == OFFLOADED:
         return f"in the payload store: {payload.data.decode(errors='backslashreplace')}"
     return f"{len(payload.data):,} bytes of {payload.codec}"
-
-
-def counted(count: int, noun: str) -> str:
-    """``1 job``, ``2,000 jobs``."""
-    return f"{count:,} {noun}" + ("" if count == 1 else "s")
 
 
 def shorten(text: str, limit: int = 100) -> str:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from taskmq import App, ConfigError
 from taskmq.admin.diagnosis import format_duration
 from taskmq.records import PausedWorkflow
+from taskmq.support.text import counted
 from taskmq.workflow import (
     InvalidWorkflow,
     NodeStatus,
@@ -33,7 +34,7 @@ from .exits import CommandFailed, Exit
 from .job import redaction_of
 from .output import Printer
 from .status import CLEAR
-from .values import counted, shorten
+from .values import shorten
 
 __all__ = [
     "cancel_workflow",

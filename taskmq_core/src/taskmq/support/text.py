@@ -1,10 +1,10 @@
-"""Make arbitrary text safe to store or to show in a terminal."""
+"""Format text for people, and make it safe to store or to show in a terminal."""
 
 from __future__ import annotations
 
 import re
 
-__all__ = ["printable", "printable_line", "storable"]
+__all__ = ["counted", "printable", "printable_line", "storable"]
 
 _UNSAFE = "\x00-\x08\x0b-\x1f\x7f-\x9f\u202a-\u202e\u2066-\u2069\ud800-\udfff"
 """Control characters other than tab and newline, direction overrides and lone surrogates."""
@@ -28,6 +28,11 @@ def printable(text: str) -> str:
 def printable_line(text: str) -> str:
     """Like `printable`, on one line."""
     return CONTROL_OR_BREAK.sub(_escape, text)
+
+
+def counted(count: int, noun: str) -> str:
+    """``1 job``, ``2,000 jobs``."""
+    return f"{count:,} {noun}" + ("" if count == 1 else "s")
 
 
 def _escape(match: re.Match[str]) -> str:

@@ -131,7 +131,8 @@ class _Search:
             page = search(context.jobs, self._wanted, cursor, self._accept)
         else:
             page = self._merged(monitor, _Position.of(cursor))
-        listed = listed_jobs(page.jobs, self._wanted, STEP_TASKS)
+        observed = None if monitor is None else monitor.state.get
+        listed = listed_jobs(page.jobs, self._wanted, STEP_TASKS, observed)
         return SearchPage(listed, page.cursor, page.newest_first, page.note)
 
     def _merged(self, monitor: Monitor, start: _Position) -> SearchPage:
@@ -151,7 +152,7 @@ class _Search:
             others = list(self._only_in_events(monitor, floor, start.before))  # with any ties
             stored = [job for job in stored if _time(job) >= floor]
             following = _Position(floor, True, start.store)
-        by_id = {job.id: job for job in (*others, *stored)}
+        by_id = {job.id: job for job in (*stored, *others)}  # an event's job replaces a tombstone
         jobs = sorted(by_id.values(), key=_time, reverse=True) if others else stored
         cursor = None if following is None else str(following)
         return SearchPage(jobs, cursor, page.newest_first, page.note)

@@ -3,16 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Any
 
-import msgspec
-
-from taskmq.codec import Payload
-from taskmq.model.limits import Limit
-from taskmq.records import Failure, Held, HistoryEntry, JobFilter, JobRecord, QueueStats
-from taskmq.states import JobState
+from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.transport import Delivery, LeaseStatus
 from taskmq.transports._sql_constants import DEAD, substitute
+from taskmq.transports._sql_records import job_record
 
 from .database import Database, Rows
 from .wire import numbers, texts
@@ -21,7 +16,6 @@ __all__ = ["check", "extend", "find", "get", "stats"]
 
 LEASE_STATUSES = (LeaseStatus.HELD, LeaseStatus.CANCEL_REQUESTED, LeaseStatus.TERMINATE_REQUESTED)
 """The column ``cancel_requested`` is an index into this."""
-STATES = {state.value: state for state in JobState}
 
 RECORD = substitute("""
 SELECT
@@ -82,15 +76,11 @@ JOIN taskmq.jobs AS job
 """)
 EXTEND = "SELECT * FROM taskmq.extend(%s::float8, %s::float8, %s::text[], %s::bigint[])"
 
-_decode_failure = msgspec.json.Decoder(Failure).decode
-_decode_history = msgspec.json.Decoder(tuple[HistoryEntry, ...]).decode
-_decode_limits = msgspec.json.Decoder(tuple[Limit, ...]).decode
-
 
 def get(database: Database, job_ids: Sequence[str]) -> list[JobRecord | None]:
     """See `taskmq.transport.JobStore.get`."""
     rows = database.call(f"{RECORD} WHERE id = ANY (%s::text[])", (texts(job_ids),))
-    found = {row[0]: _record(row) for row in rows}
+    found = {row[0]: job_record(row) for row in rows}
     return [found.get(job_id) for job_id in job_ids]
 
 
@@ -104,7 +94,7 @@ def find(database: Database, wanted: JobFilter) -> list[JobRecord]:
         where = f"seq = ANY (ARRAY({MEMBERS.format(where=where)}))"
     order = "seq + 0" if wanted.ids else "seq"  # see sql/functions/base.sql
     query = f"{RECORD} WHERE {where} ORDER BY {order} LIMIT %s"
-    return [_record(row) for row in database.call(query, (*values, wanted.limit))]
+    return [job_record(row) for row in database.call(query, (*values, wanted.limit))]
 
 
 def _conditions(wanted: JobFilter) -> Iterator[tuple[str, Sequence[object]]]:
@@ -127,83 +117,6 @@ def _conditions(wanted: JobFilter) -> Iterator[tuple[str, Sequence[object]]]:
         yield f"revoked_at IS {'NOT ' if wanted.revoked else ''}NULL", ()
     if wanted.parked is not None:
         yield f"park_until IS {'NOT ' if wanted.parked else ''}NULL", ()
-
-
-def _record(row: tuple[Any, ...]) -> JobRecord:
-    """A record from the columns of statement ``RECORD``."""
-    (
-        job_id,
-        task,
-        queue,
-        state,
-        priority,
-        attempt,
-        deliveries,
-        reclaims,
-        max_deliveries,
-        enqueued_at,
-        visible_at,
-        envelope,
-        expires_at,
-        started_at,
-        finished_at,
-        lease_until,
-        worker,
-        result_codec,
-        result,
-        failure,
-        dead_reason,
-        parked_reason,
-        parked_at,
-        cancel_requested,
-        pending,
-        workflow,
-        history,
-        limits,
-        gate,
-        running,
-        revoked_by,
-        revoked_at,
-        delegated_to,
-    ) = row
-    return JobRecord(
-        id=job_id,
-        task=task,
-        queue=queue,
-        state=STATES[state],
-        priority=priority,
-        attempt=attempt,
-        deliveries=deliveries,
-        reclaims=reclaims,
-        max_deliveries=max_deliveries,
-        enqueued_at=enqueued_at,
-        visible_at=visible_at,
-        envelope=envelope,
-        expires_at=expires_at,
-        started_at=started_at,
-        finished_at=finished_at,
-        lease_until=lease_until,
-        worker=worker,
-        result=None if result_codec is None else Payload(result_codec, result),
-        failure=None if failure is None else _decode_failure(failure),
-        dead_reason=dead_reason,
-        parked_reason=parked_reason,
-        parked_at=parked_at,
-        cancel_requested=cancel_requested,
-        pending=pending,
-        workflow=workflow,
-        history=() if history is None else _decode_history(history),
-        held=None if gate is None else _held(limits, gate, running),
-        revoked_by=revoked_by,
-        revoked_at=revoked_at,
-        delegated_to=delegated_to,
-    )
-
-
-def _held(limits: str | None, gate: str, running: int) -> Held | None:
-    """``None`` for a job that is held because its workflow is paused."""
-    own = () if limits is None else _decode_limits(limits)
-    return next((Held(limit=each, running=running) for each in own if each.gate == gate), None)
 
 
 def stats(database: Database, queues: Sequence[str] | None, now: float | None) -> list[QueueStats]:

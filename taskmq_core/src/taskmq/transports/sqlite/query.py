@@ -4,31 +4,21 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterator, Sequence
-from typing import Any
 
-import msgspec
-
-from taskmq.codec import Payload
 from taskmq.model.scans import WINDOW
-from taskmq.records import Failure, Held, HistoryEntry, JobFilter, JobRecord, QueueStats
-from taskmq.states import JobState
+from taskmq.records import JobFilter, JobRecord, QueueStats
+from taskmq.transports._sql_records import job_record
 
-from .gates import limits_of
-from .rows import DEAD, HELD, RUNNING, WAITING, json_of
+from .rows import DEAD, HELD, WAITING, json_of
 from .statements import QUERY as SQL
 
 __all__ = ["find", "get", "stats"]
-
-_decode_failure = msgspec.json.Decoder(Failure).decode
-_decode_history = msgspec.json.Decoder(tuple[HistoryEntry, ...]).decode
-
-STATES = {state.value: state for state in JobState}
 
 
 def get(connection: sqlite3.Connection, job_ids: Sequence[str]) -> list[JobRecord | None]:
     """See `taskmq.transport.JobStore.get`."""
     rows = connection.execute(f"{SQL['record']} WHERE {SQL['by_id']}", (json_of(job_ids),))
-    found = {row[0]: _record(row) for row in rows.fetchall()}
+    found = {row[0]: job_record(row) for row in rows.fetchall()}
     return [found.get(job_id) for job_id in job_ids]
 
 
@@ -38,7 +28,7 @@ def find(connection: sqlite3.Connection, wanted: JobFilter) -> list[JobRecord]:
     where = " AND ".join(["true", *(SQL[name] for name, _ in given)])
     values = [value for _, of_one in given for value in of_one]
     sql = f"{SQL['record']} WHERE {where} ORDER BY jobs.seq LIMIT ?"
-    return [_record(row) for row in connection.execute(sql, (*values, wanted.limit)).fetchall()]
+    return [job_record(row) for row in connection.execute(sql, (*values, wanted.limit)).fetchall()]
 
 
 def _conditions(wanted: JobFilter) -> Iterator[tuple[str, tuple[object, ...]]]:
@@ -65,84 +55,6 @@ def _conditions(wanted: JobFilter) -> Iterator[tuple[str, tuple[object, ...]]]:
         yield "dead" if wanted.dead else "not_dead", ()
     if wanted.parked is not None:
         yield "is_parked" if wanted.parked else "not_parked", ()
-
-
-def _record(row: tuple[Any, ...]) -> JobRecord:
-    """A record from the columns of statement ``record``."""
-    (
-        job_id,
-        task,
-        queue,
-        state,
-        priority,
-        attempt,
-        deliveries,
-        reclaims,
-        max_deliveries,
-        enqueued_at,
-        visible_at,
-        envelope,
-        expires_at,
-        started_at,
-        finished_at,
-        phase,
-        due_at,
-        worker,
-        result_codec,
-        result,
-        failure,
-        dead_reason,
-        parked_reason,
-        parked_at,
-        cancel_requested,
-        pending,
-        workflow,
-        history,
-        limits,
-        gate,
-        running,
-        revoked_by,
-        revoked_at,
-        delegated_to,
-    ) = row
-    return JobRecord(
-        id=job_id,
-        task=task,
-        queue=queue,
-        state=STATES[state],
-        priority=priority,
-        attempt=attempt,
-        deliveries=deliveries,
-        reclaims=reclaims,
-        max_deliveries=max_deliveries,
-        enqueued_at=enqueued_at,
-        visible_at=visible_at,
-        envelope=envelope or b"",
-        expires_at=expires_at,
-        started_at=started_at,
-        finished_at=finished_at,
-        lease_until=due_at if phase == RUNNING else None,
-        worker=worker,
-        result=None if result_codec is None else Payload(result_codec, result),
-        failure=None if failure is None else _decode_failure(failure),
-        dead_reason=dead_reason,
-        parked_reason=parked_reason,
-        parked_at=parked_at,
-        cancel_requested=bool(cancel_requested),
-        revoked_by=revoked_by,
-        revoked_at=revoked_at,
-        pending=pending,
-        workflow=workflow,
-        delegated_to=delegated_to,
-        held=None if running is None else _held(limits, gate, running),
-        history=() if history is None else _decode_history(history),
-    )
-
-
-def _held(limits: str | None, gate: str, running: int) -> Held | None:
-    """``None`` for a job that is held because its workflow is paused."""
-    own = () if limits is None else limits_of(limits)
-    return next((Held(limit=each, running=running) for each in own if each.gate == gate), None)
 
 
 def stats(

@@ -9,11 +9,12 @@ from taskmq.admin.dead_letters import bury_with_logs
 from taskmq.codec import Payload
 from taskmq.errors import ConfigError
 from taskmq.records import JobFilter, JobRecord
+from taskmq.support.text import counted
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_data import error_kind
 from taskmq.web.job_search import all_matches
 
-from .outcome import Outcome, counted, sentences
+from .outcome import Outcome, sentences
 
 __all__ = ["delete", "delete_matches", "edit", "replay", "replay_matches"]
 

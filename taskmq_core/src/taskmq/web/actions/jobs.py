@@ -12,13 +12,14 @@ from taskmq.errors import ConfigError, TaskmqError, TransportError
 from taskmq.model.event_source import JobEvent
 from taskmq.model.job_sending import NewJob
 from taskmq.records import JobRecord
+from taskmq.support.text import counted
 from taskmq.support.validation import nearest
 from taskmq.web import new_jobs
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_lookup import records_of
 from taskmq.web.job_search import all_matches, is_task_name, known_tasks
 
-from .outcome import Outcome, counted, sentences
+from .outcome import Outcome, sentences
 
 __all__ = [
     "run_again",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-__all__ = ["Outcome", "changed", "counted", "sentences"]
+__all__ = ["Outcome", "changed", "sentences"]
 
 
 @dataclass(frozen=True)
@@ -19,10 +19,6 @@ class Outcome:
 def changed(has_changed: bool, subject: str, state: str) -> Outcome:
     """The outcome of switching ``subject`` to ``state``, which it may have had already."""
     return Outcome(f"{subject} {'is' if has_changed else 'was already'} {state}.", int(has_changed))
-
-
-def counted(count: int, noun: str) -> str:
-    return f"{count:,} {noun}" + ("" if count == 1 else "s")
 
 
 def sentences(*parts: str) -> str:

@@ -6,11 +6,12 @@ from taskmq.admin.control import BATCH, ReportsRevocations, note
 from taskmq.records import JobRecord
 from taskmq.states import JobState
 from taskmq.support.slices import pages_of
+from taskmq.support.text import counted
 from taskmq.transport import keeps_jobs
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_search import all_matches
 
-from .outcome import Outcome, changed, counted, sentences
+from .outcome import Outcome, changed, sentences
 from .revocation import revoke_jobs, revoke_stored
 
 __all__ = ["pause", "purge", "resume"]

@@ -12,12 +12,13 @@ from taskmq.errors import TransportError
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL, JobState
 from taskmq.support.slices import pages_of
+from taskmq.support.text import counted
 from taskmq.transport import keeps_jobs
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_lookup import records_of
 from taskmq.web.job_search import all_matches
 
-from .outcome import Outcome, counted, sentences
+from .outcome import Outcome, sentences
 
 __all__ = [
     "revoke",

@@ -8,9 +8,10 @@ from taskmq.model import worker_commands
 from taskmq.model.remote_control import RemoteControl
 from taskmq.model.worker_commands import RESIZE, STOP, Command
 from taskmq.records import WorkerRecord
+from taskmq.support.text import counted
 from taskmq.web.context import Context, Fields
 
-from .outcome import Outcome, counted
+from .outcome import Outcome
 
 __all__ = ["resize", "stop"]
 

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from taskmq.support.text import counted
 from taskmq.web.context import Context, Fields
 from taskmq.web.views.workflows import run_of
 
-from .outcome import Outcome, changed, counted
+from .outcome import Outcome, changed
 
 __all__ = ["cancel", "pause", "resume", "retry"]
 

@@ -10,6 +10,7 @@ from itertools import islice
 
 from msgspec.structs import replace
 
+from taskmq.admin.remote_workers import ObservedWorker
 from taskmq.clock import Clock
 from taskmq.model.event_source import JobEvent, WorkerEvent
 from taskmq.model.scans import JobScan, ScanPage, page_of
@@ -20,7 +21,6 @@ from taskmq.transport import Documents
 
 from .history import EventHistory
 from .recent_jobs import ObservedJob, RecentJobs
-from .workers import ObservedWorker
 
 __all__ = ["ClusterState"]
 

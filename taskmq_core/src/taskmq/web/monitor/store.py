@@ -6,11 +6,10 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from taskmq.model.event_source import UNKNOWN
+from taskmq.admin.jobs import is_tombstone
 from taskmq.model.forwarding import ForwardingTransport
 from taskmq.model.scans import JobScan, ScanPage, scan_of
 from taskmq.records import JobFilter, JobRecord
-from taskmq.states import JobState
 from taskmq.transport import Transport
 
 from .state import ClusterState
@@ -47,18 +46,14 @@ class CompletedStore(ForwardingTransport):
 
     def scan(self, wanted: JobScan) -> ScanPage | None:
         page = scan_of(self.inner, wanted)
-        return page and replace(page, jobs=self._listed(page.jobs))
-
-    def _listed(self, jobs: list[JobRecord]) -> list[JobRecord]:
-        """Without the jobs that are listed from their events instead."""
-        pairs = ((job, self._completed(job)) for job in jobs)
-        return [completed for job, completed in pairs if completed.task == job.task]
+        return page and replace(page, jobs=list(map(self._with_envelope, page.jobs)))
 
     def _completed(self, stored: JobRecord) -> JobRecord:
         (observed,) = self._state.get([stored.id])
-        if observed is None:
-            return stored
-        is_unstarted = stored.state is JobState.REVOKED and stored.started_at is None
-        if is_unstarted and observed.task not in (stored.task, UNKNOWN):
-            return observed  # of a revoked message, the store has only the id
-        return stored if stored.envelope else replace(stored, envelope=observed.envelope)
+        if observed is not None and is_tombstone(stored, observed):
+            return observed
+        return self._with_envelope(stored)
+
+    def _with_envelope(self, stored: JobRecord) -> JobRecord:
+        observed = None if stored.envelope else self._state.get([stored.id])[0]
+        return stored if observed is None else replace(stored, envelope=observed.envelope)

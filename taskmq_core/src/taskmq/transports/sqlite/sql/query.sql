@@ -1,5 +1,5 @@
 -- name: record
--- The columns of a job record, in the order of query._record.
+-- The columns of a job record, in the order of _sql_records.job_record.
 SELECT
     jobs.id, jobs.task, jobs.queue, jobs.state, jobs.priority, jobs.attempt, jobs.deliveries,
     jobs.reclaims, jobs.max_deliveries, jobs.enqueued_at, jobs.visible_at,
@@ -11,7 +11,8 @@ SELECT
             FROM patterns WHERE patterns.seq = jobs.pattern
         )
     END,
-    jobs.expires_at, jobs.started_at, jobs.finished_at, jobs.phase, jobs.due_at, jobs.worker,
+    jobs.expires_at, jobs.started_at, jobs.finished_at,
+    CASE WHEN jobs.phase = {RUNNING} THEN jobs.due_at END, jobs.worker,
     results.codec, results.data, jobs.failure, jobs.dead_reason, jobs.parked_reason,
     jobs.parked_at, jobs.cancel_requested, jobs.pending, jobs.workflow, jobs.history, jobs.limits,
     substr(jobs.gate, 6),
