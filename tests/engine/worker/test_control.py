@@ -20,6 +20,7 @@ from taskmq.testing.wrapper import TransportWrapper
 from taskmq.transport import MAX_YIELDS, Release, Reservation
 from taskmq.worker import Worker
 from taskmq.worker.flow.pauses import Pauses
+from taskmq.worker.flow.prefetch import Prefetch
 
 R = TypeVar("R")
 RunWorker = Callable[..., Any]
@@ -139,6 +140,13 @@ def test_a_paused_queue_lets_running_jobs_finish(run_worker: RunWorker) -> None:
 # -- what a worker has fetched and not started ---------------------------------------------------
 
 
+@pytest.fixture
+def _instant_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a busy machine a quick job can seem slow, and the worker would not prefetch a backlog."""
+    observe = Prefetch.observe
+    monkeypatch.setattr(Prefetch, "observe", lambda self, count, _: observe(self, count, 0.0))
+
+
 class Backlog:
     """Jobs of the queue ``email`` that a worker holds behind one that blocks its only slot.
 
@@ -177,6 +185,7 @@ def url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
 
 
 @pytest.mark.parametrize("pool", ["threads", "solo"])
+@pytest.mark.usefixtures("_instant_jobs")
 def test_a_pause_recalls_unstarted_jobs(
     url: str, pool: Literal["threads", "solo"], run_worker: RunWorker
 ) -> None:
@@ -202,6 +211,7 @@ def test_a_pause_recalls_unstarted_jobs(
         assert {job.info["deliveries"] for job in backlog.jobs} == {1}
 
 
+@pytest.mark.usefixtures("_instant_jobs")
 def test_a_revocation_recalls_unstarted_jobs(url: str, run_worker: RunWorker) -> None:
     with App(Config(transport=url, concurrency=1)) as app:
         backlog = Backlog(app)
@@ -215,6 +225,7 @@ def test_a_revocation_recalls_unstarted_jobs(url: str, run_worker: RunWorker) ->
         assert backlog.ran == []
 
 
+@pytest.mark.usefixtures("_instant_jobs")
 def test_pauses_are_read_only_while_a_job_waits_for_a_slot(run_worker: RunWorker) -> None:
     reads: list[str] = []
 
