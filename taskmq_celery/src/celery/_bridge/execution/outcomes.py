@@ -46,9 +46,9 @@ __all__ = (
     "stores_errors",
 )
 
-TRACER_MODULE = "celery.app.trace"
+TRACER_MODULE = "celery._bridge.execution.tracer"
 
-logger = get_logger(TRACER_MODULE)
+logger = get_logger("celery.app.trace")
 
 
 def is_from_message(request: Any) -> bool:
