@@ -360,7 +360,8 @@ def are_listed(args: Any) -> bool:
 def limits(pair: Any) -> tuple[float | None, float | None]:
     """The (hard, soft) time limits in seconds. 0, and a soft limit above the hard one, mean
     none."""
-    hard, soft = (float(limit) if limit else None for limit in pair or (None, None))
+    hard, soft = pair or (None, None)
+    hard, soft = float(hard) if hard else None, float(soft) if soft else None
     return hard, None if hard and soft and soft >= hard else soft
 
 

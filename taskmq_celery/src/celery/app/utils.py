@@ -13,6 +13,7 @@ import logging
 import os
 import types
 from collections.abc import Callable, Iterable, Iterator, Mapping, MutableMapping
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from celery._bridge.app.redact import MASK, sanitize_url
@@ -46,6 +47,8 @@ class Source:
         self.source = source
         self.prefix = f"{namespace}_" if namespace else ""
         self._is_mapping = isinstance(source, Mapping)
+        self._read = source.get if self._is_mapping else partial(getattr, source)
+        self._spellings: dict[str, list[str]] = {}
 
     def spellings(self, name: str) -> list[str]:
         """The names under which this source may have a setting."""
@@ -60,7 +63,9 @@ class Source:
         return written
 
     def get(self, name: str, missing: Any) -> Any:
-        for written in self.spellings(name):
+        if name not in self._spellings:
+            self._spellings[name] = self.spellings(name)
+        for written in self._spellings[name]:
             value = self._read(written, missing)
             if value is not missing:
                 return value
@@ -75,11 +80,6 @@ class Source:
                 yield written[len(self.prefix) :].lower()
             elif not self.prefix and not written.startswith("_"):
                 yield written
-
-    def _read(self, name: str, missing: Any) -> Any:
-        if self._is_mapping:
-            return self.source.get(name, missing)
-        return getattr(self.source, name, missing)
 
     def _written(self) -> Iterable[str]:
         if self._is_mapping:
@@ -163,6 +163,13 @@ class Settings(MutableMapping[str, Any]):
     # -- reading and writing -----------------------------------------------------------------
 
     def __getitem__(self, name: str) -> Any:
+        value = self.get(name, _MISSING)
+        if value is _MISSING:
+            raise KeyError(name)
+        return value
+
+    def get(self, name: str, default: Any = None) -> Any:
+        """A setting, or ``default`` if there is none of that name."""
         known = self._known  # keep this dict: a change in another thread replaces it
         if name in known:
             value = known[name]
@@ -170,9 +177,7 @@ class Settings(MutableMapping[str, Any]):
             value = self._find(name if name in SETTINGS else self._name(name), _MISSING)
             if not self.is_live:
                 known[name] = value
-        if value is _MISSING:
-            raise KeyError(name)
-        return value
+        return default if value is _MISSING else value
 
     def _find(self, name: str, missing: Any) -> Any:
         if name in self._changes:
@@ -246,14 +251,9 @@ class Settings(MutableMapping[str, Any]):
         if name.startswith("_"):
             raise AttributeError(name)
         value = self._known.get(name, _MISSING)
-        if value is not _MISSING:
-            return value
-        try:
-            return self[name]
-        except KeyError:
-            raise AttributeError(
-                f"{type(self).__name__!r} object has no attribute {name!r}"
-            ) from None
+        if value is _MISSING and (value := self.get(name, _MISSING)) is _MISSING:
+            raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}")
+        return value
 
     def __setattr__(self, name: str, value: Any) -> None:
         if name == "changes":

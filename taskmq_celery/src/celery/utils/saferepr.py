@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterable
-from itertools import repeat
+from operator import length_hint
 from typing import Any
 
 __all__ = ("saferepr",)
@@ -15,8 +14,11 @@ BRACKETS: tuple[tuple[Any, str, str], ...] = (
     (frozenset, "frozenset({", "})"),
     (set, "{", "}"),
 )
-PLAIN = (int, float, bool, type(None))
-SMALL_ITEM_COUNT, SMALL_STRING_LENGTH = 64, 1024
+PLAIN = frozenset({int, float, bool, type(None)})
+SCALARS = PLAIN | {str}
+BUILT_IN = SCALARS | {dict, list, tuple}
+SMALL_SIZE = 2048
+"""The most items and characters on one level of a small value."""
 
 
 def saferepr(
@@ -32,26 +34,32 @@ def saferepr(
     ):
         return repr(o)
     if not seen and _is_small(o, maxlevels):
-        with contextlib.suppress(ValueError):  # an int with too many digits
+        try:
             text = repr(o)
             if maxlen is None or len(text) <= maxlen:
                 return text
+        except ValueError:  # an int with too many digits
+            pass
     return _Writer(maxlen, maxlevels, seen or set()).write(o)
 
 
 def _is_small(value: Any, levels: int) -> bool:
     """Whether the value is a few built-in objects, so that plain ``repr`` is cheap and shallow
     enough."""
-    found = [(value, 0)]
-    for item, level in found:
-        kind = type(item)
-        if kind is dict or kind is list or kind is tuple:
-            if level >= levels or len(found) + len(item) > SMALL_ITEM_COUNT:
-                return False
-            found += zip((*item, *item.values()) if kind is dict else item, repeat(level + 1))
-        elif kind not in PLAIN and (kind is not str or len(item) > SMALL_STRING_LENGTH):
+    items = [value]
+    for _ in range(levels + 1):
+        kinds = set(map(type, items))
+        if not kinds <= BUILT_IN or sum(map(length_hint, items)) > SMALL_SIZE:
             return False
-    return True
+        if kinds <= SCALARS:
+            return True
+        outer, items = items, []
+        for item in outer:
+            if type(item) not in SCALARS:
+                items += item
+                if type(item) is dict:
+                    items += item.values()
+    return False
 
 
 class _Writer:

@@ -116,7 +116,7 @@ def _message_fields(envelope: Envelope) -> dict[str, Any]:
         "eta": None,
         "expires": None,
         **headers,
-        **{name: embed.get(name) if embed else None for name in EMBEDDED},
+        **dict(zip(EMBEDDED, map((embed or {}).get, EMBEDDED), strict=True)),
         "id": task_id_of(envelope),
         "properties": properties,
         "correlation_id": properties.get("correlation_id"),

@@ -12,7 +12,6 @@ import datetime
 import json
 import time
 from collections.abc import Callable, Iterable, Mapping
-from contextlib import suppress
 from typing import Any, NamedTuple
 
 import msgspec
@@ -214,7 +213,8 @@ class MessageReader:
             parts = _split_body(message.body)
         except ValueError:
             return None
-        openings = bytes([memoryview(part)[0] for part in parts])
+        args, kwargs, embed = map(memoryview, parts)
+        openings = bytes((args[0], kwargs[0], embed[0]))
         return parts if openings in (b"[{{", b"[{n") else None
 
 
@@ -262,8 +262,10 @@ def _metadata(message: BrokerMessage, headers: Mapping[str, Any], embed: msgspec
     }
     fields = [headers, properties, delivery_info]
     if (message.is_plain and headers is message.headers) or _is_plain(fields):
-        with suppress(ValueError):  # a lone surrogate
+        try:
             return _encode_plain([*fields, embed]).decode()
+        except ValueError:  # a lone surrogate
+            pass
     text = json.dumps(fields, separators=(",", ":"), default=_tagged_or_repr)
     return f"{text[:-1]},{bytes(embed).decode()}]"
 

@@ -59,7 +59,7 @@ def batch_result(slot: ResultSlot, backend: Any, request: Any, value: Any, encod
 
     ``encoded`` is the value as the engine has encoded it, or ``None``.
     """
-    if not slot.may_wait or request.get(PENDING_RETRY) or not _is_shared(slot, backend):
+    if not slot.may_wait or vars(request).get(PENDING_RETRY) or not _is_shared(slot, backend):
         return False
     if is_from_message(request) and (request.chord or request.chain):
         return False  # Its successors do not wait for a batch.

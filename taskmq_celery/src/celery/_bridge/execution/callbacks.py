@@ -22,7 +22,7 @@ from celery.backends.arity import takes_new_style
 from celery.canvas.walking import is_canvas
 from celery.result import result_from_tuple
 from celery.utils.log import get_logger
-from taskmq_celery.execution.request_state import ADDITIONS, PENDING_RETRY, SUCCESSORS
+from taskmq_celery.execution.request_state import ADDITIONS, FOLLOWS, PENDING_RETRY, SUCCESSORS
 from taskmq_celery.wire.mode import mode_of
 
 if TYPE_CHECKING:
@@ -57,7 +57,7 @@ def follow_up(app: Celery, request: Any, retval: Any, task_id: str) -> None:
         with as_steps(ADDITIONS in vars(request)):
             _send_successors(app, request, retval, task_id)
     else:
-        for child in request.get("_follows") or ():
+        for child in vars(request).get(FOLLOWS) or ():
             request.children.append(result_from_tuple(child, app))
     if successors is not None:
         successors.forget_removed()
