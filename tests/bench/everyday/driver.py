@@ -32,6 +32,8 @@ def worker(*options, slots=2):
     Path(STAMPS).write_bytes(b"")
     command = [sys.executable, "-m", "celery", "-A", program.__name__, "worker", "-c", str(slots)]
     command += ["-l", "INFO", "-f", "worker.log", *options]
+    if os.environ.get("BENCH_BARE_LOOP"):
+        command = [sys.executable, "-m", f"{__package__}.bare_loop"]
     with Path("worker.out").open("w") as output:
         process = subprocess.Popen(command, stdout=output, stderr=output)
     try:
@@ -112,6 +114,15 @@ def throughput(count):
     return figures
 
 
+def beside_bare_loop(count):
+    publish(count)
+    with worker() as process:
+        return {
+            "drain (ms)": drain(count, process),
+            "round trip (ms)": latency(lambda: increment.delay(1), 2, 200),
+        }
+
+
 def mixed_load():
     """The wait before a task starts. Durations are log-uniform; arrivals are Poisson."""
     draw = random.Random(1)
@@ -136,7 +147,10 @@ def main(count):
         call_command("migrate", verbosity=0)
     if SETUP == "otel":
         program.instrument()
-    print(json.dumps(mixed_load() if SETUP == "mixed" else throughput(count)))
+    if SETUP == "mixed":
+        print(json.dumps(mixed_load()))
+    else:
+        print(json.dumps(beside_bare_loop(count) if SETUP == "bare" else throughput(count)))
 
 
 if __name__ == "__main__":

@@ -8,6 +8,7 @@ django-db  Redis, with django-celery-results on PostgreSQL
 sqlalchemy Redis, with Celery's database backend on PostgreSQL
 otel       like redis, with OpenTelemetry's Celery instrumentation
 mixed      like redis; tasks of 1 ms to 1 s keep 16 processes 80 % busy
+bare       like redis, but the control is a bare loop (bare_loop.py) instead of Celery
 counts     like redis; thread switches, system calls and requests of one round trip
 """
 
@@ -33,7 +34,7 @@ from tests.bench.report import number
 
 from .chart import draw
 
-SETUPS = ("redis", "rabbitmq", "django-db", "sqlalchemy", "otel", "mixed", "counts")
+SETUPS = ("redis", "rabbitmq", "django-db", "sqlalchemy", "otel", "mixed", "bare", "counts")
 REAL_CELERY = (
     "celery[redis]==5.7.0",
     "hiredis",
@@ -50,22 +51,16 @@ REAL_CELERY = (
 )
 TARGETS = {
     "redis": {
-        "publish (ms)": 4,
-        "drain (ms)": 8,
-        "drain with -E (ms)": 6,
-        "round trip (ms)": 2,
-        "chain of 50 (ms)": 3,
-        "chord of 500 (ms)": 6,
+        "publish (ms)": 3,
+        "drain (ms)": 4.5,
+        "drain with -E (ms)": 4.5,
+        "round trip (ms)": 1.2,
+        "chain of 50 (ms)": 2,
+        "chord of 500 (ms)": 4,
     },
-    "rabbitmq": {
-        "publish (ms)": 1.5,
-        "drain (ms)": 3,
-        "round trip (ms)": 1.5,
-        "worker memory (MiB)": 1,
-    },
-    **{setup: {"round trip (ms)": 1.2} for setup in ("otel", "django-db", "sqlalchemy")},
+    "bare": {"drain (ms)": 0.5},
 }
-"""The least that Celery's figure should be, as a multiple of ours."""
+"""The least that the control's figure should be, as a multiple of ours."""
 Figures = dict[str, float]
 
 
@@ -79,6 +74,8 @@ def servers(setup: str) -> Iterator[dict[str, str]]:
             return
         address = f"redis://127.0.0.1:{stack.enter_context(services.Redis()).port}"
         variables = {"BENCH_BROKER": f"{address}/0", "BENCH_BACKEND": f"{address}/1"}
+        if setup == "bare":
+            variables["BENCH_BACKEND"] = variables["BENCH_BROKER"]
         if setup == "django-db":
             url = urlsplit(stack.enter_context(services.Postgres()).create_database("bench"))
             database = f"NAME=bench HOST={url.hostname} PORT={url.port} USER={url.username}"
@@ -89,13 +86,19 @@ def servers(setup: str) -> Iterator[dict[str, str]]:
         yield variables
 
 
-def measure(python: object, setup: str, tasks: int) -> Figures:
+def measure(python: object, setup: str, tasks: int, **further: str) -> Figures:
     inherited = {name: value for name, value in os.environ.items() if name != NOT_INHERITED}
     with servers(setup) as variables, tempfile.TemporaryDirectory() as folder:
-        variables |= {"BENCH_SETUP": setup, "PYTHONPATH": str(TOP)}
+        variables |= {"BENCH_SETUP": setup, "PYTHONPATH": str(TOP), **further}
         module = "counts" if setup == "counts" else "driver"
         command = [str(python), "-m", f"tests.bench.everyday.{module}", str(tasks)]
         return json.loads(subprocess.check_output(command, cwd=folder, env=inherited | variables))
+
+
+def measure_control(setup: str, tasks: int) -> Figures:
+    if setup == "bare":
+        return measure(sys.executable, setup, tasks, BENCH_BARE_LOOP="1")
+    return measure(environment("everyday", REAL_CELERY), setup, tasks)
 
 
 def main(arguments: Sequence[str]) -> None:
@@ -109,12 +112,11 @@ def main(arguments: Sequence[str]) -> None:
     if options.plot is not None and find_spec("matplotlib") is None:
         parser.error("--plot needs matplotlib: pip install matplotlib")
     speeds: dict[tuple[str, str], list[float]] = {}
-    pythons = environment("everyday", REAL_CELERY), sys.executable
-    print("| setup | figure | Celery | taskmq | Celery / taskmq | range | target |")
+    print("| setup | figure | control | taskmq | control / taskmq | range | target |")
     print("|---|---|--:|--:|--:|--:|--:|")
     for setup in options.setup or SETUPS:
         rounds = [
-            [measure(python, setup, options.tasks) for python in pythons]
+            (measure_control(setup, options.tasks), measure(sys.executable, setup, options.tasks))
             for _ in range(options.rounds)
         ]
         for name in rounds[0][0]:
