@@ -19,8 +19,8 @@ from taskmq.pools.solo import SoloPool
 from taskmq.records import Loss, MaintenanceReport, Reclaimed, WorkerRecord
 from taskmq.states import JobState
 from taskmq.testing.simulation import Report, simulate
+from taskmq.testing.simulation.pools import ProcessPool
 from taskmq.testing.simulation.rules import Rule
-from taskmq.testing.simulation.slots import ChildPool
 from taskmq.transport import (
     Ack,
     DeadLetter,
@@ -342,7 +342,7 @@ def test_a_store_with_a_bug_is_detected(
 Patch = pytest.MonkeyPatch
 
 
-def one_more_at_once(patch: Patch) -> None:
+def concurrency_limit_admits_one_more(patch: Patch) -> None:
     room = Gates._room
     patch.setattr(Gates, "_room", lambda gates, limit: room(gates, limit) + _concurrent(limit))
 
@@ -351,26 +351,26 @@ def _concurrent(limit: Limit) -> int:
     return int(limit.kind == "concurrency")
 
 
-def a_rate_without_memory(patch: Patch) -> None:
+def rate_limit_is_not_recorded(patch: Patch) -> None:
     patch.setattr(Gates, "_set_until", lambda gates, gate, until: None)
 
 
-def nobody_follows_who_leaves(patch: Patch) -> None:
+def finished_job_frees_no_limit(patch: Patch) -> None:
     patch.setattr(Gates, "leave", lambda gates, limits, queue, priority: None)
 
 
-def nobody_presses_on(patch: Patch) -> None:
+def urgent_held_jobs_are_ignored(patch: Patch) -> None:
     patch.setattr(Gates, "has_urgent_lanes", False)
 
 
-def anybody_represents(patch: Patch) -> None:
+def held_jobs_are_miscounted(patch: Patch) -> None:
     def count(books: MemoryGateState, lane: Lane) -> int:
         return len(books._index.representatives.get(lane, ()))
 
     patch.setattr(MemoryGateState, "representatives", count)
 
 
-def first_come_first_served(patch: Patch) -> None:
+def fair_turns_are_ignored(patch: Patch) -> None:
     enter = FairScheduler.enter
 
     def late(stile: FairScheduler, line: Line, fair: Fair | None) -> Turn | None:
@@ -389,7 +389,7 @@ def weights_are_ignored(patch: Patch) -> None:
     patch.setattr(FairScheduler, "enter", equal)
 
 
-def room_for_one_more(patch: Patch) -> None:
+def capacity_admits_one_more(patch: Patch) -> None:
     depths = MemoryRoom.depths
 
     def shallow(room: MemoryRoom, queue: str) -> tuple[int, int]:
@@ -399,7 +399,7 @@ def room_for_one_more(patch: Patch) -> None:
     patch.setattr(MemoryRoom, "depths", shallow)
 
 
-def the_newest_has_to_go(patch: Patch) -> None:
+def drop_oldest_drops_the_newest(patch: Patch) -> None:
     def newest(room: MemoryRoom, queue: str, count: int) -> list[StoredJob]:
         lines = room._store.lanes[queue].ready
         ids = [job_id for priority in sorted(lines) for job_id in reversed(list(lines[priority]))]
@@ -408,30 +408,30 @@ def the_newest_has_to_go(patch: Patch) -> None:
     patch.setattr(MemoryRoom, "_lowest", newest)
 
 
-def enqueue_wakes_nobody(patch: Patch) -> None:
+def enqueue_sends_no_wakeup(patch: Patch) -> None:
     patch.setattr(Signals, "queue_changed", lambda signals, name: None)
 
 
 # -- bugs in workflows -----------------------------------------------------------------------------
 
 
-def conditions_hold_for_nobody(patch: Patch) -> None:
+def run_if_failed_always_runs(patch: Patch) -> None:
     patch.setattr(dependencies, "_has_lost", lambda job: True)
 
 
-def losses_have_no_story(patch: Patch) -> None:
+def failed_dependency_has_no_state(patch: Patch) -> None:
     patch.setattr(dependencies, "_loss", lambda job: Loss(state="UNKNOWN"))
 
 
-def failing_fast_stops_nobody(patch: Patch) -> None:
+def fail_fast_revokes_nothing(patch: Patch) -> None:
     patch.setattr(terminal_states, "revoke_members", lambda store, members, now: None)
 
 
-def nobody_waits_for_the_spawned(patch: Patch) -> None:
+def spawned_jobs_are_not_awaited(patch: Patch) -> None:
     patch.setattr(dependencies, "join", lambda store, job, spawned, now: None)
 
 
-def who_delegates_expires(patch: Patch) -> None:
+def delegating_job_expires(patch: Patch) -> None:
     delegate = dependencies.delegate
 
     def forgetful(store: Store, job: StoredJob, to: str, now: float) -> None:
@@ -459,14 +459,14 @@ def a_kill_settles_twice(patch: Patch) -> None:
         pools[0]._done(Outcome(Ack(delivery)))  # of the child, which had just finished
         return conclude(executor, delivery, cause, runtime)
 
-    pools: list[ChildPool] = []
-    advance = ChildPool.advance
+    pools: list[ProcessPool] = []
+    advance = ProcessPool.advance
 
-    def watched(pool: ChildPool, number: int) -> None:
+    def watched(pool: ProcessPool, number: int) -> None:
         pools[:] = [pool]
         advance(pool, number)
 
-    patch.setattr(ChildPool, "advance", watched)
+    patch.setattr(ProcessPool, "advance", watched)
     patch.setattr(Executor, "conclude", twice)
 
 
@@ -503,21 +503,21 @@ def acknowledged_before_it_ran(patch: Patch) -> None:
 
 
 PLANTS: list[tuple[Callable[[Patch], None], set[Rule], int | range]] = [
-    (one_more_at_once, {"limit"}, 100),
-    (a_rate_without_memory, {"limit"}, 100),
-    (nobody_follows_who_leaves, {"due", "answer", "wake", "drain", "fifo", "priority"}, 100),
-    (nobody_presses_on, {"fifo", "priority", "turn"}, 300),
-    (anybody_represents, {"fifo", "turn"}, 300),
-    (first_come_first_served, {"turn"}, 100),
+    (concurrency_limit_admits_one_more, {"limit"}, 100),
+    (rate_limit_is_not_recorded, {"limit"}, 100),
+    (finished_job_frees_no_limit, {"due", "answer", "wake", "drain", "fifo", "priority"}, 100),
+    (urgent_held_jobs_are_ignored, {"fifo", "priority", "turn"}, 300),
+    (held_jobs_are_miscounted, {"fifo", "turn"}, 300),
+    (fair_turns_are_ignored, {"turn"}, 100),
     (weights_are_ignored, {"turn"}, 300),
-    (room_for_one_more, {"room", "state"}, 60),
-    (the_newest_has_to_go, {"state"}, 100),
-    (enqueue_wakes_nobody, {"wake"}, 100),
-    (conditions_hold_for_nobody, {"state", "settled", "due"}, 300),
-    (losses_have_no_story, {"dependencies"}, 300),
-    (failing_fast_stops_nobody, {"state", "answer", "due"}, 100),
-    (nobody_waits_for_the_spawned, {"state", "answer", "dependencies"}, 300),
-    (who_delegates_expires, {"state", "answer"}, 300),
+    (capacity_admits_one_more, {"room", "state"}, 60),
+    (drop_oldest_drops_the_newest, {"state"}, 100),
+    (enqueue_sends_no_wakeup, {"wake"}, 100),
+    (run_if_failed_always_runs, {"state", "settled", "due"}, 300),
+    (failed_dependency_has_no_state, {"dependencies"}, 300),
+    (fail_fast_revokes_nothing, {"state", "answer", "due"}, 100),
+    (spawned_jobs_are_not_awaited, {"state", "answer", "dependencies"}, 300),
+    (delegating_job_expires, {"state", "answer"}, 300),
     (a_delivery_runs_twice, {"run", "lease"}, 20),
     (a_kill_settles_twice, {"run", "lease"}, 200),
     (a_lost_child_is_a_failure, {"run"}, 300),

@@ -4,6 +4,11 @@
 >>> assert not report.violations, report
 
 ``docs/explanation/simulation.md`` describes what is simulated and checked, and what is not covered.
+
+- ``schedule``, ``profile`` and ``workload`` derive the actions and jobs from a seed.
+- ``simulator`` performs the actions: those of ``clients``, and those of the ``fleet`` of workers.
+- ``model`` is the reference store, built from ``lifecycle``, ``graph``, ``flow`` and ``capacity``.
+- ``wrappers``, ``checker``, ``audit`` and ``run_tracker`` compare the real system with the model.
 """
 
 from __future__ import annotations

@@ -23,7 +23,7 @@ from .campaign import Campaign, Progress
 from .report import Report
 from .run import replay, simulate
 from .schedule import Schedule
-from .shrink import SECONDS, shrink
+from .shrink import DEFAULT_SECONDS, shrink
 
 __all__ = ["main"]
 
@@ -65,9 +65,9 @@ def _parser() -> argparse.ArgumentParser:
         "--shrink",
         nargs="?",
         type=float,
-        const=SECONDS,
+        const=DEFAULT_SECONDS,
         metavar="SECONDS",
-        help=f"minimize a failing schedule, within this many seconds ({SECONDS:g})",
+        help=f"minimize a failing schedule, within this many seconds ({DEFAULT_SECONDS:g})",
     )
     parser.add_argument("--save", metavar="FILE", help="write the failing schedule to a file")
     return parser

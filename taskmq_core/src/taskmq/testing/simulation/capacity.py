@@ -8,15 +8,15 @@ from taskmq.envelope import Sealed
 
 from .job import UNSTARTED, Job
 
-__all__ = ["Overfull", "to_drop"]
+__all__ = ["CapacityExceeded", "to_drop"]
 
 
-class Overfull(Exception):
+class CapacityExceeded(Exception):
     """A batch exceeds a queue's capacity."""
 
 
 def to_drop(jobs: Collection[Job], batch: Iterable[Sealed], now: float) -> list[Job]:
-    """Return the jobs to drop to make room for a batch. Raises `Overfull`."""
+    """Return the jobs to drop to make room for a batch. Raises `CapacityExceeded`."""
     batch = list(batch)
     dropped: list[Job] = []
     for queue in dict.fromkeys(sealed.envelope.queue for sealed in batch):
@@ -31,7 +31,7 @@ def to_drop(jobs: Collection[Job], batch: Iterable[Sealed], now: float) -> list[
         excess = len(waiting) + new - capacity.limit
         ready = [each for each in waiting if each.is_ready(now)]
         if excess > (len(ready) if capacity.overflow == "drop_oldest" else 0):
-            raise Overfull
-        ready.sort(key=lambda job: (job.envelope.priority, job.place))
+            raise CapacityExceeded
+        ready.sort(key=lambda job: (job.envelope.priority, job.position))
         dropped += ready[: max(0, excess)]
     return dropped

@@ -29,20 +29,20 @@ class Clients:
 
     def __init__(self, world: World) -> None:
         self._world = world
-        self._draw = world.draw
-        self._workload = Workload(world.draw, world.profile.batches, world.profile.queues)
+        self._rng = world.rng
+        self._workload = Workload(world.rng, world.profile.batches, world.profile.queues)
         self._store = world.handle("producer")
         self.edited = self._workload.edited
         self.spawned_jobs = self._workload.spawned_jobs
 
     def enqueue(self) -> None:
         world = self._world
-        batch = self._workload.batch(list(world.observer.model.jobs), world.clock.now())
+        batch = self._workload.batch(list(world.checker.model.jobs), world.clock.now())
         try:
             self._store.enqueue(batch)
         except QueueFull:
             if world.chance(RETRY_FULL_QUEUE_CHANCE):
-                world.advance(self._draw.choice(FULL_QUEUE_WAITS))
+                world.advance(self._rng.choice(FULL_QUEUE_WAITS))
                 self._store.enqueue(batch)
         except TransportError:
             if world.chance(RETRY_AFTER_ERROR_CHANCE):  # it may or may not have been committed
@@ -50,10 +50,10 @@ class Clients:
 
     def revoke(self) -> None:
         world = self._world
-        running = world.some_job(JobState.RUNNING) if world.chance(REVOKE_RUNNING_CHANCE) else []
-        by = self._draw.choice(("", "ann@desk", "bob@desk"))
+        running = world.random_job(JobState.RUNNING) if world.chance(REVOKE_RUNNING_CHANCE) else []
+        by = self._rng.choice(("", "ann@desk", "bob@desk"))
         self._store.revoke(
-            running or world.some_job(), terminate=world.chance(TERMINATE_CHANCE), by=by
+            running or world.random_job(), terminate=world.chance(TERMINATE_CHANCE), by=by
         )
 
     def revoke_job(self, job_id: str) -> None:
@@ -64,20 +64,20 @@ class Clients:
             )
 
     def forget(self) -> None:
-        self._store.forget(self._world.some_job())
+        self._store.forget(self._world.random_job())
 
     def bury(self) -> None:
-        self._store.bury(self._world.some_job(JobState.FAILED))
+        self._store.bury(self._world.random_job(JobState.FAILED))
 
     def purge(self) -> None:
-        self._store.purge(self._draw.choice(QUEUES))
+        self._store.purge(self._rng.choice(QUEUES))
 
     def replay(self) -> None:
         world = self._world
-        dead = world.some_job(JobState.FAILED)
+        dead = world.random_job(JobState.FAILED)
         edited = {}
         if dead and world.chance(EDIT_ON_REPLAY_CHANCE):
-            sealed = world.observer.model.jobs[dead[0]].sealed
+            sealed = world.checker.model.jobs[dead[0]].sealed
             edited = {dead[0]: self._workload.edited(sealed.envelope)}
         self._store.replay(dead, edited)
 
@@ -85,23 +85,23 @@ class Clients:
         self._store.maintain()
 
     def pause(self) -> None:
-        self._store.pause(self._draw.choice(QUEUES), by="ann@desk")
+        self._store.pause(self._rng.choice(QUEUES), by="ann@desk")
 
     def resume(self) -> None:
-        paused = sorted(self._world.observer.model.flow.paused)
-        self._store.resume(self._draw.choice(paused or QUEUES))
+        paused = sorted(self._world.checker.model.flow.paused)
+        self._store.resume(self._rng.choice(paused or QUEUES))
 
     def resume_all(self) -> None:
-        for queue in sorted(self._world.observer.model.flow.paused):
+        for queue in sorted(self._world.checker.model.flow.paused):
             self._store.resume(queue)
 
-    def lead(self) -> None:
-        owner = self._draw.choice(("x", "y"))
+    def contend_for_leadership(self) -> None:
+        owner = self._rng.choice(("x", "y"))
         if self._world.chance(ACQUIRE_CHANCE):
-            self._store.acquire("beat", owner, self._draw.uniform(*LEADER_TTL_RANGE))
+            self._store.acquire("beat", owner, self._rng.uniform(*LEADER_TTL_RANGE))
         else:
             self._store.surrender("beat", owner)
 
-    def take_over(self, exited: WorkerRecord) -> None:
+    def reclaim_crashed(self, exited: WorkerRecord) -> None:
         """Reclaim an exited worker's jobs, as another worker on its host would."""
         self._store.reclaim(exited)

@@ -14,15 +14,15 @@ from taskmq.retry import Retry
 from taskmq.testing.crash import WorkerCrashed
 from taskmq.worker.timing import Timing
 
+from .asyncio_pool import CoroutinePool
 from .clients import Clients
-from .coroutines import CoroutinePool
+from .pools import ProcessPool
 from .profile import LEASE, LONGER_THAN_LEASE, QUEUES, PoolKind
-from .slots import ChildPool
-from .stepped import SteppedWorker
-from .tasks import Tasks
-from .watch import WorkerSide
+from .stepped_worker import SteppedWorker
+from .tasks import SimulatedTasks
 from .workload import TASKS
 from .world import World
+from .wrappers import WorkerView
 
 __all__ = ["Fleet"]
 
@@ -31,10 +31,10 @@ KNOWS_ALL_TASKS_CHANCE = 0.5
 REUSE_NAME_CHANCE = 0.4
 SPURIOUS_WAKE_UP_CHANCE = 0.05
 REVOKE_IN_SLOT_CHANCE = 0.05
-TICK_CHANCE = 0.5
+PERIODIC_CHANCE = 0.5
 
 
-class SealedApp(App):
+class SeededApp(App):
     """Accepts sealed jobs in place of calls, so that their ids come from the seed."""
 
     def seal(self, call: Any, now: float) -> Sealed:
@@ -47,14 +47,14 @@ class SealedApp(App):
 class Fleet:
     """The live workers, and the registry entries of those that crashed."""
 
-    def __init__(self, world: World, clients: Clients, interject: Callable[[], None]) -> None:
+    def __init__(self, world: World, clients: Clients, random_action: Callable[[], None]) -> None:
         self.alive: list[SteppedWorker] = []
         self.crashes = 0
         self._crashed: dict[str, WorkerRecord] = {}
         self._world = world
         self._clients = clients
-        self._interject = interject
-        self._timing = Timing(world.clock.monotonic, world.draw.random)
+        self._random_action = random_action
+        self._timing = Timing(world.clock.monotonic, world.rng.random)
         self._started = 0
 
     # -- starting and stopping -----------------------------------------------------------------
@@ -66,22 +66,22 @@ class Fleet:
 
     def start_worker(self, tasks: tuple[str, ...]) -> None:
         """Start a worker, possibly under a crashed one's name. Raises `TransportError`."""
-        world, draw = self._world, self._world.draw
+        world, rng = self._world, self._world.rng
         name = self._name()
-        queues = QUEUES if world.calm else tuple(draw.sample(QUEUES, draw.randint(1, 3)))
-        kind: PoolKind = draw.choice(world.profile.pools)
-        quota = None if world.calm else world.profile.quota
-        side = WorkerSide(world.handle(name), world.observer, name)
-        app = SealedApp(self._config(kind, quota), transport=side, clock=world.clock)
-        script = Tasks(world, self._clients, kind, self._interject)
-        worker = SteppedWorker(app, name, queues, self._timing, side, _pools(kind, script))
-        script.worker = worker
+        queues = QUEUES if world.fault_free else tuple(rng.sample(QUEUES, rng.randint(1, 3)))
+        kind: PoolKind = rng.choice(world.profile.pools)
+        quota = None if world.fault_free else world.profile.quota
+        view = WorkerView(world.handle(name), world.checker, name)
+        app = SeededApp(self._config(kind, quota), transport=view, clock=world.clock)
+        behaviour = SimulatedTasks(world, self._clients, kind, self._random_action)
+        worker = SteppedWorker(app, name, queues, self._timing, view, _pools(kind, behaviour))
+        behaviour.worker = worker
         for task in tasks:
             retry = RETRY if task != "plain" else None
-            app.task(name=task, retry=retry)(_new_task_function(script, kind))
+            app.task(name=task, retry=retry)(_new_task_function(behaviour, kind))
         known = ", ".join(tasks)
         world.journal.add(name, f"starts: {kind}, queues {', '.join(queues)}, tasks {known}")
-        worker.enter(listen=world.profile.listens)
+        worker.start(listen=world.profile.listens)
         self.alive.append(worker)
 
     def _name(self) -> str:
@@ -89,7 +89,7 @@ class Fleet:
         used = {worker.name for worker in self.alive}
         free = sorted(name for name in self._crashed if name not in used)
         if free and self._world.chance(REUSE_NAME_CHANCE):
-            return self._world.draw.choice(free)
+            return self._world.rng.choice(free)
         self._started += 1
         return f"w{self._started}"
 
@@ -119,20 +119,20 @@ class Fleet:
         if self.alive:
             worker = self._random_worker()
             self._world.journal.add(worker.name, "is killed")
-            worker.dead = True
+            worker.has_crashed = True
             self._remove(worker)
 
-    def take_over(self) -> None:
+    def reclaim_crashed(self) -> None:
         """Reclaim a crashed worker's jobs, as another worker on its host would."""
         if self._crashed:
-            name = self._world.draw.choice(sorted(self._crashed))
-            self._clients.take_over(self._crashed[name])
+            name = self._world.rng.choice(sorted(self._crashed))
+            self._clients.reclaim_crashed(self._crashed[name])
 
     def _remove(self, worker: SteppedWorker) -> None:
         if worker not in self.alive:
             return
         self.alive.remove(worker)
-        if worker.dead:
+        if worker.has_crashed:
             self.crashes += 1
             self._crashed[worker.name] = worker.record
         worker.discard()
@@ -142,14 +142,14 @@ class Fleet:
             worker.close()
 
     def _random_worker(self) -> SteppedWorker:
-        return self._world.draw.choice(self.alive)
+        return self._world.rng.choice(self.alive)
 
     # -- working -------------------------------------------------------------------------------
 
     def step(self) -> None:
         idle = [worker for worker in self.alive if not worker.busy]
         if idle:
-            worker = self._world.draw.choice(idle)
+            worker = self._world.rng.choice(idle)
             self._wake(worker)
             self.step_worker(worker)
 
@@ -167,15 +167,15 @@ class Fleet:
 
     def step_worker(self, worker: SteppedWorker) -> None:
         """Run one round of a worker's loop."""
-        observer = self._world.observer
-        observer.ledger.rounds[worker.name] += 1
+        checker = self._world.checker
+        checker.runs.rounds[worker.name] += 1
         try:
             has_exited = worker.step()
         except Exception as error:
-            observer.findings.failed(worker.name, error)
+            checker.findings.failed(worker.name, error)
             return
         if has_exited:
-            self._world.journal.add(worker.name, "crashed" if worker.dead else "stopped")
+            self._world.journal.add(worker.name, "crashed" if worker.has_crashed else "stopped")
             self._remove(worker)
         else:
             self._check(worker)
@@ -183,7 +183,7 @@ class Fleet:
     def _check(self, worker: SteppedWorker) -> None:
         problem = worker.find_inconsistency()
         if problem is not None:
-            self._world.observer.findings.add("lease", f"{worker.name} {problem}")
+            self._world.checker.findings.add("lease", f"{worker.name} {problem}")
 
     def slots(self) -> None:
         """Start and advance jobs in the slots of a random worker."""
@@ -191,17 +191,17 @@ class Fleet:
         if not workers:
             self.step()
             return
-        worker = self._world.draw.choice(workers)
-        if not self._world.calm and self._world.chance(REVOKE_IN_SLOT_CHANCE):
+        worker = self._world.rng.choice(workers)
+        if not self._world.fault_free and self._world.chance(REVOKE_IN_SLOT_CHANCE):
             self._revoke_one(worker)
-        self._advance_slots(worker, at_most=self._world.draw.randint(0, 3))
+        self._advance_slots(worker, at_most=self._world.rng.randint(0, 3))
 
     def _revoke_one(self, worker: SteppedWorker) -> None:
         """Revoke a running job, and let its worker detect that immediately."""
         running = [] if worker.slots is None else worker.slots.running()
         if running:
-            self._clients.revoke_job(self._world.draw.choice(running).job_id)
-            worker.tick()
+            self._clients.revoke_job(self._world.rng.choice(running).job_id)
+            worker.run_periodic()
 
     def finish_slots(self) -> None:
         """Advance the running jobs of every worker."""
@@ -215,23 +215,23 @@ class Fleet:
         try:
             pool.fill()
             for _ in range(min(at_most, pool.busy)):
-                pool.advance(self._world.draw.randrange(pool.busy))
+                pool.advance(self._world.rng.randrange(pool.busy))
         except WorkerCrashed:
             self._world.journal.add(worker.name, "crashed")
-            worker.dead = True
+            worker.has_crashed = True
             self._remove(worker)
         except Exception as error:
-            self._world.observer.findings.failed(worker.name, error)
+            self._world.checker.findings.failed(worker.name, error)
         else:
             self._check(worker)
 
-    def tick(self) -> None:
+    def run_periodic(self) -> None:
         """Renew leases and send heartbeats. Real workers do this in a thread, even during
         a task.
         """
         for worker in list(self.alive):
-            if self._world.chance(TICK_CHANCE):
-                worker.tick()
+            if self._world.chance(PERIODIC_CHANCE):
+                worker.run_periodic()
 
     def stall(self) -> None:
         """Freeze a worker for longer than its leases last, then resume it."""
@@ -240,44 +240,44 @@ class Fleet:
             self._world.journal.add(worker.name, "is frozen")
             self._world.advance(LONGER_THAN_LEASE)
             self._clients.maintain()
-            worker.tick()
+            worker.run_periodic()
 
-    def give_back(self) -> None:
+    def release_waiting(self) -> None:
         if self.alive:
-            self._random_worker().give_back()
+            self._random_worker().release_waiting()
 
     def verify_awake(self) -> None:
         """Verify that no worker sleeps while a job is ready for it."""
         world = self._world
-        now, observer = world.clock.now(), world.observer
+        now, checker = world.clock.now(), world.checker
         for worker in self.alive:
-            if not worker.listens or worker.busy or observer.is_ambiguous(worker.queues):
+            if not worker.listens or worker.busy or checker.is_ambiguous(worker.queues):
                 continue
-            ready = observer.model.ready(worker.sleeps_through(now), now)
+            ready = checker.model.ready(worker.unpolled_queues(now), now)
             if ready:
                 text = f"{worker.name} sleeps, though it could have job {ready[0].id}"
-                observer.findings.add("wake", text, ready[0].id)
+                checker.findings.add("wake", text, ready[0].id)
 
 
-def _pools(kind: PoolKind, script: Tasks) -> Callable[[str, int, Setting], Pool]:
+def _pools(kind: PoolKind, behaviour: SimulatedTasks) -> Callable[[str, int, Setting], Pool]:
     def make(_: str, slots: int, setting: Setting) -> Pool:
         if kind == "processes":
-            return ChildPool(slots, setting, script)
+            return ProcessPool(slots, setting, behaviour)
         if kind == "asyncio":
-            return CoroutinePool(slots, setting, script)
+            return CoroutinePool(slots, setting, behaviour)
         return SoloPool()
 
     return make
 
 
-def _new_task_function(script: Tasks, kind: PoolKind) -> Callable[..., object]:
+def _new_task_function(behaviour: SimulatedTasks, kind: PoolKind) -> Callable[..., object]:
     """Create a new function for each task, as `App.task` requires."""
 
     async def coroutine(number: int, *inputs: object) -> object:
-        return await script.coroutine(number, *inputs)
+        return await behaviour.coroutine(number, *inputs)
 
     def body(number: int, *inputs: object) -> object:
-        return script.body(number, *inputs)
+        return behaviour.body(number, *inputs)
 
     function: Callable[..., object] = coroutine if kind == "asyncio" else body
     function.__annotations__.clear()  # or each worker would compile converters for its arguments

@@ -19,7 +19,8 @@ UNIT = 1 << 20
 """The length of a turn of weight 1. Stores may choose another value; it only affects ties."""
 NO_KEY = Fair("")
 
-Line = tuple[str, int]
+Subqueue = tuple[str, int]
+"""A queue and a priority."""
 
 
 class Flow:
@@ -30,24 +31,24 @@ class Flow:
         self.paused: set[str] = set()
         self._next_due: dict[str, float] = {}
         """By rate limit key: when the next job would be due if jobs were evenly spaced."""
-        self._virtual_time: dict[Line, int] = {}
-        self._served: dict[tuple[Line, str], int] = {}
+        self._virtual_time: dict[Subqueue, int] = {}
+        self._served: dict[tuple[Subqueue, str], int] = {}
 
     # -- limits --------------------------------------------------------------------------------
 
     def blocking_limit(self, job: Job, now: float) -> Limit | None:
         """The first of the job's limits that blocks it now, if any."""
-        return next((limit for limit in job.envelope.limits if now < self.opens(limit)), None)
+        return next((limit for limit in job.envelope.limits if now < self.admits_at(limit)), None)
 
-    def opens(self, limit: Limit) -> float:
+    def admits_at(self, limit: Limit) -> float:
         """When the limit next admits a job: ``-inf`` for always, ``inf`` until a job finishes."""
         if limit.kind == "concurrency":
             return -math.inf if self._running(limit) < limit.amount else math.inf
         return _earliest_with_burst(limit, self._next_due.get(limit.key, -math.inf))
 
-    def opens_for(self, job: Job) -> float:
+    def all_admit_at(self, job: Job) -> float:
         """When all of the job's limits admit it."""
-        return max(map(self.opens, job.envelope.limits), default=-math.inf)
+        return max(map(self.admits_at, job.envelope.limits), default=-math.inf)
 
     def _running(self, limit: Limit) -> int:
         running = (job for job in self._jobs.values() if job.is_running)
@@ -61,29 +62,29 @@ class Flow:
 
     # -- turns ---------------------------------------------------------------------------------
 
-    def enter(self, job: Job) -> None:
-        """Assign a turn to a new job, if its line uses fair scheduling."""
-        line, fair = job.line, job.envelope.fair
+    def add_turn(self, job: Job) -> None:
+        """Assign a turn to a new job, if its subqueue uses fair scheduling."""
+        subqueue, fair = job.subqueue, job.envelope.fair
         if fair is not None:
-            self._virtual_time.setdefault(line, UNIT)
-        if line not in self._virtual_time:
+            self._virtual_time.setdefault(subqueue, UNIT)
+        if subqueue not in self._virtual_time:
             return
         fair = fair or NO_KEY
-        self._give_turn(job, fair.key, max(1, round(UNIT / fair.weight)))
+        self._assign_turn(job, fair.key, max(1, round(UNIT / fair.weight)))
 
-    def renew(self, job: Job) -> None:
+    def next_turn(self, job: Job) -> None:
         """Move a job that has a turn to the next turn of its key."""
         if job.turn is not None:
-            self._give_turn(job, job.turn.key or "", job.turn.end - job.turn.rank)
+            self._assign_turn(job, job.turn.key or "", job.turn.end - job.turn.rank)
 
-    def _give_turn(self, job: Job, key: str, length: int) -> None:
-        line = job.line
-        turns = [each.turn for each in self._jobs.values() if each.line == line]
+    def _assign_turn(self, job: Job, key: str, length: int) -> None:
+        subqueue = job.subqueue
+        turns = [each.turn for each in self._jobs.values() if each.subqueue == subqueue]
         before = [turn.end for turn in turns if turn is not None and turn.key == key]
-        rank = max([self._virtual_time[line], self._served.get((line, key), 0), *before])
+        rank = max([self._virtual_time[subqueue], self._served.get((subqueue, key), 0), *before])
         job.turn = Turn(rank, rank + length, key)
 
-    def forfeit(self, job: Job) -> None:
+    def refund_turn(self, job: Job) -> None:
         """Do not charge the job's key for its turn, because the job never ran."""
         if job.turn is not None:
             job.turn = Turn(job.turn.rank, job.turn.end, None)
@@ -96,12 +97,12 @@ class Flow:
             if limit.kind == "rate":
                 due = max(now, self._next_due.get(limit.key, now))
                 self._next_due[limit.key] = due + limit.per / limit.amount
-        turn, line = job.turn, job.line
+        turn, subqueue = job.turn, job.subqueue
         if turn is not None:
-            self._virtual_time[line] = max(self._virtual_time[line], turn.rank)
+            self._virtual_time[subqueue] = max(self._virtual_time[subqueue], turn.rank)
             if turn.key is not None:
-                place = line, turn.key
-                self._served[place] = max(turn.end, self._served.get(place, 0))
+                key = subqueue, turn.key
+                self._served[key] = max(turn.end, self._served.get(key, 0))
 
 
 def _earliest_with_burst(limit: Limit, until: float) -> float:

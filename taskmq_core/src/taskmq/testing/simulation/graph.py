@@ -45,7 +45,7 @@ class Graph:
                 self._on_dependency_failed(job, self._jobs[name], now)
         self._resolve(job, now)
 
-    def feed(self, job: Job, result: Payload | None, now: float) -> None:
+    def propagate_success(self, job: Job, result: Payload | None, now: float) -> None:
         """Pass a successful job's result to its dependents."""
         for edge in job.edges.values():
             edge.result = edge.loss = None
@@ -55,7 +55,7 @@ class Graph:
                 dependent.changed = True
                 self._resolve(dependent, now)
 
-    def lose(self, job: Job, now: float) -> None:
+    def propagate_failure(self, job: Job, now: float) -> None:
         """Propagate to its dependents that a job will not succeed."""
         for dependent, edge in self._dependents(job):
             if not edge.met:
@@ -74,8 +74,8 @@ class Graph:
         self._resolve(dependent, now)
 
     def _skip(self, job: Job, now: float) -> None:
-        job.move(Event.DEPENDENCY_FAILED, now)
-        self.lose(job, now)
+        job.transition(Event.DEPENDENCY_FAILED, now)
+        self.propagate_failure(job, now)
 
     def _resolve(self, job: Job, now: float) -> None:
         """Queue, skip or complete a waiting job once all its dependencies have ended."""
@@ -83,13 +83,13 @@ class Graph:
             return
         if job.delegated_to is not None:
             result = job.edges[job.delegated_to].result
-            job.move(Event.FORWARD, now)
+            job.transition(Event.FORWARD, now)
             self.succeed(job, result, now)
         elif job.run_if == "failed" and not job.losses:
             self._skip(job, now)
         else:
             job.visible_at = max(now, job.eta or now)
-            job.move(Event.DEPENDENCIES_MET, now)
+            job.transition(Event.DEPENDENCIES_MET, now)
 
     def restore(self, job: Job, now: float) -> None:
         """After a dead letter is replayed, make its waiting dependents wait for it again, and
@@ -104,18 +104,18 @@ class Graph:
                 if dependent.state is not JobState.SKIPPED or self._must_stay_skipped(dependent):
                     continue
                 dependent.finished_at = None
-                dependent.move(Event.DEPENDENCY_REPLAYED, now)
+                dependent.transition(Event.DEPENDENCY_REPLAYED, now)
                 restored.append(dependent)
 
     # -- jobs added at run time ----------------------------------------------------------------
 
-    def join(self, job: Job, spawned: Collection[Job], now: float) -> None:
+    def wait_for_spawned(self, job: Job, spawned: Collection[Job], now: float) -> None:
         """Make a job's dependents also wait for the jobs that it has spawned."""
         for dependent, edge in self._dependents(job):
             if dependent.state is not JobState.WAITING or edge.met:
                 continue
             if dependent.delegated_to == job.id:
-                self.join(dependent, spawned, now)
+                self.wait_for_spawned(dependent, spawned, now)
                 continue
             new = [other.id for other in spawned if other.id not in dependent.edges]
             dependent.edges |= {name: Edge() for name in new}
@@ -125,7 +125,7 @@ class Graph:
     def delegate(self, job: Job, to: str, now: float) -> None:
         """Make a job wait for the result of the job ``to``."""
         job.edges, job.delegated_to, job.run_if = {to: Edge()}, to, "succeeded"
-        job.move(Event.DELEGATE, now)
+        job.transition(Event.DELEGATE, now)
         if to in self._jobs:
             self.link([job], now)
         else:

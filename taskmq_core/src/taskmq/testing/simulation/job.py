@@ -33,7 +33,10 @@ class Edge:
 
 @dataclass(frozen=True, slots=True)
 class Turn:
-    """From ``rank`` to ``end`` in virtual time. ``key`` is ``None`` if no key is charged for it."""
+    """A job's share in weighted fair queuing, from ``rank`` to ``end`` in virtual time.
+
+    ``key`` is the fairness key that is charged for it, if any.
+    """
 
     rank: int
     end: int
@@ -72,7 +75,7 @@ class Job:
     park_ttl: float = 0.0
     finished_at: float | None = None
     dead_reason: str | None = None
-    reported: bool = False
+    has_failure: bool = False
     """Whether the stored record must have a ``failure``."""
     result: Payload | None = None
     history: int = 0
@@ -95,13 +98,13 @@ class Job:
         return self.sealed.envelope
 
     @property
-    def line(self) -> tuple[str, int]:
+    def subqueue(self) -> tuple[str, int]:
         """The queue and priority that it waits in."""
         return self.sealed.envelope.queue, self.sealed.envelope.priority
 
     @property
-    def place(self) -> tuple[int, int]:
-        """Its sort key within its line."""
+    def position(self) -> tuple[int, int]:
+        """Its sort key within its subqueue."""
         return (0 if self.turn is None else self.turn.rank), self.sequence
 
     @property
@@ -128,7 +131,7 @@ class Job:
         return None if self.delegated_to else self.envelope.expires_at
 
     @property
-    def kept(self) -> bool:
+    def is_retained(self) -> bool:
         """Whether the store must keep the job after it succeeds."""
         return self.envelope.result_ttl > 0
 
@@ -144,7 +147,7 @@ class Job:
 
     # -- transitions ---------------------------------------------------------------------------
 
-    def move(self, event: Event, now: float) -> None:
+    def transition(self, event: Event, now: float) -> None:
         """Change state according to the transition table."""
         state = next_state(self.state, event)
         if state is None:
@@ -163,10 +166,10 @@ class Job:
         self.history = min(MAX_HISTORY, self.history + 1)
 
     def redirect(self, sealed: Sealed) -> None:
-        """Replace the envelope. Moving to another line clears the turn."""
-        line = self.line
+        """Replace the envelope. Moving to another subqueue clears the turn."""
+        subqueue = self.subqueue
         self.sealed = sealed
-        if self.line != line:
+        if self.subqueue != subqueue:
             self.turn = None
 
     def record_revocation(self, by: str, now: float) -> None:
@@ -239,7 +242,7 @@ class Job:
             yield "dead-letter", "has no reason"
         if not record.envelope:
             yield "dead-letter", "has lost its payload"
-        if self.reported and record.failure is None:
+        if self.has_failure and record.failure is None:
             yield "dead-letter", "has lost its failure"
 
     def delivery_differences(self, delivery: Delivery) -> Iterator[tuple[Rule, str]]:

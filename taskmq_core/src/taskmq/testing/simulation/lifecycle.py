@@ -52,7 +52,7 @@ class Lifecycle:
         added = [self._new(sealed, now) for sealed in batch]
         for job in added:
             self.deleted.pop(job.id, None)
-            self.flow.enter(job)
+            self.flow.add_turn(job)
             self.jobs[job.id] = job
         self._graph.link(added, now)
         return added
@@ -78,10 +78,10 @@ class Lifecycle:
         ended = list(jobs)
         for job in ended:
             if event is not Event.DEAD and not job.is_running:
-                self.flow.forfeit(job)
-            job.move(event, now)
+                self.flow.refund_turn(job)
+            job.transition(event, now)
         for job in ended:
-            self._graph.lose(job, now)
+            self._graph.propagate_failure(job, now)
         if event in (Event.DEAD, Event.EXPIRE):
             for job in ended:
                 if job.envelope.fail_fast and job.envelope.workflow is not None:
@@ -113,17 +113,19 @@ class Lifecycle:
             )
         self._end([job for job in stopped if not job.cancel_requested], Event.REVOKE, now)
 
-    def _die(self, jobs: Iterable[Job], reason: str, now: float, failure: Failure | None) -> None:
+    def _dead_letter_all(
+        self, jobs: Iterable[Job], reason: str, now: float, failure: Failure | None
+    ) -> None:
         """Dead-letter jobs together. An empty ``reason`` means each job's parking reason."""
         dead = list(jobs)
         for job in dead:
             job.add_history_entry()
             job.dead_reason = reason or job.parked_reason or ""
-            job.reported = job.reported or failure is not None
+            job.has_failure = job.has_failure or failure is not None
         self._end(dead, Event.DEAD, now)
 
     def _delete(self, job: Job, cause: str, now: float) -> None:
-        self._graph.lose(job, now)
+        self._graph.propagate_failure(job, now)
         del self.jobs[job.id]
         self.deleted[job.id] = cause
 
@@ -144,15 +146,15 @@ class Lifecycle:
 
     def _ack(self, job: Job, settlement: Ack, now: float) -> None:
         if settlement.spawn:
-            self._graph.join(job, self._add(settlement.spawn, now), now)
-        job.move(Event.ACK, now)
+            self._graph.wait_for_spawned(job, self._add(settlement.spawn, now), now)
+        job.transition(Event.ACK, now)
         self._succeed(job, settlement.result, now)
 
     def _succeed(self, job: Job, result: Payload | None, now: float) -> None:
         job.result = result
-        job.reported = False
-        self._graph.feed(job, result, now)
-        if not job.kept:
+        job.has_failure = False
+        self._graph.propagate_success(job, result, now)
+        if not job.is_retained:
             self._delete(job, "a success without retention", now)
 
     def _delegate(self, job: Job, settlement: Delegate, now: float) -> None:
@@ -164,7 +166,7 @@ class Lifecycle:
 
     def _retry(self, job: Job, settlement: RetryLater, now: float) -> None:
         job.add_history_entry()
-        job.reported = True
+        job.has_failure = True
         job.attempt += 1
         if settlement.envelope is not None:
             job.redirect(settlement.envelope)
@@ -175,7 +177,7 @@ class Lifecycle:
         self._lose_delivery(job, Event.NACK, now, now + settlement.delay)
 
     def _dead_letter(self, job: Job, settlement: DeadLetter, now: float) -> None:
-        self._die([job], settlement.reason, now, settlement.failure)
+        self._dead_letter_all([job], settlement.reason, now, settlement.failure)
 
     def _defer(self, job: Job, settlement: Defer, now: float) -> None:
         job.deliveries -= 1
@@ -205,14 +207,14 @@ class Lifecycle:
             self._sequence += 1
             job.sequence = self._sequence
             self.jobs[job.id] = self.jobs.pop(job.id)
-            self.flow.renew(job)
+            self.flow.next_turn(job)
 
     def _requeue(self, job: Job, event: Event, now: float, visible_at: float) -> None:
         if job.cancel_requested:
             self._end([job], Event.REVOKE, now)
         else:
             job.visible_at = visible_at
-            job.move(event, now)
+            job.transition(event, now)
 
     def _lose_delivery(self, job: Job, event: Event, now: float, visible_at: float) -> None:
         """Count a lost delivery, then requeue, revoke or dead-letter the job."""
@@ -220,12 +222,12 @@ class Lifecycle:
         if job.cancel_requested:
             self._end([job], Event.REVOKE, now)
         elif job.envelope.ack == "on_receipt" or job.reclaims >= job.envelope.max_deliveries:
-            self._die([job], "worker_lost", now, None)
+            self._dead_letter_all([job], "worker_lost", now, None)
         else:
             job.add_history_entry()
             self._requeue(job, event, now, visible_at)
 
-    def _take_back(self, jobs: Iterable[Job], now: float) -> None:
+    def _reclaim_all(self, jobs: Iterable[Job], now: float) -> None:
         for job in jobs:
             job.unpark()
             self._lose_delivery(job, Event.RECLAIM, now, min(now, job.lease_until or now))

@@ -20,7 +20,7 @@ from taskmq.transport import (
     LeaseStatus,
 )
 
-from .capacity import Overfull, to_drop
+from .capacity import CapacityExceeded, to_drop
 from .job import UNSTARTED, Job
 from .lifecycle import Lifecycle
 
@@ -79,11 +79,11 @@ class Model(Lifecycle):
                 return UnknownDependency
         try:
             dropped = to_drop(self.jobs.values(), added.values(), now)
-        except Overfull:
+        except CapacityExceeded:
             return QueueFull
         for job in dropped:
-            self.flow.forfeit(job)
-            self._die([job], "queue_full", now, None)
+            self.flow.refund_turn(job)
+            self._dead_letter_all([job], "queue_full", now, None)
         self.keys.update(keys)
         self._add(added.values(), now)
         return answers
@@ -109,7 +109,7 @@ class Model(Lifecycle):
         self, queues: Collection[str] | None, now: float, reported: Iterable[Dropped]
     ) -> list[Job]:
         expired = [job for job in self._jobs_in(queues, {JobState.RUNNING}) if not job.is_held(now)]
-        self._take_back(_lost_first(expired, reported), now)
+        self._reclaim_all(_lost_first(expired, reported), now)
         return expired
 
     def _drop_expired(self, queues: Collection[str] | None, now: float) -> list[Job]:
@@ -126,7 +126,7 @@ class Model(Lifecycle):
             for job in self._jobs_in(None, {JobState.QUEUED})
             if self._is_parked_too_long(job, now)
         ]
-        self._die(parked_too_long, "", now, None)
+        self._dead_letter_all(parked_too_long, "", now, None)
         past = [
             job
             for job in self._jobs_in(None, TERMINAL - {JobState.FAILED})
@@ -169,13 +169,13 @@ class Model(Lifecycle):
 
     def ready(self, queues: Collection[str], now: float) -> list[Job]:
         """The `waiting` jobs that no limit blocks."""
-        return [job for job in self.waiting(queues, now) if self.flow.opens_for(job) <= now]
+        return [job for job in self.waiting(queues, now) if self.flow.all_admit_at(job) <= now]
 
     def deliver(self, delivery: Delivery, worker: str, lease_until: float, now: float) -> None:
         """Apply a delivery that the store has made."""
         job = self.jobs[delivery.job_id]
         self.flow.deliver(job, now)
-        job.move(Event.RESERVE, now)
+        job.transition(Event.RESERVE, now)
         job.deliveries += 1
         job.tokens.append(delivery.token)
         job.settled_as = None
@@ -189,8 +189,8 @@ class Model(Lifecycle):
         for job in self._jobs_in(queues, UNSTARTED):
             if job.visible_at > now:
                 instants.append(job.visible_at)
-            elif (opens := self.flow.opens_for(job)) > now:
-                instants.append(opens)
+            elif (admits_at := self.flow.all_admit_at(job)) > now:
+                instants.append(admits_at)
         return min((at for at in instants if at < math.inf), default=None)
 
     def extend(self, delivery: Delivery, lease_until: float) -> LeaseStatus:
@@ -214,7 +214,7 @@ class Model(Lifecycle):
             return Reclaimed()
         del self.workers[worker.id]
         held = [job for job in self._jobs_in(None, {JobState.RUNNING}) if job.worker == worker.id]
-        self._take_back(_lost_first(held, reported), now)
+        self._reclaim_all(_lost_first(held, reported), now)
         return Reclaimed(len(held), _dropped(held, "revoked"))
 
     # -- operator actions ----------------------------------------------------------------------
@@ -257,9 +257,9 @@ class Model(Lifecycle):
         job.add_history_entry()
         job.attempt, job.deliveries, job.reclaims, job.yields = 1, 0, 0, 0
         job.finished_at = job.dead_reason = job.revoked_by = job.revoked_at = None
-        job.reported = job.cancel_requested = job.terminate_requested = False
+        job.has_failure = job.cancel_requested = job.terminate_requested = False
         job.visible_at = now
-        job.move(Event.REPLAY, now)
+        job.transition(Event.REPLAY, now)
         self._graph.restore(job, now)
         return True
 
@@ -316,8 +316,8 @@ def _dropped(jobs: Iterable[Job], default_reason: str) -> tuple[Dropped, ...]:
 
 def _lost_first(jobs: Iterable[Job], reported: Iterable[Dropped]) -> list[Job]:
     lost = [each.job_id for each in reported if each.reason == "worker_lost"]
-    places = {job_id: place for place, job_id in enumerate(lost)}
-    return sorted(jobs, key=lambda job: places.get(job.id, len(places)))
+    positions = {job_id: position for position, job_id in enumerate(lost)}
+    return sorted(jobs, key=lambda job: positions.get(job.id, len(positions)))
 
 
 def _is_past_retention(job: Job, now: float) -> bool:

@@ -48,19 +48,21 @@ ACTIONS: Mapping[str, float] = {
     "jump": 1.5,
     "set_back": 0.7,
 }
+"""The weight of each action. Saved schedules contain these names."""
 REQUIRED = frozenset({"enqueue", "step", "slots", "start", "resume"})
 
-PRELUDES: Mapping[str, float] = {
+INCIDENTS: Mapping[str, float] = {
     # Mostly nothing: a worker that sees many long jobs holds only one at a time, which leaves no
     # prefetched jobs to be recalled, released, expired or overtaken.
     "nothing": 60,
-    "take_long": 15,
+    "run_long": 15,
     "interleave": 20,
     "heartbeat": 4,
     "publish": 3,
-    "be_revoked": 3,
-    "be_late": 2,
+    "revoke": 3,
+    "freeze": 2,
 }
+"""The weight of each thing that can happen while a task runs in the solo pool."""
 ENDINGS: Mapping[str, float] = {
     "succeed": 60,
     "spawn": 5,
@@ -69,12 +71,13 @@ ENDINGS: Mapping[str, float] = {
     "ask_for_retry": 6,
     "retry_elsewhere": 3,
     "reject": 2,
-    "give_back": 4,
+    "release": 4,
     "die": 3,
     "soft_limit": 5,
     "hard_limit": 5,
     "child_lost": 5,
 }
+"""The weight of each way in which a task can end."""
 COMMON_ENDINGS = frozenset(ENDINGS) - {"soft_limit", "hard_limit", "child_lost"}
 ENDINGS_OF: Mapping[PoolKind, frozenset[str]] = {
     "solo": COMMON_ENDINGS,
@@ -140,26 +143,26 @@ class Profile:
     """Whether the store wakes the workers. Otherwise they wake at random."""
     lose_wakeups: float
     actions: Mapping[str, float]
-    preludes: Mapping[str, float]
+    incidents: Mapping[str, float]
     endings: Mapping[str, float]
 
     @classmethod
-    def of(cls, draw: random.Random) -> Profile:
+    def of(cls, rng: random.Random) -> Profile:
         """Draw a profile from a seeded random source."""
         return cls(
-            workers=draw.randint(1, 4),
-            pools=draw.choice(POOLS),
-            slots=draw.randint(1, 4),
-            prefetch=draw.choice((None, None, None, 3)),
-            quota=draw.choice((None, None, None, 1, 2)),
-            batches=draw.choice(((1, 1, 2, 4), (1, 1, 2, 4), (1, 1, 15))),
-            queues={queue: draw.choice(KINDS) for queue in QUEUES},
-            fault_rate=draw.choice((0.0, 0.0, 0.02, 0.1)),
-            listens=draw.random() < LISTEN_CHANCE,
-            lose_wakeups=draw.choice((0.0, 0.2)),
-            actions=_vary(ACTIONS, REQUIRED, draw),
-            preludes=_vary(PRELUDES, {"nothing"}, draw),
-            endings=_vary(ENDINGS, {"succeed"}, draw),
+            workers=rng.randint(1, 4),
+            pools=rng.choice(POOLS),
+            slots=rng.randint(1, 4),
+            prefetch=rng.choice((None, None, None, 3)),
+            quota=rng.choice((None, None, None, 1, 2)),
+            batches=rng.choice(((1, 1, 2, 4), (1, 1, 2, 4), (1, 1, 15))),
+            queues={queue: rng.choice(KINDS) for queue in QUEUES},
+            fault_rate=rng.choice((0.0, 0.0, 0.02, 0.1)),
+            listens=rng.random() < LISTEN_CHANCE,
+            lose_wakeups=rng.choice((0.0, 0.2)),
+            actions=_vary(ACTIONS, REQUIRED, rng),
+            incidents=_vary(INCIDENTS, {"nothing"}, rng),
+            endings=_vary(ENDINGS, {"succeed"}, rng),
         )
 
     def endings_in(self, pool: PoolKind) -> dict[str, float]:
@@ -169,11 +172,11 @@ class Profile:
 
 
 def _vary(
-    weights: Mapping[str, float], required: frozenset[str] | set[str], draw: random.Random
+    weights: Mapping[str, float], required: frozenset[str] | set[str], rng: random.Random
 ) -> dict[str, float]:
     """Omit a few optional entries at random, and scale the weights of the others."""
     return {
-        name: weight * draw.choice(REQUIRED_SCALES if name in required else OPTIONAL_SCALES)
+        name: weight * rng.choice(REQUIRED_SCALES if name in required else OPTIONAL_SCALES)
         for name, weight in weights.items()
-        if name in required or draw.random() < KEEP_OPTIONAL_CHANCE
+        if name in required or rng.random() < KEEP_OPTIONAL_CHANCE
     }

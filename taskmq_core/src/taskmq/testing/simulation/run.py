@@ -39,21 +39,21 @@ def simulate(seed: int, steps: int = 400, transport: str | OpenStore = "memory")
 def replay(schedule: Schedule, transport: str | OpenStore | None = None) -> Report:
     """Run a schedule, on its own kind of store or another. Raises `ConfigError`."""
     clock = FakeClock()
-    with _opener(transport or schedule.transport, clock) as open_handle, _quiet():
+    with _store_opener(transport or schedule.transport, clock) as open_handle, _silenced_logs():
         simulation = Simulation(schedule.profile, clock, open_handle)
         try:
             simulation.run(schedule)
             simulation.drain(schedule)
         finally:
             simulation.close()
-    world, observer = simulation.world, simulation.world.observer
+    world, checker = simulation.world, simulation.world.checker
     return Report(
         schedule=schedule,
-        violations=tuple(observer.findings.violations),
+        violations=tuple(checker.findings.violations),
         journal=world.journal,
-        jobs=len(observer.model.jobs) + len(observer.model.deleted),
-        runs=observer.ledger.started,
-        stale_starts=observer.ledger.stale_starts,
+        jobs=len(checker.model.jobs) + len(checker.model.deleted),
+        runs=checker.runs.started,
+        stale_starts=checker.runs.stale_starts,
         crashes=simulation.fleet.crashes,
         faults=world.faults.before + world.faults.after,
     )
@@ -64,7 +64,7 @@ def _name_of(function: OpenStore) -> str:
 
 
 @contextmanager
-def _opener(transport: str | OpenStore, clock: Clock) -> Iterator[Callable[[], Transport]]:
+def _store_opener(transport: str | OpenStore, clock: Clock) -> Iterator[Callable[[], Transport]]:
     if not isinstance(transport, str):
         yield lambda: transport(clock)
     elif "://" in transport:
@@ -81,7 +81,7 @@ def _opener(transport: str | OpenStore, clock: Clock) -> Iterator[Callable[[], T
 
 
 @contextmanager
-def _quiet() -> Iterator[None]:
+def _silenced_logs() -> Iterator[None]:
     """Silence the expected warnings about lost leases and unavailable stores."""
     logger = logging.getLogger("taskmq")
     before = logger.disabled, logger.propagate, logger.level

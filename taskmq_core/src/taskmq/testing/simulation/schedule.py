@@ -56,12 +56,10 @@ class Schedule:
     @classmethod
     def draw(cls, seed: int, steps: int, transport: str) -> Schedule:
         """Generate the schedule of a seed."""
-        draw = random.Random(seed)
-        actions = Profile.of(draw).actions
-        names = draw.choices(list(actions), list(actions.values()), k=steps)
-        return cls(
-            seed, transport, [Move(name, draw.getrandbits(MOVE_SEED_BITS)) for name in names]
-        )
+        rng = random.Random(seed)
+        actions = Profile.of(rng).actions
+        names = rng.choices(list(actions), list(actions.values()), k=steps)
+        return cls(seed, transport, [Move(name, rng.getrandbits(MOVE_SEED_BITS)) for name in names])
 
     @property
     def profile(self) -> Profile:

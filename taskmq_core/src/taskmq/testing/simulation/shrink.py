@@ -13,11 +13,11 @@ from .schedule import Move
 
 __all__ = ["shrink"]
 
-SECONDS = 60.0
+DEFAULT_SECONDS = 60.0
 
 
 def shrink(
-    report: Report, transport: str | OpenStore | None = None, *, seconds: float = SECONDS
+    report: Report, transport: str | OpenStore | None = None, *, seconds: float = DEFAULT_SECONDS
 ) -> Report:
     """Return the report of the shortest schedule found whose first violation is of the same rule.
 

@@ -38,14 +38,14 @@ JUMPS_IN_LEASES = (1.1, 2.0, 10.0)
 
 
 class Simulation:
-    """Call `run`, then `drain`. Violations are collected in ``world.observer.findings``."""
+    """Call `run`, then `drain`. Violations are collected in ``world.checker.findings``."""
 
     def __init__(self, profile: Profile, clock: FakeClock, open_handle: OpenHandle) -> None:
         self.world = World(profile, clock, open_handle)
         self._clients = Clients(self.world)
-        self.fleet = Fleet(self.world, self._clients, self._interject)
-        observer = self.world.observer
-        self._audit = Audit(clock, observer.model, observer.findings)
+        self.fleet = Fleet(self.world, self._clients, self._random_action)
+        checker = self.world.checker
+        self._audit = Audit(clock, checker.model, checker.findings)
         self._actions = self._action_table()
 
     # -- running the schedule ------------------------------------------------------------------
@@ -53,32 +53,32 @@ class Simulation:
     def run(self, schedule: Schedule) -> None:
         """Run the schedule's moves, stopping at the first violation."""
         for move in schedule.moves:
-            if self.world.is_broken:
+            if self.world.has_violation:
                 return
             self._move(move)
 
     def _move(self, move: Move) -> None:
         world = self.world
         world.journal.step += 1
-        world.draw.seed(move.seed)
-        rate, world.calm = world.faults.rate, move.plain
+        world.rng.seed(move.seed)
+        rate, world.fault_free = world.faults.rate, move.plain
         if move.plain:
             world.faults.rate = 0.0
         self._act(move.action)
-        world.faults.rate, world.calm = rate, False
+        world.faults.rate, world.fault_free = rate, False
         self._verify()
 
     def _act(self, action: str) -> None:
         with suppress(TransportError):
             self._actions[action]()
 
-    def _interject(self) -> None:
+    def _random_action(self) -> None:
         """Run a random action in the middle of a task."""
         self._act(self.world.choose(self.world.profile.actions))
 
     def _verify(self) -> None:
         world = self.world
-        if world.is_broken:
+        if world.has_violation:
             return
         self.fleet.verify_awake()
         if world.journal.step % AUDIT_EVERY == 0:
@@ -88,7 +88,7 @@ class Simulation:
 
     def _audit_all(self) -> None:
         world = self.world
-        ambiguous = {queue for queue in QUEUES if world.observer.is_ambiguous({queue})}
+        ambiguous = {queue for queue in QUEUES if world.checker.is_ambiguous({queue})}
         self._audit.verify_all(world.store)
         self._audit.verify_reports(world.store, QUEUES, ambiguous)
 
@@ -97,20 +97,20 @@ class Simulation:
     def drain(self, schedule: Schedule) -> None:
         """Disable faults, and run until every job has reached a terminal state."""
         world = self.world
-        if world.is_broken:
+        if world.has_violation:
             return
         world.journal.add("simulation", "drain")
-        world.draw.seed(schedule.seed)
-        world.calm, world.faults.rate = True, 0.0
+        world.rng.seed(schedule.seed)
+        world.fault_free, world.faults.rate = True, 0.0
         self._clients.resume_all()
         if world.chance(STOP_BEFORE_DRAIN_CHANCE):
             self.fleet.stop_all()
         self.fleet.start_worker(TASKS)
         for _ in range(DRAIN_ROUNDS):
-            if self.world.is_broken or not self._unfinished():
+            if self.world.has_violation or not self._unfinished():
                 break
             self._drain_round()
-        if not world.is_broken:
+        if not world.has_violation:
             self._audit_all()
             self._audit.verify_ended()
 
@@ -120,11 +120,11 @@ class Simulation:
         for worker in list(self.fleet.alive):
             worker.wake()
             self.fleet.step_worker(worker)
-            worker.tick()
+            worker.run_periodic()
         self.fleet.finish_slots()
         if world.journal.step % MAINTAIN_EVERY == 0:
             self._clients.maintain()
-        if not world.is_broken:
+        if not world.has_violation:
             self._audit.verify_changed(world.store)
         # Advance in steps short enough for leases to be renewed, so that a job that its worker has
         # forgotten never finishes and is reported.
@@ -132,7 +132,7 @@ class Simulation:
         world.clock.advance(0.2)  # let workers that are backing off retry
 
     def _unfinished(self) -> bool:
-        return any(job.state not in TERMINAL for job in self.world.observer.model.jobs.values())
+        return any(job.state not in TERMINAL for job in self.world.checker.model.jobs.values())
 
     def close(self) -> None:
         self.fleet.close()
@@ -141,11 +141,11 @@ class Simulation:
     # -- time ----------------------------------------------------------------------------------
 
     def _wait(self) -> None:
-        draw = self.world.draw
-        self.world.advance(draw.choice(MAX_WAITS) * draw.random())
+        rng = self.world.rng
+        self.world.advance(rng.choice(MAX_WAITS) * rng.random())
 
     def _jump(self) -> None:
-        self.world.advance(self.world.draw.choice(JUMPS_IN_LEASES) * LEASE)
+        self.world.advance(self.world.rng.choice(JUMPS_IN_LEASES) * LEASE)
 
     def _set_back(self) -> None:
         """Set the wall clock back, as a time correction would. The monotonic clock is unaffected.
@@ -156,17 +156,17 @@ class Simulation:
         world = self.world
         if any(kind.drops for kind in world.profile.queues.values()):
             return
-        jobs = world.observer.model.jobs.values()
+        jobs = world.checker.model.jobs.values()
         if any(job.state is JobState.WAITING or job.parked_at is not None for job in jobs):
             return
-        seconds = world.draw.choice(MAX_SET_BACKS) * world.draw.random()
-        world.observer.latest = max(world.observer.latest, world.clock.now())
+        seconds = world.rng.choice(MAX_SET_BACKS) * world.rng.random()
+        world.checker.max_time = max(world.checker.max_time, world.clock.now())
         world.clock.set(world.clock.now() - seconds)
         world.journal.add("clock", f"set back by {seconds:.3f} s")
 
     def _wait_until_due(self, at_most: float = math.inf) -> None:
         """Advance the clock exactly to the next due time or expiry."""
-        model, now = self.world.observer.model, self.world.clock.now()
+        model, now = self.world.checker.model, self.world.clock.now()
         instants = [model.next_due_at(QUEUES, now)]
         for job in model.jobs.values():
             instants.append(job.envelope.expires_at)
@@ -185,14 +185,14 @@ class Simulation:
             "slots": fleet.slots,
             "wait": self._wait,
             "wait_until_due": self._wait_until_due,
-            "tick": fleet.tick,
-            "give_back": fleet.give_back,
+            "tick": fleet.run_periodic,
+            "give_back": fleet.release_waiting,
             "maintain": clients.maintain,
             "start": fleet.start,
             "stop": fleet.stop,
             "crash": fleet.crash,
             "stall": fleet.stall,
-            "take_over": fleet.take_over,
+            "take_over": fleet.reclaim_crashed,
             "revoke": clients.revoke,
             "replay": clients.replay,
             "forget": clients.forget,
@@ -200,7 +200,7 @@ class Simulation:
             "purge": clients.purge,
             "pause": clients.pause,
             "resume": clients.resume,
-            "lead": clients.lead,
+            "lead": clients.contend_for_leadership,
             "jump": self._jump,
             "set_back": self._set_back,
         }

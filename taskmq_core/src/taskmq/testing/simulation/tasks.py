@@ -32,13 +32,13 @@ from taskmq.transport import (
     Settlement,
 )
 
+from .asyncio_pool import Suspended
 from .clients import Clients
-from .coroutines import Suspended
 from .profile import LEASE, LONGER_THAN_LEASE, PoolKind
-from .stepped import SteppedWorker
+from .stepped_worker import SteppedWorker
 from .world import World
 
-__all__ = ["Tasks"]
+__all__ = ["SimulatedTasks"]
 
 MAX_DEPTH = 3
 SETTLEMENTS: Mapping[str, tuple[type[Settlement], ...]] = {
@@ -46,7 +46,7 @@ SETTLEMENTS: Mapping[str, tuple[type[Settlement], ...]] = {
     "spawn": (Ack,),
     "delegate": (Delegate,),
     "reject": (DeadLetter,),
-    "give_back": (Defer,),
+    "release": (Defer,),
     "notice_cancel": (Revoke,),
     "terminated": (Revoke,),
     "child_lost": (Nack,),
@@ -55,142 +55,142 @@ SETTLEMENTS: Mapping[str, tuple[type[Settlement], ...]] = {
 
 NOTICE_CANCEL_CHANCE = 0.7
 RUN_UNTIL_EXPIRY_CHANCE = 0.7
-GIVE_BACK_CHANCE = 0.5
+RELEASE_WAITING_CHANCE = 0.5
 DIE_WHEN_KILLED_CHANCE = 0.7
 SUPPRESS_CANCEL_CHANCE = 0.3
 MAX_RUNTIMES = (0.05, 3.0, 15.0, 45.0)
 """Upper bounds in seconds. A long task picks one, then a random fraction of it."""
-MAX_INTERJECTIONS = 6
+MAX_INTERLEAVED_ACTIONS = 6
 RETRY_DELAYS = (0.0, 5.0)
 RELEASE_DELAYS = (0.0, 7.0)
 
 
-class Tasks:
+class SimulatedTasks:
     """The tasks of one worker. In the solo pool, other actors act while a task runs
-    (``interject``). In pools with slots, they act between its start and its end.
+    (``random_action``). In pools with slots, they act between its start and its end.
     """
 
     def __init__(
-        self, world: World, clients: Clients, kind: PoolKind, interject: Callable[[], None]
+        self, world: World, clients: Clients, kind: PoolKind, random_action: Callable[[], None]
     ) -> None:
         self.worker: SteppedWorker
         self._world = world
-        self._draw = world.draw
+        self._rng = world.rng
         self._journal = world.journal
-        self._ledger = world.observer.ledger
+        self._runs = world.checker.runs
         self._clients = clients
-        self._interject = interject
+        self._random_action = random_action
         self._endings = world.profile.endings_in(kind)
-        self._decided: dict[int, str] = {}
+        self._chosen_endings: dict[int, str] = {}
 
     # -- in the solo pool, and in a child ------------------------------------------------------
 
     def body(self, number: int, *inputs: Any) -> object:
         """The body of every synchronous task."""
         context = current_task()
-        ending = self._decided.pop(id(context.delivery), None)
+        ending = self._chosen_endings.pop(id(context.delivery), None)
         if ending is None:
-            if self.worker.dead:
+            if self.worker.has_crashed:
                 raise WorkerCrashed  # the worker has crashed, but its loop is still on the stack
-            self._ledger.begins(self.worker.name, context.delivery)
-            ending = self._run_prelude(context)
+            self._runs.record_start(self.worker.name, context.delivery)
+            ending = self._simulate_run(context)
             self._record_ending(context.delivery, ending)
         return self._end(context, ending)
 
-    def _run_prelude(self, context: TaskContext) -> str:
-        """Simulate the events during a task's run, and return its ending."""
-        if self._world.calm:
+    def _simulate_run(self, context: TaskContext) -> str:
+        """Simulate an incident during a task's run, and return its ending."""
+        if self._world.fault_free:
             return "succeed"
-        prelude = self._world.choose(self._world.profile.preludes)
-        if prelude == "take_long":
-            self._take_long()
-        elif prelude == "interleave":
+        incident = self._world.choose(self._world.profile.incidents)
+        if incident == "run_long":
+            self._run_long()
+        elif incident == "interleave":
             self._interleave(context)
-        elif prelude == "heartbeat":
+        elif incident == "heartbeat":
             context.heartbeat()
-        elif prelude == "publish":
+        elif incident == "publish":
             with suppress(TransportError):
                 self._clients.enqueue()
-        elif prelude == "be_revoked":
-            self._be_revoked(context)
-        elif prelude == "be_late":
-            self._be_late()
+        elif incident == "revoke":
+            self._revoke_running(context)
+        elif incident == "freeze":
+            self._freeze()
         if context.cancelled and self._world.chance(NOTICE_CANCEL_CHANCE):
             return "notice_cancel"
         return self._world.choose(self._endings)
 
-    def _take_long(self) -> None:
+    def _run_long(self) -> None:
         """Advance the clock while jobs wait behind this one, often until one of them expires."""
         world = self._world
-        now, jobs = world.clock.now(), world.observer.model.jobs.values()
+        now, jobs = world.clock.now(), world.checker.model.jobs.values()
         held = [job.envelope.expires_at for job in jobs if job.state is JobState.RUNNING]
         ahead = [at - now for at in held if at is not None and at > now]
         if ahead and world.chance(RUN_UNTIL_EXPIRY_CHANCE):
             world.advance(min(ahead))
         else:
-            world.advance(self._draw.choice(MAX_RUNTIMES) * self._draw.random())
-        if world.chance(GIVE_BACK_CHANCE):
-            self.worker.give_back()
+            world.advance(self._rng.choice(MAX_RUNTIMES) * self._rng.random())
+        if world.chance(RELEASE_WAITING_CHANCE):
+            self.worker.release_waiting()
 
-    def _be_revoked(self, context: TaskContext) -> None:
+    def _revoke_running(self, context: TaskContext) -> None:
         """Revoke the running job. The next lease renewal detects it."""
         self._clients.revoke_job(context.id)
         self._world.advance(LEASE / 2)
-        self.worker.tick()
+        self.worker.run_periodic()
 
-    def _be_late(self) -> None:
+    def _freeze(self) -> None:
         """Freeze the worker for longer than its leases last."""
         self._world.advance(LONGER_THAN_LEASE)
         with suppress(TransportError):
             self._clients.maintain()
-        self.worker.tick()
+        self.worker.run_periodic()
 
     def _interleave(self, context: TaskContext) -> None:
         if self._journal.depth >= MAX_DEPTH:
             return
-        self._journal.add(self.worker.name, f"begins {self._ledger.name(context.delivery)}")
+        self._journal.add(self.worker.name, f"begins {self._runs.name(context.delivery)}")
         self._journal.depth += 1
-        for _ in range(self._draw.randint(1, MAX_INTERJECTIONS)):
-            if not self.worker.dead and not self._world.is_broken:
-                self._interject()
+        for _ in range(self._rng.randint(1, MAX_INTERLEAVED_ACTIONS)):
+            if not self.worker.has_crashed and not self._world.has_violation:
+                self._random_action()
         self._journal.depth -= 1
 
-    # -- in slots (`slots.Script`) -------------------------------------------------------------
+    # -- in slots (`pools.TaskBehaviour`) ------------------------------------------------------
 
-    def begins(self, delivery: Delivery) -> None:
-        self._ledger.begins(self.worker.name, delivery)
-        self._journal.add(self.worker.name, f"begins {self._ledger.name(delivery)}")
+    def record_start(self, delivery: Delivery) -> None:
+        self._runs.record_start(self.worker.name, delivery)
+        self._journal.add(self.worker.name, f"begins {self._runs.name(delivery)}")
 
-    def ending(self, delivery: Delivery, *, cancelled: bool, killed: bool) -> str:
+    def choose_ending(self, delivery: Delivery, *, cancelled: bool, killed: bool) -> str:
         world = self._world
-        if killed and (world.calm or world.chance(DIE_WHEN_KILLED_CHANCE)):
+        if killed and (world.fault_free or world.chance(DIE_WHEN_KILLED_CHANCE)):
             ending = "terminated"
-        elif world.calm:
+        elif world.fault_free:
             ending = "succeed"
         elif cancelled and world.chance(NOTICE_CANCEL_CHANCE):
             ending = "notice_cancel"
         else:
             ending = world.choose(self._endings)
         if ending not in ("terminated", "hard_limit", "child_lost"):
-            self._decided[id(delivery)] = ending
+            self._chosen_endings[id(delivery)] = ending
         self._record_ending(delivery, ending)
         return ending
 
-    def ended(self, delivery: Delivery, *kinds: type[Settlement]) -> None:
-        self._journal.add(self.worker.name, f"ends {self._ledger.name(delivery)}")
-        self._ledger.ends(delivery, *kinds)
+    def record_end(self, delivery: Delivery, *kinds: type[Settlement]) -> None:
+        self._journal.add(self.worker.name, f"ends {self._runs.name(delivery)}")
+        self._runs.record_end(delivery, *kinds)
 
     async def coroutine(self, number: int, *inputs: Any) -> object:
         """The body of every ``async def`` task."""
         context = current_task()
-        self.begins(context.delivery)
+        self.record_start(context.delivery)
         while await self._is_interrupted():
             if not self._world.chance(SUPPRESS_CANCEL_CHANCE):
                 raise asyncio.CancelledError
-            name = self._ledger.name(context.delivery)
-            self._journal.add(self.worker.name, f"does not let {name} be cancelled")
-        ending = self.ending(context.delivery, cancelled=context.cancelled, killed=False)
-        del self._decided[id(context.delivery)]
+            name = self._runs.name(context.delivery)
+            self._journal.add(self.worker.name, f"suppresses the cancellation of {name}")
+        ending = self.choose_ending(context.delivery, cancelled=context.cancelled, killed=False)
+        del self._chosen_endings[id(context.delivery)]
         return self._end(context, ending)
 
     async def _is_interrupted(self) -> bool:
@@ -203,14 +203,14 @@ class Tasks:
     # -- endings -------------------------------------------------------------------------------
 
     def _record_ending(self, delivery: Delivery, ending: str) -> None:
-        name = self._ledger.name(delivery)
+        name = self._runs.name(delivery)
         self._journal.add(self.worker.name, f"runs {name}: {ending}")
-        self._ledger.ends(delivery, *_settlements(ending, delivery))
+        self._runs.record_end(delivery, *_settlements(ending, delivery))
 
     def _end(self, context: TaskContext, ending: str) -> object:
         if ending == "die":
-            self.worker.dead = True
-        if self.worker.dead:
+            self.worker.has_crashed = True
+        if self.worker.has_crashed:
             raise WorkerCrashed
         if ending == "notice_cancel":
             context.cancelled = True
@@ -220,11 +220,11 @@ class Tasks:
         if ending == "soft_limit":
             raise SoftTimeLimit("timeout is over")
         if ending == "ask_for_retry":
-            raise context.retry("later", delay=self._draw.choice(RETRY_DELAYS))
+            raise context.retry("later", delay=self._rng.choice(RETRY_DELAYS))
         if ending == "retry_elsewhere":
             raise RetryJob("there", delay=1.0, envelope=self._clients.edited(context.envelope))
-        if ending == "give_back":
-            raise ReleaseJob(delay=self._draw.choice(RELEASE_DELAYS))
+        if ending == "release":
+            raise ReleaseJob(delay=self._rng.choice(RELEASE_DELAYS))
         if ending == "reject":
             raise RejectJob("simulated rejection")
         result = f"{context.id} ran"
@@ -232,11 +232,11 @@ class Tasks:
             return Extension(self._new_jobs(), result)
         if ending == "delegate":
             jobs = self._new_jobs()
-            return Replacement(jobs, self._draw.choice(jobs).envelope.id)
+            return Replacement(jobs, self._rng.choice(jobs).envelope.id)
         return result
 
     def _new_jobs(self) -> tuple[Any, ...]:
-        """New jobs for `SealedApp`, with ids and all other fields drawn from the seed."""
+        """New jobs for `SeededApp`, with ids and all other fields drawn from the seed."""
         return tuple(self._clients.spawned_jobs(self._world.clock.now()))
 
 

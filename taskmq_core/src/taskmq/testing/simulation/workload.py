@@ -66,9 +66,9 @@ class Workload:
     """Generates envelopes, with the ids ``j1``, ``j2`` … in order of creation."""
 
     def __init__(
-        self, draw: random.Random, batches: Sequence[int], queues: Mapping[str, QueueKind]
+        self, rng: random.Random, batches: Sequence[int], queues: Mapping[str, QueueKind]
     ) -> None:
-        self._draw = draw
+        self._rng = rng
         self._batches = batches
         self._queues = queues
         self._count = 0
@@ -80,7 +80,7 @@ class Workload:
     def batch(self, known: Sequence[str], now: float) -> list[Sealed]:
         """Generate new jobs. Some depend on others of the batch or of ``known``."""
         batch: list[Sealed] = []
-        for _ in range(self._draw.choice(self._batches)):
+        for _ in range(self._rng.choice(self._batches)):
             # A job with a key may be deduplicated to another id, so no job of the batch can depend
             # on it.
             keyless = [sealed.envelope.id for sealed in batch if sealed.envelope.key is None]
@@ -89,58 +89,58 @@ class Workload:
 
     def edited(self, envelope: Envelope) -> Sealed:
         """The same job with all editable fields changed, and without an expiry."""
-        draw = self._draw
+        rng = self._rng
         possible = [
             queue for queue in QUEUES if not (envelope.fail_fast and self._queues[queue].drops)
         ]
-        queue = draw.choice(possible or [envelope.queue])
+        queue = rng.choice(possible or [envelope.queue])
         changes = {
             "queue": queue,
             **self._flow_fields(queue),
-            "priority": draw.choice(PRIORITIES),
+            "priority": rng.choice(PRIORITIES),
             "expires_at": None,
-            "ack": draw.choice(ACKS),
-            "max_deliveries": draw.randint(1, 4),
-            "store_result": draw.random() < EDITED_STORE_RESULT_CHANCE,
-            "result_ttl": draw.choice(RETENTIONS),
+            "ack": rng.choice(ACKS),
+            "max_deliveries": rng.randint(1, 4),
+            "store_result": rng.random() < EDITED_STORE_RESULT_CHANCE,
+            "result_ttl": rng.choice(RETENTIONS),
         }
         return seal(msgspec.structs.replace(envelope, **changes), limit=MAX_ENVELOPE_BYTES)
 
     def _job(self, candidates: Collection[str], now: float) -> Sealed:
-        draw = self._draw
+        rng = self._rng
         self._count += 1
         # Mostly 0, so that jobs with the same key rarely conflict.
-        number = int(draw.random() < OTHER_ARGUMENT_CHANCE)
-        queue = draw.choice(QUEUES)
+        number = int(rng.random() < OTHER_ARGUMENT_CHANCE)
+        queue = rng.choice(QUEUES)
         fields: dict[str, Any] = {
             "id": f"j{self._count}",
-            "task": draw.choices(TASKS, TASK_WEIGHTS)[0],
+            "task": rng.choices(TASKS, TASK_WEIGHTS)[0],
             "queue": queue,
             **self._flow_fields(queue),
             "args": msgspec.Raw(b"[%d]" % number),
-            "priority": draw.choice(PRIORITIES),
-            "ack": COMPLETION if draw.random() < ON_COMPLETION_CHANCE else draw.choice(ACKS),
-            "max_deliveries": draw.randint(1, 4),
-            "store_result": draw.random() < STORE_RESULT_CHANCE,
-            "result_ttl": draw.choice(RETENTIONS),
-            "feeds": draw.random() < FEEDS_CHANCE,
+            "priority": rng.choice(PRIORITIES),
+            "ack": COMPLETION if rng.random() < ON_COMPLETION_CHANCE else rng.choice(ACKS),
+            "max_deliveries": rng.randint(1, 4),
+            "store_result": rng.random() < STORE_RESULT_CHANCE,
+            "result_ttl": rng.choice(RETENTIONS),
+            "feeds": rng.random() < FEEDS_CHANCE,
             "after": self._dependencies(candidates),
             "enqueued_at": now,
             **self._workflow_fields(queue),
         }
-        if fields["after"] and not self._drops and draw.random() < RUN_IF_CHANCE:
-            fields["run_if"] = draw.choice(CONDITIONS)
-        if draw.random() < TIMEOUT_CHANCE:
-            fields["timeout"] = draw.choice((0.5, 5.0))
-        if draw.random() < ETA_CHANCE:
-            fields["eta"] = now + draw.uniform(0.0, 60.0)
-        if draw.random() < EXPIRY_CHANCE:
-            fields["expires_at"] = now + draw.uniform(0.5, draw.choice((8.0, 90.0)))
-        if draw.random() < KEY_CHANCE:
-            key, task = draw.choice(list(KEYS.items()))
-            fields |= {"key": key, "task": task, "key_ttl": draw.uniform(20.0, 200.0)}
+        if fields["after"] and not self._drops and rng.random() < RUN_IF_CHANCE:
+            fields["run_if"] = rng.choice(CONDITIONS)
+        if rng.random() < TIMEOUT_CHANCE:
+            fields["timeout"] = rng.choice((0.5, 5.0))
+        if rng.random() < ETA_CHANCE:
+            fields["eta"] = now + rng.uniform(0.0, 60.0)
+        if rng.random() < EXPIRY_CHANCE:
+            fields["expires_at"] = now + rng.uniform(0.5, rng.choice((8.0, 90.0)))
+        if rng.random() < KEY_CHANCE:
+            key, task = rng.choice(list(KEYS.items()))
+            fields |= {"key": key, "task": task, "key_ttl": rng.uniform(20.0, 200.0)}
         sealed = seal(Envelope(v=1, **fields), limit=MAX_ENVELOPE_BYTES)
-        data = b"garbage" if draw.random() < MALFORMED_CHANCE else sealed.data
+        data = b"garbage" if rng.random() < MALFORMED_CHANCE else sealed.data
         return Sealed(sealed.envelope, data, self._queues[queue].capacity)
 
     def spawned_jobs(self, now: float) -> list[Sealed]:
@@ -148,7 +148,7 @@ class Workload:
         each other.
         """
         jobs: list[Sealed] = []
-        for _ in range(self._draw.randint(1, 3)):
+        for _ in range(self._rng.randint(1, 3)):
             sealed = self._job([each.envelope.id for each in jobs], now)
             after = tuple(each for each in sealed.envelope.after if each.job != MISSING_JOB)
             changes = {"key": None, "after": after}
@@ -161,30 +161,30 @@ class Workload:
         """A job's workflow fields. A job that may be dropped for room does not fail fast: the
         contract does not say whether the jobs revoked by that are dropped too.
         """
-        draw = self._draw
-        if draw.random() < NO_WORKFLOW_CHANCE:
+        rng = self._rng
+        if rng.random() < NO_WORKFLOW_CHANCE:
             return {}
-        fails_fast = draw.random() < FAIL_FAST_CHANCE and not self._queues[queue].drops
+        fails_fast = rng.random() < FAIL_FAST_CHANCE and not self._queues[queue].drops
         return {"workflow": WORKFLOW, "fail_fast": fails_fast}
 
     def _flow_fields(self, queue: str) -> dict[str, Any]:
         """A job's limits and fairness key, according to its queue's kind."""
-        kind, draw = self._queues[queue], self._draw
-        limited = kind.limits and draw.random() < LIMIT_CHANCE
+        kind, rng = self._queues[queue], self._rng
+        limited = kind.limits and rng.random() < LIMIT_CHANCE
         return {
-            "limits": draw.choice(LIMITS) if limited else (),
-            "fair": draw.choice(TENANTS) if kind.fair else None,
+            "limits": rng.choice(LIMITS) if limited else (),
+            "fair": rng.choice(TENANTS) if kind.fair else None,
         }
 
     def _dependencies(self, candidates: Collection[str]) -> tuple[Dependency, ...]:
-        draw = self._draw
-        if not candidates or draw.random() < NO_DEPENDENCY_CHANCE:
+        rng = self._rng
+        if not candidates or rng.random() < NO_DEPENDENCY_CHANCE:
             return ()
-        chosen = draw.sample(sorted(candidates), min(len(candidates), draw.randint(1, 3)))
-        if draw.random() < MISSING_DEPENDENCY_CHANCE:
+        chosen = rng.sample(sorted(candidates), min(len(candidates), rng.randint(1, 3)))
+        if rng.random() < MISSING_DEPENDENCY_CHANCE:
             chosen.append(MISSING_JOB)
-        places = range(1, len(chosen) + 1)
+        positions = range(1, len(chosen) + 1)
         return tuple(
-            Dependency(name, into=place if draw.random() < RESULT_AS_ARGUMENT_CHANCE else None)
-            for place, name in zip(places, chosen, strict=True)
+            Dependency(name, into=position if rng.random() < RESULT_AS_ARGUMENT_CHANCE else None)
+            for position, name in zip(positions, chosen, strict=True)
         )

@@ -14,25 +14,25 @@ from taskmq.transport import Delivery, Exchange, Reservation, Settlement
 from .findings import Findings
 from .job import UNSTARTED, Job
 from .journal import Journal
-from .ledger import Ledger
 from .model import Model
 from .rules import Rule
+from .run_tracker import RunTracker
 
-__all__ = ["Observer", "open_queues_of"]
+__all__ = ["ModelChecker", "open_queues_of"]
 
 TIME_TOLERANCE = 1e-6
 
 
-class Observer:
-    """The model, ledger and findings of one simulation."""
+class ModelChecker:
+    """Applies each exchange to the model, and records where the store differs."""
 
     def __init__(self, clock: Clock, journal: Journal) -> None:
         self.clock = clock
         self.journal = journal
         self.model = Model()
         self.findings = Findings(journal)
-        self.ledger = Ledger(clock, self.model, self.findings)
-        self.latest = -math.inf
+        self.runs = RunTracker(clock, self.model, self.findings)
+        self.max_time = -math.inf
         """The latest time that the clock showed before it was set back. A store may still treat
         jobs that were due by then as due.
         """
@@ -45,10 +45,10 @@ class Observer:
     def is_ambiguous(self, queues: Collection[str]) -> bool:
         """Whether some job was due before the clock was set back."""
         now = self.clock.now()
-        if self.latest <= now:
+        if self.max_time <= now:
             return False
         return any(
-            now < job.visible_at <= self.latest
+            now < job.visible_at <= self.max_time
             for job in self.model.jobs.values()
             if job.state in UNSTARTED and job.envelope.queue in queues
         )
@@ -62,7 +62,7 @@ class Observer:
 
     # -- an exchange ---------------------------------------------------------------------------
 
-    def exchanged(
+    def check_exchange(
         self, settlements: Sequence[Settlement], reservation: Reservation | None, answer: Exchange
     ) -> None:
         now = self.clock.now()
@@ -86,7 +86,7 @@ class Observer:
             text = f"settling {named} gave {answers}, not {expected}"
             self.findings.add("settled", text)
         for settlement in settlements:
-            self.ledger.settled(settlement)
+            self.runs.record_settlement(settlement)
 
     def _check_deliveries(self, reservation: Reservation, deliveries: Sequence[Delivery]) -> None:
         now = self.clock.now()
@@ -103,7 +103,7 @@ class Observer:
                 return
             taken[delivery.queue] += 1
             self.model.deliver(delivery, reservation.worker, now + reservation.lease, now)
-            self.ledger.delivered(delivery, reservation.worker)
+            self.runs.record_delivery(delivery, reservation.worker)
             for rule, text in self.model.jobs[delivery.job_id].delivery_differences(delivery):
                 self.findings.add(rule, text, delivery.job_id)
         left = self.model.ready(open_queues_of(reservation, taken), now)
@@ -183,7 +183,7 @@ class Observer:
             return "expiry", f"at {now}, though it expired at {job.envelope.expires_at}"
         if job.state not in UNSTARTED:
             return "dependencies", f"while it is {job.state}"
-        if job.visible_at > max(now, self.latest):
+        if job.visible_at > max(now, self.max_time):
             return "due", f"{job.visible_at - now:g} s early"
         if job.envelope.queue in self.model.flow.paused:
             return "pause", f"though queue {job.envelope.queue} is paused"
@@ -205,7 +205,7 @@ def _overtakes(job: Job, other: Job) -> tuple[Rule, str] | None:
     if other.envelope.priority > job.envelope.priority:
         mine, its = job.envelope.priority, other.envelope.priority
         return "priority", f"with priority {mine} before {other.id} with {its}"
-    if other.line == job.line and other.place < job.place:
+    if other.subqueue == job.subqueue and other.position < job.position:
         if other.turn is not None and other.turn.rank > 0:
             return "turn", f"before {other.id}, whose turn it is"
         return "fifo", f"before {other.id}, which was enqueued earlier"

@@ -16,7 +16,7 @@ from taskmq.pools import Done, Execute, Setting
 from taskmq.pools.base import RunningJob, internal_error_outcome
 from taskmq.transport import Defer, Delivery, Nack, Settlement
 
-__all__ = ["ChildPool", "Script", "SlotPool"]
+__all__ = ["ProcessPool", "SlotPool", "TaskBehaviour"]
 
 KILLED: Mapping[str, Callable[[], Interrupted | JobCancelled]] = {
     "hard_limit": lambda: HardTimeLimit("hard_timeout of 1 s is over", 1.0),
@@ -25,18 +25,18 @@ KILLED: Mapping[str, Callable[[], Interrupted | JobCancelled]] = {
 }
 
 
-class Script(Protocol):
+class TaskBehaviour(Protocol):
     """Decides the behaviour of one worker's tasks."""
 
-    def begins(self, delivery: Delivery) -> None:
+    def record_start(self, delivery: Delivery) -> None:
         """Record that a slot starts this delivery."""
 
-    def ending(self, delivery: Delivery, *, cancelled: bool, killed: bool) -> str:
+    def choose_ending(self, delivery: Delivery, *, cancelled: bool, killed: bool) -> str:
         """Choose how the job ends. ``cancelled``: the task has been asked to stop. ``killed``: it
         is being terminated, unless it finishes first.
         """
 
-    def ended(self, delivery: Delivery, *kinds: type[Settlement]) -> None:
+    def record_end(self, delivery: Delivery, *kinds: type[Settlement]) -> None:
         """Record that the pool ended the job, and the settlement types that are valid for it."""
 
 
@@ -48,9 +48,9 @@ class SlotPool:
     has_children = False
     children: tuple[int, ...] = ()
 
-    def __init__(self, slots: int, script: Script) -> None:
+    def __init__(self, slots: int, behaviour: TaskBehaviour) -> None:
         self.slots = slots
-        self._script = script
+        self._behaviour = behaviour
         self._pending: deque[Delivery] = deque()
         self._done: Done
 
@@ -65,7 +65,7 @@ class SlotPool:
         raise ConfigError("a simulated pool has a fixed number of slots")
 
     def terminate(self, job_id: str) -> None:
-        """Do nothing: only `ChildPool` can kill a job."""
+        """Do nothing: only `ProcessPool` can kill a job."""
 
     def abort(self) -> list[Delivery]:
         raise NotImplementedError
@@ -131,7 +131,7 @@ class ChildJob:
         self.killed = False
 
 
-class ChildPool(SlotPool):
+class ProcessPool(SlotPool):
     """Simulates the processes pool, whose parent tracks running jobs and their outcomes.
 
     A child can be killed or can crash. The real executor then computes the outcome.
@@ -139,8 +139,8 @@ class ChildPool(SlotPool):
 
     has_children = True
 
-    def __init__(self, slots: int, setting: Setting, script: Script) -> None:
-        super().__init__(slots, script)
+    def __init__(self, slots: int, setting: Setting, behaviour: TaskBehaviour) -> None:
+        super().__init__(slots, behaviour)
         self._remote: dict[str, ChildJob] = {}
         self._running: list[ChildJob] = []
         self._clock = setting.app.clock
@@ -157,7 +157,7 @@ class ChildPool(SlotPool):
     def abort(self) -> list[Delivery]:
         aborted = [job.delivery for job in self._running]
         for delivery in aborted:
-            self._script.ended(delivery, Defer, Nack)
+            self._behaviour.record_end(delivery, Defer, Nack)
         self.discard()
         return aborted
 
@@ -171,7 +171,7 @@ class ChildPool(SlotPool):
         if isinstance(attempt, Outcome):
             self._done(attempt)
             return
-        self._script.begins(delivery)
+        self._behaviour.record_start(delivery)
         job = ChildJob(attempt, self._clock.now())
         self._running.append(job)
         self._remote[delivery.job_id] = job
@@ -180,7 +180,9 @@ class ChildPool(SlotPool):
         job = self._running.pop(number)
         if self._remote.get(job.delivery.job_id) is job:
             del self._remote[job.delivery.job_id]
-        ending = self._script.ending(job.delivery, cancelled=job.cancelled, killed=job.killed)
+        ending = self._behaviour.choose_ending(
+            job.delivery, cancelled=job.cancelled, killed=job.killed
+        )
         if ending in KILLED:
             runtime = self._clock.now() - job.started_at
             self._done(self._parent.conclude(job.delivery, KILLED[ending](), runtime))

@@ -14,7 +14,7 @@ from taskmq.pools import Setting
 from taskmq.pools.cancellation import CoroutineCanceller
 from taskmq.transport import DeadLetter, Defer, Delivery, Nack, RetryLater, Revoke, Settlement
 
-from .slots import Script, SlotPool
+from .pools import SlotPool, TaskBehaviour
 
 __all__ = ["CoroutinePool", "Suspended"]
 
@@ -108,8 +108,8 @@ class CoroutinePool(SlotPool):
 
     runs_coroutines = True
 
-    def __init__(self, slots: int, setting: Setting, script: Script) -> None:
-        super().__init__(slots, script)
+    def __init__(self, slots: int, setting: Setting, behaviour: TaskBehaviour) -> None:
+        super().__init__(slots, behaviour)
         self._executor = setting.executor or Executor(setting.app, worker=setting.worker)
         self._loop = SteppedLoop(setting.app.clock)
         self._running: list[SteppedTask] = []
@@ -149,7 +149,7 @@ class CoroutinePool(SlotPool):
         self._running.remove(task)
         cause = task.canceller.ended_by
         if cause is not None:
-            self._script.ended(task.delivery, *_settlements(cause, task))
+            self._behaviour.record_end(task.delivery, *_settlements(cause, task))
         if isinstance(cause, ReleaseJob) and task.canceller.released is not None:
             task.canceller.released.append(task.delivery)
         else:

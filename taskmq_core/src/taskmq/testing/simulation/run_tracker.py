@@ -12,7 +12,7 @@ from taskmq.transport import Delivery, Settlement
 from .findings import Findings
 from .model import Model
 
-__all__ = ["Ledger", "Run"]
+__all__ = ["Run", "RunTracker"]
 
 
 @dataclass(slots=True)
@@ -31,7 +31,7 @@ class Run:
     """The valid settlement types, once the task has finished."""
 
 
-class Ledger:
+class RunTracker:
     """The runs of all workers."""
 
     def __init__(self, clock: Clock, model: Model, findings: Findings) -> None:
@@ -50,11 +50,11 @@ class Ledger:
         run = self._runs.get((delivery.job_id, delivery.token))
         return f"{delivery.job_id} #{run.number if run else '?'}"
 
-    def delivered(self, delivery: Delivery, worker: str) -> None:
+    def record_delivery(self, delivery: Delivery, worker: str) -> None:
         """Record a delivery to a worker."""
         self._runs[delivery.job_id, delivery.token] = Run(len(self._runs) + 1, worker)
 
-    def begins(self, worker: str, delivery: Delivery) -> None:
+    def record_start(self, worker: str, delivery: Delivery) -> None:
         """Record and check that a worker starts a delivery."""
         now = self._clock.now()
         run = self._runs.get((delivery.job_id, delivery.token))
@@ -76,13 +76,13 @@ class Ledger:
             self._findings.add("expiry", text, delivery.job_id)
         self.stale_starts += current is None or not current.is_held(now)
 
-    def ends(self, delivery: Delivery, *kinds: type[Settlement]) -> None:
+    def record_end(self, delivery: Delivery, *kinds: type[Settlement]) -> None:
         """Record that a task has finished, and the settlement types that are valid for it."""
         run = self._runs.get((delivery.job_id, delivery.token))
         if run is not None:
             run.valid_settlements = frozenset(kinds)
 
-    def settled(self, settlement: Settlement) -> None:
+    def record_settlement(self, settlement: Settlement) -> None:
         """Record a settlement. A worker may repeat it, but must not change its type."""
         delivery = settlement.delivery
         run = self._runs.get((delivery.job_id, delivery.token))
@@ -97,7 +97,7 @@ class Ledger:
                 f"was settled as {type(settlement).__name__}, contrary to its outcome", delivery
             )
 
-    def lost(self, deliveries: Collection[Delivery]) -> None:
+    def record_lost_leases(self, deliveries: Collection[Delivery]) -> None:
         """Record that the store reported these leases to their worker as lost."""
         for delivery in deliveries:
             run = self._runs.get((delivery.job_id, delivery.token))

@@ -28,11 +28,11 @@ from taskmq.transport import (
     Transport,
 )
 
+from .checker import ModelChecker, open_queues_of
 from .journal import Journal
-from .observer import Observer, open_queues_of
 from .rules import Rule
 
-__all__ = ["StoreSide", "WorkerSide"]
+__all__ = ["CheckedTransport", "WorkerView"]
 
 R = TypeVar("R")
 
@@ -44,14 +44,14 @@ RULE_BY_REFUSAL: dict[type[TransportError], Rule] = {
 }
 
 
-class StoreSide(TransportWrapper):
-    """Reports to the observer what the store really does for ``actor``."""
+class CheckedTransport(TransportWrapper):
+    """Logs each store operation of ``actor``, and checks its answer against the model."""
 
-    def __init__(self, inner: Transport, observer: Observer, actor: str) -> None:
+    def __init__(self, inner: Transport, checker: ModelChecker, actor: str) -> None:
         super().__init__(inner)
-        self._observer = observer
-        self._model = observer.model
-        self._clock = observer.clock
+        self._checker = checker
+        self._model = checker.model
+        self._clock = checker.clock
         self._actor = actor
 
     def around(self, operation: str, call: Callable[[], R]) -> R:
@@ -61,11 +61,11 @@ class StoreSide(TransportWrapper):
             raise
         except Exception as error:
             kind = "refused" if isinstance(error, TransportError) else "crashed in"
-            self._observer.findings.failed(f"the store {kind} {operation}", error)
+            self._checker.findings.failed(f"the store {kind} {operation}", error)
             raise
 
     def _log(self, text: str) -> None:
-        self._observer.journal.add(self._actor, text)
+        self._checker.journal.add(self._actor, text)
 
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
         expected = self._model.enqueue(sealed, self._clock.now())
@@ -75,25 +75,25 @@ class StoreSide(TransportWrapper):
         except REFUSALS as error:
             self._log(f"enqueue {ids} -> {type(error).__name__}")
             rule = RULE_BY_REFUSAL[type(error)]
-            self._observer.expect(f"enqueue {ids}", type(error), expected, rule)
+            self._checker.expect(f"enqueue {ids}", type(error), expected, rule)
             raise
         self._log(f"enqueue {ids}")
         rule = RULE_BY_REFUSAL[expected] if isinstance(expected, type) else "key"
-        self._observer.expect(f"enqueue {ids}", answers, expected, rule)
+        self._checker.expect(f"enqueue {ids}", answers, expected, rule)
         return answers
 
     def exchange(
         self, settlements: Sequence[Settlement] = (), reservation: Reservation | None = None
     ) -> Exchange:
         answer = super().exchange(settlements, reservation)
-        self._observer.exchanged(settlements, reservation, answer)
+        self._checker.check_exchange(settlements, reservation, answer)
         self._log(self._describe_exchange(settlements, reservation, answer))
         return answer
 
     def _describe_exchange(
         self, settlements: Sequence[Settlement], wanted: Reservation | None, answer: Exchange
     ) -> str:
-        name = self._observer.ledger.name
+        name = self._checker.runs.name
         parts = [
             f"{type(each).__name__} {name(each.delivery)} {status.value}"
             for each, status in zip(settlements, answer.settled, strict=False)
@@ -116,13 +116,13 @@ class StoreSide(TransportWrapper):
         expected = [self._model.extend(delivery, lease_until) for delivery in deliveries]
         ids = _ids(deliveries)
         self._log(f"extend {ids} -> {' '.join(answer.value for answer in answers)}")
-        self._observer.expect(f"extend {ids}", answers, expected)
+        self._checker.expect(f"extend {ids}", answers, expected)
         return answers
 
     def check(self, deliveries: Sequence[Delivery]) -> list[LeaseStatus]:
         answers = super().check(deliveries)
         expected = [self._model.check(delivery) for delivery in deliveries]
-        self._observer.expect(f"check {_ids(deliveries)}", answers, expected)
+        self._checker.expect(f"check {_ids(deliveries)}", answers, expected)
         return answers
 
     def revoke(
@@ -167,10 +167,10 @@ class StoreSide(TransportWrapper):
     def maintain(self, limit: int = 1000) -> MaintenanceReport:
         report = super().maintain(limit)
         expected = self._model.maintain(self._now(), report.dropped)
-        required_drops = self._observer.required_drops
+        required_drops = self._checker.required_drops
         found, wanted = required_drops(report.dropped), required_drops(expected.dropped)
         self._check("maintain", _without_dropped(report), _without_dropped(expected))
-        self._observer.expect("maintain (dropped)", found, wanted)
+        self._checker.expect("maintain (dropped)", found, wanted)
         return report
 
     def register(self, worker: WorkerRecord) -> None:
@@ -184,7 +184,7 @@ class StoreSide(TransportWrapper):
     def reclaim(self, worker: WorkerRecord) -> Reclaimed:
         taken = super().reclaim(worker)
         expected = self._model.reclaim(worker, self._now(), taken.dropped)
-        required_drops = self._observer.required_drops
+        required_drops = self._checker.required_drops
         found, wanted = required_drops(taken.dropped), required_drops(expected.dropped)
         self._check(f"reclaim from {worker.id}", (taken.count, found), (expected.count, wanted))
         return taken
@@ -218,10 +218,10 @@ class StoreSide(TransportWrapper):
         self, operation: str, found: object, expected: object, rule: Rule = "answer"
     ) -> None:
         self._log(f"{operation} -> {found}")
-        self._observer.expect(operation, found, expected, rule)
+        self._checker.expect(operation, found, expected, rule)
 
 
-class WorkerSide(TransportWrapper):
+class WorkerView(TransportWrapper):
     """Records the answers that a worker receives, and logs the injected faults.
 
     ``held`` contains the deliveries that it has not settled. ``sleeps_until`` is when it would poll
@@ -229,17 +229,17 @@ class WorkerSide(TransportWrapper):
     it will poll anyway. ``has_room_for`` lists the queues whose quota is not used up.
     """
 
-    def __init__(self, inner: Transport, observer: Observer, actor: str) -> None:
+    def __init__(self, inner: Transport, checker: ModelChecker, actor: str) -> None:
         super().__init__(inner)
         self.held: dict[tuple[str, int], Delivery] = {}
         self.sleeps_until: float | None = None
         self.has_room_for: list[str] = []
-        self._observer = observer
+        self._checker = checker
         self._actor = actor
 
     @property
     def _journal(self) -> Journal:
-        return self._observer.journal
+        return self._checker.journal
 
     def around(self, operation: str, call: Callable[[], R]) -> R:
         try:
@@ -259,7 +259,7 @@ class WorkerSide(TransportWrapper):
     ) -> list[LeaseStatus]:
         statuses = zip(deliveries, answers, strict=True)
         lost = [delivery for delivery, status in statuses if status is LeaseStatus.LOST]
-        self._observer.ledger.lost(lost)
+        self._checker.runs.record_lost_leases(lost)
         self._drop(lost)
         return answers
 

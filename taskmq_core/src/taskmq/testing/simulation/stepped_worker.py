@@ -13,8 +13,8 @@ from taskmq.worker.inbox import Inbox
 from taskmq.worker.session import Session
 from taskmq.worker.timing import Timing
 
-from .slots import SlotPool
-from .watch import WorkerSide
+from .pools import SlotPool
+from .wrappers import WorkerView
 
 __all__ = ["MakePool", "SteppedWorker"]
 
@@ -24,8 +24,8 @@ MakePool = Callable[[str, int, Setting], Pool]
 class SteppedWorker:
     """A `taskmq.Worker` without its threads and waits.
 
-    `tick` does the periodic work (lease renewal, revocation checks, heartbeats), and `step` runs
-    one round of the loop. After a crash, neither is called again.
+    `run_periodic` does the periodic work (lease renewal, revocation checks, heartbeats), and
+    `step` runs one round of the loop. After a crash, neither is called again.
     """
 
     def __init__(
@@ -34,16 +34,16 @@ class SteppedWorker:
         name: str,
         queues: Sequence[str],
         timing: Timing,
-        side: WorkerSide,
+        view: WorkerView,
         make_pool: MakePool,
     ) -> None:
         self.name = name
         self.queues = queues
-        self.dead = False
+        self.has_crashed = False
         """Whether it has crashed. Its code further up the stack must then stop immediately."""
         self.busy = False
         """Whether it is in the middle of a step, running a task."""
-        self._side = side
+        self._view = view
         self._watchdog_ran = False
         self._app = app
         self._timing = timing
@@ -52,7 +52,7 @@ class SteppedWorker:
         self._listener: Listener | None = None
         self._session: Session
 
-    def enter(self, *, listen: bool) -> None:
+    def start(self, *, listen: bool) -> None:
         """Start and register the worker, once the app has its tasks. Raises `TransportError`."""
         self._session = Session(
             self._app,
@@ -65,7 +65,7 @@ class SteppedWorker:
             pools=self._make_pool,
         )
         if listen:
-            self._listener = self._side.listen(self.queues)
+            self._listener = self._view.listen(self.queues)
         self._session.start_pool_and_register()
 
     @property
@@ -94,18 +94,18 @@ class SteppedWorker:
         only later signals count.
         """
         self._inbox.signal_change()
-        self._side.sleeps_until = None
+        self._view.sleeps_until = None
         if self._listener is not None:
             self._listener.clear()
 
-    def sleeps_through(self, now: float) -> list[str]:
+    def unpolled_queues(self, now: float) -> list[str]:
         """The queues that the worker has room for but is not polling, because it is asleep beyond
         ``now`` and has not been signalled.
         """
-        side, until = self._side, self._side.sleeps_until
+        view, until = self._view, self._view.sleeps_until
         if until is None or until <= now or self._inbox.stop:
             return []
-        return [] if not self.listens or self.is_signalled() else side.has_room_for
+        return [] if not self.listens or self.is_signalled() else view.has_room_for
 
     # -- working -------------------------------------------------------------------------------
 
@@ -115,18 +115,18 @@ class SteppedWorker:
         try:
             finished = self._session.loop.step()
         except WorkerCrashed:
-            self.dead = True
+            self.has_crashed = True
             return True
         finally:
             self.busy = False
-        if self.dead:
+        if self.has_crashed:
             return True
         if finished:
             self._session.loop.finish()
             self._session.heartbeat.deregister()
         return finished
 
-    def tick(self) -> None:
+    def run_periodic(self) -> None:
         """Do the periodic work. `check` runs twice: real workers check more often than they renew,
         and a check skips deliveries that were not held at the previous one.
         """
@@ -135,7 +135,7 @@ class SteppedWorker:
         self._session.keeper.check()
         self._session.heartbeat.beat()
 
-    def give_back(self) -> None:
+    def release_waiting(self) -> None:
         """Act as the watchdog: release the deliveries that wait behind a long task."""
         if self.busy and self.slots is None:
             self._watchdog_ran = True
@@ -143,7 +143,7 @@ class SteppedWorker:
 
     def find_inconsistency(self) -> str | None:
         """Describe an inconsistency in the worker's counters between two steps, if there is one."""
-        session, held = self._session, len(self._side.held)
+        session, held = self._session, len(self._view.held)
         kept, counted = len(session.keeper), session.loop.in_pool
         if kept > counted + len(session.fetcher.unsent):
             return f"keeps {kept} leases, with {counted} jobs to run"
@@ -160,7 +160,7 @@ class SteppedWorker:
 
     def discard(self) -> None:
         """Mark the worker as dead and close it, without calling the store."""
-        self.dead = True
+        self.has_crashed = True
         self.close()
 
     def close(self) -> None:
