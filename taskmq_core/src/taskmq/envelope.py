@@ -163,7 +163,7 @@ def seal(
     """
     try:
         data = _encode(envelope if envelope.compression is None else _compressed(envelope))
-        if envelope.headers:
+        if envelope.headers and b"null" in data:  # which is how msgspec writes NaN
             refuse_non_finite(envelope.headers)
     except (ImportError, TypeError, ValueError, OverflowError, RecursionError) as error:
         raise EncodeError(f"cannot encode a job of {envelope.task!r}: {error}") from None

@@ -21,7 +21,6 @@ from celery.utils.log import get_logger
 from celery.utils.saferepr import saferepr
 from celery.utils.shutdown_requests import shutdown_on_exit
 from celery.utils.time import maybe_iso8601, maybe_make_aware, timezone
-from taskmq_celery.execution.request_state import as_given
 from taskmq_celery.message import REVOKED_HEADER
 from taskmq_celery.wire.messages import BrokerMessage
 
@@ -167,7 +166,7 @@ def _argument_reprs(job: Any) -> dict[str, str]:
         except Exception:  # undecodable: the error is reported when the job runs
             return {"args": "?", "kwargs": "?"}
     return {
-        "args": shown[0] or saferepr(as_given(job.request, arguments[0])),
+        "args": shown[0] or saferepr(job.as_given(arguments[0])),
         "kwargs": shown[1] or saferepr(arguments[1]),
     }
 

@@ -11,7 +11,8 @@ from taskmq.transport import Delivery
 from taskmq_celery.message import BODY, MESSAGE, REPRS, stamps_of, task_id_of
 from taskmq_celery.wire.messages import decode_body
 
-from .request_fields import message_parts, request_dict
+from .request_fields import is_given_as_list, message_parts, request_dict
+from .request_state import GIVEN_AS_LIST, as_given
 
 __all__ = ["ANNOUNCED_HEADER", "ReceivedJob"]
 
@@ -136,6 +137,11 @@ class ReceivedJob:
         headers = self._envelope.headers
         shown = self._message_headers if MESSAGE in headers else headers.get(REPRS, {})
         return shown.get("argsrepr"), shown.get("kwargsrepr")
+
+    def as_given(self, args: Any) -> Any:
+        """Its decoded arguments as the tuple or list that the caller gave."""
+        is_list = MESSAGE in self.headers or is_given_as_list(self._envelope, self.delivery)
+        return as_given({GIVEN_AS_LIST: is_list}, args)
 
     @property
     def full_request(self) -> dict[str, Any]:

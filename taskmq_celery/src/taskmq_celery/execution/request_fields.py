@@ -41,7 +41,7 @@ from .request_state import (
     TRAIL,
 )
 
-__all__ = ["delivery_of", "message_parts", "request_dict"]
+__all__ = ["delivery_of", "is_given_as_list", "message_parts", "request_dict"]
 
 UTC = datetime.timezone.utc
 NOT_FROM_PRODUCERS = RUN_STATE_KEYS | {"compression"}
@@ -101,6 +101,11 @@ def delivery_of(record: JobRecord) -> Delivery:
     )
 
 
+def is_given_as_list(envelope: Envelope, delivery: Delivery) -> bool:
+    """Whether the arguments of a job without a message were a list. A retry gives a tuple."""
+    return LISTED in envelope.headers and delivery.attempt == 1
+
+
 def message_parts(envelope: Envelope) -> Any:
     """Headers, properties, delivery info and embedded canvas of a job that came in a message."""
     return _decode(envelope.headers[MESSAGE].encode())
@@ -149,7 +154,7 @@ def _native_fields(conf: Any, envelope: Envelope, delivery: Delivery) -> dict[st
         "eta": _iso(envelope.eta),
         "expires": _iso(envelope.expires_at),
         "root_id": stored.get("root_id", task_id),
-        GIVEN_AS_LIST: LISTED in stored and delivery.attempt == 1,  # a retry gives a tuple
+        GIVEN_AS_LIST: is_given_as_list(envelope, delivery),
         "properties": {**properties, "correlation_id": task_id, "priority": priority},
         "correlation_id": task_id,
         "reply_to": properties.get("reply_to"),

@@ -6,6 +6,7 @@ import datetime
 import time
 from collections.abc import Mapping
 from dataclasses import dataclass, fields
+from operator import attrgetter
 from typing import Any, Literal, Union, get_args
 
 from taskmq.envelope import AckPolicy
@@ -152,8 +153,7 @@ class Options:
     dedup_ttl: OptionalSeconds = initially(None)
 
     def __post_init__(self) -> None:
-        for name, check in _CHECKS:
-            value = getattr(self, name)
+        for (name, check), value in zip(_CHECKS, _checked_values(self), strict=True):
             if value is None:
                 continue
             units = str if check is _when else (str, datetime.timedelta)
@@ -172,5 +172,6 @@ class Options:
         return cls(**options)
 
 
+_checked_values = attrgetter(*(name for name, _ in _CHECKS))
 OPTION_NAMES = frozenset(f.name for f in fields(Options))
 NO_OPTIONS = Options()
