@@ -213,8 +213,7 @@ class MessageReader:
             parts = _split_body(message.body)
         except ValueError:
             return None
-        args, kwargs, embed = map(memoryview, parts)
-        openings = bytes((args[0], kwargs[0], embed[0]))
+        openings = bytes([memoryview(part)[0] for part in parts])
         return parts if openings in (b"[{{", b"[{n") else None
 
 
