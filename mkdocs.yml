@@ -43,7 +43,6 @@ nav:
       - celery/worker.md
       - celery/asyncio.md
       - celery/probes.md
-      - celery/queue-latency.md
       - celery/steps.md
       - celery/add-ons.md
       - compatibility.md
@@ -67,10 +66,8 @@ nav:
       - howto/async.md
       - howto/control.md
       - howto/dashboard.md
-      - howto/dashboard-events.md
       - howto/secrets.md
       - howto/history.md
-      - howto/job-logs.md
       - howto/deploy.md
       - howto/backup.md
       - howto/move.md
@@ -122,10 +119,8 @@ nav:
       - explanation/stream-guarantees.md
       - explanation/scaling.md
       - explanation/daylight-saving.md
-      - explanation/schedules.md
       - explanation/simulation.md
       - explanation/worker.md
-      - explanation/workflows.md
   - Decisions:
       - adr/0001-control-signals.md
       - adr/0002-results-live-in-the-store.md
