@@ -18,7 +18,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help env lock upgrade servers demo demo-web check docs test test-system test-web test-windows test-full test-all matrix installs soak compat compat-ci addons swap swap-ci faults faults-ci inventory last-step differential differential-outside lint contracts typecheck format coverage bench dist clean
+.PHONY: help env lock upgrade servers demo demo-web check docs test test-system test-web test-windows test-full test-all matrix installs soak soak-shop compat compat-ci addons swap swap-ci faults faults-ci inventory last-step differential differential-outside lint contracts typecheck format coverage bench dist clean
 
 # $(call step,what is done,command,what to say when it fails)
 step = @printf '== %s\n' "$(1)"; $(2) || { echo "make $@: $(3)" >&2; exit 1; }
@@ -92,6 +92,9 @@ installs: env ## install over Celery and roll back, with every installer, source
 
 soak: env servers ## 20 minutes of mixed jobs with kills, restarts and clock skew, on three stores at once
 	@$(BIN)/python -m tests.soak $(ARGS)
+
+soak-shop: env servers ## an hour of the example shop on PostgreSQL and Redis, with deploys, kills and server restarts
+	@$(BIN)/python -m tests.soak.shop $(ARGS)
 
 compat: env servers ## other people's test suites on the shim and on the real Celery, and the report
 	@cd compat-suite && ../$(BIN)/python -m compat all $(ARGS)

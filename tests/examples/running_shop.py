@@ -40,6 +40,9 @@ class Shop(contextlib.ExitStack):
         self.db = self.enter_context(
             psycopg.connect(self.variables["DATABASE_URL"], autocommit=True)
         )
+        self.start_server()
+
+    def start_server(self, log=None):
         listener = self.enter_context(socket.create_server(("127.0.0.1", 0)))
         listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         descriptor, url = listener.fileno(), f"http://127.0.0.1:{listener.getsockname()[1]}"
@@ -47,7 +50,9 @@ class Shop(contextlib.ExitStack):
         options = (
             f"--bind fd://{descriptor}" if is_gunicorn else f"--fd {descriptor} --no-access-log"
         )
-        self.enter_context(self.running(f"{self.variant.server} {options}", pass_fds=[descriptor]))
+        self.server = self.enter_context(
+            self.running(f"{self.variant.server} {options}", pass_fds=[descriptor], log=log)
+        )
         listener.close()  # If the server exits, requests fail at once.
         self.http = self.enter_context(
             httpx.Client(
@@ -60,13 +65,15 @@ class Shop(contextlib.ExitStack):
         return [self._programs / program, *words]
 
     @contextlib.contextmanager
-    def running(self, command, variables=None, pass_fds=()):
+    def running(self, command, variables=None, pass_fds=(), log=None):
         """Start a process. It and its children are killed at the end, if they still run."""
         process = subprocess.Popen(
             self.arguments(command),
             cwd=self.folder,
             env=self.variables | (variables or {}),
             pass_fds=pass_fds,
+            stdout=log,
+            stderr=log,
             start_new_session=True,
         )
         try:

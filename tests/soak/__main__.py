@@ -14,18 +14,16 @@ import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from statistics import median
 
 import psutil
 from tests import services
+from tests.soak.growth import FLAT, growth
 
 from taskmq import App, Config
 from taskmq.errors import TransportError
 
 KINDS = {"plain": 900, "flaky": 60, "reject": 15, "garble": 15, "slow": 8, "gil": 2}
 PER_SECOND, KILL_EVERY, RESTART_EVERY, DRAIN_SECONDS = 20, 30, 150, 120
-FLAT = 1.25
-"""The most by which the last third of a run may exceed the middle one."""
 
 
 class Soak:
@@ -122,11 +120,6 @@ class Soak:
             worker.kill()
             worker.wait()
         self.app.close()
-
-
-def growth(samples):
-    third = len(samples) // 3
-    return median(samples[2 * third :]) / median(samples[third : 2 * third])
 
 
 SERVERS = {

@@ -1,0 +1,1 @@
+"""A long run of the example shop under faults: ``make soak-shop``."""
