@@ -7,7 +7,8 @@ from celery import uuid
 from celery.contrib.django.task import DjangoTask
 from shop import mailings, orders
 
-RETRY = {"autoretry_for": (Exception,), "max_retries": 4, "retry_backoff": True}
+# Enough attempts to outlast a restart of the database. With jitter, any delay can be zero.
+RETRY = {"autoretry_for": (Exception,), "max_retries": 9, "retry_backoff": True}
 
 
 @app.task(**RETRY)

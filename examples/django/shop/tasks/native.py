@@ -4,7 +4,8 @@ import taskmq
 from shop import mailings, orders
 from taskmq.integrations.django import app
 
-RETRY = taskmq.Retry(max_attempts=5)
+# Enough attempts to outlast a restart of the database.
+RETRY = taskmq.Retry(max_attempts=10)
 
 
 @taskmq.task(retry=RETRY)
