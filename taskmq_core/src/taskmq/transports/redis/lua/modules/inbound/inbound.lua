@@ -146,7 +146,8 @@ function Inbound.keep_no_record(deliveries)
   for _, delivery in ipairs(deliveries) do
     local job = Jobs.get(delivery[1])
     if job and job.token == delivery[2] then
-      job.result_ttl = job.documents and delivery[3] and FINISHED_STEPS_TTL or 0
+      local is_remembered = job.documents and delivery[3]
+      job.result_ttl = is_remembered and math.min(FINISHED_STEPS_TTL, lists.result_ttl) or 0
       local replaced = job.child and Jobs.get(job.child)
       if replaced and replaced.list and replaced.delegated_to == job.id then
         replaced.result_ttl = job.result_ttl
