@@ -27,10 +27,13 @@ SETUPS = {
     for store in ("postgres", "redis")
 }
 DEFAULT_SETUPS = ["native-postgres", "celery-redis"]
-SAMPLE_EVERY, FAULT_EVERY, DRAIN_SECONDS, SHOWN_VIOLATIONS = 5, 30, 180, 10
+SAMPLE_EVERY, DRAIN_SECONDS, SHOWN_VIOLATIONS = 10, 180, 10
+FAULT_EVERY = 90
+"""A crash resets PostgreSQL's counts of dead rows. If crashes come much more often, autovacuum
+never starts, and the tables grow."""
 
 
-def run(shop, traffic, seconds):
+def run(shop, traffic, seconds, fault_every):
     """Take samples and inject faults while the traffic runs. Returns the samples."""
     samples, faults = [], itertools.cycle(shop.faults().items())
     began, stopped = time.monotonic(), threading.Event()
@@ -43,7 +46,7 @@ def run(shop, traffic, seconds):
                 samples.append(sample)
                 if customers.done() or not shop.check_processes():
                     break
-                if second % FAULT_EVERY == 0:
+                if second % fault_every < SAMPLE_EVERY:
                     sample["fault"], inject = next(faults)
                     traffic.rush()
                     inject()
@@ -64,11 +67,11 @@ def drain(shop, traffic):
         idle_checks = 0 if unfinished else idle_checks + 1
 
 
-def soak(name, seconds, folder):
+def soak(name, folder, seconds, fault_every):
     """Returns a line of figures, and the violations."""
     with deployed(*SETUPS[name], folder) as shop:
         traffic = Traffic(shop)
-        samples = run(shop, traffic, seconds)
+        samples = run(shop, traffic, seconds, fault_every)
         if not shop.exits:
             drain(shop, traffic)
             shop.check_processes()
@@ -90,11 +93,11 @@ def soak(name, seconds, folder):
     return figures, [*shop.exits, *outcome.violations()]
 
 
-def report(name, seconds, folder):
+def report(name, folder, *timing):
     """Run one setup and print its result; whether all is well."""
     folder.mkdir(parents=True)
     try:
-        figures, violations = soak(name, seconds, folder)
+        figures, violations = soak(name, folder, *timing)
     except Exception:  # The other setups go on.
         figures, violations = "the run broke off", [traceback.format_exc()]
     lines = [f"{name}: {figures}; {len(violations)} violations", *violations]
@@ -109,14 +112,17 @@ def main():
     parser.add_argument(
         "--setup", action="append", choices=list(SETUPS), help=f"({', '.join(DEFAULT_SETUPS)})"
     )
+    parser.add_argument(
+        "--fault-every", type=int, default=FAULT_EVERY, help="seconds (%(default)s)"
+    )
     parser.add_argument("--folder", type=Path, default=TOP / "build/soak", help="(build/soak)")
     arguments = parser.parse_args()
-    seconds = int(60 * max(1, arguments.minutes))
+    timing = int(60 * max(1, arguments.minutes)), max(SAMPLE_EVERY, arguments.fault_every)
     folder = arguments.folder.absolute() / time.strftime("%Y%m%d-%H%M%S")
     print(f"Samples and logs: {folder}", flush=True)
     with ThreadPoolExecutor() as pool:
         names = set(arguments.setup or DEFAULT_SETUPS)
-        outcomes = list(pool.map(lambda name: report(name, seconds, folder / name), names))
+        outcomes = list(pool.map(lambda name: report(name, folder / name, *timing), names))
     return int(not all(outcomes))
 
 

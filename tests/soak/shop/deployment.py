@@ -110,6 +110,12 @@ class Deployment(Shop):
             "connections": self._connections(),
             "store": sum(parts.values()),
             "parts": parts,
+            "vacuums": dict(
+                self.query(
+                    "SELECT relname, autovacuum_count FROM pg_stat_user_tables"
+                    " WHERE schemaname = 'taskmq' AND autovacuum_count > 0"
+                )
+            ),
         }
 
     def _memory(self):
@@ -154,7 +160,7 @@ def outage(server, how):
 @contextlib.contextmanager
 def deployed(variant, store, folder):
     with (
-        services.Postgres() as postgres,
+        services.Postgres({"autovacuum_naptime": "10s"}) as postgres,
         services.Redis({"appendonly": "yes"})
         if store == "redis"
         else contextlib.nullcontext() as redis_server,

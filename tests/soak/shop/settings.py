@@ -1,15 +1,19 @@
 """The settings of examples/django, with short retention, and optionally with the jobs in Redis."""
 
 import os
+from unittest import mock
 
 from mysite.settings import *  # noqa: F403  # as Django's settings modules are extended
 from mysite.settings import DATABASE_URL, USE_CELERY
 
-RETENTION = 20
+RETENTION, OUTBOX_KEY_TTL = 20, 60.0
 STORE_URL = os.environ["STORE_URL"]
 
 if STORE_URL != DATABASE_URL:
     os.environ["TASKMQ_OUTBOX"] = DATABASE_URL
+    # The keys of relayed jobs are kept for an hour, and no setting changes that. A run of an hour
+    # would end before the first of them is deleted.
+    mock.patch("taskmq.outbox.outbox.REPEAT_WINDOW", OUTBOX_KEY_TTL).start()
 
 if USE_CELERY:
     CELERY_BROKER_URL = STORE_URL

@@ -9,7 +9,7 @@ import psycopg
 
 STOCKS = [1_000_000, 1_000_000, 1_000_000, 0]
 """Of each product. Orders for the last one are sold out."""
-MAILING_EVERY = 15
+PACK_EVERY, MAILING_EVERY = 3, 15
 RUSH_MAILINGS, RUSH_EMAILS = 3, [f"reader-{number}@example.com" for number in range(25)]
 
 
@@ -26,7 +26,8 @@ class Traffic:
             self._request(self.shop.place_order, product)
             if second % MAILING_EVERY == 0:
                 self._request(self.shop.start_mailing)
-            self.pack_paid_orders()
+            if second % PACK_EVERY == 0:
+                self.pack_paid_orders()
             if stopped.wait(began + 1 - time.monotonic()):
                 return
 
