@@ -9,6 +9,7 @@ from multiprocessing import get_context
 from typing import Any
 
 import pytest
+from redis import Redis
 from redis.client import PubSub
 from tests import services
 from tests.engine.transports.redis.redis_tools import commands, job, open_store, wanted
@@ -17,7 +18,7 @@ from tests.waiting import PATIENCE, wait_for, wait_for_success
 from taskmq.errors import TransportUnavailable
 from taskmq.model.documents import DocumentChange
 from taskmq.model.ids import new_id
-from taskmq.transport import Release
+from taskmq.transport import Ack, Release
 from taskmq.transports.redis import RedisTransport
 from taskmq.transports.redis import listener as listening
 from taskmq.transports.redis.listener import MAX_UNUSED_CHANNELS
@@ -270,3 +271,18 @@ def test_a_forked_child_has_connections_of_its_own(
     assert len(store.exchange((), wanted(10)).deliveries) == 2
     assert _hears(store, listener)
     listener.close()
+
+
+@pytest.mark.parametrize(("next_lease", "messages"), [(600, 0), (5, 1)])
+def test_a_lease_that_follows_a_settled_one_is_published_only_if_it_ends_earlier(
+    server: services.Redis, store: RedisTransport, next_lease: int, messages: int
+) -> None:
+    store.enqueue([job(workflow="flow"), job(workflow="flow")])
+    (first,) = store.reserve(wanted(limit=1, lease=60))
+    with Redis.from_url(server.url) as client, client.pubsub() as channel:
+        channel.subscribe("{taskmq}:queue:q")
+        assert channel.get_message(timeout=PATIENCE)["type"] == "subscribe"
+        assert store.exchange([Ack(first)], wanted(limit=1, lease=next_lease)).deliveries
+        client.publish("{taskmq}:queue:q", "end")
+        received = iter(lambda: channel.get_message(timeout=PATIENCE)["data"], b"end")
+        assert len(list(received)) == messages

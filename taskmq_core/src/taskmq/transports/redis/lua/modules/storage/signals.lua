@@ -1,10 +1,11 @@
 -- Wake the listeners of queues and jobs.
 --
--- A reservation is published only if its lease ends before the queue's previous next deadline,
--- since listeners must then wake earlier. That message carries the sender's id, so the sender can
--- ignore it. All other changes are always published.
+-- A reservation is published only if its lease ends before every deadline that the queue had when
+-- the call began, since listeners must then wake earlier. That message carries the sender's id, so
+-- the sender can ignore it. All other changes are always published.
 
 local watched = {}  -- by queue: the next deadline before the reservation
+local settled = {}  -- by queue: the earliest end of the leases that this call has removed
 local changed = {}  -- by queue: the message to publish
 local readied = {}
 
@@ -31,10 +32,18 @@ function Signals.watch(queue)
   return watched[queue]
 end
 
+-- Record the end of a removed lease. Listeners still expect to wake by then.
+function Signals.lease_removed(queue, lease_until)
+  if lease_until and lease_until > NOW then
+    settled[queue] = math.min(lease_until, settled[queue] or lease_until)
+  end
+end
+
 -- The next deadline after reserving. Listeners are notified if it became earlier.
 function Signals.watched_due(queue)
-  local before, due = watched[queue], Signals.due(queue)
-  if due and (not before or due < before) then changed[queue] = changed[queue] or ARGS.sender end
+  local before = math.min(watched[queue] or math.huge, settled[queue] or math.huge)
+  local due = Signals.due(queue)
+  if due and due < before then changed[queue] = changed[queue] or ARGS.sender end
   return due
 end
 
