@@ -82,8 +82,7 @@ class LeaseKeeper:
         """
         with self._lock:
             keys = [id(settlement.delivery) for settlement in settlements]
-            for key in keys:
-                self._forget(key)
+            self.bytes -= envelope_bytes([self._held.pop(key) for key in self._held.keys() & keys])
             if self.recalls:
                 for key in keys:
                     self.recalls.pop(key, None)

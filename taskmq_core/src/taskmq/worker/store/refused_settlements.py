@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import logging
+from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import accumulate
 
 from msgspec.structs import replace
 
@@ -117,10 +119,6 @@ def _ascii(text: object) -> str:
 
 def split_by_size(settlements: list[Settlement]) -> tuple[list[Settlement], list[Settlement]]:
     """Split off one exchange's batch from the rest: too many large results block the store."""
-    size = 0
-    for number, settlement in enumerate(settlements):
-        if isinstance(settlement, Ack) and settlement.result is not None:
-            size += len(settlement.result.data)
-        if number and size > MAX_RESULT_BYTES:
-            return settlements[:number], settlements[number:]
-    return settlements, []
+    sizes = [len(s.result.data) if isinstance(s, Ack) and s.result else 0 for s in settlements]
+    count = max(1, bisect_right(list(accumulate(sizes)), MAX_RESULT_BYTES))
+    return settlements[:count], settlements[count:]
