@@ -2,7 +2,7 @@
 
 Seconds depend on the machine, and on who else uses it. How often the store is called, how many
 statements or commands that is, and how many Python functions are called on the way, does not: the
-clock stands still, and one thread does all the work. The ceilings are a tenth above what was
+clock stands still, and one thread does all the work. The ceilings are a few per cent above what was
 counted when they were set, on Python 3.11; those of a run leave room for more calls, since a worker
 looks now and then, by the wall clock, at what is paused and who else is there. Who makes something
 cheaper lowers them; who has to raise one says why.
@@ -194,31 +194,31 @@ def measured(store: Store) -> dict[str, Cost]:
 CEILINGS = {
     "memory": {
         "submit": Cost(61, 1, 1),
-        "run": Cost(87, 0.03, 0.03),
+        "run": Cost(85, 0.03, 0.03),
         "submit_many": Cost(14.4, 0.001, 0.001),
-        "submit_workflow": Cost(37, 0.002, 0.002),
-        "run_workflow": Cost(92, 0.03, 0.03),
+        "submit_workflow": Cost(36, 0.002, 0.002),
+        "run_workflow": Cost(90, 0.03, 0.03),
     },
     "sqlite": {
         "submit": Cost(39, 1, 1.1),
         "run": Cost(30, 0.025, 0.3),
         "submit_many": Cost(1.2, 0.001, 0.01),
         "submit_workflow": Cost(32, 0.002, 1.1),
-        "run_workflow": Cost(34, 0.025, 3.6),
+        "run_workflow": Cost(33, 0.025, 3.6),
     },
     "redis": {
-        "submit": Cost(75, 1, 11),  # two of the commands are for the receipt
-        "run": Cost(32, 0.025, 2.3),  # one is HSTRLEN, which bounds a batch in bytes
+        "submit": Cost(73, 1, 11),  # two of the commands are for the receipt
+        "run": Cost(31, 0.025, 2.3),  # one is HSTRLEN, which bounds a batch in bytes
         "submit_many": Cost(1.4, 0.001, 0.02),
-        "submit_workflow": Cost(28, 0.002, 0.03),
+        "submit_workflow": Cost(26, 0.002, 0.03),
         "run_workflow": Cost(35, 0.025, 3.4),
     },
     "postgres": {
         "submit": Cost(89, 1, 1),  # one call asks whether a pooler was found
-        "run": Cost(31, 0.025, 0.025),
+        "run": Cost(30, 0.025, 0.025),
         "submit_many": Cost(1.4, 0.001, 0.001),
         "submit_workflow": Cost(25, 0.002, 0.002),
-        "run_workflow": Cost(34, 0.025, 0.025),
+        "run_workflow": Cost(33, 0.025, 0.025),
     },
 }
 
@@ -240,7 +240,7 @@ def test_celery_task_cost_stays_within_its_budget(redis_url: str) -> None:
     run. A quarter of ``delay`` goes to the receipt, the connection limit and the check for a
     connection that was cut while idle. Three calls are to helpers shared with RabbitMQ."""
     sent, ran = measured_apart(redis_url, JOBS)
-    assert (sent <= 111, ran <= 137) == (True, True), (sent, ran)
+    assert (sent <= 109, ran <= 127) == (True, True), (sent, ran)
 
 
 def test_celery_task_cost_with_a_stored_result_stays_within_its_budget(
@@ -250,7 +250,7 @@ def test_celery_task_cost_with_a_stored_result_stays_within_its_budget(
     redis_server.cli("CONFIG", "RESETSTAT")
     main, ran = measured_apart(redis_url, JOBS, "with_results")
     asked = calls_of(redis_server)
-    assert (main <= 40, ran <= 200) == (True, True), (main, ran, asked)
+    assert (main <= 35, ran <= 180) == (True, True), (main, ran, asked)
     assert asked["eval"] + asked["evalsha"] < JOBS + 20  # one for each publish
     # The publish: EVAL, with LPUSH and the receipt's GET and SET. Then RPOP, SET and two PUBLISH.
     assert sum(asked.values()) / JOBS < 8.6
