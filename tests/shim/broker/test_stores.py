@@ -1,13 +1,16 @@
 """Job stores beside a broker: named ones, and those that were used when none was named."""
 
 import socket
+from contextlib import closing
 
 import pytest
 from kombu.exceptions import OperationalError
 from tests.servers import fresh_name
 from tests.waiting import wait_for
 
-from celery import chord
+from celery import Celery, chord
+from taskmq_celery.wire.broker.admin import BrokerAdmin
+from taskmq_celery.wire.broker.drivers.rabbitmq import admin
 
 pytestmark = pytest.mark.filterwarnings("ignore:The ``noload`` loader")  # in kombu's models
 
@@ -79,3 +82,12 @@ def test_a_sqla_url_works_without_sqlalchemy(sql):
     sql.program.ask("import proj; proj.note.delay('stored'); print(1)")
     sql.worker()
     assert sql.notes(1) == ["stored"]
+
+
+def test_the_check_for_a_former_store_keeps_no_connection(proxy, monkeypatch):
+    monkeypatch.setattr(admin, "IDLE_TIMEOUT", 3600)
+    app = Celery(broker=proxy.url, set_as_current=False)
+    with app, closing(BrokerAdmin(app)) as broker, broker.driver() as driver:
+        assert not driver.has_exchange("taskmq")
+        assert proxy.round_trips
+        wait_for(lambda: not proxy.connections, "the connection to close")

@@ -8,7 +8,7 @@ import socket
 import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager, suppress
+from contextlib import AbstractContextManager, closing, suppress
 from functools import partial
 from typing import Any
 
@@ -327,7 +327,8 @@ class RabbitMQDriver(Driver):
         return 0
 
     def has_exchange(self, name: str) -> bool:
-        with suppress(NotFound), self._reader.channel() as channel:
+        # An idle worker asks again and again, and must not hold a further connection for that.
+        with closing(self._reader), suppress(NotFound), self._reader.channel() as channel:
             channel.exchange_declare(name, "direct", passive=True)
             return True
         return False
