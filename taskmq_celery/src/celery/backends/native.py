@@ -69,10 +69,19 @@ class NativeBackend(StoreChords):
 
     # -- tasks that travel as messages -------------------------------------------------------
 
+    _kept_mode: tuple[int, Mode] | None = None
+
     @property
     def _mode(self) -> Mode:
+        """Each reply asks several times, which is slow if the settings have a source."""
+        revision = self.app.conf.revision
+        if self._kept_mode is not None and self._kept_mode[0] == revision:
+            return self._kept_mode[1]
         with properly_configured():
-            return mode_of(self.app)
+            mode = mode_of(self.app)
+        if mode.has_kombu_consumer:  # On Redis, it also depends on the queues.
+            self._kept_mode = revision, mode
+        return mode
 
     def needs_outcome(self, request: Any) -> bool:
         """Whether the tracer has to report this run, beside the engine's record."""

@@ -49,13 +49,16 @@ def mode_of(app: CeleryApp) -> Mode:
     """
     conf = app.conf
     url = conf.broker_write_url  # loads the settings, which may change their revision
-    key = conf.revision, url, os.environ.get("TASKMQ_WIRE")
+    if conf.is_live:  # its source, such as Django's settings, may change unnoticed
+        return _choose_mode(app)
+    scripting, state = known(conf), (conf.broker_transport_options or {}).get("state")
+    key = conf.revision, url, scripting, state, os.environ.get("TASKMQ_WIRE")
     chosen: tuple[object, Mode] | None = vars(conf).get("_mode")
     if chosen and chosen[0] == key:
         return chosen[1]
     mode = _choose_mode(app)
     # Redis may still say that it lacks Lua, and a queue with an exchange may be added at any time.
-    if not (mode.has_lua_intake and (conf.task_queues or known(conf) == "unknown")):
+    if not (mode.has_lua_intake and (conf.task_queues or scripting == "unknown")):
         vars(conf)["_mode"] = key, mode
     return mode
 
