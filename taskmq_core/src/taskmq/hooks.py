@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from .config import Config
     from .execution.executor import Outcome
 
-__all__ = ["MOST_HELD", "PROCESS_HOOKS", "WorkerHook", "call_hooks", "hooks_of"]
+__all__ = ["MOST_HELD", "PROCESS_HOOKS", "RUN_HOOKS", "WorkerHook", "call_hooks", "hooks_of"]
 
 # The worker imports this module, so these two are not imported from it. An override can still
 # annotate its parameters with the real classes.

@@ -212,7 +212,7 @@ class EngineWorker:
         # A crash loses every at-most-once job that the worker holds: it holds only running ones.
         prefetch = plan.concurrency if at_most_once_tasks(celery_app) else plan.prefetch
         timing = lease_settings(celery_app.conf) or (GREEN_LEASE if pool in LIBRARIES else {})
-        if broker_of(celery_app.conf).is_idle_without_polling:
+        if broker_of(celery_app.conf).polls_rarely:
             timing = _with_idle_intervals(celery_app.conf, timing)
         self.engine = engine_for(
             celery_app,

@@ -349,7 +349,7 @@ class Scheduler:
         if not carries_control(self.app.conf.broker_write_url):
             return None
         producer = self.Producer(self._ensure_connected(), auto_declare=False)
-        if broker_of(self.app.conf).needs_socket_care:
+        if broker_of(self.app.conf).needs_socket_management:
             close_idle_sockets(producer.channel, keep_one=True)
         return producer
 

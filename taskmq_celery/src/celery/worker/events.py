@@ -201,7 +201,7 @@ class WorkerDispatcher(EventDispatcher):
                 serializer=self.serializer,
                 auto_declare=False,
             )
-            if broker_of(self.app.conf).needs_socket_care:
+            if broker_of(self.app.conf).needs_socket_management:
                 close_idle_sockets(self.producer.channel, keep_one=True)
         for group, events in groupby(batch, lambda event: group_from(event[0])):
             if group == "task":

@@ -32,11 +32,11 @@ class Broker:
     """Priority 0 runs first. In the engine and on RabbitMQ, the highest runs first."""
     broadcasts_by_pubsub: bool = False
     """Control commands and events reach only the clients that are subscribed at that moment."""
-    needs_socket_care: bool = False
+    needs_socket_management: bool = False
     """kombu sets no socket timeouts, and leaves idle sockets open."""
     needs_connection_retries: bool = False
     """The engine's transport does not retry a refused connection by itself."""
-    is_idle_without_polling: bool = False
+    polls_rarely: bool = False
     """Celery's idle workers and waiting callers send no commands, so the shim polls rarely."""
 
 
@@ -72,9 +72,9 @@ REDIS = Broker(
     has_lua_intake=True,
     reverses_priorities=True,
     broadcasts_by_pubsub=True,
-    needs_socket_care=True,
+    needs_socket_management=True,
     needs_connection_retries=True,
-    is_idle_without_polling=True,
+    polls_rarely=True,
 )
 
 REDIS_WITHOUT_LUA = replace(

@@ -19,7 +19,7 @@ def is_py_amqp(connection: Any) -> bool:
 
 def socket_options(conf: Any) -> dict[str, Any]:
     """Transport options that bound every wait; kombu sets no timeout. Empty for other brokers."""
-    if not broker_of(conf).needs_socket_care:
+    if not broker_of(conf).needs_socket_management:
         return {}
     given = conf.broker_transport_options or {}
     names = "socket_timeout", "socket_connect_timeout"

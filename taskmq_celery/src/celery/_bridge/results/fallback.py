@@ -60,7 +60,7 @@ class Schedule:
 def lookup_interval(app: Celery) -> float:
     """The minimum seconds between two lookups of a task. On Redis, Celery makes none."""
     try:
-        return MIN_INTERVAL if broker_of(app.conf).is_idle_without_polling else 0.0
+        return MIN_INTERVAL if broker_of(app.conf).polls_rarely else 0.0
     except ConfigError:
         return 0.0
 

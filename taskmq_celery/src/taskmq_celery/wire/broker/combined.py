@@ -44,9 +44,7 @@ class BrokerTransport(MergedTransport):
         self.chosen = chosen_store(app)
         self.implicit = [] if self.chosen else implicit_stores(app, self.queues)
         self._is_store_in_broker = broker_of(app.conf).can_hold_store
-        self._has_warned = (
-            self._is_store_in_broker
-        )  # every worker can open the store on its own broker
+        self._has_warned = False
         if self.chosen:
             super().__init__(self.chosen, [self.queues])
         else:

@@ -65,7 +65,7 @@ class Maintenance:
         self.due_at = now + self._idle_interval
 
     def run(self, now: float) -> None:
-        """Errors are logged."""
+        """Run the store's maintenance and the prunings that are due. Errors are only logged."""
         self.has_run = True
         interval = self._idle_interval
         self._fetcher.stall_detector.at(LoopPhase.STORE)
