@@ -148,7 +148,8 @@ function Indexes.remove(job, is_ready)
     if not is_ready and job.deliveries > 0 then Store.write('ZREM', 'suspended:' .. queue, id) end
   elseif state == 'RUNNING' then
     Store.write('ZREM', 'leased:' .. queue, Indexes.leased_member(id))
-    Signals.lease_removed(queue, job.lease_until)
+    -- The lease of an inbound message was never published.
+    if not job.list then Signals.lease_removed(queue, job.lease_until) end
   elseif state == 'WAITING' then
     Store.write('ZREM', 'waiting:' .. queue, id)
   elseif state == 'FAILED' then
