@@ -168,15 +168,15 @@ class Settings(MutableMapping[str, Any]):
             raise KeyError(name)
         return value
 
-    def get(self, name: str, default: Any = None) -> Any:
+    def get(self, key: str, default: Any = None) -> Any:
         """A setting, or ``default`` if there is none of that name."""
         known = self._known  # keep this dict: a change in another thread replaces it
-        if name in known:
-            value = known[name]
+        if key in known:
+            value = known[key]
         else:
-            value = self._find(name if name in SETTINGS else self._name(name), _MISSING)
+            value = self._find(key if key in SETTINGS else self._name(key), _MISSING)
             if not self.is_live:
-                known[name] = value
+                known[key] = value
         return default if value is _MISSING else value
 
     def _find(self, name: str, missing: Any) -> Any:

@@ -14,8 +14,8 @@ BRACKETS: tuple[tuple[Any, str, str], ...] = (
     (frozenset, "frozenset({", "})"),
     (set, "{", "}"),
 )
-PLAIN = frozenset({int, float, bool, type(None)})
-SCALARS = PLAIN | {str}
+PLAIN = (int, float, bool, type(None))
+SCALARS = frozenset({*PLAIN, str})
 BUILT_IN = SCALARS | {dict, list, tuple}
 SMALL_SIZE = 2048
 """The most items and characters on one level of a small value."""
@@ -33,13 +33,13 @@ def saferepr(
         type(o) is str and (maxlen is None or len(o) < maxlen) and "\\" not in o
     ):
         return repr(o)
-    if not seen and _is_small(o, maxlevels):
-        try:
+    try:
+        if not seen and _is_small(o, maxlevels):
             text = repr(o)
             if maxlen is None or len(text) <= maxlen:
                 return text
-        except ValueError:  # an int with too many digits
-            pass
+    except (TypeError, ValueError):  # an unhashable class, or an int with too many digits
+        pass
     return _Writer(maxlen, maxlevels, seen or set()).write(o)
 
 
