@@ -5,13 +5,14 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Iterator
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from billiard.einfo import ExceptionInfo, ExceptionWithTraceback
 
 from celery import Celery, Task, signals, uuid
 from celery.app import trace
-from celery.exceptions import Ignore, Reject, Retry
+from celery.exceptions import Ignore, InvalidTaskError, Reject, Retry
 
 pytestmark = pytest.mark.unit
 
@@ -456,3 +457,17 @@ def test_the_frames_of_a_failed_task_are_released(app: Celery) -> None:
         frames.append(trace_.tb_frame)
         trace_ = trace_.tb_next
     assert not any("held" in frame.f_locals for frame in frames)
+
+
+@pytest.mark.parametrize("name", ["Context", "task_has_custom", "_signal_internal_error"])
+def test_the_tracer_uses_a_name_that_is_patched_in_celerys_module(app, monkeypatch, name):
+    @app.task(name="t.patched")
+    def patched(): ...
+
+    spy = Mock(wraps=getattr(trace, name))
+    monkeypatch.setattr(trace, name, spy)
+    run = trace.build_tracer(patched.name, patched, eager=True, app=app)
+    assert run("id", (), {}).info is None
+    with pytest.raises(InvalidTaskError):
+        run("id", (), "no mapping")
+    assert spy.called

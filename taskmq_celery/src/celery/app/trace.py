@@ -53,8 +53,6 @@ from celery._bridge.execution.tracer import (
     Tracer,
     keep_children,
     keep_outcome,
-    signal_internal_error,
-    task_has_custom,
     trace_ok_t,
 )
 from celery._state import _task_stack, get_current_app
@@ -272,6 +270,12 @@ def _repr(value: Any) -> str:
         return f"<no text: repr() raised {type(error).__name__}>"
 
 
+def task_has_custom(task: Any, attr: str) -> bool:
+    """Whether a task's ``attr`` is overridden by a subclass or patched on `Task`."""
+    kind, base_module = task.__class__, BaseTask.__module__  # not type(): a task may be a proxy
+    return mro_lookup(kind, attr, stop={BaseTask, object}, monkey_patched=[base_module]) is not None
+
+
 def traceback_clear(exc: Any = None) -> None:
     """Clear the local variables in the traceback of ``exc``, or of the exception being handled."""
     trace = getattr(exc, "__traceback__", None) or sys.exc_info()[2]
@@ -338,7 +342,7 @@ def trace_task(
     except Reject:
         raise
     except Exception as error:
-        signal_internal_error(task, uuid, args, kwargs, given, error)
+        _signal_internal_error(task, uuid, args, kwargs, given, error)
         einfo = report_internal_error(task, error)
     return trace_ok_t(einfo, TraceInfo(FAILURE, einfo.exception), 0.0, None)
 
@@ -424,6 +428,25 @@ def report_internal_error(task: Any, exc: BaseException) -> Any:
             stacklevel=2,
         )
         return einfo
+    finally:
+        del trace
+
+
+def _signal_internal_error(
+    task: Any, uuid: str, args: Any, kwargs: Any, request: Any, exc: BaseException
+) -> None:
+    trace = exc.__traceback__
+    try:
+        signals.task_internal_error.send(
+            sender=task,
+            task_id=uuid,
+            args=args,
+            kwargs=kwargs,
+            request=request,
+            exception=exc,
+            traceback=trace,
+            einfo=ExceptionInfo((type(exc), exc, trace), internal=True),
+        )
     finally:
         del trace
 

@@ -22,16 +22,11 @@ from collections.abc import Callable, Mapping
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any, Protocol
 
-from billiard.einfo import ExceptionInfo
-
 from celery import signals
 from celery._bridge.steps.suspension import SUSPENDED, JobSuspended, check_steps
 from celery._state import _task_stack
-from celery.app.task import Context
-from celery.app.task import Task as BaseTask
 from celery.exceptions import Ignore, InvalidTaskError, Reject, Retry
 from celery.states import FAILURE, IGNORED, REJECTED, RETRY, STARTED, SUCCESS
-from celery.utils.objects import mro_lookup
 from taskmq_celery.execution.request_state import (
     CHECK_RESULT,
     KEEP_OUTCOME,
@@ -62,8 +57,6 @@ __all__ = (
     "Tracer",
     "keep_children",
     "keep_outcome",
-    "signal_internal_error",
-    "task_has_custom",
     "trace_ok_t",
 )
 
@@ -76,6 +69,8 @@ class TraceModule(Protocol):
 
     logger: logging.Logger
     AsyncResult: Callable[..., Any]
+    Context: Callable[..., Any]
+    task_has_custom: Callable[[Any, str], bool]
     send_prerun: Callable[..., object]
     send_postrun: Callable[..., object]
     send_success: Callable[..., object]
@@ -83,6 +78,7 @@ class TraceModule(Protocol):
     log_suspension: Callable[[str, Any, str], None]
     log_hook_failure: Callable[[str, Any, str, Exception], None]
     report_internal_error: Callable[[Any, BaseException], Any]
+    _signal_internal_error: Callable[..., None]
     traceback_clear: Callable[[BaseException], None]
 
 
@@ -104,10 +100,10 @@ class Tracer:
         self.loader = loader
         self.module = module
         self.deduplicates = app.conf.worker_deduplicate_successful_tasks and task.acks_late
-        self.has_call = task_has_custom(task, "__call__")
-        self.has_before_start = task_has_custom(task, "before_start")
-        self.has_on_success = task_has_custom(task, "on_success")
-        self.has_after_return = task_has_custom(task, "after_return")
+        self.has_call = module.task_has_custom(task, "__call__")
+        self.has_before_start = module.task_has_custom(task, "before_start")
+        self.has_on_success = module.task_has_custom(task, "on_success")
+        self.has_after_return = module.task_has_custom(task, "after_return")
 
     def trace_task(self, uuid: str, args: Any, kwargs: Any, request: Any = None) -> Any:
         """Run the task once. See `celery.app.trace.build_tracer`."""
@@ -119,7 +115,9 @@ class Tracer:
         try:
             if not hasattr(kwargs, "items"):
                 raise InvalidTaskError("Task keyword arguments is not a mapping")
-            context = Context(request or {}, args=args, called_directly=False, kwargs=kwargs)
+            context = self.module.Context(
+                request or {}, args=args, called_directly=False, kwargs=kwargs
+            )
             if self.deduplicates and (done := self._earlier_result(context, uuid)):
                 context.get(PREVIOUS_RESULT, []).append(done[0])  # stored at settlement
                 return self.result_type(None, None, 0.0, None)
@@ -131,7 +129,7 @@ class Tracer:
         except Exception as exc:
             if self.propagate:
                 raise
-            signal_internal_error(self.task, uuid, args, kwargs, request, exc)
+            self.module._signal_internal_error(self.task, uuid, args, kwargs, request, exc)
             if self.eager:
                 raise
             returned = self.module.report_internal_error(self.task, exc)
@@ -165,7 +163,7 @@ class Tracer:
             except Exception as exc:  # the body cannot start, so the task has failed
                 if self.eager or self.propagate:
                     raise
-                signal_internal_error(task, uuid, args, kwargs, request, exc)
+                self.module._signal_internal_error(task, uuid, args, kwargs, request, exc)
                 self.module.report_internal_error(task, exc)
                 state, retval = FAILURE, exc
                 return self._on_error(context, FAILURE, exc)
@@ -354,28 +352,3 @@ def keep_children(task: Any, req: Any) -> None:
     """Store the tasks that this task has sent, beside the engine's record."""
     if not (req.called_directly or req.is_eager) and hasattr(task.backend, "keep_children"):
         record(task.backend, "keep_children", req.id, req)
-
-
-def task_has_custom(task: Any, attr: str) -> bool:
-    """Whether a task's ``attr`` is overridden by a subclass or patched on `Task`."""
-    kind, base_module = task.__class__, BaseTask.__module__  # not type(): a task may be a proxy
-    return mro_lookup(kind, attr, stop={BaseTask, object}, monkey_patched=[base_module]) is not None
-
-
-def signal_internal_error(
-    task: Any, uuid: str, args: Any, kwargs: Any, request: Any, exc: BaseException
-) -> None:
-    trace = exc.__traceback__
-    try:
-        signals.task_internal_error.send(
-            sender=task,
-            task_id=uuid,
-            args=args,
-            kwargs=kwargs,
-            request=request,
-            exception=exc,
-            traceback=trace,
-            einfo=ExceptionInfo((type(exc), exc, trace), internal=True),
-        )
-    finally:
-        del trace
