@@ -106,6 +106,23 @@ for each in pkgutil.iter_modules(taskmq.__path__):
     python("-c", "import pkgutil, sys; [*map(pkgutil.resolve_name, sys.argv[1:])]", *names)
 
 
+def test_released_names_in_the_regrouped_packages_are_found(source_of):
+    listing = """
+import importlib, pkgutil
+for package in ("taskmq.worker", "taskmq.testing.simulation"):
+    for each in pkgutil.iter_modules(importlib.import_module(package).__path__, package + "."):
+        if not each.name.endswith("main") and "__" not in each.name:
+            for name in getattr(importlib.import_module(each.name), "__all__", ()):
+                print(f"{each.name}:{name}")
+"""
+    names = python("-c", listing, source=source_of(THIRD)).split()
+    assert "taskmq.testing.simulation.ledger:Ledger" in names
+    names += ["taskmq.worker:health.Health", "taskmq.cli.values:counted"]
+    python(
+        "-c", "import pkgutil, sys; [*map(pkgutil.resolve_name, sys.argv[1:])]", *reversed(names)
+    )
+
+
 def test_released_worker_modules_import_as_todays_modules(source_of):
     folder = Path(source_of(THIRD).split(os.pathsep)[0], "taskmq", "worker")
     released = {path.stem for path in folder.glob("[!_]*.py")}

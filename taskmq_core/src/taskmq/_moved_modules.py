@@ -23,6 +23,12 @@ MOVED = {
     "taskmq.plans": "taskmq.model.workflow_plans",
     "taskmq.references": "taskmq.model.payload_references",
     "taskmq.sealing": "taskmq.client.envelope_builder",
+    "taskmq.testing.simulation.coroutines": "taskmq.testing.simulation.asyncio_pool",
+    "taskmq.testing.simulation.ledger": "taskmq.testing.simulation.run_tracker",
+    "taskmq.testing.simulation.observer": "taskmq.testing.simulation.checker",
+    "taskmq.testing.simulation.slots": "taskmq.testing.simulation.pools",
+    "taskmq.testing.simulation.stepped": "taskmq.testing.simulation.stepped_worker",
+    "taskmq.testing.simulation.watch": "taskmq.testing.simulation.wrappers",
     "taskmq.turns": "taskmq.model.weighted_turns",
     "taskmq.verdicts": "taskmq.execution.outcomes",
     "taskmq.web.monitor.workers": "taskmq.admin.remote_workers",
@@ -61,6 +67,13 @@ RENAMED = {
     },
     "taskmq.ids": {"offspring_id": "child_id"},
     "taskmq.sealing": {"Sealer": "EnvelopeBuilder"},
+    "taskmq.testing.simulation.ledger": {"Ledger": "RunTracker"},
+    "taskmq.testing.simulation.observer": {"Observer": "ModelChecker"},
+    "taskmq.testing.simulation.slots": {"ChildPool": "ProcessPool", "Script": "TaskBehaviour"},
+    "taskmq.testing.simulation.watch": {
+        "StoreSide": "CheckedTransport",
+        "WorkerSide": "WorkerView",
+    },
     "taskmq.verdicts": {"Verdicts": "OutcomeResolver", "PUT_OFF": "OUTAGE_DELAY"},
 }
 """The exports of a moved module that have another name, or another module, today."""

@@ -9,9 +9,10 @@ from typing import Any
 from taskmq import ConfigError
 from taskmq.codec import BUILT_IN, SKIPPED, Payload
 from taskmq.model.payload_references import OFFLOADED
+from taskmq.support.text import counted
 from taskmq.support.units import parse_duration
 
-__all__ = ["parse_instant", "parse_json", "parse_value", "payload_text", "shorten"]
+__all__ = ["counted", "parse_instant", "parse_json", "parse_value", "payload_text", "shorten"]
 
 EXAMPLES = {list: '[1, "a"]', dict: '{"name": 1}'}
 
