@@ -327,3 +327,8 @@ def test_djangos_time_zone_is_read_outside_the_namespace():
     with Celery(set_as_current=False) as app:
         app.config_from_object({"TIME_ZONE": "Asia/Tokyo"}, namespace="CELERY")
         assert str(app.timezone) == "Asia/Tokyo"
+
+
+def test_get_takes_the_keywords_of_a_mapping(app):
+    assert app.conf.get(key="task_default_queue") == "celery"
+    assert app.conf.get(key="no_such_setting", default=1) == 1

@@ -245,3 +245,15 @@ def test_a_time_in_a_dst_gap_moves_forward() -> None:
 
 def test_rate_accepts_hours_fractions_and_none() -> None:
     assert (time.rate("10/h"), time.rate("2.5/s"), time.rate(None)) == (10 / 60 / 60, 2.5, 0)
+
+
+def test_saferepr_accepts_an_unhashable_class_and_no_level_limit():
+    class Unhashable(type):
+        __hash__ = None
+
+    class Value(metaclass=Unhashable):
+        def __repr__(self):
+            return "value"
+
+    assert saferepr([Value()]) == "[value]"
+    assert saferepr(b"x", maxlevels=None) == "b'x'"

@@ -361,3 +361,15 @@ def test_a_message_is_delivered_where_lindex_is_denied(start_service: Callable[.
     server = start_service(services.Redis, users=["user default on nopass ~* &* +@all -lindex"])
     with closing(Side(server.url)) as side:
         assert list(side.ack(side.lease("a")).settled) == [Settled.DONE]
+
+
+def test_the_lease_after_a_messages_is_published(start_service):
+    """The message's own lease was not, so a listener may know of no deadline."""
+    with closing(Side(start_service(services.Redis).url)) as side:
+        taken = side.lease("message")
+        with side.redis.pubsub() as channel:
+            channel.subscribe("{taskmq}:queue:q")
+            assert channel.get_message(timeout=PATIENCE)["type"] == "subscribe"
+            assert side.store.exchange([Ack(taken, spawn=[job()])], wanted(lease=600)).deliveries
+            side.redis.publish("{taskmq}:queue:q", "end")
+            assert channel.get_message(timeout=PATIENCE)["data"] != b"end"
