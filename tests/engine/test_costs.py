@@ -3,9 +3,8 @@
 Seconds depend on the machine, and on who else uses it. How often the store is called, how many
 statements or commands that is, and how many Python functions are called on the way, does not: the
 clock stands still, and one thread does all the work. The ceilings are a few per cent above what was
-counted when they were set, on Python 3.11; those of a run leave room for more calls, since a worker
-looks now and then, by the wall clock, at what is paused and who else is there. Who makes something
-cheaper lowers them; who has to raise one says why.
+counted when they were set, on Python 3.11. Lower a ceiling when its cost falls, and give a reason
+when you raise one.
 """
 
 from __future__ import annotations
@@ -30,6 +29,7 @@ from taskmq.testing.wrapper import TransportWrapper
 from taskmq.transports.postgres import PostgresTransport
 from taskmq.transports.redis import receipts
 from taskmq.worker import Worker
+from taskmq.worker.periodic import PeriodicRunner
 from taskmq.workflow import Workflow
 
 from .shim_costs import functions_of, measured_apart
@@ -62,6 +62,18 @@ class Store:
 def _ids_without_a_carry(monkeypatch: pytest.MonkeyPatch) -> None:
     """The counter starts at random. A batch across a multiple of 2**18 costs a call for each id."""
     monkeypatch.setattr(ids, "_count", itertools.count())
+
+
+@pytest.fixture(autouse=True)
+def _no_unanswered_writes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A write that failed in an earlier test would cost each submit two more calls."""
+    monkeypatch.setattr(receipts._state, "unanswered", {})
+
+
+@pytest.fixture(autouse=True)
+def _no_periodic_checks(monkeypatch: pytest.MonkeyPatch) -> None:
+    """They run by the wall clock, so a slow machine would count more of their store calls."""
+    monkeypatch.setattr(PeriodicRunner, "start", lambda runner: None)
 
 
 @pytest.fixture
@@ -194,31 +206,31 @@ def measured(store: Store) -> dict[str, Cost]:
 CEILINGS = {
     "memory": {
         "submit": Cost(61, 1, 1),
-        "run": Cost(85, 0.03, 0.03),
+        "run": Cost(85, 0.018, 0.018),
         "submit_many": Cost(14.4, 0.001, 0.001),
         "submit_workflow": Cost(36, 0.002, 0.002),
-        "run_workflow": Cost(90, 0.03, 0.03),
+        "run_workflow": Cost(90, 0.018, 0.018),
     },
     "sqlite": {
         "submit": Cost(39, 1, 1.1),
-        "run": Cost(30, 0.025, 0.3),
+        "run": Cost(30, 0.018, 0.3),
         "submit_many": Cost(1.2, 0.001, 0.01),
         "submit_workflow": Cost(32, 0.002, 1.1),
-        "run_workflow": Cost(33, 0.025, 3.6),
+        "run_workflow": Cost(33, 0.018, 3.6),
     },
     "redis": {
         "submit": Cost(73, 1, 11),  # two of the commands are for the receipt
-        "run": Cost(31, 0.025, 2.3),  # one is HSTRLEN, which bounds a batch in bytes
+        "run": Cost(31, 0.018, 2.3),  # one is HSTRLEN, which bounds a batch in bytes
         "submit_many": Cost(1.4, 0.001, 0.02),
         "submit_workflow": Cost(26, 0.002, 0.03),
-        "run_workflow": Cost(35, 0.025, 3.4),
+        "run_workflow": Cost(35, 0.018, 3.4),
     },
     "postgres": {
         "submit": Cost(89, 1, 1),  # one call asks whether a pooler was found
-        "run": Cost(30, 0.025, 0.025),
+        "run": Cost(30, 0.018, 0.018),
         "submit_many": Cost(1.4, 0.001, 0.001),
         "submit_workflow": Cost(25, 0.002, 0.002),
-        "run_workflow": Cost(33, 0.025, 0.025),
+        "run_workflow": Cost(33, 0.018, 0.018),
     },
 }
 
