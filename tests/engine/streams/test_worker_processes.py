@@ -107,6 +107,9 @@ def test_entries_survive_repeated_kills_of_two_workers(
             victim.wait()
             workers[turn % 2] = start("--pool", ("threads", "processes")[turn % 2], lease=3)
             wait_for(lambda: sum(not each.is_stale(0) for each in app.transport.workers()) >= 2)
+        # Only a stall is a fault: on a busy machine, the whole backlog outlasts a single wait.
+        while unread := lag(client):
+            wait_for(lambda before=unread: lag(client) < before, "progress")
         wait_for(lambda: is_drained(client) and app.transport.stats() == [])
     print(f"{interrupted} of {rounds} kills hit pending entries; {len(runs('entries'))} runs")
     assert interrupted >= rounds // 2
@@ -115,6 +118,10 @@ def test_entries_survive_repeated_kills_of_two_workers(
     assert (client.xlen("numbers"), pending(client, "numbers", "other")) == (entries, 10)
     unread = client.xreadgroup("other", "theirs", {"numbers": ">"})[0][1]
     assert len(unread) == entries - 10
+
+
+def lag(client):
+    return next(each["lag"] for each in client.xinfo_groups("numbers") if each["name"] == b"taskmq")
 
 
 def is_drained(client):
