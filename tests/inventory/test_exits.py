@@ -177,7 +177,14 @@ def test_a_worker_ends_when_its_terminal_closes(deploy):
     site = deploy()
     near, far = pty.openpty()
     command = [sys.executable, "-m", "celery", "-A", "proj", "-q", "worker", "-P", "solo"]
-    with subprocess.Popen(command, cwd=site.folder, env=site.environment, stdout=far) as worker:
+    with subprocess.Popen(
+        command,
+        cwd=site.folder,
+        env=site.environment,
+        stdout=far,
+        # Under nohup, the worker would inherit an ignored SIGHUP.
+        preexec_fn=lambda: signal.signal(signal.SIGHUP, signal.SIG_DFL),
+    ) as worker:
         try:
             site.notes("ready", 1)
             worker.send_signal(signal.SIGHUP)
