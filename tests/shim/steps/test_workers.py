@@ -161,6 +161,30 @@ def test_tasks_suspend_and_resume(request, deploy, broker, pool, hooked):
 
 
 @pytest.mark.parametrize(
+    "broker",
+    ["redis+messages", "redis+pickle", "redis_without_lua+messages", "rabbitmq+messages"],
+)
+def test_signals_reach_a_replacement_that_is_taken_after_its_task_has_ended(deploy, broker):
+    shop = deploy(broker)
+    result = shop.tasks["renews"].delay(2)
+    for year in range(3):
+        result.signal("approval", year)
+    shop.start("solo", C_FORCE_ROOT="1")
+    assert result.get(PATIENCE) == 2
+
+
+def test_a_task_that_a_message_has_replaced_can_be_revoked_while_it_waits(deploy):
+    shop = deploy("redis+messages")
+    result = shop.tasks["renews"].delay(1)
+    result.signal("approval", 0)
+    shop.start("solo")
+    wait_for(lambda: shop.notes("task_postrun", result.id, "SUSPENDED"))
+    shop.wait_until_waiting(result)
+    result.revoke()
+    wait_for(lambda: result.state == "REVOKED")
+
+
+@pytest.mark.parametrize(
     ("broker", "pool"),
     [
         ("redis", "prefork"),

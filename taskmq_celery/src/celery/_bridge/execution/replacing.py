@@ -12,6 +12,7 @@ from celery._bridge.publishing.hooks import publish_hook
 from celery._bridge.publishing.job_publishing import graph_of
 from celery._bridge.publishing.route import as_messages
 from celery._bridge.publishing.stepwise import as_steps, is_step
+from celery._bridge.steps.suspension import has_steps
 from celery.backends.added_parts import AFTER_HEADER, record_added
 from celery.canvas import _chain, _chord, group, maybe_signature
 from celery.canvas.allow_list import reason_against_workflow
@@ -20,9 +21,10 @@ from celery.canvas.route import counts_chords
 from celery.canvas.walking import all_tasks, has_chord, last_tasks
 from celery.exceptions import Ignore, ImproperlyConfigured
 from taskmq import current_task
+from taskmq.context import active_context
 from taskmq_celery.execution.request_state import ADDITIONS, FOLLOWS
 from taskmq_celery.graph import Place
-from taskmq_celery.message import Member
+from taskmq_celery.message import Member, task_id_of
 from taskmq_celery.wire.mode import mode_of
 
 from .callbacks import take_over_successors
@@ -103,16 +105,29 @@ def start_replacement(task: Any, sig: Any) -> Any:
         return sig.apply().get()
     additions = vars(request).get(ADDITIONS)
     if additions is not None and additions.has_left_workflow:
+        _leave_signals(task.app, request)
         with as_messages():
             requeue_on_outage(request, sig.delay)
         raise Ignore("Replaced by new task")
     if not _is_replaced_in_engine(task.app, request, sig):
+        _leave_signals(task.app, request)
         with as_steps(ADDITIONS in vars(request)):
             continue_canvas(request, sig.delay)
         raise Ignore("Replaced by new task")
     graph = graph_of(task.app, sig, place=_place(request), taken=frozenset({request.id}))
     graph.inherit_children(vars(request).get(FOLLOWS) or ())
     raise Replaced(graph)
+
+
+def _leave_signals(app: Celery, request: Any) -> None:
+    """Keep the running job's unconsumed signals for the message that replaces it."""
+    context = active_context.get()
+    if context is None or task_id_of(context.envelope) != request.id:
+        return
+    if has_steps(app.conf, context):
+        from celery._bridge.steps.signals import leave_signals  # most programs send none
+
+        requeue_on_outage(request, lambda: leave_signals(app, request.id, context.id))
 
 
 def _needs_messages(app: Celery, request: Any, sig: Any) -> bool:

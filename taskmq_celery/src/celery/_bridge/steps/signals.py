@@ -36,6 +36,7 @@ __all__ = [
     "continuing_jobs",
     "has_finished",
     "is_over",
+    "leave_signals",
     "pass_on_signals",
 ]
 
@@ -47,6 +48,8 @@ class Mailbox(msgspec.Struct, array_like=True):
 
     signals: dict[str, bytes] = {}
     job: str | None = None
+    is_replaced: bool = False
+    """Whether a message has replaced the task, so that its next job may have the same id."""
 
 
 _encode, _decode = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(Mailbox).decode
@@ -63,7 +66,7 @@ def add_signal(app: Celery, task_id: str, document: str, data: bytes) -> bool:
 def _add_signal(app: Celery, task_id: str, document: str, data: bytes) -> bool:
     store = engine_for(app).transport
     (record,) = store.get([task_id])
-    is_continued = bool(continuing_jobs(app, [task_id]))
+    is_continued = _is_continued(app, task_id)
     if record is None and not (
         is_continued or mode_of(app).sends_task_messages or is_observed() or app_hook(app)
     ):
@@ -73,14 +76,21 @@ def _add_signal(app: Celery, task_id: str, document: str, data: bytes) -> bool:
     # A waiting job was replaced, or its predecessor may publish it again.
     is_final = record is not None and record.state is not JobState.WAITING and not is_continued
     if is_final and checkpoints_of(store).wake(task_id, {document: data}):
-        if not continuing_jobs(app, [task_id]):
+        if not _is_continued(app, task_id):
             return True
-        # It was replaced meanwhile, and its successor may have taken the other signals already.
-        if document not in step_records.read(store, task_id).unconsumed_signals():
+        # It was replaced meanwhile: its successor may have taken the other signals already, and
+        # the job may be deleted.
+        known = step_records.read(store, task_id)
+        if document in known.signals and document not in known.unconsumed_signals():
             return True
     mailbox = _update(app, task_id, lambda box: box.signals.setdefault(document, data))
     checkpoints_of(store).wake(mailbox.job or task_id, {document: data})
     return True
+
+
+def _is_continued(app: Celery, task_id: str) -> bool:
+    mailbox = _read(app, [task_id]).get(task_id, Mailbox())
+    return mailbox.is_replaced or mailbox.job is not None
 
 
 def is_over(app: Celery, task_id: str, record: JobRecord | None) -> bool:
@@ -121,6 +131,13 @@ def collect_signals(app: Celery, task_id: str, job_id: str) -> None:
         found = store.documents(MAILBOX, [task_id])
         if found and custom_states.payload_of(found[0]) == _encode(Mailbox()):
             custom_states.remove(store, found)
+
+
+def leave_signals(app: Celery, task_id: str, job_id: str) -> None:
+    """Before a message replaces a job, which may be deleted when it ends: move its unconsumed
+    signals to the mailbox, and make senders use that. Raises `OperationalError`."""
+    _update(app, task_id, lambda box: setattr(box, "is_replaced", True))
+    pass_on_signals(app, task_id, job_id)
 
 
 def pass_on_signals(app: Celery, task_id: str, earlier: str) -> Mailbox | None:
