@@ -124,7 +124,7 @@ def test_events_of_a_task_arrive_in_order(start, broker, pool, environment):
         found = [each["type"].removeprefix("task-") for each in [first, *events]]
         # A child that publishes its retry races with the main process, as in Celery.
         is_racing = kinds is RETRIED and pool == "prefork" and broker != "sqlite"
-        assert found in (RETRIED_BY_A_CHILD if is_racing else [kinds])
+        assert found in (RETRIED_BY_A_CHILD if is_racing else [kinds]), " ".join(found)
         assert all(e["hostname"].startswith("gen") for e in events if e["type"] == "task-sent")
         clocks = [each["clock"] for each in events if each["type"] != "task-sent"]
         assert clocks == sorted(set(clocks))
