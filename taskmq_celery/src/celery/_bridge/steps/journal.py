@@ -16,7 +16,8 @@ from taskmq.steps.journal import Journal
 from taskmq.steps.values import encode_value, within_limit
 from taskmq.transport import known_capabilities
 from taskmq_celery.codec import codec_name
-from taskmq_celery.message import BODY, task_id_of
+from taskmq_celery.execution.request_fields import message_parts
+from taskmq_celery.message import BODY, MESSAGE, task_id_of
 
 from .signals import collect_signals
 from .suspension import is_broker_message
@@ -83,7 +84,14 @@ class WorkerJournal(CeleryJournal):
                 self._is_prepared = True
 
     def _collect_signals(self) -> None:
+        envelope = self.context.envelope
+        headers = message_parts(envelope)[0] if MESSAGE in envelope.headers else envelope.headers
         try:
-            collect_signals(self._celery_app, task_id_of(self.context.envelope), self.context.id)
+            collect_signals(
+                self._celery_app,
+                task_id_of(envelope),
+                self.context.id,
+                is_replacement=bool(headers.get("replaced_task_nesting")),
+            )
         except OperationalError as error:
             raise TransportUnavailable(str(error)) from error

@@ -9,7 +9,7 @@ a signal only once.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -50,6 +50,18 @@ class Mailbox(msgspec.Struct, array_like=True):
     job: str | None = None
     is_replaced: bool = False
     """Whether a message has replaced the task, so that its next job may have the same id."""
+    copies: dict[str, bytes] = {}
+    """Signals that were given to a job without steps, for the task that may replace it. That job
+    may have looked for signals to leave just before, and be deleted with them."""
+
+    @property
+    def is_continued(self) -> bool:
+        return self.is_replaced or self.job is not None
+
+    def discard(self, names: Iterable[str]) -> None:
+        for name in names:
+            self.signals.pop(name, None)
+            self.copies.pop(name, None)
 
 
 _encode, _decode = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(Mailbox).decode
@@ -76,21 +88,36 @@ def _add_signal(app: Celery, task_id: str, document: str, data: bytes) -> bool:
     # A waiting job was replaced, or its predecessor may publish it again.
     is_final = record is not None and record.state is not JobState.WAITING and not is_continued
     if is_final and checkpoints_of(store).wake(task_id, {document: data}):
-        if not _is_continued(app, task_id):
-            return True
-        # It was replaced meanwhile: its successor may have taken the other signals already, and
-        # the job may be deleted.
-        known = step_records.read(store, task_id)
-        if document in known.signals and document not in known.unconsumed_signals():
-            return True
-    mailbox = _update(app, task_id, lambda box: box.signals.setdefault(document, data))
-    checkpoints_of(store).wake(mailbox.job or task_id, {document: data})
+        _keep_for_replacement(app, task_id, document, data)
+    else:
+        mailbox = _update(app, task_id, lambda box: box.signals.setdefault(document, data))
+        checkpoints_of(store).wake(mailbox.job or task_id, {document: data})
     return True
 
 
+def _keep_for_replacement(app: Celery, task_id: str, document: str, data: bytes) -> None:
+    """After a job has got a signal: keep it in the mailbox too, unless the job has consumed it or
+    is sure to pass it on. It may have been replaced meanwhile, or be about to be."""
+    store = engine_for(app).transport
+    known = step_records.read(store, task_id)
+    if document in known.signals:
+        is_consumed = document not in known.unconsumed_signals()
+        if is_consumed or (known.steps and not _is_continued(app, task_id)):
+            return
+    elif is_over(app, task_id, store.get([task_id])[0]):
+        return
+
+    def keep(box: Mailbox) -> None:
+        (box.signals if box.is_continued else box.copies).setdefault(document, data)
+
+    mailbox = _update(app, task_id, keep)
+    # A replacement may have read the mailbox already.
+    documents = {document: data} if mailbox.is_continued else {}
+    checkpoints_of(store).wake(mailbox.job or task_id, documents)
+
+
 def _is_continued(app: Celery, task_id: str) -> bool:
-    mailbox = _read(app, [task_id]).get(task_id, Mailbox())
-    return mailbox.is_replaced or mailbox.job is not None
+    return _read(app, [task_id]).get(task_id, Mailbox()).is_continued
 
 
 def is_over(app: Celery, task_id: str, record: JobRecord | None) -> bool:
@@ -110,7 +137,7 @@ def has_finished(app: Celery, task_id: str) -> bool:
     return is_wanted(app.conf.result_backend) and bool(app.AsyncResult(task_id).ready())
 
 
-def collect_signals(app: Celery, task_id: str, job_id: str) -> None:
+def collect_signals(app: Celery, task_id: str, job_id: str, *, is_replacement: bool) -> None:
     """Move the signals in a task's mailbox to its running job. Raises `OperationalError`."""
     alias = None if job_id == task_id else job_id
     mailbox = _read(app, [task_id]).get(task_id, Mailbox())
@@ -120,14 +147,16 @@ def collect_signals(app: Celery, task_id: str, job_id: str) -> None:
         mailbox = _update(app, task_id, lambda box: setattr(box, "job", alias))
         # Once more, for a sender that has checked for an alias just before.
         mailbox = pass_on_signals(app, task_id, earlier) or mailbox
-    if not mailbox.signals:
+    waiting = mailbox.copies | mailbox.signals
+    if not waiting:
         return
-    taken = mailbox.signals
+    # Any other task has the originals of the copies, or they are for an earlier task with its id.
+    taken = waiting if is_replacement else mailbox.signals
     with translated():
         store = engine_for(app).transport
-        if not checkpoints_of(store).wake(job_id, taken):
+        if taken and not checkpoints_of(store).wake(job_id, taken):
             return
-        _update(app, task_id, lambda box: [box.signals.pop(name, None) for name in taken])
+        _update(app, task_id, lambda box: box.discard(waiting))
         found = store.documents(MAILBOX, [task_id])
         if found and custom_states.payload_of(found[0]) == _encode(Mailbox()):
             custom_states.remove(store, found)
@@ -148,8 +177,8 @@ def pass_on_signals(app: Celery, task_id: str, earlier: str) -> Mailbox | None:
     left = {name: step_records.encode(each) for name, each in known.unconsumed_signals().items()}
 
     def change(box: Mailbox) -> None:
-        others = {name: data for name, data in box.signals.items() if name not in known.signals}
-        box.signals = others | left
+        box.discard(known.signals)
+        box.signals |= left
 
     return _update(app, task_id, change) if known.signals else None
 
