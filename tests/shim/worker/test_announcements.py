@@ -5,6 +5,8 @@ from types import SimpleNamespace
 import pytest
 
 from celery._bridge.execution.announcements import MAX_REMEMBERED, Announcements
+from taskmq.transport import Ack, Release
+from taskmq_celery.message import MESSAGE
 
 pytestmark = pytest.mark.unit
 
@@ -20,6 +22,15 @@ def test_a_retry_or_a_redelivery_is_announced_without_a_settlement_here(change):
     assert announcements.add([job()]) == [job()]
     assert announcements.add([job()]) == []
     assert announcements.add([job(**change)]) == [job(**change)]
+
+
+@pytest.mark.parametrize(("settlement", "announced"), [(Release, 0), (Ack, 1)])
+def test_a_released_message_is_known_under_another_job_id(settlement, announced):
+    announcements = Announcements()
+    first, again = (job(job_id, **{MESSAGE: "retry"}) for job_id in ("a~7", "a"))
+    announcements.add([first])
+    announcements.forget([settlement(first.delivery)])
+    assert len(announcements.add([again])) == announced
 
 
 def test_a_job_beyond_the_limit_is_announced_again():

@@ -158,6 +158,37 @@ def long(self):
     assert len(set(requests)) == 40
 
 
+def test_a_retry_that_waits_behind_its_own_task_is_received_once(program, redis_url):
+    """While the first attempt runs, its retry has another job id each time that it is taken."""
+    program.environment["CELERY_BROKER_URL"] = redis_url
+    program.add_to_tasks("""
+        import time
+        from celery import signals
+
+        signals.before_task_publish.connect(lambda **_: None, weak=False)  # retries are messages
+
+        @signals.task_postrun.connect
+        def linger(state, **_):
+            time.sleep(0.3 if state == "RETRY" else 0)
+
+        @app.task(bind=True)
+        def again(self):
+            if not self.request.retries:
+                raise self.retry(countdown=0)
+    """)
+    program.ask("""
+        from proj import add, again
+        for number in range(40):
+            add.delay(number, 0)
+        again.delay()
+        print(0)
+    """)
+    worker = program.ready_worker("-c", "1")
+    wait_for(lambda: worker.output.count(" succeeded in ") == 41)
+    worker.stop()
+    assert worker.output.count("] received") == 42
+
+
 def test_the_threads_pool_sends_no_process_signals(program: Any) -> None:
     program.add_to_tasks(TELLING)
     assert program.ready_worker("-P", "threads").stop() == 0
