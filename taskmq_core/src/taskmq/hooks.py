@@ -129,7 +129,7 @@ class WorkerHook:
         """Called once before each child of the processes pool is created, in the process that the
         child is copied from. With ``spawn``, which copies nothing, it is called in the worker.
 
-        Close connections that must not be shared, or call ``gc.freeze()``.
+        Close connections that must not be shared.
         """
 
     def on_child_message(self, delivery: Delivery, message: bytes) -> None:

@@ -1,5 +1,6 @@
 """A worker with the processes pool, in the test's main thread: as a program would run it."""
 
+import gc
 import os
 import threading
 import time
@@ -73,6 +74,20 @@ def test_drains_a_queue(app: App) -> None:
     report = Worker(app).run_until_idle(PATIENCE)
     assert report.succeeded == 300
     assert os.getpid() not in {result.get() for result in results}
+
+
+def test_a_childs_collector_leaves_shared_objects_alone(app: App) -> None:
+    """It writes to each object that it visits, which would copy the worker's memory."""
+    shared: list[object] = []
+
+    @app.task(name="visits_shared")
+    def visits_shared() -> bool:
+        return any(each is shared for each in gc.get_objects())
+
+    result = visits_shared.delay()
+    assert visits_shared()
+    Worker(app).run_until_idle(PATIENCE)
+    assert result.get() is False
 
 
 def test_slots_can_be_resized_while_the_worker_runs(app: App) -> None:

@@ -16,6 +16,7 @@ and exits.
 from __future__ import annotations
 
 import contextlib
+import gc
 import logging
 import os
 import select
@@ -191,6 +192,7 @@ class ForkServer:
 
 def serve(sock: socket.socket, spawn: SpawnChild) -> None:
     """Run a fork server until the worker closes the socket."""
+    gc.freeze()  # or a child's first full collection would copy all the memory that it shares
     ForkServer(sock, spawn).run()
 
 
