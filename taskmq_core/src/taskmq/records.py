@@ -27,6 +27,7 @@ __all__ = [
     "Readied",
     "Reclaimed",
     "WorkerRecord",
+    "stale_after",
 ]
 
 WORKER_MEMORY = 86_400.0
@@ -226,6 +227,11 @@ class ProcessMark(msgspec.Struct, frozen=True, kw_only=True):
     """When the process began, in ticks since the boot."""
 
 
+def stale_after(heartbeat_interval: float) -> float:
+    """The seconds of silence after which a worker is stale."""
+    return max(3 * heartbeat_interval, 30.0)
+
+
 class WorkerRecord(msgspec.Struct, frozen=True, kw_only=True):
     """A worker's most recent heartbeat."""
 
@@ -247,7 +253,7 @@ class WorkerRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     def is_stale(self, now: float) -> bool:
         """Whether it has been silent for longer than three heartbeats, and at least 30 s."""
-        return now - self.heartbeat_at > max(3 * self.heartbeat_interval, 30.0)
+        return now - self.heartbeat_at > stale_after(self.heartbeat_interval)
 
     def is_same_run(self, other: WorkerRecord) -> bool:
         """Whether both describe the same worker in the same process, however long ago."""

@@ -7,7 +7,7 @@ import time
 import msgspec
 
 from taskmq.model.event_source import EventSource, WorkerEvent
-from taskmq.records import WorkerRecord
+from taskmq.records import WorkerRecord, stale_after
 
 __all__ = ["ObservedWorker", "replying_workers"]
 
@@ -72,7 +72,7 @@ class ObservedWorker(msgspec.Struct, kw_only=True):
 
     def is_stale(self, now: float) -> bool:
         """As `WorkerRecord.is_stale`."""
-        return now - self.heartbeat_at > max(3 * self.heartbeat_interval, 30.0)
+        return now - self.heartbeat_at > stale_after(self.heartbeat_interval)
 
     def record(self) -> WorkerRecord:
         """For the sampler, which measures throughput between two values of ``processed``."""

@@ -184,7 +184,12 @@ class Dispatcher:
             self._fetcher.unsent.append(settlement)
 
     def release(self, deliveries: list[Delivery], reason: str) -> None:
+        """Return deliveries that were withdrawn from the pool to their queues."""
         self.in_pool -= len(deliveries)
+        self.release_unsubmitted(deliveries, reason)
+
+    def release_unsubmitted(self, deliveries: list[Delivery], reason: str) -> None:
+        """Return deliveries that `in_pool` does not count to their queues."""
         deliveries = self._jobs_of(deliveries)
         self._throttle.refund(deliveries)
         self._fetcher.unsent += map(Release, deliveries)
@@ -193,9 +198,7 @@ class Dispatcher:
     def release_collected(self) -> None:
         """Release the jobs of batches that have not started."""
         if self._batches is not None:
-            collected = self._batches.withdraw()
-            self.in_pool += len(collected)
-            self.release(collected, STOPPING)
+            self.release_unsubmitted(self._batches.withdraw(), STOPPING)
 
     def defer_surplus(self, max_held: int) -> None:
         """Return rate-limited deliveries to the store, except at most ``max_held``."""

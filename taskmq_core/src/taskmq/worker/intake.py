@@ -126,8 +126,7 @@ class Intake:
             deliveries = self._filter_by_hooks(deliveries)
         # A stop was requested during the exchange, or by a hook.
         if deliveries and self._inbox.stop:
-            self._dispatcher.in_pool += len(deliveries)
-            self._dispatcher.release(list(deliveries), STOPPING)
+            self._dispatcher.release_unsubmitted(list(deliveries), STOPPING)
         elif deliveries:
             self._dispatcher.submit(deliveries)
         waiting = response.waiting_priority
