@@ -218,6 +218,8 @@ class _chord(Signature):  # noqa: N801  # Celery's name
         """Assign every task's id, and return the body's result."""
         if not isinstance(self.tasks, group):
             self.tasks = group(self.tasks, app=self._app)
+            if self.id and self.body is not None and self.body["options"].get("task_id"):
+                self.tasks.set(task_id=self.id)  # from a message, in which this is the header's id
         if self._is_lazy:
             self.tasks._freeze_lazily()
             if self.body is not None:
