@@ -23,7 +23,8 @@ SET_POLICY = (
 )
 HAS_LEADER = (
     '{ok, Q} = rabbit_amqqueue:lookup(rabbit_misc:r(<<"/">>, queue, <<"celery">>)),'
-    " lists:member(element(2, amqqueue:get_pid(Q)), rabbit_nodes:all_running())"
+    " Running = rabbit_nodes:all_running(),"  # for a moment, it still lists the dead node
+    " length(Running) == 2 andalso lists:member(element(2, amqqueue:get_pid(Q)), Running)"
 )
 DELETE_POLICY = 'ok = rabbit_policy:delete(<<"/">>, <<"full">>, <<"test">>)'
 
