@@ -1,0 +1,152 @@
+"""Decide whether a command may be forked from a preloaded process, and fork it."""
+
+import atexit
+import contextlib
+import json
+import os
+import select
+import socket
+import subprocess
+import sys
+import threading
+
+from . import fork_server
+from .preloads import PRELOADS
+
+GREEN_POOLS = ("gevent", "eventlet")
+STARTUP_VARIABLES = ("PYTHON", "LANG", "LC_", "TZ", "LD_", "MALLOC_", "COVERAGE_PROCESS_")
+"""Prefixes of the variables that take effect before a program's first line."""
+APPLIED_IN_FORK = ("PYTHONPATH", "PYTHONUNBUFFERED")
+SERVER_ENVIRONMENT = {
+    name: value
+    for name, value in os.environ.items()
+    if not name.startswith(("PYTHONPATH", "COVERAGE_PROCESS_"))
+}
+
+enabled = False
+"""The pytest plugin sets this for each test. Other users, such as the soak, get real starts."""
+_servers = {}
+_lock = threading.Lock()
+
+
+class ForkServerError(Exception):
+    """A fork server has exited."""
+
+
+def fork(command, folder, environment, streams, preload):
+    """Start the command as a fork, or return ``None`` if it needs a real start."""
+    needed = PRELOADS.get(command[2], ()) if command[1:2] == ["-m"] else ()
+    if not set(needed) <= set(PRELOADS.get(preload, ())):
+        preload = command[2]
+    if not (enabled and preload and _is_plain_python(command)) or _is_green(command, environment):
+        return None
+    path = _module_path(command, folder, environment)
+    with _lock:
+        if preload not in _servers or _servers[preload].process.poll() is not None:
+            _servers[preload] = ForkServer(PRELOADS[preload])
+        server = _servers[preload]
+    if server.depends_on(environment) or any(server.is_shadowed_by(folder / each) for each in path):
+        return None
+    request = {"command": command, "folder": str(folder), "environment": environment, "path": path}
+    return server.fork(request, streams)
+
+
+def _is_plain_python(command):
+    if command[0] != sys.executable or len(command) < 2:
+        return False
+    return command[1] in ("-c", "-m") or command[1].endswith(".py")
+
+
+def _is_green(command, environment):
+    """A green pool has to patch the standard library before anything imports it."""
+    words = [*command[1:], environment.get("TASKMQ_POOL", "")]
+    return any(pool in word for word in words for pool in GREEN_POOLS)
+
+
+def _module_path(command, folder, environment):
+    """What the interpreter puts at the start of ``sys.path``."""
+    first = {"-c": "", "-m": folder}.get(command[1], (folder / command[1]).resolve().parent)
+    given = environment.get("PYTHONPATH")
+    entries = [os.path.normpath(folder / each) for each in given.split(os.pathsep)] if given else []
+    return [str(first), *dict.fromkeys(entries)]
+
+
+class ForkServer:
+    def __init__(self, modules):
+        self._control, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        with theirs:
+            self.process = subprocess.Popen(
+                [sys.executable, fork_server.__file__, str(theirs.fileno()), *modules],
+                cwd="/",
+                env=SERVER_ENVIRONMENT,
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.DEVNULL,
+                pass_fds=[theirs.fileno()],
+                start_new_session=True,
+            )
+        atexit.register(self._close)
+        loaded = _receive(self._control, "it had imported the modules of preloads.py")
+        self._variables = set(loaded["variables"])
+        self._packages = {*loaded["packages"], "sitecustomize", "usercustomize"}
+
+    def depends_on(self, environment):
+        """Whether a variable that the server has read already has another value there."""
+        changed = {name for name, _ in environment.items() ^ SERVER_ENVIRONMENT.items()}
+        return any(
+            name in self._variables or name.startswith(STARTUP_VARIABLES)
+            for name in changed.difference(APPLIED_IN_FORK)
+        )
+
+    def is_shadowed_by(self, folder):
+        """Whether the folder has its own version of a loaded module, such as the real Celery."""
+        return any(each.name.removesuffix(".py") in self._packages for each in folder.glob("*"))
+
+    def fork(self, request, streams):
+        ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        with theirs:
+            message = json.dumps(request).encode()
+            socket.send_fds(self._control, [message], [theirs.fileno(), *streams])
+        return Fork(request["command"], ours)
+
+    def _close(self):
+        with self._control:
+            self._control.shutdown(socket.SHUT_RDWR)  # a fork of this process may have it open
+        self.process.wait()
+
+
+class Fork:
+    """The part of `subprocess.Popen` that `Process` uses, for a child of a fork server."""
+
+    def __init__(self, command, replies):
+        self._command, self._replies = command, replies
+        self._status = None
+        self.pid = _receive(replies, "it had started the program")
+
+    def poll(self):
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            return self.wait(0)
+        return None
+
+    def wait(self, timeout):
+        if self._status is None:
+            poller = select.poll()
+            poller.register(self._replies, select.POLLIN)
+            if not poller.poll(timeout and timeout * 1000):
+                raise subprocess.TimeoutExpired(self._command, timeout)
+            self._status = -1  # what later calls return if the server has exited
+            with self._replies:
+                self._status = _receive(self._replies, f"process {self.pid} did")
+        return self._status
+
+    def send_signal(self, number):
+        if self.poll() is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(self.pid, number)
+
+
+def _receive(connection, event):
+    if message := connection.recv(fork_server.MAX_MESSAGE):
+        return json.loads(message)
+    raise ForkServerError(
+        f"the fork server exited before {event}: see its stderr, or run pytest with --real-starts"
+    )
