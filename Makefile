@@ -4,9 +4,12 @@ PYTHON ?= $(firstword $(foreach name,python3 python3.14 python3.13 python3.12 py
 BIN := .venv/bin
 # Further arguments for pytest, as in: make test ARGS="-k lease"
 ARGS ?=
-# Tests often wait for a process or a server, so two more workers than CPUs keep the CPUs busy. A file stays in one
+# Tests often wait for a process or a server, so more workers than CPUs keep the CPUs busy. A file stays in one
 # process, where its tests share workers and servers.
-PARALLEL = -n $$(( $$(getconf _NPROCESSORS_ONLN) + 2 )) --dist loadfile --no-loadscope-reorder
+SPARE_WORKERS = 2
+test-system-stages: SPARE_WORKERS = 4
+PARALLEL = -n $$(( $$(getconf _NPROCESSORS_ONLN) + $(SPARE_WORKERS) )) --dist loadfile --no-loadscope-reorder
+COSTS = $${TEST_COSTS:+"--costs=$$TEST_COSTS"}
 QUICK := not system and not extended
 # Celery's apps, signals and loggers are process-wide, so the engine's tests have a run of their own.
 ENGINE_TESTS := $(addprefix tests/,conformance engine faults property services)
@@ -18,19 +21,24 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help env lock upgrade servers demo demo-web check docs test test-system test-web test-windows test-full test-all matrix installs soak soak-shop compat compat-ci addons swap swap-ci faults faults-ci inventory last-step differential differential-outside lint contracts typecheck format coverage bench dist clean
+.PHONY: help env lock upgrade servers demo demo-web check docs test test-stages test-system test-system-stages test-newest durations test-web test-windows test-full test-full-stages test-all matrix installs soak soak-shop compat compat-ci addons swap swap-ci faults faults-ci inventory last-step differential differential-outside lint contracts typecheck format coverage bench dist clean
 
+# $(call timed,stage,command) adds the command's seconds to the ledger of tools/costs.py, if there is one.
+timed = (began=$$(date +%s); $(2); status=$$?; \
+	printf 'stage\t%s\t%s\n' "$(1)" $$(($$(date +%s) - began)) >>"$${TEST_COSTS:-/dev/null}"; exit $$status)
+# Makes the target's stages, and then prints their cost.
+with_costs = @$(if $(PYTHON),$(PYTHON) tools/costs.py run) $(MAKE) --no-print-directory $@-stages
 # $(call step,what is done,command,what to say when it fails)
-step = @printf '== %s\n' "$(1)"; $(2) || { echo "make $@: $(3)" >&2; exit 1; }
+step = @printf '== %s\n' "$(1)"; $(call timed,$(1),$(2)) || { echo "make $@: $(3)" >&2; exit 1; }
 # $(call pytest,what is tested,arguments). ARGS may select nothing in one of two runs, which is status 5.
-pytest = $(call step,$(1),$(BIN)/pytest $(PARALLEL) $(2) $(ARGS) $(if $(ARGS),|| test $$? = 5),a test failed (see above))
+pytest = $(call step,$(1),$(BIN)/pytest $(PARALLEL) $(COSTS) $(2) $(ARGS) $(if $(ARGS),|| test $$? = 5),a test failed (see above))
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 18
 
 env: ## make or refresh the virtual environment .venv
 	@test -n "$(PYTHON)" || { echo "make: no Python found: install Python 3.10 or newer" >&2; exit 1; }
-	@$(PYTHON) tools/environment.py
+	@$(call timed,environment,$(PYTHON) tools/environment.py)
 
 lock: ## update tools/requirements-dev.lock after a requirement changed; other pins stay
 	@test -x $(BIN)/uv || $(MAKE) --no-print-directory env
@@ -40,10 +48,10 @@ upgrade: ## move every pin in tools/requirements-dev.lock to the newest release,
 	@$(MAKE) --no-print-directory lock env ARGS=--upgrade
 
 servers: env ## install the servers that tests use (as root), or say which are missing
-	@$(BIN)/python -m tools.install_servers
+	@$(call timed,servers,$(BIN)/python -m tools.install_servers)
 
 demo: env ## watch an unmodified Celery program work on the engine, without any server
-	@$(BIN)/python examples/demo/run.py
+	@$(call timed,$@,$(BIN)/python examples/demo/run.py)
 
 demo-web: env ## serve the dashboard of a sample app with live traffic
 	@$(BIN)/taskmq web --demo
@@ -55,20 +63,35 @@ docs: env ## build the manual into build/site
 	@$(BIN)/pip install --quiet --disable-pip-version-check --group docs
 	@$(BIN)/mkdocs build
 
+test: ## style, layers, types, unit tests, conformance, the codemod and the main job on each store
+	+$(with_costs)
+
 # Collecting first compiles the test modules once, not in each of pytest's workers. mypy leaves a CPU free for that.
-test: lint contracts servers ## style, layers, types, unit tests, conformance, the codemod and the main job on each store
+test-stages: lint contracts servers
 	@$(BIN)/pytest --collect-only -m "$(QUICK)" >/dev/null 2>&1 & $(MAKE) --no-print-directory typecheck; status=$$?; wait; exit $$status
 	$(call pytest,tests of the engine,$(ENGINE_RUN) -m "$(QUICK)")
 	$(call pytest,tests of the shim and the tools,$(SHIM_RUN) -m "$(QUICK)")
 
-test-system: env servers ## all other tests: live workers, kills, outages, comparisons with Celery, frameworks, installers
-	@$(BIN)/pytest --collect-only >/dev/null 2>&1 || true
+test-system: ## all other tests: live workers, kills, outages, comparisons with Celery, frameworks, installers
+	+$(with_costs)
+
+test-system-stages: env servers
+	@$(call timed,compiling the tests,$(BIN)/pytest --collect-only >/dev/null 2>&1 || true)
 	$(call pytest,system tests of the engine,$(ENGINE_RUN) -m "system and not extended")
 	$(call pytest,system tests of the shim and the tools,$(SHIM_RUN) -m "system and not extended")
 
-test-full: lint contracts typecheck servers ## both, with further seeds and sizes, and with the coverage floor
+test-full: ## both, with every combination, seed and size, and with the coverage floor
+	+$(with_costs)
+
+test-full-stages: lint contracts typecheck servers
 	$(call pytest,tests of the engine,$(ENGINE_RUN) --cov --cov-report= --cov-fail-under=0)
 	$(call pytest,tests of the shim and the tools,$(SHIM_RUN) --cov --cov-append --cov-report=term)
+
+test-newest: env servers ## the shim's quick tests and a live worker of each API on the newest Python
+	@$(call timed,$@,PYTHONPATH=. $(BIN)/python tools/test_newest.py $(ARGS))
+
+durations: env ## record the last run's long test files, so that they start first
+	@$(BIN)/python tools/costs.py durations
 
 test-web: env servers ## the dashboard in Chromium; installs Playwright, and as root on Debian Chromium
 	@$(BIN)/pip install --quiet --disable-pip-version-check --group browser
@@ -100,7 +123,7 @@ compat: env servers ## other people's test suites on the shim and on the real Ce
 	@cd compat-suite && ../$(BIN)/python -m compat all $(ARGS)
 
 compat-ci: env servers ## the part of them that CI runs, on the shim alone
-	@cd compat-suite && ../$(BIN)/python -m compat ci $(ARGS)
+	@$(call timed,$@,cd compat-suite && ../$(BIN)/python -m compat ci $(ARGS))
 
 addons: env servers ## 25 add-ons on live workers, compared with what they do on the real Celery
 	@cd compat-suite && ../$(BIN)/python -m compat run addons $(ARGS)
@@ -109,13 +132,13 @@ swap: env servers ## replace Celery in running deployments under load, then roll
 	@PYTHONPATH=compat-suite $(BIN)/python -m swap $(ARGS)
 
 swap-ci: env servers ## the short form of swap, which CI runs
-	@PYTHONPATH=compat-suite $(BIN)/python -m swap --short --setup redis-tls $(ARGS)
+	@$(call timed,$@,PYTHONPATH=compat-suite $(BIN)/python -m swap --short --setup redis-tls $(ARGS))
 
 faults: env servers ## one Celery program under load and outages: is the shim ever worse than Celery?
 	@PYTHONPATH=compat-suite $(BIN)/python -m faults $(ARGS)
 
 faults-ci: env servers ## the short form of faults, which CI runs
-	@PYTHONPATH=compat-suite $(BIN)/python -m faults --short $(ARGS)
+	@$(call timed,$@,PYTHONPATH=compat-suite $(BIN)/python -m faults --short $(ARGS))
 
 inventory: env servers ## the effect of each signal, setting and option, on the real Celery and on the shim
 	$(call step,on Celery,INVENTORY_ON=celery $(BIN)/pytest $(PARALLEL) tests/inventory $(ARGS),a test does not hold on Celery)

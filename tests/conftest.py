@@ -29,7 +29,13 @@ from tests.services import MissingProgram, find_program
 
 from taskmq.client import adoption
 
-pytest_plugins = ["tests.servers", "tests.throttle"]
+pytest_plugins = [
+    "tests.durations",
+    "tests.launcher.plugin",
+    "tests.pairs",
+    "tests.servers",
+    "tests.throttle",
+]
 
 HERE = Path(__file__).parent
 MARKERS_BY_FOLDER = {
@@ -46,8 +52,6 @@ MARKERS_BY_FOLDER = {
 QUICK_FOLDERS = ("conformance", "end_to_end", "migrate")
 """`make test` runs these and the ``unit`` tests, unless they are ``slow`` or ``system``. Every
 other test gets the marker ``system``."""
-LONG_FIRST = ("install", "upgrade", "faults", "differential", "conformance", "property", "docs")
-"""Folders with long files. They start first, so that no process is left alone with one."""
 MISSING_SERVER = "missing server: "
 # Coverage is of the engine, and its own tests have to reach it: tracing would cost those of the
 # shim, of the codemod and of the tools half of their time.
@@ -95,10 +99,15 @@ def pytest_configure() -> None:
     hypothesis.settings.load_profile("taskmq")
 
 
-@pytest.hookimpl(trylast=True)  # pytest itself brings tests of the same servers together first
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    places = {folder: place for place, folder in enumerate(LONG_FIRST)}
-    items.sort(key=lambda item: places.get(folder_of(item), len(places)))
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Almost all that collection creates stays alive, so looking for garbage only slows it."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:

@@ -23,6 +23,7 @@ from pathlib import Path
 VERSIONS = ("3.14", "3.13", "3.12", "3.11", "3.10")
 TOP = Path(__file__).resolve().parent.parent
 LOCK = TOP / "tools" / "requirements-dev.lock"
+INSTALLED_PYTHONS = TOP / ".cache" / "pythons"  # by test_newest.py
 EXTRAS = (
     "redis,postgres,amqp,fsspec,otel,prometheus,reload,web,"
     "django,fastapi,flask,litestar,pydantic,sqlalchemy"
@@ -87,7 +88,7 @@ def interpreters() -> "list[Interpreter]":
     places = [sys.executable]
     for version in VERSIONS:
         name = "python" + version
-        places += [shutil.which(name) or ""]
+        places += [shutil.which(name) or "", str(INSTALLED_PYTHONS / version / "bin" / name)]
         if has_pyenv:
             places += [str(path) for path in sorted(pyenv.glob(version + ".*/bin/" + name))]
     found = [probe(place) for place in places if place]

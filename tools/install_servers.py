@@ -104,7 +104,11 @@ def main(arguments: list[str]) -> int:
         say(f"apt-get could not install {names}: {error}")
     else:
         say(f"not installed: {names} (as root: apt-get install {names}); their tests are skipped")
-    return int(os.environ.get("CI", "").lower() not in ("", "0", "false"))
+    return int(under_ci())
+
+
+def under_ci() -> bool:
+    return os.environ.get("CI", "").lower() not in ("", "0", "false")
 
 
 def say(text: str) -> None:

@@ -1,0 +1,107 @@
+"""Which cases CI runs, in which order, and what a run says about its cost."""
+
+import json
+import shutil
+import sys
+from itertools import product
+from pathlib import Path
+
+import pytest
+import test_newest
+from tests import durations
+from tests.pairs import cover
+
+TOP = Path(__file__).parents[2]
+PAIRED = """
+import pytest
+
+GREEN = pytest.param("green", marks=pytest.mark.extended)
+
+@pytest.mark.pairs({names})
+@pytest.mark.parametrize("fault", ["kill", "stop"])
+@pytest.mark.parametrize("pool", ["solo", "threads", GREEN])
+@pytest.mark.parametrize("store", ["sqlite", "redis", "postgres"])
+def test_it(store, pool, fault): ...
+"""
+PYTEST = ["-m", "pytest", "-q", "-p", "tests.pairs", "-p", "tests.durations"]
+
+
+@pytest.fixture
+def project(launcher):
+    launcher.environment.update(PYTHONPATH=TOP, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", TEST_COSTS="")
+    launcher.write("[pytest]\nmarkers =\n  pairs\n  extended", "pytest.ini")
+    launcher.write((TOP / "tools/costs.py").read_text(), "tools/costs.py")
+    return launcher
+
+
+def collected(project, *options, **environment):
+    done = project.run_python(*PYTEST, "--collect-only", *options, env=environment, check=True)
+    return [line for line in done.stdout.splitlines() if "::" in line]
+
+
+@pytest.mark.parametrize("sizes", [(5, 4), (2, 6), (1, 3), (3, 2, 4)])
+def test_a_cover_has_every_value_in_the_fewest_cases(sizes):
+    combinations = list(product(*map(range, sizes)))
+    for start in range(len(combinations)):
+        chosen = cover(combinations, start)
+        assert len(chosen) == max(sizes)
+        assert tuple(len(set(values)) for values in zip(*chosen, strict=True)) == sizes
+
+
+def test_each_scenario_meets_each_store_and_pool_in_a_fixed_choice(project):
+    project.write(PAIRED.format(names="'store', 'pool'"), "test_paired.py")
+    in_ci = collected(project, "-m", "not extended", PYTHONHASHSEED="1")
+    cases = [each.partition("[")[2].rstrip("]").split("-") for each in in_ci]
+    assert len(cases) == len({(store, fault) for store, _, fault in cases}) == 6
+    assert len({(pool, fault) for _, pool, fault in cases}) == 4
+    on_redis = collected(project, "-m", "not extended", "-k", "redis", PYTHONHASHSEED="2")
+    assert on_redis == [each for each in in_ci if "redis" in each]
+    assert len(collected(project)) == 18
+
+
+def test_pairs_of_an_unknown_parameter_are_refused(project):
+    project.write(PAIRED.format(names="'broker', 'pool'"), "test_paired.py")
+    done = project.run_python(*PYTEST)
+    assert done.returncode
+    assert "must name two or more of the test's parameters" in done.stdout + done.stderr
+
+
+def test_the_longest_file_starts_first(project):
+    seconds = json.loads(durations.RECORDED.read_text())
+    files = [max(seconds, key=seconds.get), min(seconds, key=seconds.get), "test_new.py"]
+    for name in files:
+        project.write("def test_it(): ...", name)
+    order = collected(project, "--import-mode=importlib", *reversed(files))
+    assert order == [f"{name}::test_it" for name in files]
+
+
+def test_a_failed_run_keeps_its_status_and_ends_with_one_report(project):
+    project.write("def test_it(): assert False", "tests/shop/test_orders.py")
+    script = r"""
+        printf 'stage\tlint\t90\nfile\ttests/shop/mail/test_send.py\t600\n' >>"$TEST_COSTS"
+        "$0" tools/costs.py run "$0" "$@" --costs="$TEST_COSTS"
+    """
+    done = project.run_python("tools/costs.py", "run", "sh", "-c", script, sys.executable, *PYTEST)
+    assert done.returncode == 1
+    assert done.stdout.count("The run took") == 1
+    assert done.stdout.endswith("FAILED\n")
+    for row in ("1.5  lint", "  tests/shop", "10.0  tests/shop/mail/test_send.py", "orders.py"):
+        assert f"{row}\n" in done.stdout.partition("== Minutes")[2]
+
+    project.write("", "tests/shop/mail/test_send.py")
+    project.write('{"tests/test_deleted.py": 9}', "tests/durations.json")
+    project.run_python("tools/costs.py", "durations", check=True)
+    recorded = json.loads((project.folder / "tests/durations.json").read_text())
+    assert recorded == {"tests/shop/mail/test_send.py": 600}
+
+
+def test_without_the_newest_python_a_developer_gets_one_line_and_ci_fails(monkeypatch, capsys):
+    monkeypatch.setattr(test_newest, "interpreters", list)
+    monkeypatch.setattr(shutil, "which", lambda name: None)
+    monkeypatch.setenv("CI", "")
+    assert test_newest.main([]) == 0
+    (line,) = capsys.readouterr().out.splitlines()
+    assert f"no Python {test_newest.NEWEST}" in line
+    monkeypatch.setenv("CI", "true")
+    with pytest.raises(SystemExit, match="CI needs Python"):
+        test_newest.main([])
