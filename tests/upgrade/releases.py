@@ -6,8 +6,9 @@ import sys
 from pathlib import Path
 
 import pytest
+from tests.launcher import run_command
 
-FIRST, SECOND, THIRD = RELEASES = ("3c5a88c", "81e3b94", "b69cd36")
+FIRST, SECOND, THIRD, FOURTH = RELEASES = ("3c5a88c", "81e3b94", "b69cd36", "eb1827b")
 PROGRAMS = Path(__file__).parent / "programs"
 SOURCE_FOLDERS = ("taskmq_core/src", "taskmq_celery/src")
 
@@ -35,4 +36,4 @@ def python(*arguments, source="", cwd=None, **variables):
     """The output of a program; without ``source`` it runs on today's code."""
     environment = {**os.environ, "PYTHONPATH": source, **variables}
     command = [sys.executable, *arguments]
-    return subprocess.check_output(command, env=environment, cwd=cwd, text=True, timeout=180)
+    return run_command(command, env=environment, cwd=cwd, timeout=180, check=True).stdout

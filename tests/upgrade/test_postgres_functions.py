@@ -2,7 +2,7 @@
 
 import psycopg
 import pytest
-from tests.upgrade.releases import PROGRAMS, RELEASES, SECOND, THIRD, python
+from tests.upgrade.releases import FIRST, FOURTH, PROGRAMS, RELEASES, SECOND, THIRD, python
 from tests.waiting import wait_for
 
 from taskmq import App, Config, RemoteError, current_task
@@ -15,6 +15,8 @@ from taskmq.worker import Worker
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_cover]
 
+VERSIONS = {FIRST: 1, SECOND: 1, THIRD: 1, FOURTH: 5}
+
 
 def migrate_with(source, url):
     python("-m", "taskmq", "migrate-schema", "--transport", url, source=source)
@@ -23,19 +25,31 @@ def migrate_with(source, url):
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_released_program_works_on_the_replaced_functions(source_of, postgres_url, release):
     python(PROGRAMS / "store.py", "write", postgres_url, source=source_of(release))
-    _, _, replaced = migrate_schema(parse(postgres_url))
-    assert "functions/base.sql" in replaced
+    found, _, replaced = migrate_schema(parse(postgres_url))
+    assert found == VERSIONS[release]
+    assert bool(replaced) == (found < VERSION), "functions changed, but their version did not"
     migrate_with(source_of(release), postgres_url)  # an old pod starts during the rollout
     assert migrate_schema(parse(postgres_url), check_only=True) == (VERSION, VERSION, [])
     assert python(PROGRAMS / "store.py", "drain", postgres_url, source=source_of(release)) == ""
 
 
-@pytest.mark.parametrize("reader", [THIRD, None], ids=["released", "current"])
-def test_steps_and_unique_keys_survive_the_migration(source_of, postgres_url, reader):
-    python(PROGRAMS / "steps.py", "write", postgres_url, source=source_of(THIRD))
-    assert migrate_schema(parse(postgres_url))[:2] == (1, VERSION)
-    source = source_of(reader) if reader else ""
+@pytest.mark.parametrize("release", RELEASES[2:])
+@pytest.mark.parametrize("reader", ["released", "current"])
+def test_steps_and_unique_keys_survive_the_migration(source_of, postgres_url, release, reader):
+    python(PROGRAMS / "steps.py", "write", postgres_url, source=source_of(release))
+    assert migrate_schema(parse(postgres_url))[:2] == (VERSIONS[release], VERSION)
+    source = source_of(release) if reader == "released" else ""
     assert python(PROGRAMS / "steps.py", "drain", postgres_url, source=source) == ""
+
+
+@pytest.mark.parametrize("program", ["kept_arguments.py", "merged_calls.py"])
+def test_the_features_of_version_5_work_for_its_release_on_todays_functions(
+    source_of, postgres_url, tmp_path, program
+):
+    migrate_with(source_of(FOURTH), postgres_url)
+    assert migrate_schema(parse(postgres_url))[:2] == (5, VERSION)
+    for phase in ("write", "drain"):
+        python(PROGRAMS / program, phase, postgres_url, source=source_of(FOURTH), cwd=tmp_path)
 
 
 def test_a_running_app_notices_that_older_functions_were_put_back(source_of, postgres_url, caplog):

@@ -6,12 +6,14 @@ from importlib import import_module
 from pathlib import Path
 
 import pytest
-from tests.upgrade.releases import FIRST, PROGRAMS, RELEASES, SECOND, THIRD, python
+from tests.upgrade.releases import FIRST, FOURTH, PROGRAMS, RELEASES, SECOND, THIRD, python
 
 from taskmq import worker
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_cover]
 since_second = pytest.mark.parametrize("release", RELEASES[1:])
+since_third = pytest.mark.parametrize("release", RELEASES[2:])
+since_fourth = pytest.mark.parametrize("release", RELEASES[3:])
 
 
 def upgrade(source, program, *arguments, **options):
@@ -31,6 +33,7 @@ def test_a_released_store_without_lua_opens_whole(source_of, release, redis_with
     upgrade(source_of(release), "store.py", redis_without_lua_url, "without-limits")
 
 
+@pytest.mark.pairs("release", "broker")
 @pytest.mark.parametrize(
     ("broker", "prefix"),
     [("redis", ""), ("redis", "shop:"), ("redis_without_lua", ""), ("rabbitmq", "")],
@@ -44,6 +47,7 @@ def test_the_tasks_of_a_killed_celery_worker_run_after_the_upgrade(
     upgrade(source_of(release), "celery_app.py", cwd=tmp_path, **settings)
 
 
+@pytest.mark.pairs("release", "database")
 @pytest.mark.parametrize("database", ["sqlite", "postgres"])
 @since_second
 def test_a_released_outbox_is_relayed(source_of, release, url_of, redis_url, database):
@@ -55,6 +59,7 @@ def test_released_stream_groups_continue(source_of, release, redis_url, tmp_path
     upgrade(source_of(release), "streams.py", redis_url, cwd=tmp_path)
 
 
+@pytest.mark.pairs("release", "store")
 @pytest.mark.parametrize("store", ["sqlite", "redis", "redis_without_lua", "postgres"])
 @since_second
 def test_released_progress_is_readable(source_of, release, url_of, store):
@@ -62,26 +67,63 @@ def test_released_progress_is_readable(source_of, release, url_of, store):
 
 
 @pytest.mark.parametrize("store", ["sqlite", "redis", "redis_without_lua", "postgres"])
-def test_released_steps_signals_unique_keys_history_and_logs_continue(source_of, url_of, store):
-    upgrade(source_of(THIRD), "steps.py", url_of(store))
+@since_third
+def test_released_steps_signals_unique_keys_history_and_logs_continue(
+    source_of, release, url_of, store
+):
+    upgrade(source_of(release), "steps.py", url_of(store))
 
 
+@pytest.mark.pairs("release", "broker")
 @pytest.mark.parametrize("broker", ["sqlite", "redis", "postgres"])
+@since_third
 def test_released_celery_steps_and_unique_keys_continue(
-    source_of, url_of, redis_url, tmp_path, broker
+    source_of, release, url_of, redis_url, tmp_path, broker
 ):
     settings = {"BROKER": url_of(broker), "BACKEND": redis_url}
-    upgrade(source_of(THIRD), "celery_steps.py", cwd=tmp_path, **settings)
+    upgrade(source_of(release), "celery_steps.py", cwd=tmp_path, **settings)
 
 
+@pytest.mark.pairs("release", "store")
 @pytest.mark.parametrize("store", ["sqlite", "redis", "postgres"])
-def test_a_released_outcome_journal_is_replayed(source_of, url_of, tmp_path, store):
-    upgrade(source_of(THIRD), "outcomes.py", url_of(store), TMPDIR=str(tmp_path))
+@since_third
+def test_a_released_outcome_journal_is_replayed(source_of, release, url_of, tmp_path, store):
+    upgrade(source_of(release), "outcomes.py", url_of(store), TMPDIR=str(tmp_path))
 
 
+@pytest.mark.pairs("release", "database")
 @pytest.mark.parametrize("database", ["sqlite", "postgres"])
-def test_released_django_tables_keep_schedules_and_results(source_of, url_of, tmp_path, database):
-    upgrade(source_of(THIRD), "django_tables.py", url_of(database), cwd=tmp_path)
+@since_third
+def test_released_django_tables_keep_schedules_and_results(
+    source_of, release, url_of, tmp_path, database
+):
+    upgrade(source_of(release), "django_tables.py", url_of(database), cwd=tmp_path)
+
+
+@pytest.mark.parametrize("store", ["sqlite", "redis", "redis_without_lua", "postgres"])
+@since_fourth
+def test_released_kept_arguments_are_shown_and_found(source_of, release, url_of, store):
+    upgrade(source_of(release), "kept_arguments.py", url_of(store))
+
+
+@pytest.mark.parametrize("store", ["sqlite", "redis", "redis_without_lua", "postgres"])
+@since_fourth
+def test_loops_resume_at_released_cursors(source_of, release, url_of, tmp_path, store):
+    upgrade(source_of(release), "cursors.py", url_of(store), cwd=tmp_path)
+
+
+@pytest.mark.parametrize("store", ["sqlite", "redis", "redis_without_lua", "postgres"])
+@since_fourth
+def test_released_ids_of_merged_calls_lead_to_their_jobs(
+    source_of, release, url_of, tmp_path, store
+):
+    upgrade(source_of(release), "merged_calls.py", url_of(store), cwd=tmp_path)
+
+
+@pytest.mark.parametrize("broker", ["redis", "redis_without_lua"])
+@since_fourth
+def test_signals_in_a_released_mailbox_arrive_once(source_of, release, url_of, tmp_path, broker):
+    upgrade(source_of(release), "signal_mailbox.py", cwd=tmp_path, BROKER=url_of(broker))
 
 
 @pytest.mark.parametrize("release", RELEASES)
@@ -148,6 +190,7 @@ def test_released_url_options_keep_their_meaning(source_of, release):
         (FIRST, "namespace=shop&connect_timeout=0.5"),
         (SECOND, "timeout=9&protocol=2&lua=off"),
         (THIRD, "timeout=9&connect_timeout=3&protocol=2&lua=off"),
+        (FOURTH, "timeout=9&connect_timeout=3&protocol=2&lua=off"),
     ],
 )
 def test_a_released_celery_broker_url_still_sends(source_of, redis_url, release, query):

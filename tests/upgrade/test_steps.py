@@ -32,6 +32,7 @@ def check_finishes(app, worker, job):
     assert app.transport.documents(job_kind(job.id)) == []
 
 
+@pytest.mark.pairs("release", "store")
 @pytest.mark.parametrize("release", RELEASES)
 @pytest.mark.parametrize("store", ["sqlite", "redis"])
 def test_a_released_job_takes_steps(source_of, url_of, release, store):

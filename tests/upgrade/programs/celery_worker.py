@@ -8,13 +8,13 @@ from pathlib import Path
 
 
 @contextmanager
-def worker(slots=2):
+def worker(slots=2, options=()):
     """The worker is killed at the end of the block."""
     program = Path(sys.argv[0])
     command = [sys.executable, "-m", "celery", "-A", program.stem, "worker", "-P", "threads"]
     paths = os.pathsep.join([os.environ["PYTHONPATH"], str(program.parent)])
     process = subprocess.Popen(
-        [*command, "-c", str(slots), "--without-mingle"],
+        [*command, "-c", str(slots), "--without-mingle", *options],
         env={**os.environ, "PYTHONPATH": paths, "C_FORCE_ROOT": "1"},
         stdout=sys.stderr,
     )
