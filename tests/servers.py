@@ -165,6 +165,13 @@ def rabbitmq_url(rabbitmq_server: services.RabbitMQ) -> Iterator[str]:
     rabbitmq_server.delete_vhost(name)
 
 
+@pytest.fixture(scope="session")
+def moto() -> Iterator[services.Moto]:
+    """The SQS server of this process. Tests keep apart by the names of their queues."""
+    with services.Moto() as server:
+        yield server
+
+
 @pytest.fixture(scope="session", autouse=True)
 def _aws_stays_on_loopback() -> Iterator[None]:
     """A test that names ``sqs://`` without starting `services.Moto` reaches a closed port."""

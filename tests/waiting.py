@@ -15,7 +15,8 @@ __all__ = ["PATIENCE", "wait_for", "wait_for_success", "whole_lines"]
 PATIENCE = 60.0
 """Seconds. Nobody waits so long for a test that passes: what is waited for comes within moments on
 a machine with nothing else to do, and within this on one that is slow and busy."""
-POLL = 0.005
+POLL, SLOWEST_POLL = 0.005, 0.025
+"""Seconds between two looks. A long wait slows down, to leave the CPU to what it waits for."""
 
 
 def wait_for(condition: Callable[[], T], what: str = "what was waited for") -> T:
@@ -23,10 +24,11 @@ def wait_for(condition: Callable[[], T], what: str = "what was waited for") -> T
 
     Raises `AssertionError` if it never is.
     """
-    deadline = time.monotonic() + PATIENCE
+    deadline, pause = time.monotonic() + PATIENCE, POLL
     while not (value := condition()):
         assert time.monotonic() < deadline, f"{what} did not come"
-        time.sleep(POLL)
+        time.sleep(pause)
+        pause = min(pause * 1.05, SLOWEST_POLL)
     return value
 
 

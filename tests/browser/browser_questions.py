@@ -5,13 +5,13 @@ A native app runs on SQLite and PostgreSQL, and a Celery app on Redis.
 
 import re
 import runpy
-import subprocess
 import sys
 import time
 from contextlib import closing, contextmanager, nullcontext
 
 import pytest
 from playwright.sync_api import expect
+from tests.launcher import Process
 from tests.waiting import PATIENCE
 
 from taskmq.history.figures import ErrorGroup, Figures
@@ -74,13 +74,13 @@ class Site:
     @contextmanager
     def worker(self):
         command = "celery -A shop worker -c 2" if self.is_celery else "taskmq worker -A shop"
-        process = subprocess.Popen([sys.executable, "-m", *command.split()], cwd=self.folder)
+        process = Process([sys.executable, "-m", *command.split()], cwd=self.folder)
         try:
             yield
         finally:
             (self.folder / "finish").touch()
-            process.terminate()
-            process.wait(PATIENCE)
+            with process:
+                process.stop()
 
 
 @pytest.fixture(params=["sqlite", "postgres", "redis"])

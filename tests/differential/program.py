@@ -64,7 +64,7 @@ def add_tasks(app: Any, slot: int, log: Path) -> None:
 
     def named(name: str) -> Callable[[Callable[..., Any]], Any]:
         made: Callable[[Callable[..., Any]], Any] = app.task(
-            name=f"{slot}.{name}", bind=True, default_retry_delay=0
+            shared=False, name=f"{slot}.{name}", bind=True, default_retry_delay=0
         )
         return made
 
@@ -103,6 +103,7 @@ def add_tasks(app: Any, slot: int, log: Path) -> None:
         return list(args)
 
     @app.task(
+        shared=False,
         name=f"{slot}.again",
         bind=True,
         autoretry_for=(ValueError,),
@@ -155,7 +156,7 @@ def add_tasks(app: Any, slot: int, log: Path) -> None:
         """What callbacks are."""
         ran(self, *args, **kwargs)
 
-    @app.task(name=f"{slot}.told")
+    @app.task(name=f"{slot}.told", shared=False)
     def told(request: Any, exc: BaseException, traceback: Any, *args: Any) -> None:
         """An error callback that runs where the task failed."""
         line: Run = {"slot": slot, "id": None, "task": "told", "retries": 0, "stamps": {}}

@@ -5,12 +5,12 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import subprocess
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Any, Protocol
 
 from tests import services
+from tests.launcher import Process
 from tests.loggers import loggers_kept
 
 from celery._bridge.engine import engine_for
@@ -93,7 +93,7 @@ def shim_with_worker(broker: str, backend: str, folder: Path) -> Iterator[ShimWi
         yield side
 
 
-Start = Callable[[contextlib.ExitStack], subprocess.Popen[str]]
+Start = Callable[[contextlib.ExitStack], Process]
 
 
 class Celery:
@@ -105,7 +105,7 @@ class Celery:
         self._process = start(self._stack)
 
     def run(self, canvases: Sequence[Canvas]) -> list[Outcome]:
-        answer = self._ask(canvases)
+        answer = json.loads(self._process.ask(json.dumps(canvases), PATIENCE))
         if isinstance(answer, list):
             return answer
         self.close()
@@ -116,16 +116,6 @@ class Celery:
 
     def close(self) -> None:
         self._stack.close()
-
-    def _ask(self, canvases: Sequence[Canvas]) -> Any:
-        assert self._process.stdin is not None
-        assert self._process.stdout is not None
-        self._process.stdin.write(json.dumps(canvases) + "\n")
-        self._process.stdin.flush()
-        line = self._process.stdout.readline()
-        if not line:
-            raise SystemExit(f"the real Celery has ended, with status {self._process.wait()}")
-        return json.loads(line)
 
 
 @contextlib.contextmanager
@@ -142,30 +132,12 @@ def celery(python: Path, folder: Path) -> Iterator[Celery]:
         worker += ["-P", "solo", "-l", "CRITICAL"]
         worker += ["--without-gossip", "--without-mingle", "--without-heartbeat"]
         serve = [str(python), "-m", "tests.differential.serve"]
+        place = {"cwd": TOP, "env": environment, "log": folder / "celery.log"}
 
-        def start(stack: contextlib.ExitStack) -> subprocess.Popen[str]:
+        def start(stack: contextlib.ExitStack) -> Process:
             redis.cli("FLUSHALL")
-            stack.enter_context(running(worker, environment))
-            return stack.enter_context(running(serve, environment))
+            stack.enter_context(Process(worker, **place))
+            return stack.enter_context(Process(serve, piped=True, **place))
 
         with contextlib.closing(Celery(start)) as side:
             yield side
-
-
-@contextlib.contextmanager
-def running(command: list[str], environment: dict[str, str]) -> Iterator[subprocess.Popen[str]]:
-    """A process that is ended afterwards."""
-    process = subprocess.Popen(
-        command,
-        cwd=TOP,
-        env=environment,
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.DEVNULL,
-        text=True,
-    )
-    try:
-        yield process
-    finally:
-        process.kill()
-        process.communicate()

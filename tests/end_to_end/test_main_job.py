@@ -2,13 +2,13 @@
 and a workflow."""
 
 import json
-import os
-import subprocess
-import sys
 
 import pytest
 from tests import services
 from tests.waiting import PATIENCE
+
+pytestmark = pytest.mark.real_start
+
 
 NATIVE = """
 import os
@@ -67,31 +67,25 @@ def sqlite_url(tmp_path):
     return f"sqlite:///{tmp_path}/jobs.db"
 
 
-def run_program(folder, source, worker, **variables):
-    (folder / "proj.py").write_text(source)
-    environment = {**os.environ, "XDG_STATE_HOME": str(folder), **variables}
-    place = {"cwd": folder, "env": environment, "stdin": subprocess.DEVNULL}
-    with subprocess.Popen([sys.executable, "-m", *worker], **place) as process:
-        try:
-            output = subprocess.check_output([sys.executable, "-c", PRODUCE], **place)
-            process.terminate()
-            assert process.wait(PATIENCE) == 0
-        finally:
-            process.kill()
-    assert json.loads(output) == [[5, 1, 12], True]
+def run_program(launcher, source, worker, **variables):
+    launcher.write(source)
+    launcher.environment.update(XDG_STATE_HOME=launcher.folder, **variables)
+    process = launcher.python("-m", *worker)
+    assert launcher.ask(PRODUCE) == [[5, 1, 12], True]
+    assert process.stop() == 0
 
 
 @pytest.mark.parametrize("store", STORES)
-def test_a_native_program(request, tmp_path, sqlite_url, store):
+def test_a_native_program(request, launcher, sqlite_url, store):
     url = request.getfixturevalue(f"{store}_url")
     if store == "rabbitmq":
         url += f"?state={sqlite_url}"
     worker = ["taskmq", "worker", "-A", "proj:app", "-P", "processes", "-c", "2"]
-    run_program(tmp_path, NATIVE, worker, BROKER=url)
+    run_program(launcher, NATIVE, worker, BROKER=url)
 
 
 @pytest.mark.parametrize("broker", [*STORES, "sqs"])
-def test_a_celery_program(request, tmp_path, start_service, broker):
+def test_a_celery_program(request, launcher, start_service, broker):
     options, variables = {}, {}
     if broker == "sqs":
         moto = start_service(services.Moto)
@@ -105,4 +99,14 @@ def test_a_celery_program(request, tmp_path, start_service, broker):
         backend = url if broker.startswith("redis") else "rpc://"
     worker = ["celery", "-A", "proj", "worker", "-c", "2", "--without-mingle"]
     variables |= {"BROKER": url, "BACKEND": backend, "OPTIONS": json.dumps(options)}
-    run_program(tmp_path, CELERY, worker, **variables)
+    run_program(launcher, CELERY, worker, **variables)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("pool", ["solo", "threads", "asyncio"])
+@pytest.mark.parametrize("command", ["taskmq", "celery"])
+def test_the_other_pools_start_in_a_new_interpreter(launcher, redis_url, command, pool):
+    """The tests above use the process pools, and green pools are never forked."""
+    source = NATIVE if command == "taskmq" else CELERY
+    worker = [command, "-A", "proj:app", "worker", "-P", pool]
+    run_program(launcher, source, worker, BROKER=redis_url, BACKEND=redis_url, OPTIONS="{}")

@@ -2,12 +2,12 @@
 
 import datetime
 import json
-import subprocess
 import sys
 import threading
 import types
 
 import pytest
+from tests.launcher import run_command
 
 from taskmq import App, Config, ConfigError, Retry, TaskHandle
 from taskmq.clock import SystemClock
@@ -182,7 +182,7 @@ def taskmq(tmp_path):
 
     def run(line):
         command = [sys.executable, "-m", "taskmq", *line.split()]
-        return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=60)
+        return run_command(command, cwd=tmp_path, timeout=60, preload="taskmq")
 
     return run
 

@@ -5,8 +5,12 @@ import subprocess
 import sys
 
 import pytest
+from tests.launcher import Process
 from tests.waiting import PATIENCE
 from tests.windows.posix_names import HIDE
+
+pytestmark = pytest.mark.real_start
+
 
 NATIVE = """
 from taskmq import App, Config
@@ -45,9 +49,6 @@ def test_a_task_is_sent_and_run(request, tmp_path, command, store, pool):
     where = {"cwd": tmp_path, "env": environment}
     worker = [sys.executable, "-m", command, "-A", "tasks", "worker", "--pool", pool]
     call = f"import os, tasks; print(hasattr(os, 'fork'), tasks.add.delay(1, 2).get({PATIENCE}))"
-    with subprocess.Popen(worker, **where) as process:
-        try:
-            assert subprocess.check_output([sys.executable, "-c", call], **where) == b"False 3\n"
-        finally:
-            process.terminate()
-    assert process.returncode == 0
+    with Process(worker, **where) as process:
+        assert subprocess.check_output([sys.executable, "-c", call], **where) == b"False 3\n"
+        assert process.stop() == 0

@@ -3,16 +3,14 @@
 import contextlib
 import os
 import shutil
-import signal
 import socket
-import subprocess
 import sys
 import time
 from pathlib import Path
 
 import httpx
 import psycopg
-from tests.services.processes import signal_family
+from tests.launcher import Process
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq.states import TERMINAL
@@ -29,7 +27,7 @@ class Shop(contextlib.ExitStack):
     def __init__(self, variant, folder, database_url, sandbox=None):
         super().__init__()
         self.variant, self.folder = variant, folder
-        self._programs = sandbox.bin if sandbox else Path(sys.executable).parent
+        self._sandbox = sandbox
         self.variables = (sandbox.variables if sandbox else os.environ) | variant.variables
         self.variables |= {"DATABASE_URL": database_url, "PACKING_DELAY": "0.3"}
         shutil.copytree(TOP / "examples" / variant.example, folder, dirs_exist_ok=True)
@@ -62,26 +60,15 @@ class Shop(contextlib.ExitStack):
 
     def arguments(self, command):
         program, *words = command.split()
-        return [self._programs / program, *words]
+        if self._sandbox:
+            return [self._sandbox.bin / program, *words]
+        return [sys.executable, *([] if program == "python" else ["-m", program]), *words]
 
-    @contextlib.contextmanager
-    def running(self, command, variables=None, pass_fds=(), log=None):
-        """Start a process. It and its children are killed at the end, if they still run."""
-        process = subprocess.Popen(
-            self.arguments(command),
-            cwd=self.folder,
-            env=self.variables | (variables or {}),
-            pass_fds=pass_fds,
-            stdout=log,
-            stderr=log,
-            start_new_session=True,
-        )
-        try:
-            yield process
-        finally:
-            if process.poll() is None:
-                signal_family(process.pid, signal.SIGKILL)
-            process.wait(PATIENCE)
+    def running(self, command, variables=None, **options):
+        """Start a process, as a context manager."""
+        options |= {"cwd": self.folder, "env": self.variables | (variables or {})}
+        preload = "django" if self.variant.example == "django" else "fastapi"
+        return Process(self.arguments(command), preload=preload, **options)
 
     def start_worker(self, concurrency=4, **variables):
         pool = self.variant.pool and f"--pool {self.variant.pool}"
@@ -94,8 +81,7 @@ class Shop(contextlib.ExitStack):
 
     def kill_worker(self):
         """The next worker on this host reclaims the jobs without waiting for their leases."""
-        signal_family(self.worker.pid, signal.SIGKILL)
-        self.worker.wait(PATIENCE)
+        self.worker.close()
 
     def post(self, path, **body):
         return self.http.post(path, json=body).raise_for_status().json()["id"]

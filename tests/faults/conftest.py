@@ -8,9 +8,7 @@ import importlib.util
 import itertools
 import json
 import os
-import select
 import shutil
-import signal
 import subprocess
 import sys
 import time
@@ -21,7 +19,8 @@ from typing import Any
 
 import pytest
 from tests.faults.freezing import freeze
-from tests.waiting import PATIENCE, wait_for, whole_lines
+from tests.launcher import Launcher, Process
+from tests.waiting import wait_for
 
 from taskmq import App, Task
 from taskmq.result import Result
@@ -73,52 +72,17 @@ def store_url(request: pytest.FixtureRequest) -> str:
     return STORES[getattr(request, "param", "sqlite")](request)
 
 
-class Process:
-    """A worker process. ``err`` is what it wrote."""
-
-    def __init__(self, popen: "subprocess.Popen[bytes]", log: Path) -> None:
-        self.popen = popen
-        self.pid = popen.pid
-        self._log = log
-
-    def send(self, number: signal.Signals) -> None:
-        self.popen.send_signal(number)
-
-    def send_to_all(self, number: signal.Signals) -> None:
-        """To its children as well."""
-        os.killpg(self.pid, number)
-
-    def wait(self, timeout: float = PATIENCE) -> int:
-        """Until it has ended; to the millisecond, where the system can say (`Popen.wait` polls)."""
-        if hasattr(os, "pidfd_open") and self.popen.poll() is None:
-            handle = os.pidfd_open(self.pid)
-            select.select([handle], [], [], timeout)
-            os.close(handle)
-        return self.popen.wait(timeout)
-
-    @property
-    def err(self) -> str:
-        return self._log.read_text()
-
-    def wait_for_log(self, text: str) -> None:
-        try:
-            wait_for(lambda: text in self.err, f"log line {text!r}")
-        except AssertionError:
-            pytest.fail(f"no {text!r} in this log:\n{self.err}")
-
-
-class Fleet:
+class Fleet(Launcher):
     """A directory with an app in it, a store, and workers that run there."""
 
     def __init__(self, folder: Path, url: str, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.folder = folder
         self.url = url
         shutil.copy(APP, folder)
         monkeypatch.chdir(folder)
         monkeypatch.setenv("TASKMQ_TRANSPORT", url)
+        super().__init__(folder)
         self.module = load(folder / APP.name)
         self.app: App = self.module.app
-        self.workers: list[Process] = []
 
     def task(self, name: str) -> Task[..., Any]:
         """One of `fleet_app`, whichever of its apps has it."""
@@ -134,21 +98,9 @@ class Fleet:
         self, *options: str, app: str = "app", wrapper: Sequence[str] = (), **environ: str
     ) -> Process:
         """A worker that is ready; ``wrapper`` is a command that runs it."""
-        log = self.folder / f"worker-{len(self.workers)}.log"
         command = [sys.executable, "-m", "taskmq", "worker", "-A", f"fleet_app:{app}"]
-        with log.open("wb") as stream:
-            popen = subprocess.Popen(
-                [*wrapper, *command, *options],
-                cwd=self.folder,
-                env={**os.environ, **environ},
-                stdin=subprocess.DEVNULL,
-                stdout=stream,
-                stderr=stream,
-                start_new_session=True,
-            )
-        worker = Process(popen, log)
-        self.workers.append(worker)
-        worker.wait_for_log(" ready: ")
+        worker = self.launch(*wrapper, *command, *options, env=os.environ | environ)
+        worker.wait_for(" ready: ")
         return worker
 
     def freeze(self, worker: Process) -> None:
@@ -157,10 +109,6 @@ class Fleet:
     def wake(self) -> None:
         """Have idle workers look at the store."""
         self.app.transport.inner.acquire("wake", str(time.monotonic()), 0.001)  # type: ignore[attr-defined]  # of Store
-
-    def touch(self, name: str) -> Path:
-        (self.folder / name).touch()
-        return self.folder / name
 
     def pids(self, name: str, what: str) -> list[int]:
         """The processes that noted something, in no order."""
@@ -173,7 +121,7 @@ class Fleet:
 
     def records(self) -> list[tuple[int, int, float]]:
         """Every run of ``record``: number, process, instant on the monotonic clock."""
-        lines = whole_lines(self.folder / "records")
+        lines = self.lines("records")
         return [(int(a), int(b), float(c)) for a, b, c in map(str.split, lines)]
 
     def longest_wait(self, since: float) -> float:
@@ -183,9 +131,7 @@ class Fleet:
         return max((b - a for a, b in itertools.pairwise([since, *starts])), default=0.0)
 
     def close(self) -> None:
-        for worker in self.workers:
-            worker.popen.kill()
-            worker.popen.wait(PATIENCE)
+        super().close()
         self.module.coroutines.close()
         self.app.close()
 

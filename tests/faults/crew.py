@@ -2,16 +2,13 @@
 
 from __future__ import annotations
 
-import os
 import random
 import signal
-import subprocess
-import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
 
-from tests.waiting import whole_lines
+from tests.launcher import Launcher, Process
 
 __all__ = ["DEADLINE", "Crew"]
 
@@ -20,31 +17,23 @@ DEADLINE = 120.0
 TOP = Path(__file__).parents[2]
 
 
-class Crew:
+class Crew(Launcher):
     """Worker processes on one store, with the app of a source; who dies is replaced."""
 
     def __init__(self, folder: Path, url: str, app: str) -> None:
-        self.folder = folder
-        (folder / "crew_app.py").write_text(app)
-        self._environ = {
-            **os.environ,
-            "TASKMQ_TRANSPORT": url,
-            "PYTHONPATH": f"{TOP}:{folder}",
-        }
-        self.alive: list[subprocess.Popen[bytes]] = []
+        super().__init__(folder, TASKMQ_TRANSPORT=url, PYTHONPATH=f"{TOP}:{folder}")
+        self.write(app, "crew_app.py")
+        self.alive: list[Process] = []
         self.deaths = 0
-        self._options: dict[int, tuple[str, ...]] = {}
 
     def hire(self, *options: str) -> None:
         common = ("--lease", str(LEASE), "-c", "2", "-P", "threads", "--log-level", "critical")
-        command = [sys.executable, "-m", "taskmq", "-A", "crew_app:app", "worker", *common]
-        worker = subprocess.Popen([*command, *options], cwd=self.folder, env=self._environ)
-        self.alive.append(worker)
-        self._options[worker.pid] = options
+        command = ["-m", "taskmq", "-A", "crew_app:app", "worker", *common, *options]
+        self.alive.append(self.python(*command))
 
     def kill(self, chance: random.Random) -> None:
         victim = self.alive.pop(chance.randrange(len(self.alive)))
-        victim.send_signal(signal.SIGKILL)
+        victim.send(signal.SIGKILL)
         victim.wait(DEADLINE)
         self.deaths += 1
 
@@ -52,10 +41,10 @@ class Crew:
         for worker in [each for each in self.alive if each.poll() is not None]:
             self.alive.remove(worker)
             self.deaths += 1
-            self.hire(*self._options[worker.pid])
+            self.alive.append(self.launch(*worker.command))
 
     def effects(self) -> list[str]:
-        return [line.split()[0] for line in whole_lines(self.folder / "effects")]
+        return [line.split()[0] for line in self.lines("effects")]
 
     def wait(self, done: Callable[[], bool], what: str) -> None:
         end = time.monotonic() + DEADLINE
@@ -63,8 +52,3 @@ class Crew:
             assert time.monotonic() < end, f"{what} did not come"
             self.replace_the_dead()
             time.sleep(0.02)
-
-    def close(self) -> None:
-        for worker in self.alive:
-            worker.kill()
-            worker.wait(DEADLINE)

@@ -7,18 +7,17 @@ A store joins the common tests (test_outage_common.py) by an entry in `STORES`.
 from __future__ import annotations
 
 import os
-import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Protocol
 
 from tests import services
-from tests.waiting import PATIENCE, wait_for, whole_lines
+from tests.launcher import Launcher
+from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config, JobState, Task
 from taskmq.errors import StoreFull, TransportError, TransportUnavailable
@@ -177,43 +176,27 @@ class Producer:
         self.app.close()
 
 
-@dataclass
-class Crew:
+class Crew(Launcher):
     """A worker process for each pool, in a folder where they note what they run."""
 
-    folder: Path
-    url: str
-    options: Sequence[str] = ()
-    processes: dict[str, subprocess.Popen[bytes]] = field(default_factory=dict)
-    _count: int = 0
+    def __init__(self, folder: Path, url: str, options: Sequence[str] = ()) -> None:
+        super().__init__(folder, TASKMQ_TRANSPORT=url)
+        self.options = options
+        self._count = 0
 
-    def start(self, pools: Sequence[str] = POOLS) -> None:
-        (self.folder / APP.name).write_bytes(APP.read_bytes())
-        for pool in pools:
-            command = [sys.executable, "-m", "taskmq", "worker", "-A", "outages_app:app"]
+    def start(self) -> None:
+        self.write(APP.read_text(), APP.name)
+        for pool in POOLS:
+            command = ["-m", "taskmq", "worker", "-A", "outages_app:app", "-P", pool, "-c", "4"]
             # The solo pool runs one job at a time: one that holds it would hold up all others.
             queues = pool if pool == "solo" else f"{pool},{pool}-long"
-            with self._log(pool).open("wb") as stream:
-                self.processes[pool] = subprocess.Popen(
-                    [*command, "-P", pool, "-Q", queues, "-c", "4", *self.options],
-                    cwd=self.folder,
-                    env={**os.environ, "TASKMQ_TRANSPORT": self.url, "TASKMQ_POOL": pool},
-                    stdin=subprocess.DEVNULL,
-                    stdout=stream,
-                    stderr=stream,
-                )
-        for pool in pools:
-            wait_for(lambda pool=pool: " ready: " in self.log(pool), f"the {pool} worker")  # type: ignore[misc]  # bound in this round
-
-    def log(self, pool: str) -> str:
-        return self._log(pool).read_text()
-
-    def _log(self, pool: str) -> Path:
-        return self.folder / f"{pool}.log"
+            self.python(*command, "-Q", queues, *self.options, env={"TASKMQ_POOL": pool})
+        for worker in self.processes:
+            worker.wait_for(" ready: ")
 
     def runs(self) -> Iterator[tuple[str, str, float]]:
         """Pool, name and instant of each run so far."""
-        for line in whole_lines(self.folder / "runs"):
+        for line in self.lines("runs"):
             pool, name, at = line.split()
             yield pool, name, float(at)
 
@@ -236,7 +219,7 @@ class Crew:
         self._count += 1
         name = f"resumed-{self._count}"
         begun = {}
-        for pool in self.processes:
+        for pool in POOLS:
             wait_for(lambda pool=pool: bool(producer.submit(pool, name)), "a store that works")  # type: ignore[misc]  # bound in this round
             begun[pool] = max(since, time.monotonic())
         return {pool: self.wait_for_run(pool, name) - at for pool, at in begun.items()}
@@ -256,18 +239,8 @@ class Crew:
             assert started.count(f"{name}-started") == 1
 
     def check_alive(self) -> None:
-        for pool, process in self.processes.items():
-            assert process.poll() is None, self.log(pool)
-
-    def close(self) -> None:
-        for process in self.processes.values():
-            process.terminate()
-        for process in self.processes.values():
-            try:
-                process.wait(PATIENCE)
-            except subprocess.TimeoutExpired:
-                process.kill()
-                process.wait()
+        for process in self.processes:
+            assert process.poll() is None, process.output
 
 
 @dataclass(frozen=True)

@@ -1,18 +1,18 @@
 """Children of a real worker die, are killed, and lose their parent."""
 
-import importlib.util
 import os
 import signal
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 import pytest
-from tests.waiting import PATIENCE
+from tests.faults.conftest import load
+from tests.launcher import Launcher, Process
+from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, RemoteError
 from taskmq.states import JobState
@@ -21,29 +21,20 @@ APP = Path(__file__).with_name("processes_app.py")
 METHODS = ("fork", "forkserver", "spawn")
 
 
-class Ground:
+class Ground(Launcher):
     """A folder with a store, the app on it, and a worker process."""
 
     def __init__(self, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.folder = folder
         monkeypatch.setenv("TEST_FOLDER", str(folder))
         self.app: App = load(APP).app
-        self.workers: list[subprocess.Popen[str]] = []
+        super().__init__(folder)
 
-    def start(self, **settings: object) -> subprocess.Popen[str]:
+    def start(self, **settings: object) -> Process:
         """A worker that is ready to work. ``settings`` are of the configuration."""
         given = {"concurrency": 2, **settings}
         variables = {f"TASKMQ_{name.upper()}": str(value) for name, value in given.items()}
         (self.folder / "ready").unlink(missing_ok=True)
-        worker = subprocess.Popen(
-            [sys.executable, str(APP)],
-            env={**os.environ, **variables},
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-            start_new_session=True,
-        )
-        self.workers.append(worker)
+        worker = self.python(APP, env=variables)
         self.word("ready")
         return worker
 
@@ -53,36 +44,19 @@ class Ground:
     def word(self, name: str) -> str:
         """What a task has noted, as soon as it has."""
         file = self.folder / name
-        self.until(file.exists)
+        wait_for(file.exists)
         return file.read_text()
 
-    def until(self, true: Callable[[], object]) -> None:
-        end = time.monotonic() + PATIENCE
-        while not true():
-            assert time.monotonic() < end, [w.poll() for w in self.workers]
-            time.sleep(0.005)
-
-    def end(self) -> None:
-        for worker in self.workers:
-            worker.kill()
-            print(*worker.communicate(), sep="\n")
+    def close(self) -> None:
+        super().close()
         self.app.close()
-
-
-def load(path: Path) -> ModuleType:
-    spec = importlib.util.spec_from_file_location(path.stem, path)
-    assert spec is not None
-    assert spec.loader is not None
-    module = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(module)
-    return module
 
 
 @pytest.fixture
 def ground(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Ground]:
     made = Ground(tmp_path, monkeypatch)
     yield made
-    made.end()
+    made.close()
 
 
 def is_alive(pid: int) -> bool:
@@ -126,7 +100,7 @@ def test_a_child_that_is_killed_from_outside_is_replaced_and_its_job_runs_again(
     job = ground.task("hold").delay("a")
     first = int(ground.word("a-runs"))
     os.kill(first, signal.SIGKILL)
-    ground.until(lambda: int(ground.word("a-runs")) != first)
+    wait_for(lambda: int(ground.word("a-runs")) != first)
     (ground.folder / "a-may-end").touch()
     assert job.get(PATIENCE) == "a"
     assert job.record.reclaims == 1
@@ -140,8 +114,8 @@ def test_children_do_not_outlive_their_worker(ground: Ground, method: str) -> No
     busy = int(ground.word("a-runs"))
     children = [int(f.name.removeprefix("child-")) for f in ground.folder.glob("child-*")]
     fork_server = parent_of(busy)
-    worker.kill()
-    ground.until(lambda: not any(map(is_alive, [*children, fork_server])))
+    worker.send(signal.SIGKILL)
+    wait_for(lambda: not any(map(is_alive, [*children, fork_server])))
     assert busy in children
 
 
@@ -151,7 +125,7 @@ def test_a_worker_whose_fork_server_is_killed_makes_another(ground: Ground, meth
     job = ground.task("hold").delay("a")
     first = int(ground.word("a-runs"))
     os.kill(parent_of(first), signal.SIGKILL)
-    ground.until(lambda: int(ground.word("a-runs")) != first)
+    wait_for(lambda: int(ground.word("a-runs")) != first)
     (ground.folder / "a-may-end").touch()
     assert job.get(PATIENCE) == "a"
     assert job.record.reclaims == 1
@@ -179,9 +153,9 @@ def test_ctrl_c_at_a_terminal_lets_children_finish(ground: Ground) -> None:
     worker = ground.start()
     job = ground.task("sleep").delay("a", 0.5)
     ground.word("a-runs")
-    os.killpg(worker.pid, signal.SIGINT)  # to all of them, as a terminal does
-    out, _ = worker.communicate(timeout=PATIENCE)
-    assert "1 succeeded" in out
+    worker.send_to_group(signal.SIGINT)
+    worker.exit_code()
+    assert "1 succeeded" in worker.output
     assert job.state is JobState.SUCCEEDED
 
 

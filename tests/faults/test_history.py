@@ -25,6 +25,7 @@ def run(fleet, name):
         job.get(PATIENCE)
 
 
+@pytest.mark.pairs("store_url", "pool")
 @pytest.mark.parametrize("pool", ["threads", "processes"])
 def test_only_the_attempts_since_a_killed_workers_last_heartbeat_are_lost(fleet, pool):
     options = ("--pool", pool, "-c", "2")
@@ -32,14 +33,14 @@ def test_only_the_attempts_since_a_killed_workers_last_heartbeat_are_lost(fleet,
     run(fleet, "written")
     expected = {"record": (50, 0), "retry_once": (10, 10)}
     wait_for(lambda: counts(fleet.app) == expected, "a heartbeat's write")
-    written.send_to_all(signal.SIGKILL)
+    written.send_to_group(signal.SIGKILL)
     written.wait()
 
     rarely = {"TASKMQ_HEARTBEAT_INTERVAL": "3600", "TASKMQ_LEASE": "3600"}
     for name, number in (("lost", signal.SIGKILL), ("stopped", signal.SIGTERM)):
         worker = fleet.start(*options, **rarely)
         run(fleet, name)
-        (worker.send_to_all if number == signal.SIGKILL else worker.send)(number)
+        (worker.send_to_group if number == signal.SIGKILL else worker.send)(number)
         worker.wait()
     assert len(fleet.records()) == 150
     assert counts(fleet.app) == {"record": (100, 0), "retry_once": (20, 20)}

@@ -47,7 +47,7 @@ def kill_fork_server(workers: list[Any]) -> None:
 
 def kill_everybody(workers: list[Any]) -> None:
     for worker in workers:
-        worker.send_to_all(signal.SIGKILL)
+        worker.send_to_group(signal.SIGKILL)
 
 
 @pytest.mark.parametrize(
@@ -70,7 +70,7 @@ def test_killing_any_process_loses_and_strands_no_job(
     workers = [fleet.start(*options) for _ in range(2)]
     jobs = fleet.task("record").submit_many([(number,) for number in range(JOBS)])
     while len(fleet.records()) < begun:
-        assert all(worker.popen.poll() is None for worker in workers)
+        assert all(worker.poll() is None for worker in workers)
         time.sleep(0.001)
     kill(workers)
     killed_at = time.monotonic()
@@ -92,7 +92,7 @@ def test_killing_any_process_loses_and_strands_no_job(
     assert repeated <= len(workers) * MOST_HELD
     assert longest <= 1.0 + SLACK
     if kill in (kill_child, kill_fork_server):
-        assert workers[0].popen.poll() is None
+        assert workers[0].poll() is None
         assert fleet.submit("add", 1, 2).get(PATIENCE) == 3
 
 
@@ -116,7 +116,7 @@ def test_a_frozen_worker_of_any_pool_is_superseded_and_settles_nothing(
     (second,) = set(fleet.pids("a", "started")) - {first}
     fleet.touch("a.go")
     assert job.get(PATIENCE) == second
-    frozen.wait_for_log("Ack refused because its lease was lost")
+    frozen.wait_for_output("Ack refused because its lease was lost")
     frozen.send(signal.SIGTERM)
     assert frozen.wait() == 0
     assert job.get(PATIENCE) == second

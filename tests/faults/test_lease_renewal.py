@@ -1,9 +1,6 @@
 """Leases depend neither on the host's clock nor on the GIL."""
 
-import os
 import signal
-import subprocess
-import sys
 
 import psutil
 import pytest
@@ -35,30 +32,26 @@ def warm_up(command):
 
 
 @pytest.fixture
-def run(request, tmp_path):
+def run(request, tmp_path, launcher):
     """Starts a worker, and gives it one job. With ``is_warm``, its helper has loaded the driver."""
     store = request.param
     url = f"sqlite:///{tmp_path}/jobs.db"
     if store != "sqlite":
         url = request.getfixturevalue(f"{store}_url")
     (tmp_path / "tasks.py").write_text(TASKS)
-    workers = []
 
     def start(*args, behind=0, is_warm=False):
-        command = [sys.executable, "-m", "taskmq", "-A", "tasks", "worker", "--lease", f"{LEASE}s"]
-        environment = {**os.environ, "TASKMQ_TRANSPORT": url, "BEHIND": str(behind)}
-        workers.append(subprocess.Popen(command, cwd=tmp_path, env=environment))
+        command = ["-m", "taskmq", "-A", "tasks", "worker", "--lease", f"{LEASE}s"]
+        worker = launcher.python(*command, env={"TASKMQ_TRANSPORT": url, "BEHIND": str(behind)})
         if is_warm and store != "sqlite":  # its driver loads quickly
             load_driver(app, tmp_path)
         job = app.task(name="hold")(lambda seconds, with_gil: None).delay(*args)
         wait_for((tmp_path / "starts").exists)
-        return job, workers[-1]
+        return job, worker
 
     with App(Config(transport=url)) as app:
         yield start
-    for worker in workers:
-        worker.kill()
-        worker.wait()
+    launcher.close()
 
 
 def after_maintenance(job):
@@ -82,7 +75,7 @@ def test_a_job_longer_than_its_lease_runs_once(run, with_gil, behind):
 def test_a_frozen_or_dead_worker_loses_its_lease(run, number):
     job, worker = run(600, True)
     (helper,) = psutil.Process(worker.pid).children()
-    worker.send_signal(number)
+    worker.send(number)
     wait_for(lambda: after_maintenance(job).reclaims == 1)
-    worker.kill()
+    worker.send(signal.SIGKILL)
     wait_for(lambda: not helper.is_running() or helper.status() == psutil.STATUS_ZOMBIE)

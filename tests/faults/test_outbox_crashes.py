@@ -1,18 +1,16 @@
 """Every committed job runs, and no rolled-back one, while relays are killed and the broker
 restarts. The relays run no jobs, so a duplicate would come from the relay or the broker."""
 
-import os
 import random
 import signal
 import sqlite3
-import subprocess
-import sys
 from collections import Counter
-from contextlib import ExitStack, closing
+from contextlib import closing
 
 import psycopg
 import pytest
 from tests import services
+from tests.launcher import Launcher
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config
@@ -48,25 +46,10 @@ Worker(app, queues=sys.argv[1:], hook=Ready()).run()
 """
 
 
-class Workers:
-    def __init__(self, stack, folder, transport):
-        self._stack, self._folder, self._transport = stack, folder, transport
-
-    def start(self, queue, outbox=None):
-        settings = {
-            "TASKMQ_TRANSPORT": self._transport,
-            **({"TASKMQ_OUTBOX": outbox} if outbox else {}),
-        }
-        process = subprocess.Popen(
-            [sys.executable, "-c", WORKER, queue],
-            cwd=self._folder,
-            env={**os.environ, **settings},
-            stdout=subprocess.PIPE,
-        )
-        self._stack.enter_context(process)
-        self._stack.callback(process.kill)
-        assert process.stdout.readline() == b"ready\n"
-        return process
+def start_worker(launcher, queue, outbox=None):
+    worker = launcher.python("-c", WORKER, queue, env=outbox and {"TASKMQ_OUTBOX": outbox})
+    worker.wait_for("^ready$")
+    return worker
 
 
 def run_transactions(app, connection, numbers, events):
@@ -106,15 +89,14 @@ def test_committed_jobs_run_once(store, database, rounds, start_service, request
     with (
         closing(connection),
         App(Config(transport=transport, outbox=outbox)) as app,
-        ExitStack() as stack,
+        closing(Launcher(tmp_path, TASKMQ_TRANSPORT=transport)) as launcher,
     ):
         connection.execute("CREATE TABLE orders (id integer)")
         connection.commit()
-        workers = Workers(stack, tmp_path, transport)
-        workers.start("default")
+        start_worker(launcher, "default")
         for turn in range(rounds):
             numbers = range(turn * size, (turn + 1) * size)
-            relay = workers.start("idle", outbox)
+            relay = start_worker(launcher, "idle", outbox)
             wait_for(lambda: not app.outbox.backlog.waiting(), "the new relay to take over")
             # Every other relay dies at the worst moment: between storing jobs and deleting rows.
             kill = trap.touch if turn % 2 else relay.kill
@@ -124,7 +106,7 @@ def test_committed_jobs_run_once(store, database, rounds, start_service, request
             run_transactions(app, connection, numbers, events)
             assert relay.wait(PATIENCE) == -signal.SIGKILL
             trap.unlink(missing_ok=True)
-        workers.start("idle", outbox)
+        start_worker(launcher, "idle", outbox)
         wait_for(lambda: not app.outbox.backlog.waiting(), "an empty outbox")
         wait_for(
             lambda: not any(q.ready or q.running for q in app.transport.stats()), "idle queues"

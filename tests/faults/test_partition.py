@@ -14,12 +14,13 @@ from pathlib import Path
 
 import pytest
 from tests import services
+from tests.launcher import Process
 from tests.waiting import wait_for
 
 from taskmq import JobState
 from taskmq.records import JobFilter
 
-from .conftest import Fleet, Process
+from .conftest import Fleet
 
 LEASE = 6.0
 GRACE = 2.0
@@ -109,7 +110,7 @@ class Hosts:
         records = self.fleet.app.transport.find(JobFilter(limit=10_000))
         assert {record.state for record in records} == {JobState.SUCCEEDED}
         for worker in self.workers.values():
-            assert worker.popen.poll() is None, worker.err
+            assert worker.poll() is None, worker.output
 
 
 @pytest.fixture(scope="module", params=STORES)
@@ -169,7 +170,7 @@ def test_a_partitioned_worker_is_superseded_and_recovers(
     resumed = hosts.add_on("a")
     assert resumed <= RESUME + SLACK
     for job in (running, ended):
-        hosts.workers["a"].wait_for_log(f"job {job.id}: Ack refused because its lease was lost")
+        hosts.workers["a"].wait_for_output(f"job {job.id}: Ack refused because its lease was lost")
     assert running.state is JobState.RUNNING, "it was settled by a worker that had lost it"
     hosts.go("running", "b")
     for job in (running, ended):

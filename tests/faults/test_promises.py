@@ -68,6 +68,7 @@ def test_a_delay_longer_than_the_lease_runs_once(fleet: Any, measured: Measured)
     assert -0.05 < late_again < 1.0 + SLACK
 
 
+@pytest.mark.pairs("store_url", "pool")
 @pytest.mark.parametrize("pool", ["solo", "threads", "processes", "asyncio"])
 def test_a_task_that_kills_its_process_stops_at_exactly_max_deliveries(
     fleet: Any, pool: str, measured: Measured
@@ -157,6 +158,7 @@ def test_a_paused_queue_waits_for_a_new_worker_too_until_it_is_resumed(
     assert took < 1.0 + SLACK
 
 
+@pytest.mark.pairs("store_url", "pool")
 @pytest.mark.parametrize("pool", ["threads", "processes", "asyncio"])
 def test_a_worker_exits_after_its_grace_period_and_long_jobs_run_elsewhere_at_once(
     fleet: Any, pool: str, measured: Measured
@@ -170,7 +172,7 @@ def test_a_worker_exits_after_its_grace_period_and_long_jobs_run_elsewhere_at_on
     fleet.start(*options)
     first.send(signal.SIGTERM)
     stopped_at = time.monotonic()
-    first.wait_for_log(f"is stopping; waiting up to {GRACE:g} s for 2 jobs: fleet_app.hold")
+    first.wait_for_output(f"is stopping; waiting up to {GRACE:g} s for 2 jobs: fleet_app.hold")
     fleet.touch("short.go")
     assert first.wait() == 0
     gone_at = time.monotonic()
@@ -180,7 +182,7 @@ def test_a_worker_exits_after_its_grace_period_and_long_jobs_run_elsewhere_at_on
     assert len(fleet.pids("short", "started")) == 1
     assert long.get(PATIENCE) != here
     assert (long.info["deliveries"], long.info["reclaims"]) == (1, 0)
-    assert "1 interrupted, to run again" in first.err or "released 1 running job" in first.err
+    assert "1 interrupted, to run again" in first.output or "released 1 running job" in first.output
     measured(grace=GRACE, gone_after=gone_at - stopped_at, started_again_after=started_again)
     assert gone_at - stopped_at <= GRACE + SLACK
     assert started_again < 1.0 + SLACK
@@ -210,7 +212,7 @@ def test_a_frozen_worker_is_superseded_and_settles_nothing(fleet: Any, measured:
     assert fleet.pids("a", "lost") == [frozen.pid]
     fleet.touch("a.go")
     assert job.get(PATIENCE) == neighbour.pid
-    frozen.wait_for_log("Ack refused because its lease was lost")
+    frozen.wait_for_output("Ack refused because its lease was lost")
     frozen.send(signal.SIGTERM)
     assert frozen.wait() == 0
     assert job.get(PATIENCE) == neighbour.pid
@@ -232,7 +234,7 @@ def test_another_local_worker_gets_a_killed_workers_job_at_once(
     fleet.touch("a.go")
     assert job.get(PATIENCE) == neighbour.pid
     assert job.info["reclaims"] == 1
-    neighbour.wait_for_log(f"(pid {victim.pid}) has exited: reclaimed 1 jobs")
+    neighbour.wait_for_output(rf"\(pid {victim.pid}\) has exited: reclaimed 1 jobs")
     assert [entry.pid for entry in fleet.app.transport.workers()] == [neighbour.pid]
     measured(took=took)
     assert took < 1.0 + SLACK

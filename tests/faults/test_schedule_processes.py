@@ -17,8 +17,8 @@ Measured = Callable[..., None]
 
 
 @pytest.fixture
-def ground(tmp_path: Path, store_url: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[Ground]:
-    made = Ground(tmp_path, store_url, monkeypatch)
+def ground(tmp_path: Path, store_url: str) -> Iterator[Ground]:
+    made = Ground(tmp_path, store_url)
     yield made
     made.close()
 
@@ -26,9 +26,10 @@ def ground(tmp_path: Path, store_url: str, monkeypatch: pytest.MonkeyPatch) -> I
 def test_a_killed_leader_is_replaced_within_ten_seconds(ground: Ground, measured: Measured) -> None:
     leader, other = ground.pair()
     ground.wait_for_ticks(3)
-    leader.process.kill()
+    leader.kill()
     killed = time.monotonic()
-    replaced = other.wait_for(LEADS) - killed
+    other.wait_for_output(LEADS)
+    replaced = time.monotonic() - killed
     ground.wait_for_ticks(15)  # the late ones among them
     assert other.stop() == 0
     measured(seconds_until_replaced=round(replaced, 2), ticks=ground.check_ticks())
@@ -38,14 +39,15 @@ def test_a_killed_leader_is_replaced_within_ten_seconds(ground: Ground, measured
 def test_a_frozen_leader_enqueues_nothing_twice(ground: Ground, measured: Measured) -> None:
     leader, other = ground.pair()
     ground.wait_for_ticks(3)
-    freeze(leader.process.pid, ground.folder / "jobs.db")
+    freeze(leader.pid, ground.folder / "jobs.db")
     frozen = time.monotonic()
-    replaced = other.wait_for(LEADS) - frozen
+    other.wait_for_output(LEADS)
+    replaced = time.monotonic() - frozen
     ground.wait_for_ticks(14)
-    leader.process.send_signal(signal.SIGCONT)
-    leader.wait_for(FOLLOWS)
+    leader.send(signal.SIGCONT)
+    leader.wait_for_output(FOLLOWS)
     ground.wait_for_ticks(4)
-    assert leader.said(LEADS) == 1
+    assert leader.output.count(LEADS) == 1
     assert (leader.stop(), other.stop()) == (0, 0)
     measured(seconds_until_replaced=round(replaced, 2), ticks=ground.check_ticks())
 
@@ -67,4 +69,4 @@ def test_changes_take_effect_within_a_second(ground: Ground, measured: Measured)
     }
     measured(**{name: round(max(0.0, seconds), 3) for name, seconds in took.items()})
     assert max(took.values()) < 1 + SLACK
-    assert other.said(LEADS) == 0
+    assert other.output.count(LEADS) == 0

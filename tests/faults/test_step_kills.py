@@ -103,7 +103,6 @@ def test_jobs_resume_through_kills_and_freezes(tmp_path, store_url, request, mea
 
     for fault in range(FAULTS):
         frozen = crew.alive.pop(0)
-        request.addfinalizer(frozen.kill)
         make_progress((fault + 0.3) / FAULTS * 0.95)
         freeze(frozen.pid, tmp_path / "jobs.db")
         thaw_at = time.monotonic() + 1.5  # after its leases have ended
@@ -111,7 +110,7 @@ def test_jobs_resume_through_kills_and_freezes(tmp_path, store_url, request, mea
         crew.hire("-P", chance.choice(("threads", "asyncio")))
         make_progress((fault + 0.6) / FAULTS * 0.95)
         crew.wait(lambda at=thaw_at: time.monotonic() > at, "the end of the lease")
-        frozen.send_signal(signal.SIGCONT)
+        frozen.send(signal.SIGCONT)
         crew.alive.append(frozen)
     for _ in signals:
         pass

@@ -43,10 +43,10 @@ def test_a_worker_in_another_container_is_not_mistaken_for_a_dead_one(
     neighbour = fleet.start(*LONG_LEASE, "-c", "2")
     victim.send(signal.SIGKILL)
     fleet.wait_until("plain", "started", times=2)
-    neighbour.wait_for_log("has exited: reclaimed")
+    neighbour.wait_for_output("has exited: reclaimed")
     assert contained.info["reclaims"] == 0
     assert len(fleet.pids("contained", "started")) == 1
-    assert neighbour.err.count("has exited: reclaimed") == 1
+    assert neighbour.output.count("has exited: reclaimed") == 1
 
 
 def test_a_task_may_hold_the_gil_for_half_a_lease(fleet: Any) -> None:

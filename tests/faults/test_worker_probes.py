@@ -31,11 +31,11 @@ def test_probes_reflect_an_outage_and_a_stuck_loop(fleet: Any) -> None:
 
     outage = fleet.touch("outage")
     fleet.wake()
-    worker.wait_for_log("the store is unavailable")
+    worker.wait_for_output("the store is unavailable")
     assert health(path)[0] == 0
     assert health(path, "--ready") == (1, "not ready: the store is unavailable\n")
     outage.unlink()
-    worker.wait_for_log("the store is available again after")
+    worker.wait_for_output("the store is available again after")
     assert health(path, "--ready")[0] == 0
 
     fleet.touch("stuck")
@@ -45,7 +45,7 @@ def test_probes_reflect_an_outage_and_a_stuck_loop(fleet: Any) -> None:
     code, text = health(path)
     assert code == 1
     assert text.startswith("not live: stuck: the loop has been working for ")
-    worker.popen.kill()
+    worker.kill()
     worker.wait()
     assert health(path)[0] == 3
 

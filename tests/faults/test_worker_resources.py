@@ -45,10 +45,10 @@ def test_a_worker_survives_a_task_that_exhausts_file_descriptors(fleet: Any, poo
     fleet.wait_until("e", "started")
     jobs = [fleet.submit("add", 1, number) for number in range(20)]
     time.sleep(0.5)
-    assert worker.popen.poll() is None
+    assert worker.poll() is None
     fleet.touch("e.go")
     assert [job.get(PATIENCE) for job in jobs] == [1 + number for number in range(20)]
-    assert worker.popen.poll() is None
+    assert worker.poll() is None
 
 
 @linux_only
@@ -64,7 +64,7 @@ def test_a_worker_survives_its_open_file_limit(fleet: Any, pool: str, measured: 
         os.kill(fleet.pids("a", "started")[0], signal.SIGKILL)
     jobs = [fleet.submit("add", 1, number) for number in range(20)]
     time.sleep(1.0)
-    assert worker.popen.poll() is None
+    assert worker.poll() is None
     limit_handles(worker.pid, enough)
     lifted_at = time.monotonic()
     assert [each.get(PATIENCE) for each in jobs] == [1 + number for number in range(20)]
@@ -73,7 +73,7 @@ def test_a_worker_survives_its_open_file_limit(fleet: Any, pool: str, measured: 
     if pool == "processes":
         assert len(fleet.pids("a", "started")) == 2
     took = time.monotonic() - lifted_at
-    assert worker.popen.poll() is None
+    assert worker.poll() is None
     measured(went_on_after=took)
     assert took < BACKOFF + 1.0 + SLACK
 
@@ -90,16 +90,16 @@ def test_a_worker_survives_a_long_database_lock(fleet: Any, pool: str, measured:
     holder.execute("BEGIN IMMEDIATE")
     fleet.touch("a.go")
     fleet.wait_until("a", "ended")
-    worker.wait_for_log("the store is unavailable")
+    worker.wait_for_output("the store is unavailable")
     time.sleep(LOCKED)
-    assert worker.popen.poll() is None
+    assert worker.poll() is None
     holder.execute("ROLLBACK")
     holder.close()
     unlocked_at = time.monotonic()
     assert job.get(PATIENCE) in fleet.pids("a", "ended")
     assert [each.get(PATIENCE) for each in waiting] == [1 + number for number in range(20)]
     took = time.monotonic() - unlocked_at
-    assert worker.popen.poll() is None
+    assert worker.poll() is None
     assert len(fleet.pids("a", "started")) == 1
     measured(locked=LOCKED, went_on_after=took)
     assert took < BACKOFF + 1.0 + SLACK
@@ -116,9 +116,9 @@ def test_a_worker_survives_a_file_size_limit(fleet: Any, pool: str, measured: Me
     resource.prlimit(worker.pid, resource.RLIMIT_FSIZE, (4096, unlimited))
     waiting = [fleet.submit("add", 1, number) for number in range(20)]
     fleet.touch("a.go")
-    worker.wait_for_log("the store is unavailable")
+    worker.wait_for_output("the store is unavailable")
     time.sleep(0.5)
-    assert worker.popen.poll() is None
+    assert worker.poll() is None
     resource.prlimit(worker.pid, resource.RLIMIT_FSIZE, (unlimited, unlimited))
     freed_at = time.monotonic()
     assert job.get(PATIENCE) in fleet.pids("a", "ended")
@@ -157,9 +157,9 @@ class TestFullDisk:
         waiting = fleet.task("swell").submit_many([(100_000,)] * 20)
         fill(small_disk / "ballast")
         fleet.touch("a.go")
-        worker.wait_for_log("the store is unavailable")
+        worker.wait_for_output("the store is unavailable")
         time.sleep(0.5)
-        assert worker.popen.poll() is None
+        assert worker.poll() is None
         (small_disk / "ballast").unlink()
         freed_at = time.monotonic()
         assert job.get(PATIENCE) in fleet.pids("a", "ended")

@@ -23,7 +23,7 @@ def test_unstarted_jobs_are_released_at_once(fleet: Any) -> None:
     second = fleet.start(*LEASE)
     first.send(signal.SIGTERM)
     assert [job.get(PATIENCE) for job in jobs] == [1, 2, 3, 4, 5]
-    assert first.popen.poll() is None
+    assert first.poll() is None
     fleet.touch("long.go")
     assert first.wait() == 0
     assert long.get(PATIENCE) == first.pid
@@ -40,13 +40,13 @@ def test_a_second_signal_ends_the_worker_at_once(
     job = fleet.submit("hold", "a", 60)
     fleet.wait_until("a", "started")
     worker.send(number)
-    worker.wait_for_log("is stopping; waiting up to 60 s for 1 job:")
+    worker.wait_for_output("is stopping; waiting up to 60 s for 1 job:")
     again_at = time.monotonic()
     worker.send(number)
     assert worker.wait() == 130
     assert time.monotonic() - again_at < 30  # it did not wait for the grace period
     assert (job.state, job.info["deliveries"]) == (JobState.QUEUED, 0)
-    assert "Traceback" not in worker.err
+    assert "Traceback" not in worker.output
 
 
 @pytest.mark.parametrize("task", ["hold", "compute"])
@@ -72,7 +72,7 @@ def test_a_concurrency_key_is_freed_only_after_its_thread_has_ended(
     fleet.wait_until("a", "started")
     fleet.touch("reopenable")
     worker.send(signal.SIGTERM)
-    assert worker.wait() == 0, worker.err
+    assert worker.wait() == 0, worker.output
     assert not fleet.pids("a", "released")
     assert (job.state, job.info["deliveries"], job.info["reclaims"]) == (JobState.QUEUED, 0, 0)
 
@@ -89,7 +89,7 @@ def test_a_concurrency_key_stays_leased_if_the_last_release_fails(
         (fleet.folder / "sqlite3.py").write_text("raise ImportError('broken by a deployment')")
     worker.send(signal.SIGTERM)
     assert worker.wait() == (1 if is_reopenable else 0)
-    assert "cannot release 1 jobs with a concurrency key" in worker.err
+    assert "cannot release 1 jobs with a concurrency key" in worker.output
     assert job.state == JobState.RUNNING
 
 
@@ -102,7 +102,7 @@ def test_a_failed_release_gives_exit_code_1(fleet: Any) -> None:
     assert worker.wait() == 1
     assert (
         "cannot release the running jobs; they are redelivered when their leases expire: outage"
-        in worker.err
+        in worker.output
     )
     outage.unlink()
     assert job.state == JobState.RUNNING

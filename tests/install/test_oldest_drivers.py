@@ -1,8 +1,7 @@
 """A worker runs on the driver versions that Celery 5.4 deployments pin."""
 
-import subprocess
-
 import pytest
+from tests.launcher import Process
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
@@ -36,9 +35,7 @@ def test_tasks_chords_and_remote_control(sandbox, sources, redis_url, request, b
     (sandbox.folder / "tasks.py").write_text(program)
     sandbox.variables["HOME"] = str(sandbox.folder)
     command = [sandbox.bin / "celery", "-A", "tasks", "worker", "--concurrency", "1"]
-    with subprocess.Popen(command, cwd=sandbox.folder, env=sandbox.variables) as worker:
-        try:
-            output = sandbox.run(sandbox.bin / "python", "-c", "import tasks; tasks.main()")
-        finally:
-            worker.terminate()
+    with Process(command, cwd=sandbox.folder, env=sandbox.variables) as worker:
+        output = sandbox.run(sandbox.bin / "python", "-c", "import tasks; tasks.main()")
+        worker.stop()
     assert output.split() == ["8", "6", "1"]

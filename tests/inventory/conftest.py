@@ -1,4 +1,4 @@
-"""Each deployment has its own folder and its own Redis server."""
+"""Each deployment has its own folder and an empty Redis server."""
 
 import contextlib
 
@@ -8,14 +8,15 @@ from tests.inventory.deployment import Deployment
 
 
 @contextlib.contextmanager
-def deployments(tmp_path_factory, require_server):
+def deployments(tmp_path_factory, require_server, *empty_servers):
+    """A deployment takes one of these URLs, or else starts a server."""
+    urls = list(empty_servers)
     require_server("redis-server")
     with contextlib.ExitStack() as stack:
 
         def deploy(code="", **settings):
-            server = services.Redis().start()
-            stack.callback(server.close)
-            deployment = Deployment(tmp_path_factory.mktemp("project"), server.url)
+            url = urls.pop() if urls else stack.enter_context(services.Redis()).url
+            deployment = Deployment(tmp_path_factory.mktemp("project"), url)
             stack.callback(deployment.close)
             return deployment.write(code, **settings)
 
@@ -23,9 +24,9 @@ def deployments(tmp_path_factory, require_server):
 
 
 @pytest.fixture
-def deploy(tmp_path_factory, require_server):
+def deploy(tmp_path_factory, require_server, redis_url):
     """``deploy(code, **settings)`` makes a `Deployment` for one test."""
-    with deployments(tmp_path_factory, require_server) as deploy:
+    with deployments(tmp_path_factory, require_server, redis_url) as deploy:
         yield deploy
 
 

@@ -53,7 +53,7 @@ def test_killed_worker_returns_only_a_late_acknowledged_task(deploy, rabbitmq_ur
     active = "app.control.inspect(['w@test'], timeout=60).active()['w@test']"
     wait_for(lambda: site.client(active))
     site.client(active)  # Celery sends the acknowledgement in the next turn of its loop
-    worker.kill()
+    worker.close()
     wait_for(lambda: site.client("declare('celery')") == [int(acks_late), 0])
 
 

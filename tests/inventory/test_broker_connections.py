@@ -49,7 +49,7 @@ def test_without_retry_the_worker_waits_at_startup_but_exits_after_a_loss(deploy
     )
     broker.refuse()
     worker = site.start("-A", "proj", "worker", "-c", "1", "--without-mingle")
-    worker.wait_for("Cannot connect to")
+    worker.wait_for_output("Cannot connect to")
     broker.heal()
     assert site.client(RUN_TASK) == 41
     cut(broker)
@@ -62,7 +62,7 @@ def test_the_worker_exits_after_its_last_reconnection_attempt(deploy, broker):
     site = deploy(**broker.settings, broker_connection_max_retries=1)
     worker = site.worker()
     broker.reset()  # the first attempt succeeds
-    worker.wait_for("Connection to broker lost")
+    worker.wait_for_output("Connection to broker lost")
     assert site.client(RUN_TASK) == 41
     cut(broker)
     assert worker.exit_code() == 1
@@ -211,7 +211,7 @@ def test_a_channel_error_ends_the_worker_unless_it_is_retried(deploy, rabbitmq_u
     plain, retrying = site.start(*command, "-n", "a"), site.start(*command, "-n", "b", RETRY="1")
     assert plain.exit_code() == 1
     assert "PRECONDITION_FAILED" in plain.output
-    retrying.wait_for("PRECONDITION_FAILED")
+    retrying.wait_for_output("PRECONDITION_FAILED")
     site.client("channel.queue_delete('celery')")
     assert site.client(RUN_TASK) == 41
 

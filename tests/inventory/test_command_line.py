@@ -6,6 +6,9 @@ from urllib.parse import urlsplit
 import pytest
 import redis
 
+pytestmark = pytest.mark.real_start
+
+
 shows = pytest.mark.shows
 
 LOADER = """
@@ -92,7 +95,7 @@ def test_worker_options_come_from_variables(deploy):
     worker = site.start("-A", "proj", *WORKER, CELERY_WORKER_PIDFILE="w.pid", **variables)
     assert site.client("echo.apply_async([1], queue='chosen').get(60)") == 1
     assert int((site.folder / "w.pid").read_text()) == worker.pid
-    worker.wait_for(r"named@test v\d(?s:.*)\[queues\]")
+    worker.wait_for_output(r"named@test v\d(?s:.*)\[queues\]")
 
 
 @pytest.mark.parametrize(
@@ -114,7 +117,7 @@ def test_log_is_colored_unless_disabled(deploy, options, variables, is_colored):
     """)
     site.environment.pop("NO_COLOR", None)
     worker = site.start(*options, "-A", "proj", *WORKER, **variables)
-    assert ("\x1b[" in worker.wait_for(".*complaint.*")[0]) == is_colored
+    assert ("\x1b[" in worker.wait_for_output(".*complaint.*")[0]) == is_colored
 
 
 @shows("option:celery --version")

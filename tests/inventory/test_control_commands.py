@@ -286,7 +286,7 @@ def test_autoscale_raises_the_minimum_and_shutdown_waits_for_tasks(deploy):
     wait_for(lambda: len(children(site)) == 2)
     running, gate = occupy(site)
     site.client("app.control.shutdown()")
-    worker.wait_for("Got shutdown from remote")
+    worker.wait_for_output("Got shutdown from remote")
     site.open_gate(gate)
     assert worker.exit_code() == 0
     assert outcome(site, running)[0] == "SUCCESS"

@@ -11,6 +11,9 @@ from tests import services
 from tests.inventory.deployment import Deployment
 from tests.waiting import wait_for
 
+pytestmark = pytest.mark.real_start
+
+
 shows = pytest.mark.shows
 
 CODE = """
@@ -114,7 +117,7 @@ def test_fakefork_keeps_the_worker_in_the_foreground(site):
     site.write(CODE)
     launcher = site.start("-A", "proj", *COMMANDS["worker"], "--detach", C_FAKEFORK="1")
     assert site.notes("daemon", 1)[0]["pid"] == launcher.pid
-    launcher.wait_for("daemon is up")
+    launcher.wait_for_output("daemon is up")
 
 
 INTERPRETER = """#!/bin/sh

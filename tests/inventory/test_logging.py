@@ -62,8 +62,8 @@ def test_log_formats_are_applied(deploy):
     )
     worker = site.worker("-l", "INFO")
     site.client("talk.delay().get()")
-    assert worker.wait_for(r"^main <\d{4}> ERROR printed$")
-    assert worker.wait_for(r"^task \[\d\d\] talk logged$")
+    assert worker.wait_for_output(r"^main <\d{4}> ERROR printed$")
+    assert worker.wait_for_output(r"^task \[\d\d\] talk logged$")
 
 
 @shows("setting:worker_redirect_stdouts", "setting:worker_hijack_root_logger")
@@ -94,8 +94,8 @@ def change(**_):
     )
     worker = site.worker("--pool-start-method", "spawn", "-l", "ERROR")
     site.client("talk.delay().get()")
-    assert worker.wait_for(r"CRITICAL/SpawnPoolWorker-1\] printed$")
-    assert worker.wait_for(r"talk\[.*\]: logged$")
+    assert worker.wait_for_output(r"CRITICAL/SpawnPoolWorker-1\] printed$")
+    assert worker.wait_for_output(r"talk\[.*\]: logged$")
 
 
 @shows("signal:after_setup_logger", "signal:after_setup_task_logger", "variable:MP_LOG")
@@ -145,7 +145,7 @@ def own(loglevel, **_):
     )
     worker = site.worker("-l", "INFO")
     site.client("talk.delay().get()")
-    assert worker.wait_for(r"^printed\d+\nown logged\nown warned$")
+    assert worker.wait_for_output(r"^printed\d+\nown logged\nown warned$")
 
 
 def test_a_failing_setup_logging_receiver_stops_the_start(deploy):

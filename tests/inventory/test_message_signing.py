@@ -85,6 +85,6 @@ def test_a_message_signed_with_any_trusted_key_runs(site):
 )
 def test_a_message_that_fails_verification_does_not_run(site, gate, settings, reason):
     call(site, gate, settings)
-    site.process.wait_for(f"Can't decode message body{reason}.*SecurityError")
+    site.process.wait_for_output(f"Can't decode message body{reason}.*SecurityError")
     assert site.client("echo.delay(41).get(60)") == 41
     assert site.notes(gate) == []

@@ -64,7 +64,7 @@ def test_a_spawned_child_is_announced_and_marked(deploy):
     worker = site.worker("--pool-start-method", "spawn")
     assert site.client("look.delay().get()") == "1"
     assert site.notes("before") == [worker.pid]
-    worker.wait_for(r"WARNING/SpawnPoolWorker-1\] printed by the child")
+    worker.wait_for_output(r"WARNING/SpawnPoolWorker-1\] printed by the child")
 
 
 @pytest.mark.parametrize(

@@ -58,7 +58,7 @@ def site(deploy_for_module, new_broker):
     worker = site.worker()
     with redis.Redis.from_url(site.redis_url) as site.store:
         yield site
-    worker.kill()
+    worker.close()
 
 
 def finished(site, call):

@@ -10,6 +10,9 @@ import sys
 import pytest
 from tests.waiting import PATIENCE
 
+pytestmark = pytest.mark.real_start
+
+
 shows = pytest.mark.shows
 
 
@@ -72,8 +75,8 @@ def test_usr2_opens_the_remote_debugger_at_the_given_address(deploy):
     worker = site.worker("-P", "solo", **variables)
     site.client("result = block.delay()")
     site.notes("gate", 1)
-    worker.popen.send_signal(signal.SIGUSR2)
-    found = int(worker.wait_for(rf"{host} (\d+)")[1])
+    worker.send(signal.SIGUSR2)
+    found = int(worker.wait_for_output(rf"{host} (\d+)")[1])
     assert port <= found < port + 100
     assert evaluate_in_debugger((host, found), "__import__('os').getpid()") == str(worker.pid)
     site.open_gate()

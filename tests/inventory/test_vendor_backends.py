@@ -195,7 +195,7 @@ def uses_in(deploy_for_module):
         shutil.copy(Path(__file__).with_name("vendor_clients.py"), site.folder)
         worker = site.worker()
         worker.wait_until(lambda: site.notes("stored"), "the result")
-        worker.kill()
+        worker.close()
         return site.notes("use")
 
     return uses_in

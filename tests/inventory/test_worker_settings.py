@@ -194,8 +194,8 @@ def test_cold_shutdown_lets_a_running_task_finish(deploy):
     site.client("finish.delay()")
     site.notes("gate", 1)
     wait_for(lambda: site.client("app.control.inspect(['w@test'], timeout=60).active()['w@test']"))
-    worker.popen.send_signal(signal.SIGQUIT)
-    worker.wait_for("Initiating Soft Shutdown, terminating in 600 seconds")
+    worker.send(signal.SIGQUIT)
+    worker.wait_for_output("Initiating Soft Shutdown, terminating in 600 seconds")
     site.open_gate()
     assert site.notes("finished", 1) == [None]
 

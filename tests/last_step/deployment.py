@@ -3,15 +3,13 @@
 import json
 import os
 import re
-import select
 import shlex
 import shutil
-import subprocess
 import sys
 import time
 from pathlib import Path
 
-from tests.inventory.deployment import Process
+from tests.launcher import Launcher, run_command
 from tests.real_celery import celery_folder
 from tests.waiting import whole_lines
 
@@ -44,7 +42,10 @@ class Site:
         """What the codemod printed."""
         self.is_native = False
         self._converts = converts
-        self._processes = []
+        # An app that lost its settings stays on this server too.
+        self._launcher = Launcher(self.root, CELERY_BROKER_URL=redis.url, PYTHONUNBUFFERED="1")
+        # With this, each process would compile its imports.
+        self._launcher.environment.pop("PYTHONDONTWRITEBYTECODE", None)
         self._client = None
         backend = f'backend="{redis.url}", ' if situation.backend else ""
         self.root.mkdir()
@@ -63,13 +64,9 @@ class Site:
         if not self._converts:
             return
         self._close_client()
-        command = [sys.executable, "-m", "taskmq_migrate", "apply", "--to", "native", "--jobs", "1"]
-        done = subprocess.run(
-            command,
-            cwd=self.root,
-            env={**os.environ, "COLUMNS": "1000"},
-            capture_output=True,
-            text=True,
+        command = ["-m", "taskmq_migrate", "apply", "--to", "native", "--jobs", "1"]
+        done = run_command(
+            [sys.executable, *command], cwd=self.root, env={**os.environ, "COLUMNS": "1000"}
         )
         self.report = done.stdout
         if done.returncode:
@@ -92,26 +89,18 @@ class Site:
     def environment(self):
         path = [self.root, *([] if self.is_native else [celery_folder()])]
         path += filter(None, [os.environ.get("PYTHONPATH")])
-        inherited = dict(os.environ)
-        inherited.pop("PYTHONDONTWRITEBYTECODE", None)  # Each process would compile its imports.
-        return {
-            **inherited,
-            "CELERY_BROKER_URL": self.redis.url,  # An app that lost its settings stays here too.
-            "PYTHONPATH": os.pathsep.join(map(str, path)),
-            "PYTHONUNBUFFERED": "1",
-        }
+        return {"PYTHONPATH": os.pathsep.join(map(str, path))}
 
     def start(self, role="worker", *, wait=True):
         """Start a process as the ``Procfile`` says. Raises `Broken`."""
         lines = (self.root / "Procfile").read_text().splitlines()
         line = next(each for each in lines if each.startswith(f"{role}:"))
-        command = [sys.executable, "-m", *shlex.split(line.partition(":")[2])]
-        log = self.folder / f"{role}-{len(self._processes)}.log"
-        process = Process(command, self.root, self.environment(), log)
-        self._processes.append(process)
+        command = shlex.split(line.partition(":")[2])
+        log = self.folder / f"{role}-{len(self._launcher.processes)}.log"
+        process = self._launcher.python("-m", *command, env=self.environment(), log=log)
         try:
             if wait:
-                process.wait_for(READY[role])
+                process.wait_for_output(READY[role])
         except AssertionError:
             raise Broken(f"the {role} did not start: {process.output}") from None
         return process
@@ -119,30 +108,21 @@ class Site:
     def call(self, function, *arguments):
         """Call a function of ``jobs.py`` in a lasting process. Raises `Broken`."""
         if self._client is None:
-            with (self.folder / "client.log").open("a") as log:
-                self._client = subprocess.Popen(
-                    [sys.executable, "-c", (HERE / "client.py").read_text()],
-                    cwd=self.root,
-                    env=self.environment(),
-                    stdin=subprocess.PIPE,
-                    stdout=subprocess.PIPE,
-                    stderr=log,
-                    text=True,
-                )
-        print(json.dumps([function, arguments]), file=self._client.stdin, flush=True)
-        has_replied = select.select([self._client.stdout], [], [], CALL_SECONDS)[0]
-        line = self._client.stdout.readline() if has_replied else ""
-        reply = json.loads(line) if line else {"error": f"{function}() did not return"}
+            code, log = (HERE / "client.py").read_text(), self.folder / "client.log"
+            self._client = self._launcher.python(
+                "-c", code, env=self.environment(), piped=True, log=log
+            )
+        try:
+            reply = json.loads(self._client.ask(json.dumps([function, arguments]), CALL_SECONDS))
+        except AssertionError:
+            raise Broken(f"{function}() did not return") from None
         if "error" in reply:
             raise Broken(reply["error"])
         return reply["value"]
 
     def python(self, code):
         """Run code that the codemod does not see, and return the JSON that it prints."""
-        command = [sys.executable, "-c", code]
-        done = subprocess.run(
-            command, cwd=self.root, env=self.environment(), capture_output=True, text=True
-        )
+        done = self._launcher.run_python("-c", code, env=self.environment(), timeout=CALL_SECONDS)
         if done.returncode:
             raise Broken(done.stderr)
         return json.loads(done.stdout or "null")
@@ -161,12 +141,9 @@ class Site:
         (self.folder / name).touch()
 
     def close(self):
-        self._close_client()
-        for process in self._processes:
-            process.kill()
+        self._launcher.close()
 
     def _close_client(self):
         if self._client is not None:
-            self._client.kill()
-            self._client.communicate()
+            self._client.close()
             self._client = None

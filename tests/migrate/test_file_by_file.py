@@ -11,7 +11,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from tests.waiting import PATIENCE, wait_for
+from tests.launcher import Process
 
 from taskmq_migrate.model import Target
 from taskmq_migrate.output.writing import write
@@ -55,22 +55,25 @@ def worker_of_procfile(root, environment):
     if found is None:
         yield
         return
-    log = root.parent / "worker.log"
-    with log.open("w") as output:
-        command = [sys.executable, "-m", *shlex.split(found.group(1))]
-        worker = subprocess.Popen(command, cwd=root, env=environment, stdout=output, stderr=output)
-    try:
-        wait_for(lambda: worker.poll() is not None or re.search("ready|started", log.read_text()))
-        assert worker.poll() is None, log.read_text()
+    command = [sys.executable, "-m", *shlex.split(found.group(1))]
+    with Process(command, cwd=root, env=environment) as worker:
+        worker.wait_for("ready|started")
         yield
-    finally:
-        worker.terminate()
-        worker.wait(PATIENCE)
+        worker.stop()
 
 
 def check(root, environment, step):
     with worker_of_procfile(root, environment):
-        command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--rootdir", "."]
+        command = [
+            sys.executable,
+            "-m",
+            "pytest",
+            "-q",
+            "-pno:cacheprovider",
+            "-pno:faker",
+            "--rootdir",
+            ".",
+        ]
         tests = subprocess.run(command, cwd=root, env=environment, capture_output=True, text=True)
     assert tests.returncode == 0, f"after {step}:\n{tests.stdout}{tests.stderr}"
 

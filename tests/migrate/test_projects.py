@@ -145,7 +145,16 @@ def _imported(root: Path) -> set[str]:
 
 
 def _pass(root: Path, *options: str) -> None:
-    command = [sys.executable, "-m", "pytest", "-q", "-p", "no:cacheprovider", "--rootdir", "."]
+    command = [
+        sys.executable,
+        "-m",
+        "pytest",
+        "-q",
+        "-pno:cacheprovider",
+        "-pno:faker",
+        "--rootdir",
+        ".",
+    ]
     tests = subprocess.run(
         [*command, *options],
         cwd=root,

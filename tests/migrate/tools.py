@@ -2,13 +2,14 @@
 
 import os
 import re
-import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+
+from tests.launcher import Process
 
 from taskmq_migrate.model import Target
 from taskmq_migrate.output.writing import write
@@ -76,12 +77,6 @@ def one_line(text: str) -> str:
 def worker(app: str, folder: Path, environ: Mapping[str, str]) -> Iterator[None]:
     """A worker of an app in a folder; it has to end well."""
     command = [sys.executable, "-m", "taskmq", "-A", app, "worker"]
-    with (folder / "worker.log").open("w") as log:
-        running = subprocess.Popen(
-            command, cwd=folder, env=environ, stdout=log, stderr=subprocess.STDOUT
-        )
-    try:
+    with Process(command, cwd=folder, env=environ) as running:
         yield
-    finally:
-        running.terminate()
-        assert running.wait(30) == 0, (folder / "worker.log").read_text()
+        assert running.stop() == 0

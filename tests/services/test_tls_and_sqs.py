@@ -19,12 +19,11 @@ def test_redis_with_tls_serves_only_encrypted_connections(start_service):
         plain.ping()
 
 
-def test_moto_carries_a_kombu_message(start_service, monkeypatch):
-    moto = start_service(services.Moto)
+def test_moto_carries_a_kombu_message(moto, monkeypatch):
     for name, value in moto.client_environment.items():
         monkeypatch.setenv(name, value)
     connection = kombu.Connection(moto.url, transport_options=moto.transport_options)
-    with connection, connection.SimpleQueue("orders") as queue:
+    with connection, connection.SimpleQueue("by-kombu") as queue:
         queue.put({"order": 7})
         message = queue.get(timeout=30)
         message.ack()
@@ -32,8 +31,8 @@ def test_moto_carries_a_kombu_message(start_service, monkeypatch):
 
 
 @pytest.fixture
-def sqs(start_service):
-    with closing(start_service(services.Moto).client()) as client:
+def sqs(moto):
+    with closing(moto.client()) as client:
         yield client
 
 

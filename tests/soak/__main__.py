@@ -8,7 +8,6 @@ import argparse
 import contextlib
 import os
 import random
-import subprocess
 import sys
 import tempfile
 import time
@@ -17,6 +16,7 @@ from pathlib import Path
 
 import psutil
 from tests import services
+from tests.launcher import Process
 from tests.soak.growth import FLAT, growth
 
 from taskmq import App, Config
@@ -43,12 +43,11 @@ class Soak:
         pool = ("threads", "processes", "threads")[number]
         variables = {"TASKMQ_TRANSPORT": self.url, "SOAK_LEDGER": str(self.folder / "ledger")}
         command = [sys.executable, "-m", "taskmq", "-A", "tests.soak.tasks", "worker"]
-        with (self.folder / "workers.log").open("a") as log:
-            self.workers[number] = subprocess.Popen(
-                [*command, "--pool", pool, "-c", "3"],
-                env={**os.environ, **variables, "SOAK_SKEW": str(skew)},
-                stderr=log,
-            )
+        self.workers[number] = Process(
+            [*command, "--pool", pool, "-c", "3"],
+            env={**os.environ, **variables, "SOAK_SKEW": str(skew)},
+            log=self.folder / "workers.log",
+        )
 
     def submit(self):
         kinds = self.draw.choices(list(KINDS), list(KINDS.values()), k=PER_SECOND)
@@ -65,7 +64,6 @@ class Soak:
         if second % KILL_EVERY == 0:
             number = 1 + self.kills % 2
             self.workers[number].kill()
-            self.workers[number].wait()
             self.start_worker(number)
             self.kills += 1
         if self.server and second % RESTART_EVERY == 0:
@@ -117,8 +115,7 @@ class Soak:
 
     def close(self):
         for worker in self.workers.values():
-            worker.kill()
-            worker.wait()
+            worker.close()
         self.app.close()
 
 

@@ -5,14 +5,13 @@ import hashlib
 import json
 import os
 import pickle
-import signal
-import subprocess
 import tempfile
 import uuid
 from dataclasses import dataclass
 from pathlib import Path
 
 from tests import services
+from tests.launcher import Process
 from tests.waiting import PATIENCE, wait_for, whole_lines
 
 from .brokers import QUEUES, RabbitBroker, RedisBroker, dump
@@ -58,7 +57,8 @@ def observe(side, deployment, rabbitmq=None):
 
         def start(*arguments, **variables):
             command = [side.python, "-m", *arguments]
-            return stack.enter_context(_process(command, environment | variables, folder))
+            place = {"cwd": TOP, "env": environment | variables, "log": folder / "log"}
+            return stack.enter_context(Process(command, preload="celery", piped=True, **place))
 
         return _run(start, deployment, broker, backend, folder)
 
@@ -87,7 +87,7 @@ def _run(start, deployment, broker, backend, folder):
     worker = start(
         "celery", "-q", "-A", f"{PACKAGE}.project", "worker", *options, OUTSIDE_WORKER="1"
     )
-    print(file=caller.stdin, flush=True)
+    caller.stdin.write(b"\n")
     seen |= json.loads(_read(caller, folder))
     markers = len(whole_lines(folder / "markers"))
 
@@ -107,19 +107,7 @@ def _run(start, deployment, broker, backend, folder):
 
 
 def _read(caller, folder):
-    if line := caller.stdout.readline():
+    if (line := caller.stdout.next_line(None)) is not None:
         return line
+    caller.exit_code()
     raise Crashed((folder / "log").read_text()[-3000:])
-
-
-@contextlib.contextmanager
-def _process(command, environment, folder):
-    with (folder / "log").open("a") as log:
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": log}
-        options = {"cwd": TOP, "env": environment, "text": True, "start_new_session": True}
-        with subprocess.Popen(command, **options, **pipes) as process:
-            try:
-                yield process
-            finally:
-                if process.poll() is None:
-                    os.killpg(process.pid, signal.SIGKILL)  # a pool's children too

@@ -3,7 +3,6 @@
 import ctypes
 import json
 import os
-import select
 import signal
 import sqlite3
 import subprocess
@@ -15,7 +14,11 @@ from typing import Any
 
 import pytest
 from tests import services
+from tests.launcher import Launcher, Process
 from tests.waiting import PATIENCE, wait_for
+
+pytestmark = pytest.mark.real_start
+
 
 TASKMQ = [sys.executable, "-m", "taskmq"]
 
@@ -44,38 +47,19 @@ def slow(seconds: float) -> None:
 Ran = subprocess.CompletedProcess[str]
 
 
-class Project:
+class Project(Launcher):
     """A directory with an app in it, and the commands run there."""
 
     def __init__(self, folder: Path) -> None:
-        self.folder = folder
+        super().__init__(folder, TASKMQ_APP="tasks:app")
         self.database = folder / "jobs.db"
         (folder / "tasks.py").write_text(TASKS)
-        self.environ = {**os.environ, "TASKMQ_APP": "tasks:app"}
-        self.processes: list[subprocess.Popen[str]] = []
 
-    def run(self, *arguments: str, **options: Any) -> Ran:
-        return subprocess.run(
-            [*TASKMQ, *arguments],
-            cwd=self.folder,
-            env=self.environ,
-            capture_output=True,
-            text=True,
-            timeout=PATIENCE,
-            **options,
-        )
+    def run(self, *arguments: str) -> Ran:
+        return self.run_python("-m", "taskmq", *arguments)
 
-    def start(self, *arguments: str) -> subprocess.Popen[str]:
-        process = subprocess.Popen(
-            [*TASKMQ, *arguments],
-            cwd=self.folder,
-            env=self.environ,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.PIPE,
-            text=True,
-        )
-        self.processes.append(process)
-        return process
+    def start(self, *arguments: str) -> Process:
+        return self.python("-m", "taskmq", *arguments, piped=True)
 
     def submit(self, *arguments: str) -> str:
         ran = self.run("call", *arguments)
@@ -87,10 +71,7 @@ class Project:
 def project(tmp_path: Path) -> Iterator[Project]:
     made = Project(tmp_path)
     yield made
-    for process in made.processes:
-        if process.poll() is None:
-            process.kill()
-        process.communicate(timeout=PATIENCE)
+    made.close()
 
 
 def error_of(ran: Ran) -> str:
@@ -146,7 +127,7 @@ def test_a_quiet_worker_prints_nothing(project: Project) -> None:
 
 
 def test_an_ignored_environment_variable_is_warned_about(project: Project) -> None:
-    project.environ |= {"TASKMQ_CONCURRENCY": "7", "TASKMQ_DEFAULT_QUEUE": "default"}
+    project.environment |= {"TASKMQ_CONCURRENCY": "7", "TASKMQ_DEFAULT_QUEUE": "default"}
     ran = project.run("worker", "--until-idle")
     warnings = [line for line in ran.stderr.splitlines() if "has no effect" in line]
     assert len(warnings) == 1
@@ -161,10 +142,9 @@ def test_a_signal_lets_running_jobs_finish(
     worker = project.start(command, "-c", "1", "--pool", "threads")
     job_id = project.submit("tasks.slow", "--args", "[0.5]")
     wait_for((project.folder / "started").exists)
-    worker.send_signal(stop)
-    _, err = worker.communicate(timeout=PATIENCE)
-    assert worker.returncode == 0
-    assert "1 succeeded" in err.splitlines()[-1]
+    worker.send(stop)
+    assert worker.exit_code() == 0
+    assert "1 succeeded" in worker.output.splitlines()[-1]
     assert "state       SUCCEEDED" in project.run("inspect", job_id).stdout
 
 
@@ -172,29 +152,22 @@ def test_a_second_signal_releases_running_jobs_and_logs_it(project: Project) -> 
     worker = project.start("worker", "-c", "1")
     project.submit("tasks.slow", "--args", "[60]")
     wait_for((project.folder / "started").exists)
-    worker.send_signal(signal.SIGINT)
+    worker.send(signal.SIGINT)
     time.sleep(0.2)  # two of the same in one instant would count as one
-    worker.send_signal(signal.SIGINT)
-    _, err = worker.communicate(timeout=PATIENCE)
-    assert worker.returncode == 130
-    assert "1 left running, to run again" in err
-    assert "released 1 running job, to run again" in err
-    assert "Traceback" not in err
+    worker.send(signal.SIGINT)
+    assert worker.exit_code() == 130
+    assert "1 left running, to run again" in worker.output
+    assert "released 1 running job, to run again" in worker.output
+    assert "Traceback" not in worker.output
 
 
 def test_sigquit_releases_running_jobs_at_once(project: Project) -> None:
     worker = project.start("worker", "-c", "1")
     project.submit("tasks.slow", "--args", "[600]")
     wait_for((project.folder / "started").exists)
-    worker.send_signal(signal.SIGQUIT)
-    _, err = worker.communicate(timeout=PATIENCE)
-    assert worker.returncode == 130
-    assert "released 1 running job, to run again" in err
-
-
-def wait_for_line(process: subprocess.Popen[str], text: str) -> None:
-    assert process.stderr is not None
-    assert any(text in line for line in process.stderr), f"it exited without {text!r}"
+    worker.send(signal.SIGQUIT)
+    assert worker.exit_code() == 130
+    assert "released 1 running job, to run again" in worker.output
 
 
 def test_a_repeated_sigterm_can_be_ignored(project: Project) -> None:
@@ -206,9 +179,9 @@ def test_a_repeated_sigterm_can_be_ignored(project: Project) -> None:
     worker = project.start("worker", "-c", "1")
     job_id = project.submit("tasks.slow", "--args", "[0]")
     wait_for((project.folder / "started").exists)
-    worker.send_signal(signal.SIGTERM)
-    wait_for_line(worker, "is stopping")
-    worker.send_signal(signal.SIGTERM)
+    worker.send(signal.SIGTERM)
+    worker.wait_for("is stopping")
+    worker.send(signal.SIGTERM)
     assert "RUNNING" in project.run("inspect", job_id).stdout
     (project.folder / "started").unlink()
     assert worker.wait(PATIENCE) == 0
@@ -224,9 +197,9 @@ def test_a_process_can_wait_for_its_store(
     source = TASKS.replace("sqlite:///jobs.db", server.url)
     (project.folder / "tasks.py").write_text(source.replace("lease=30", "wait_for_store=True"))
     process = project.start(command)
-    wait_for_line(process, "WARNING")
+    process.wait_for("WARNING")
     server.start()
-    wait_for_line(process, "ready")
+    process.wait_for("ready")
     process.terminate()
     assert process.wait(PATIENCE) == 0
 
@@ -277,23 +250,15 @@ def test_a_worker_on_a_memory_store_warns_that_it_is_local(project: Project) -> 
 
 
 def test_a_closed_output_pipe_prints_no_error(project: Project) -> None:
-    status = project.start("status", "--watch", "0")
-    assert status.stdout is not None
-    assert status.stdout.read(1)
-    status.stdout.close()
-    assert status.wait(PATIENCE) == 141
-    assert status.stderr is not None
-    assert status.stderr.read() == ""
-    status.stdout = None  # so that communicate() leaves it alone
+    pipeline = ["bash", "-o", "pipefail", "-c", '"$@" | head -c 1', "bash"]
+    status = project.launch(*pipeline, *TASKMQ, "status", "--watch", "0", piped=True)
+    assert (status.exit_code(), len(status.stdout.text), status.output) == (141, 1, "")
 
 
 def test_ctrl_c_is_quiet(project: Project) -> None:
     status = project.start("status", "--watch", "60")
-    assert status.stdout is not None
-    select.select([status.stdout], [], [], PATIENCE)
-    status.send_signal(signal.SIGINT)
-    _, err = status.communicate(timeout=PATIENCE)
-    assert (status.returncode, err) == (130, "")
+    status.wait_until(lambda: status.stdout.text, "the first status")
+    assert (status.stop(signal.SIGINT), status.output) == (130, "")
 
 
 # -- stores that are broken ----------------------------------------------------------------------
@@ -348,13 +313,14 @@ def without_superpowers() -> None:
 def test_a_database_without_permissions_is_reported(project: Project, mode: int) -> None:
     project.submit("tasks.add", "--args", "[1, 2]")
     project.database.chmod(mode)
-    ran = project.run("status", preexec_fn=without_superpowers)
+    options = {"cwd": project.folder, "env": project.environment, "preexec_fn": without_superpowers}
+    ran = subprocess.run([*TASKMQ, "status"], capture_output=True, text=True, **options)
     assert ran.returncode == 3
     assert "jobs.db is not readable and writable for this user" in error_of(ran)
 
 
 def test_a_missing_directory_is_reported(project: Project) -> None:
-    del project.environ["TASKMQ_APP"]
+    del project.environment["TASKMQ_APP"]
     ran = project.run("status", "--transport", "sqlite:///nowhere/jobs.db")
     assert ran.returncode == 2
     assert "there is no directory" in error_of(ran)
@@ -386,8 +352,8 @@ def test_a_full_disk_is_reported_and_loses_no_job(project: Project) -> None:
 
 
 def test_an_oversized_message_is_refused(project: Project) -> None:
-    project.environ["TASKMQ_TRANSPORT"] = "sqlite:///jobs.db"
-    project.environ["TASKMQ_MAX_MESSAGE_BYTES"] = "1000"
+    project.environment["TASKMQ_TRANSPORT"] = "sqlite:///jobs.db"
+    project.environment["TASKMQ_MAX_MESSAGE_BYTES"] = "1000"
     (project.folder / "small.py").write_text(
         "from taskmq import App\napp = App()\n@app.task\ndef send(to: str) -> None: ...\n"
     )

@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import signal
 import sqlite3
-import subprocess
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import closing
@@ -16,6 +15,7 @@ import psycopg
 import pytest
 import sqlalchemy
 import sqlalchemy.orm
+from tests.launcher import run_command
 from tests.services import Postgres
 from tests.waiting import PATIENCE
 
@@ -180,8 +180,8 @@ os.kill(os.getpid(), 9)
 
 def test_a_django_commit_survives_a_kill(app: App, url: str) -> None:
     kind = url.partition(":")[0]
-    ended = subprocess.run(
-        [sys.executable, "-c", DJANGO, kind, url], capture_output=True, text=True, timeout=PATIENCE
+    ended = run_command(
+        [sys.executable, "-c", DJANGO, kind, url], timeout=PATIENCE, preload="django"
     )
     assert ended.returncode == -signal.SIGKILL, ended.stderr
     drain(app)

@@ -5,7 +5,6 @@ import importlib
 import os
 import signal
 import sqlite3
-import subprocess
 import sys
 import threading
 import time
@@ -15,6 +14,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from tests.launcher import Process, run_command
 from tests.waiting import PATIENCE, wait_for, whole_lines
 
 from taskmq import (
@@ -503,12 +503,11 @@ def shared(
     sys.modules.pop("dedup_app", None)
 
 
-def start_worker(folder: Path, *arguments: str) -> subprocess.Popen[bytes]:
-    return subprocess.Popen(
+def start_worker(folder: Path, *arguments: str) -> Process:
+    return Process(
         [sys.executable, "-m", "taskmq", "-A", "dedup_app:app", "worker", *arguments],
-        env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
+        env={**os.environ, "PYTHONPATH": Path(sys.modules["dedup_app"].__file__).parent},
         cwd=folder,
-        stderr=subprocess.DEVNULL,
     )
 
 
@@ -524,7 +523,7 @@ def test_a_job_killed_after_claiming_reruns_and_its_duplicate_is_skipped(
     first = shared.tasks["slow"].delay(1, 3600.0)
     worker = start_worker(tmp_path, "-P", pool, "-c", "2")
     wait_for(lambda: len(log_of(tmp_path)) == 1)
-    worker.send_signal(signal.SIGKILL)
+    worker.send(signal.SIGKILL)
     worker.wait(PATIENCE)
     assert log_of(tmp_path) == [f"begin {first.id}"]
     # An edited replay would be another way to make it end: here its claim is looked at.
@@ -594,7 +593,7 @@ def test_a_job_shows_its_key_and_that_it_was_skipped(shared: App, tmp_path: Path
     command = [sys.executable, "-m", "taskmq", "-A", "dedup_app:app", "inspect", second.id]
     environ = {**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)}
     for expected in ("pay:1", "skipped, another job has done the work"):
-        run = subprocess.run(command, env=environ, capture_output=True, text=True, timeout=PATIENCE)
+        run = run_command(command, env=environ, timeout=PATIENCE, preload="taskmq")
         assert expected in run.stdout, run.stdout + run.stderr
         work(shared)
 

@@ -5,10 +5,10 @@ To test another release of the SDK, put it first on PYTHONPATH.
 
 import json
 import os
-import subprocess
 import sys
 
 import pytest
+from tests.launcher import run_command
 
 MONITORING = """
 import json, logging, os, sys
@@ -105,13 +105,12 @@ def sent(folder, program, client, *options, **environ):
     (folder / "sent").touch()
     worker = ["-m", "taskmq", "-A", "shop", "worker", "--until-idle", *options]
     for words in (["-c", f"from shop import *\n{client}"], worker):
-        done = subprocess.run(
+        done = run_command(
             [sys.executable, *words],
             cwd=folder,
             env=os.environ | environ,
-            capture_output=True,
-            text=True,
             timeout=120,
+            preload="taskmq",
         )
         assert done.returncode == 0, done.stderr
     return [json.loads(line) for line in (folder / "sent").read_text().splitlines()]
@@ -228,9 +227,7 @@ def test_an_unsupported_sdk_is_named_once_and_jobs_still_run(tmp_path):
         "import sentry_sdk, taskmq\napp = taskmq.App(taskmq.Config(eager=True))\n"
         "one = app.task(name='one')(lambda: 1)\nprint(one.delay().get() + one.delay().get())"
     )
-    done = subprocess.run(
-        [sys.executable, "-c", program], cwd=tmp_path, capture_output=True, text=True, timeout=60
-    )
+    done = run_command([sys.executable, "-c", program], cwd=tmp_path, timeout=60, preload="taskmq")
     assert (done.stdout, done.stderr.count("needs sentry-sdk 2 or 3")) == ("2\n", 1)
 
 
@@ -251,7 +248,9 @@ def new():
 old.delay(), new.delay()
 """
     (tmp_path / "monitoring.py").write_text(MONITORING)
-    subprocess.run([sys.executable, "-c", program], cwd=tmp_path, check=True, timeout=60)
+    run_command(
+        [sys.executable, "-c", program], cwd=tmp_path, check=True, timeout=60, preload="taskmq"
+    )
     events = errors(json.loads(line) for line in (tmp_path / "sent").read_text().splitlines())
     found = [
         (message(each), each["exception"]["values"][-1]["mechanism"]["type"]) for each in events

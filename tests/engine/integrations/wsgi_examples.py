@@ -9,6 +9,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from urllib.request import ProxyHandler, Request, build_opener
 
+from tests.launcher import Process
 from tests.waiting import PATIENCE, wait_for
 
 ROOT = Path(__file__).parents[3]
@@ -26,12 +27,9 @@ class WsgiExample:
 
     @contextmanager
     def running(self, *arguments, pass_fds=()):
-        process = subprocess.Popen([self.python, *arguments], cwd=self.folder, pass_fds=pass_fds)
-        try:
+        with Process([self.python, *arguments], cwd=self.folder, pass_fds=pass_fds) as process:
             yield
-        finally:
-            process.terminate()
-            assert process.wait(PATIENCE) == 0
+            assert process.stop() == 0
 
     def check_report(self, wsgi_app, worker):
         """Request a report, then start the worker and watch the progress and the result."""

@@ -2,7 +2,6 @@
 
 import asyncio
 import socket
-import subprocess
 import sys
 from contextlib import contextmanager
 
@@ -12,6 +11,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.parser import text_string_to_metric_families
 from starlette.applications import Starlette
 from starlette.routing import Mount
+from tests.launcher import Process, run_command
 from tests.waiting import wait_for
 
 from taskmq import App, Config, ConfigError
@@ -93,11 +93,9 @@ def scraped(collector):
 
 @contextmanager
 def running(folder, *command):
-    with subprocess.Popen([sys.executable, "-m", *command], cwd=folder) as process:
-        try:
-            yield process
-        finally:
-            process.terminate()
+    with Process([sys.executable, "-m", *command], cwd=folder) as process:
+        yield process
+        process.stop()
 
 
 class Clock:
@@ -123,7 +121,12 @@ def test_counters_include_a_retry_and_a_killed_child(kind, store, tmp_path, requ
         port = probe.getsockname()[1]
     program = NATIVE if kind == "native" else CELERY
     (tmp_path / "proj.py").write_text(program.format(url=url, port=port) + BODIES)
-    subprocess.run([sys.executable, "-c", "import proj; proj.send()"], cwd=tmp_path, check=True)
+    run_command(
+        [sys.executable, "-c", "import proj; proj.send()"],
+        cwd=tmp_path,
+        check=True,
+        preload="taskmq",
+    )
     command = ["celery", "-A", "proj", "worker", "-c2", "--without-mingle"]
     if kind == "native":
         command = ["taskmq", "worker", "--app=proj:app", "-Pprocesses", "-c2", f"--metrics={port}"]
@@ -239,4 +242,6 @@ def test_nothing_is_imported_while_both_features_are_off():
         "taskmq.worker.Worker(app).run_until_idle()\n"
         "print([m for m in sys.modules for w in ('observab', 'prometheus', 'telemetry') if w in m])"
     )
-    assert subprocess.check_output([sys.executable, "-c", program], text=True) == "[]\n"
+    assert (
+        run_command([sys.executable, "-c", program], check=True, preload="taskmq").stdout == "[]\n"
+    )

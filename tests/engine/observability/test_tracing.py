@@ -1,7 +1,6 @@
 """The span trees of retries, workflows, child processes and Celery apps."""
 
 import json
-import subprocess
 import sys
 
 import pytest
@@ -9,6 +8,7 @@ from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.trace import SpanKind, StatusCode
+from tests.launcher import run_command
 
 from taskmq import App, Config, Retry, current_task
 from taskmq.otel import OtelEventSink
@@ -120,7 +120,7 @@ def tree(exporter):
 
 def tree_of_program(folder, program, *arguments):
     (folder / "proj.py").write_text(EXPORT + program)
-    subprocess.run([sys.executable, "proj.py", *arguments], cwd=folder, check=True)
+    run_command([sys.executable, "proj.py", *arguments], cwd=folder, check=True, preload="taskmq")
     spans = map(json.loads, (folder / "spans").read_text().splitlines())
     return paths((s["context"]["span_id"], s["parent_id"], s["name"]) for s in spans)
 

@@ -1,11 +1,5 @@
 """A native task of a Celery app goes through the outbox, and ``celery worker`` relays it."""
 
-import os
-import subprocess
-import sys
-
-from tests.waiting import PATIENCE
-
 PROGRAM = """
 import os, sqlite3
 from celery import Celery
@@ -23,14 +17,9 @@ if __name__ == "__main__":
 """
 
 
-def test_celery_worker_relays(redis_url, tmp_path):
-    (tmp_path / "shop.py").write_text(PROGRAM)
-    settings = {"REDIS_URL": redis_url, "TASKMQ_OUTBOX": "sqlite:///shop.db"}
-    place = {"cwd": tmp_path, "env": {**os.environ, **settings}}
-    command = [sys.executable, "-m", "celery", "-A", "shop", "worker", "-c", "1"]
-    with subprocess.Popen(command, **place) as worker:
-        try:
-            output = subprocess.check_output([sys.executable, "shop.py"], timeout=PATIENCE, **place)
-        finally:
-            worker.terminate()
-    assert output == b"42\n"
+def test_celery_worker_relays(redis_url, launcher):
+    launcher.write(PROGRAM, "shop.py")
+    launcher.environment.update(REDIS_URL=redis_url, TASKMQ_OUTBOX="sqlite:///shop.db")
+    worker = launcher.python("-m", "celery", "-A", "shop", "worker", "-c", "1")
+    assert launcher.run_python("shop.py", check=True).stdout == "42\n"
+    worker.stop()

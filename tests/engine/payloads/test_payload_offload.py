@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 from msgspec.structs import replace
+from tests.launcher import Process, run_command
 from tests.waiting import PATIENCE
 
 from taskmq import App, Call, Config, Dependency, JobState, RemoteError
@@ -72,13 +73,12 @@ def test_offloading_works_in_child_processes(app: App, folder: Path, method: str
     result = app.tasks["double"].delay(BIG)
     command = [sys.executable, "-m", "taskmq", "-A", "payload_app:app", "worker", "--until-idle"]
     environ = {**os.environ, "PYTHONPATH": str(Path(__file__).parent), "TASKMQ_DEBUG": "1"}
-    run = subprocess.run(
+    run = run_command(
         [*command, "-P", "processes", "--start-method", method],
         env=environ,
         cwd=folder,
-        capture_output=True,
-        text=True,
         timeout=PATIENCE,
+        preload="taskmq",
     )
     assert run.returncode == 0, run.stderr
     assert result.get(0) == BIG * 2
@@ -206,13 +206,10 @@ def test_a_kill_between_offloading_and_settling_loses_nothing(app: App, folder: 
     first = subprocess.run(command, env=environ, cwd=folder, capture_output=True, timeout=PATIENCE)
     assert first.returncode == -9
     assert [name.split(".")[1] for name in payloads(folder)] == ["a", "r"]
-    second = subprocess.Popen(command, env=environ, cwd=folder, stderr=subprocess.DEVNULL)
-    try:
+    with Process(command, env=environ, cwd=folder) as second:
         assert result.wait(PATIENCE) is JobState.SUCCEEDED
         assert result.get(0) == BIG * 2
-    finally:
-        second.terminate()
-        second.wait(PATIENCE)
+        second.stop()
     assert result.info["reclaims"] == 1
     # What is referred to survives any sweep, and nothing else does once the job is forgotten.
     assert app.offload is not None
@@ -226,12 +223,10 @@ def test_a_kill_between_offloading_and_settling_loses_nothing(app: App, folder: 
 
 def taskmq(folder: Path, *arguments: str, code: int = 0) -> str:
     environ = {**os.environ, "PYTHONPATH": str(Path(__file__).parent)}
-    run = subprocess.run(
+    run = run_command(
         [sys.executable, "-m", "taskmq", "-A", "payload_app:app", *arguments],
         env=environ,
         cwd=folder,
-        capture_output=True,
-        text=True,
         timeout=PATIENCE,
     )
     assert run.returncode == code, run.stdout + run.stderr
@@ -262,11 +257,9 @@ def test_the_command_line_shows_offloaded_payloads(app: App, folder: Path) -> No
 
 
 def test_gc_is_refused_with_a_process_local_store(tmp_path: Path, folder: Path) -> None:
-    run = subprocess.run(
+    run = run_command(
         [sys.executable, "-m", "taskmq", "--transport", "memory://", "payloads", "gc", "--yes"],
         env={**os.environ, "TASKMQ_PAYLOAD_STORE": f"file://{tmp_path}"},
-        capture_output=True,
-        text=True,
         timeout=PATIENCE,
     )
     assert run.returncode == 2

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import json
 import os
-import subprocess
 import sys
 import tempfile
 import time
@@ -19,6 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from tests.launcher import Process
 from tests.waiting import PATIENCE, whole_lines
 
 from taskmq import App, Config, JobState, Result
@@ -126,10 +126,9 @@ class Ground:
         self.jobs[name] = job
         return job
 
-    def start(self) -> subprocess.Popen[str]:
+    def start(self) -> Process:
         (self.folder / "ready").unlink(missing_ok=True)
-        with (self.folder / "log").open("a") as log:
-            worker = subprocess.Popen(self.command, stdout=log, stderr=log, text=True)
+        worker = Process(self.command, log=self.folder / "log")
         self.pids.append(worker.pid)
         self.until((self.folder / "ready").exists)
         return worker
@@ -151,10 +150,6 @@ class Ground:
     def until_finished(self) -> None:
         for job in self.jobs.values():
             job.wait(PATIENCE)
-
-    def stop(self, worker: subprocess.Popen[str]) -> None:
-        worker.terminate()
-        worker.wait(PATIENCE)
 
     # -- what was seen -------------------------------------------------------------------------
 
@@ -202,7 +197,7 @@ def observe(pool: str, flavour: str, folder: Path) -> dict[str, Seen]:
         ground.until(partial(ground.hooks_of, job))
         job.revoke(terminate=name.startswith("terminated"))
     ground.until_finished()
-    ground.stop(worker)
+    worker.stop()
     worker = revoke_unstarted(ground)
     for name in KILLS:
         job = ground.submit(name)
@@ -210,13 +205,13 @@ def observe(pool: str, flavour: str, folder: Path) -> dict[str, Seen]:
             worker.wait(PATIENCE)
             worker = ground.start()
         job.wait(PATIENCE)
-    ground.stop(worker)
+    worker.stop()
     seen = ground.seen()
     ground.app.close()
     return seen
 
 
-def revoke_unstarted(ground: Ground) -> subprocess.Popen[str]:
+def revoke_unstarted(ground: Ground) -> Process:
     """Revoke a job that a new worker holds behind jobs that block all its slots.
 
     The worker may not fetch the job, or may start it first. Then try again with another.
@@ -233,7 +228,7 @@ def revoke_unstarted(ground: Ground) -> subprocess.Popen[str]:
         job.wait(PATIENCE)
         if is_held:
             return worker
-        ground.stop(worker)
+        worker.stop()
 
 
 def submit_kept(ground: Ground, name: str) -> Result[Any]:

@@ -175,7 +175,8 @@ def test_short_jobs_do_not_wait_behind_a_long_one(bench: MakeBench) -> None:
 
 
 @pytest.mark.slow
-def test_hundreds_of_large_jobs_run_with_one_child_each(bench: MakeBench) -> None:
+@pytest.mark.parametrize("count", [25, pytest.param(250, marks=pytest.mark.extended)])
+def test_many_large_jobs_run_with_one_child_each(bench: MakeBench, count: int) -> None:
     b = bench(max_jobs_per_child=1)
 
     @b.app.task
@@ -186,11 +187,11 @@ def test_hundreds_of_large_jobs_run_with_one_child_each(bench: MakeBench) -> Non
     size.delay("x" * 8_000_000)
     (first,) = b.take()
     # The same bytes again and again: 2 GB of them would be a test of this machine.
-    many = [msgspec.structs.replace(first, job_id=str(number)) for number in range(250)]
+    many = [msgspec.structs.replace(first, job_id=str(number)) for number in range(count)]
     b.pool.submit(many)
-    results = [value(b, settlement) for settlement in b.settled(250, 120.0)]
+    results = [value(b, settlement) for settlement in b.settled(count, 120.0)]
     assert {result[0] for result in results} == {8_000_000}
-    assert len({result[1] for result in results}) == 250
+    assert len({result[1] for result in results}) == count
 
 
 def test_a_soft_limit_interrupts_and_can_be_caught(bench: MakeBench) -> None:

@@ -1,11 +1,11 @@
 """Steps together with workflows, batches, unique jobs, middleware and injection."""
 
 import asyncio
-import subprocess
 import sys
 from contextlib import contextmanager
 
 import pytest
+from tests.launcher import run_command
 
 from taskmq import INJECTED, Middleware, RemoteError, batch, current_task
 from taskmq.steps import journal
@@ -75,7 +75,7 @@ def test_a_child_is_never_merged_into_another_job(app, worker):
 def test_a_local_call_runs_steps_without_a_stored_job(tmp_path):
     (tmp_path / "local_app.py").write_text(LOCAL_APP)
     command = [sys.executable, "-m", "taskmq", "-A", "local_app:app", "call", "total", "--local"]
-    assert subprocess.check_output(command, cwd=tmp_path, text=True) == "6\n"
+    assert run_command(command, cwd=tmp_path, check=True, preload="taskmq").stdout == "6\n"
 
 
 def test_a_batch_task_refuses_steps(app, worker, effects):

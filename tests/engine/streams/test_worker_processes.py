@@ -1,12 +1,12 @@
 """Stream handlers in worker processes that are killed, crash or hold the GIL."""
 
 import os
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 from tests.faults.lease_helper import load_driver
+from tests.launcher import Process, run_command
 from tests.waiting import wait_for, whole_lines
 
 from taskmq import App, Config
@@ -20,7 +20,7 @@ def start(redis_url, tmp_path):
     def start_worker(*options, lease=30):
         command = [sys.executable, "-m", "taskmq", "worker", "--app", "streams_app:app", *options]
         started.append(
-            subprocess.Popen(
+            Process(
                 [*command, "--log-level", "error"],
                 cwd=Path(__file__).parent,
                 env=env | {"TASKMQ_LEASE": str(lease), "TASKMQ_HEARTBEAT_INTERVAL": "1"},
@@ -30,17 +30,12 @@ def start(redis_url, tmp_path):
 
     yield start_worker
     for process in started:
-        kill(process)
+        process.close()
 
 
 @pytest.fixture
 def runs(tmp_path):
     return lambda kind: whole_lines(tmp_path / kind)
-
-
-def kill(process):
-    process.kill()
-    process.wait()
 
 
 def pending(client, stream, group="taskmq"):
@@ -57,7 +52,7 @@ def test_the_entry_of_a_killed_worker_runs_once_on_another(start, runs, client):
     client.xadd("trouble", {"payload": "hang"})
     first = start("--pool", "threads", lease=600)
     wait_for(lambda: runs("trouble"))
-    kill(first)
+    first.kill()
     assert start("--pool", "threads", "--until-idle").wait(60) == 0
     assert (runs("trouble"), pending(client, "trouble")) == (["hang:0", "hang:1"], 0)
     assert client.xinfo_consumers("trouble", "taskmq")[0]["name"] == b"taskmq-released"
@@ -131,13 +126,13 @@ def is_drained(client):
 
 def test_the_example_runs_and_status_shows_its_stream(client, redis_url):
     def taskmq(*arguments):
-        return subprocess.check_output(
+        return run_command(
             [sys.executable, "-m", "taskmq", *arguments, "--app", "shop:app"],
             cwd=Path(__file__).parents[3] / "examples" / "streams",
             env=os.environ | {"TASKMQ_TRANSPORT": redis_url},
-            text=True,
             timeout=60,
-        )
+            check=True,
+        ).stdout
 
     client.xadd("orders", {"id": 7, "item": "book"})
     assert ["orders", "billing", "default", "1", "0", "0"] in map(

@@ -4,11 +4,11 @@ does not start."""
 from __future__ import annotations
 
 import os
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from tests.launcher import run_command
 
 from taskmq.cli.main import main
 from taskmq.plugins import open_transport
@@ -78,12 +78,10 @@ def test_a_program_that_needs_order_starts_with_the_store_alone(url: str, tmp_pa
 def start(folder: Path, url: str, config: str, options: str) -> tuple[int, str]:
     """A worker that ends when it has nothing to do; its exit code and what it wrote."""
     (folder / "needy.py").write_text(TASKS.format(config=config, options=options))
-    done = subprocess.run(
+    done = run_command(
         [sys.executable, "-m", "taskmq", "worker", "-A", "needy:app", "--until-idle"],
         cwd=folder,
         env={**os.environ, "TASKMQ_TRANSPORT": url},
-        capture_output=True,
-        text=True,
         timeout=100,
     )
     return done.returncode, done.stderr

@@ -2,11 +2,11 @@
 
 import json
 import runpy
-import subprocess
 import sys
 import time
 
 import pytest
+from tests.launcher import Process
 from tests.services.group import wait_until
 
 from celery import Celery
@@ -46,9 +46,7 @@ def start(tmp_path, stack):
     def started(broker, backend, pool):
         (tmp_path / "proj.py").write_text(PROJECT.format(broker=broker, backend=backend))
         command = [sys.executable, "-m", "celery", "-A", "proj", "worker", "-l", "info", "-c", "1"]
-        worker = stack.enter_context(subprocess.Popen([*command, "-P", pool], cwd=tmp_path))
-        stack.callback(worker.terminate)
-        stack.callback((tmp_path / "finish").touch)
+        stack.enter_context(Process([*command, "-P", pool], cwd=tmp_path))
         return stack.enter_context(runpy.run_path(str(tmp_path / "proj.py"))["app"])
 
     return started

@@ -1,12 +1,12 @@
 """Stopping and resizing a native worker through the store."""
 
-import subprocess
 import sys
 import threading
 import time
 
 import pytest
 from msgspec.structs import replace
+from tests.launcher import Process
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq.errors import TransportUnavailable
@@ -61,8 +61,7 @@ def test_a_worker_process_is_resized_and_exits(tmp_path, make_app, dashboard, st
     settings = f"transport={url!r}, heartbeat_interval=0.1, pool='processes', concurrency=1"
     (tmp_path / "proj.py").write_text(f"from taskmq import *\napp = App(Config({settings}))")
     command = [sys.executable, "-m", "taskmq", "worker", "-A", "proj:app", "--name", "w"]
-    process = stack.enter_context(subprocess.Popen(command, cwd=tmp_path))
-    stack.callback(process.terminate)
+    process = stack.enter_context(Process(command, cwd=tmp_path))
     app = make_app(url)
     wait_for(app.workers)
     client = dashboard(app)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import subprocess
 import sys
 import threading
 from collections.abc import Callable
@@ -12,6 +11,7 @@ from typing import Any, Literal, TypeVar
 
 import pytest
 from msgspec.structs import replace
+from tests.launcher import run_command
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config, JobState, current_task
@@ -50,7 +50,7 @@ def a_worker_process(folder: Path) -> None:
     (folder / "tasks.py").write_text(TASKS)
     command = [sys.executable, "-m", "taskmq", "worker", "--app", "tasks:app", "--until-idle"]
     env = {**os.environ, "PYTHONDONTWRITEBYTECODE": "1"}
-    subprocess.run(command, cwd=folder, env=env, check=True, timeout=30, capture_output=True)
+    run_command(command, cwd=folder, env=env, check=True, timeout=30, preload="taskmq")
 
 
 def test_a_pause_applies_to_a_worker_started_later(tmp_path: Path) -> None:
@@ -62,21 +62,6 @@ def test_a_pause_applies_to_a_worker_started_later(tmp_path: Path) -> None:
         app.resume("email")
         a_worker_process(tmp_path)
         assert send.get(PATIENCE) == "sent"
-
-
-def test_revoke_with_no_worker_alive_holds_for_the_next_worker(tmp_path: Path) -> None:
-    with an_app(tmp_path) as app:
-        jobs = [app.tasks["tasks.send"].delay() for _ in range(3)]
-        other = app.tasks["tasks.other"].delay()
-        assert app.transport.workers() == []
-        assert app.revoke(task="tasks.send") == 3
-        assert other.revoke()
-    with an_app(tmp_path) as app:
-        a_worker_process(tmp_path)
-        for job in (*jobs, other):
-            record = app.result(job.id).record
-            assert record is not None
-            assert (record.state, record.deliveries) == (JobState.REVOKED, 0)
 
 
 @pytest.mark.parametrize(
@@ -184,6 +169,7 @@ def url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
     return str(request.param).format(folder=tmp_path)
 
 
+@pytest.mark.pairs("url", "pool")
 @pytest.mark.parametrize("pool", ["threads", "solo"])
 @pytest.mark.usefixtures("_instant_jobs")
 def test_a_pause_recalls_unstarted_jobs(

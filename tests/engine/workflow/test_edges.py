@@ -125,6 +125,7 @@ def test_a_workflow_with_every_feature_runs(app: App) -> None:
     assert outcome(app, everything(app)) == "abcdeabc210."
 
 
+@pytest.mark.pairs("app", "pool")
 @pytest.mark.parametrize("pool", ["threads", "asyncio"])
 def test_every_feature_works_in_other_pools(app: App, pool: Any) -> None:
     run = everything(app).submit()

@@ -270,4 +270,4 @@ def beat_starts_during_an_outage(site):
     time.sleep(8)
     site.redis.start()
     site.start()
-    return {"runs": bool(site.notes("interval", 1, 40)), "exit code": beat.popen.poll()}
+    return {"runs": bool(site.notes("interval", 1, 40)), "exit code": beat.poll()}

@@ -45,7 +45,7 @@ def broker_down_when_the_worker_starts(site):
     worker = site.start(wait=False)
     time.sleep(10)
     site.redis.start()
-    return {"ran": site.notes("echo", 1, 40), "exit code": worker.popen.poll()}
+    return {"ran": site.notes("echo", 1, 40), "exit code": worker.poll()}
 
 
 @situation(SENDS, worker="-c 4")
@@ -64,7 +64,7 @@ def broker_restarts_under_load(site):
         "outcomes": [site.call("outcome", each, 60) for each in ids],
         "ran": sorted(set(site.notes("echo"))),
         "starts": len(site.notes("begun")),
-        "exit code": worker.popen.poll(),
+        "exit code": worker.poll(),
     }
 
 
@@ -79,7 +79,7 @@ def task_ends_during_an_outage(site):
     site.redis.start()
     site.call("send_echo", "after")
     ran = site.notes("echo", 1, 60)
-    return {"ran": ran, "starts": len(site.notes("begun", 2, 3)), "exit code": worker.popen.poll()}
+    return {"ran": ran, "starts": len(site.notes("begun", 2, 3)), "exit code": worker.poll()}
 
 
 @situation(SENDS, backend=False)
@@ -95,7 +95,7 @@ def outage_longer_than_a_lease(site):
     starts = len(site.notes("begun", 2, 12))
     site.open_gate()
     finished = len(site.notes("finished", 2, 3))
-    return {"ran": ran, "runs": [starts, finished], "exit code": worker.popen.poll()}
+    return {"ran": ran, "runs": [starts, finished], "exit code": worker.poll()}
 
 
 @situation(SENDS)
@@ -113,7 +113,7 @@ def broker_loses_its_data(site):
         "ran": ran,
         "finished": len(site.notes("finished", 1, 10)),
         "running task": site.call("outcome", running, 5),
-        "exit code": worker.popen.poll(),
+        "exit code": worker.poll(),
     }
 
 

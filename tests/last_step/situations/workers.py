@@ -15,7 +15,7 @@ RECLAIM_SECONDS = 100
 
 def exit_code(worker, seconds):
     try:
-        return worker.popen.wait(seconds)
+        return worker.wait(seconds)
     except subprocess.TimeoutExpired:
         return "still running"
 
@@ -26,7 +26,7 @@ def sigterm_with_a_long_task(site):
     job_id = site.call("send_block")
     site.notes("begun", 1)
     site.call("send_echo")
-    worker.popen.send_signal(signal.SIGTERM)
+    worker.send(signal.SIGTERM)
     found = {"after 40 s": exit_code(worker, 40)}
     site.open_gate()
     found |= {"exit code": exit_code(worker, 20), "outcome": site.call("outcome", job_id, 3)}
@@ -41,7 +41,7 @@ def interrupted(site, *signals):
     job_id = site.call("send_block")
     site.notes("begun", 1)
     for number in signals:
-        worker.popen.send_signal(number)
+        worker.send(number)
         code = exit_code(worker, 8)
     site.open_gate()
     exit_code(worker, 20)
@@ -87,7 +87,7 @@ def worker_killed(site):
     job_id = site.call("send_block")
     site.call("send_once")
     site.notes("begun", 1), site.notes("once", 1)
-    worker.kill()
+    worker.close()
     site.open_gate()
     site.start()
     outcome = site.call("outcome", job_id, RECLAIM_SECONDS)
@@ -264,7 +264,7 @@ def sighup(site):
     worker = site.start()
     job_id = site.call("send_block")
     site.notes("begun", 1)
-    worker.popen.send_signal(signal.SIGHUP)
+    worker.send(signal.SIGHUP)
     exit_code(worker, 3)
     site.open_gate()
     return {"task": site.call("outcome", job_id, 10)}

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
 import sys
 from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.launcher import run_command
 
 from taskmq_celery.configuration.catalog import SETTINGS
 from taskmq_celery.configuration.checks import NOT_USED
@@ -33,8 +33,13 @@ def run(folder: Path, code: str) -> None:
         "CELERY_BROKER_URL": "memory://",
         "CELERY_RESULT_BACKEND": "rpc://",
     }
-    subprocess.run(
-        [sys.executable, "-c", code], cwd=folder, env=environment, timeout=30, check=True
+    run_command(
+        [sys.executable, "-c", code],
+        cwd=folder,
+        env=environment,
+        timeout=30,
+        check=True,
+        preload="celery",
     )
 
 

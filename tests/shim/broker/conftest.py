@@ -11,7 +11,6 @@ from kombu.common import Broadcast
 from starlette.testclient import TestClient
 from tests import services
 from tests.shim.broker.dashboard import Dashboard
-from tests.waiting import wait_for, whole_lines
 
 from celery import Celery
 from celery._bridge.engine import engine_for
@@ -101,13 +100,10 @@ class Deployment:
 
     def notes(self, count=0):
         """What the tasks have written, once there are ``count`` lines."""
-        path = self.program.folder / "notes"
-        path.touch()
-        wait_for(lambda: len(whole_lines(path)) >= count, f"note {count}")
-        return whole_lines(path)
+        return self.program.lines("notes", count)
 
     def unblock(self):
-        (self.program.folder / "go").touch()
+        self.program.touch("go")
 
     def depth(self, queue="celery"):
         time.sleep(0.02)  # it is polled, and the broker shares the CPU
@@ -129,9 +125,6 @@ def deploy(program, monkeypatch):
         return made[-1]
 
     yield make
-    for worker in program._workers:
-        print(worker.output)
-    (program.folder / "go").touch()
     program.close()
     for deployment in made:
         deployment.close()
@@ -145,12 +138,6 @@ def rabbit(rabbitmq_url, deploy):
 @pytest.fixture
 def proxy(start_service, rabbitmq_server):
     return start_service(services.Proxy, rabbitmq_server)
-
-
-@pytest.fixture(scope="session")
-def moto():
-    with services.Moto() as server:
-        yield server
 
 
 @pytest.fixture

@@ -92,7 +92,7 @@ def test_a_warm_restart_runs_each_task_once(broker):
     call(broker, "note.apply_async(['eta'], countdown=5); block.delay('running')")
     broker.notes(1)
     call(broker, "for number in range(5): note.delay(number)")
-    worker.process.terminate()
+    worker.terminate()
     worker.wait_for("Warm shutdown")
     broker.unblock()
     assert worker.exit_code() == 0

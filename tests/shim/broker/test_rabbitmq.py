@@ -38,7 +38,7 @@ def test_batched_acks_never_cover_a_task_that_is_still_held(rabbit):
     worker = rabbit.worker()
     rabbit.notes(200)
     worker.send(signal.SIGTERM)
-    worker.process.wait()
+    worker.wait()
     assert wait_for(rabbit.depth) == 1
 
 

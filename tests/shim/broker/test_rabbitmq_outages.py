@@ -81,7 +81,7 @@ def test_a_crashing_task_deep_in_a_redelivered_backlog_is_capped(site):
     while not site.depth("taskmq.dead"):
         assert site.notes().count("crash") < 10, "only the first crashes may go uncounted"
         worker = site.program.worker("-P", "solo", "--without-mingle", "--without-gossip")
-        wait_for(lambda w=worker: w.process.poll() is not None or site.depth("taskmq.dead"))
+        wait_for(lambda w=worker: w.poll() is not None or site.depth("taskmq.dead"))
     assert [letter.id for letter in site.dead_letters.list()] == [culprit]
     assert set(site.notes()) == {"crash", *map(str, range(150))}
 

@@ -240,7 +240,7 @@ def test_waiting_tasks_survive_a_restart_while_a_policy_keeps_their_queue_full(s
             site.send("note", sent, retry=False)
             sent += 1
     wait_for(lambda: copies(server, site))
-    worker.process.terminate()
+    worker.terminate()
     wait_for(lambda: not unacknowledged(server, site)), site.unblock()
     assert worker.exit_code() == 0
     assert own_queues(server, site, "taskmq.held") == []

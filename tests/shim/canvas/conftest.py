@@ -11,7 +11,6 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from tests import services
 from tests.waiting import PATIENCE
 
 from celery import Celery
@@ -20,17 +19,10 @@ from taskmq.worker import Worker
 
 
 @pytest.fixture(params=["memory", "sqlite", "redis"])
-def url(
-    request: pytest.FixtureRequest, tmp_path: Path, require_server: Callable[..., Any]
-) -> Iterator[str]:
-    if request.param == "memory":
-        yield "memory://"
-    elif request.param == "sqlite":
-        yield f"sqlite:///{tmp_path}/jobs.db"
-    else:
-        require_server("redis-server")
-        with services.Redis() as redis:
-            yield redis.url
+def url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
+    if request.param == "redis":
+        return request.getfixturevalue("redis_url")
+    return "memory://" if request.param == "memory" else f"sqlite:///{tmp_path}/jobs.db"
 
 
 def make_tasks(app: Any) -> Any:

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.real_start]
 
 TICKING = """
 from celery.beat import Scheduler
@@ -53,7 +53,7 @@ def test_beat_sends_tasks_that_workers_run(ticking: Any) -> None:
 def test_beat_uses_a_custom_scheduler(ticking: Any) -> None:
     beat = ticking.beat("-S", "proj:Own", "--pidfile", "beat.pid")
     beat.wait_for(r"Sending due task mine \(proj\.tick\)")
-    assert (ticking.folder / "beat.pid").read_text().strip() == str(beat.process.pid)
+    assert (ticking.folder / "beat.pid").read_text().strip() == str(beat.pid)
     assert beat.stop(signal.SIGINT) == os.EX_OK
     assert "    . scheduler -> proj.Own\n    . kept -> in memory\n" in beat.output
     assert "    . maxinterval -> 7.00 seconds (7s)" in beat.output

@@ -12,7 +12,7 @@ from tests.waiting import wait_for
 from taskmq.cli.main import main
 from taskmq.cli.reload import is_source
 
-pytestmark = pytest.mark.integration
+pytestmark = [pytest.mark.integration, pytest.mark.real_start]
 
 CELERY = "from celery import Celery\napp = Celery('proj')\n"
 NATIVE = """
@@ -80,7 +80,7 @@ def test_edits_restart_the_worker_without_losing_a_task(program, command, stop):
     program.write(source.format(version=2))
     wait_for(lambda: "finished 2" in runs.read_text())
     assert runs.read_text().splitlines() == ["started 1", "finished 1", "started 2", "finished 2"]
-    processes = psutil.Process(supervisor.process.pid).children(recursive=True)
+    processes = psutil.Process(supervisor.pid).children(recursive=True)
     supervisor.stop(stop)
     wait_for(lambda: have_ended(processes))
     assert supervisor.output.count("changed;") == 1
@@ -92,7 +92,7 @@ def test_the_worker_stops_when_its_supervisor_is_killed(program):
     program.write(NATIVE)
     supervisor = COMMANDS["worker"](program)
     supervisor.wait_for(r" ready:")
-    processes = psutil.Process(supervisor.process.pid).children(recursive=True)
+    processes = psutil.Process(supervisor.pid).children(recursive=True)
     supervisor.kill()
     wait_for(lambda: have_ended(processes))
 

@@ -49,9 +49,9 @@ def test_the_pool_grows_and_the_worker_shuts_down_on_command(program: Any, redis
     app = Celery(broker=redis_url)
     options = {"destination": [NAME], "reply": True, "timeout": PATIENCE}
     stats = asked(app, "stats")[NAME]
-    assert stats["pid"] == worker.process.pid
+    assert stats["pid"] == worker.pid
     assert len(stats["pool"]["processes"]) == 1
-    assert worker.process.pid not in stats["pool"]["processes"]
+    assert worker.pid not in stats["pool"]["processes"]
     assert app.control.pool_grow(2, **options) == [{NAME: {"ok": "pool will grow"}}]
     assert app.control.pool_shrink(1, **options) == [{NAME: {"ok": "pool will shrink"}}]
     stats = asked(app, "stats")[NAME]

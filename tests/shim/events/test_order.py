@@ -119,7 +119,7 @@ def test_events_of_a_task_arrive_in_order(start, broker, pool, environment):
         state.event(event)
     for task_id, kinds in expected.items():
         events = [event for event in heard.events if event.get("uuid") == task_id]
-        (first,) = [each for each in events if each["pid"] != worker.process.pid]
+        (first,) = [each for each in events if each["pid"] != worker.pid]
         events.remove(first)  # the caller's task-sent has its own connection
         found = [each["type"].removeprefix("task-") for each in [first, *events]]
         # A child that publishes its retry races with the main process, as in Celery.
@@ -153,5 +153,5 @@ def test_a_process_that_a_task_forks_sends_its_own_events(start, pool):
     task_id = app.send_task("proj.forking").id
     (progress,) = heard.until("task-progress")
     assert progress["uuid"] == task_id
-    assert progress["pid"] != worker.process.pid
+    assert progress["pid"] != worker.pid
     heard.until("task-succeeded")

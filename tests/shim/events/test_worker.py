@@ -236,8 +236,8 @@ def test_child_processes_send_task_events(
     (succeeded,) = heard.until("task-succeeded")
     assert (succeeded["uuid"], succeeded["result"]) == (added, "3")
     assert succeeded["hostname"] == NAME
-    assert succeeded["pid"] == worker.process.pid
+    assert succeeded["pid"] == worker.pid
     assert worker.stop(signal.SIGTERM) == os.EX_OK
     (offline,) = heard.until("worker-offline")
-    assert offline["pid"] == worker.process.pid
+    assert offline["pid"] == worker.pid
     app.close()

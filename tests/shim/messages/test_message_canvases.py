@@ -76,9 +76,11 @@ def test_a_deployment_can_run_the_real_celery(deploy, real_celery):
     assert not deployment.ask(code).startswith(str(real_celery))
 
 
+@pytest.mark.pairs("servers", "workers")
 @pytest.mark.parametrize("workers", ["celery", "shim", "celery shim"])
-@pytest.mark.parametrize(("broker", "backend"), [*JOINS, ("rabbitmq", "rpc"), ("redis", "rpc")])
-def test_celery_and_shim_run_each_others_canvases(deploy, real_celery, broker, backend, workers):
+@pytest.mark.parametrize("servers", [*JOINS, ("rabbitmq", "rpc"), ("redis", "rpc")], ids="-".join)
+def test_celery_and_shim_run_each_others_canvases(deploy, real_celery, servers, workers):
+    broker, backend = servers
     folders = {"celery": real_celery, "shim": None}
     deployment = deploy(broker, backend, taskmq_wire="celery")
     for name in workers.split():

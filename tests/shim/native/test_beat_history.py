@@ -1,9 +1,10 @@
 """The schedules of a converted app continue from the last runs of Celery's beat."""
 
 import os
-import subprocess
 import sys
 import time
+
+from tests.launcher import run_command
 
 from celery import Celery
 from celery._bridge.control.beat_state import LastRuns
@@ -45,7 +46,13 @@ def due_at_start(url, beat_file):
 
 def test_the_file_of_the_real_celery_is_read(real_celery, tmp_path):
     environment = os.environ | {"PYTHONPATH": str(real_celery)}
-    subprocess.run([sys.executable, "-c", WRITE_FILE], cwd=tmp_path, env=environment, check=True)
+    run_command(
+        [sys.executable, "-c", WRITE_FILE],
+        cwd=tmp_path,
+        env=environment,
+        check=True,
+        preload="celery",
+    )
     url = f"sqlite:///{tmp_path}/jobs.db"
     assert due_at_start(url, tmp_path / "last-runs") == ["overdue", "unnamed"]
 

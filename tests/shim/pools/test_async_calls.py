@@ -123,7 +123,7 @@ def test_a_task_that_raises_stop_iteration_keeps_its_error(app):
 
 
 @pytest.mark.extended
-def test_rpc_replies_reach_the_calling_thread(program):
+def test_rpc_replies_reach_the_calling_thread(program, rabbitmq_url):
     program.add_to_tasks(
         """
         import asyncio
@@ -134,16 +134,15 @@ def test_rpc_replies_reach_the_calling_thread(program):
             return await (await add.adelay(1, 1)).aget(60)
         """
     )
-    with services.RabbitMQ() as rabbitmq:
-        program.environment["CELERY_BROKER_URL"] = rabbitmq.url
-        program.ready_worker("-P", "asyncio")
-        assert ask(
-            program,
-            """
-            sent = await asyncio.gather(*(add.adelay(n, n) for n in range(300)))
-            by_id = await asyncio.gather(*(app.AsyncResult(each.id).aget(60) for each in sent))
-            both = await group(add.s(1, 2), parent.s()).adelay()
-            blocking = (await group(add.s(1, 2)).adelay()).get(60)
-            return sum(by_id), await both.aget(60), await add.delay(2, 2).aget(60), blocking
-            """,
-        ) == [89700, [3, 2], 4, [3]]
+    program.environment["CELERY_BROKER_URL"] = rabbitmq_url
+    program.ready_worker("-P", "asyncio")
+    assert ask(
+        program,
+        """
+        sent = await asyncio.gather(*(add.adelay(n, n) for n in range(300)))
+        by_id = await asyncio.gather(*(app.AsyncResult(each.id).aget(60) for each in sent))
+        both = await group(add.s(1, 2), parent.s()).adelay()
+        blocking = (await group(add.s(1, 2)).adelay()).get(60)
+        return sum(by_id), await both.aget(60), await add.delay(2, 2).aget(60), blocking
+        """,
+    ) == [89700, [3, 2], 4, [3]]

@@ -119,7 +119,7 @@ def test_every_child_gets_the_init_and_shutdown_signals(program: Any) -> None:
         print(json.dumps([pid.delay().get(timeout=15) for _ in range(4)]))
     """)
     assert worker.stop() == 0
-    assert worker.process.pid not in pids
+    assert worker.pid not in pids
     assert pids[0] == pids[1] != pids[2] == pids[3]
     for one in set(pids):
         assert (program.folder / f"begun-{one}").exists()

@@ -95,8 +95,8 @@ def test_a_failing_pre_fork_hook_or_request_hook_stops_nothing(deploy):
     """)
     worker = site.worker("--max-tasks-per-child", "1")
     assert site.client("[one.delay().get() for _ in range(3)]") == [1, 1, 1]
-    assert worker.wait_for("ZeroDivisionError")
-    assert worker.wait_for("a broken hook")
+    assert worker.wait_for_output("ZeroDivisionError")
+    assert worker.wait_for_output("a broken hook")
 
 
 def test_an_exit_in_worker_process_init_is_reported_with_its_reason(deploy):
@@ -112,9 +112,9 @@ def test_a_task_that_lost_its_lease_is_cancelled_on_request(deploy):
     site.client("result = block.delay()")
     child = psutil.Process(site.notes("gate", 1)[0])
     site.worker("-n", "second@test")
-    first.popen.send_signal(signal.SIGSTOP)  # as in an outage, it renews nothing
+    first.send(signal.SIGSTOP)  # as in an outage, it renews nothing
     site.notes("gate", 2)
-    first.popen.send_signal(signal.SIGCONT)
+    first.send(signal.SIGCONT)
     wait_for(lambda: not is_running(child), "the end of the first run")
     site.open_gate()
     assert site.client("result.get(), result.state") == [None, "SUCCESS"]

@@ -118,6 +118,7 @@ def test_a_fork_from_a_thread_can_be_terminated(program, client):
     assert client.call("fork") == -15
 
 
+@pytest.mark.pairs("client", "pool")
 @pytest.mark.parametrize("client", [None, "redis", "postgres", "rabbitmq"], indirect=True)
 @pytest.mark.parametrize("pool", ["gevent", "eventlet"])
 def test_a_green_pool_handles_limits_and_terminate(program, client, pool):

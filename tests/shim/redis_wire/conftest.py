@@ -8,7 +8,6 @@ import uuid
 import pytest
 import redis
 from tests import services
-from tests.waiting import wait_for, whole_lines
 
 from celery import Celery
 from celery._bridge.engine import engine_for
@@ -59,10 +58,7 @@ class Site:
         return self.program.ready_worker(*(options or ("-P", "solo")), **environment)
 
     def notes(self, count):
-        path = self.program.folder / "notes"
-        path.touch()
-        wait_for(lambda: len(whole_lines(path)) >= count, f"note {count}")
-        return whole_lines(path)
+        return self.program.lines("notes", count)
 
     def payload(self, body, **headers):
         return {

@@ -1,11 +1,11 @@
 """``celery doctor``, ``celery rollback``, and ``taskmq`` commands on kombu's lists."""
 
 import json
-import subprocess
 import sys
 
 import pytest
 from tests import services
+from tests.launcher import run_command
 from tests.shim.known_tasks import known
 
 from taskmq.records import Failure
@@ -17,7 +17,9 @@ pytestmark = pytest.mark.integration
 def taskmq(site, *words):
     program = site.program
     command = [sys.executable, "-m", "taskmq", *words]
-    return subprocess.check_output(command, cwd=program.folder, env=program.environment, text=True)
+    return run_command(
+        command, cwd=program.folder, env=program.environment, check=True, preload="celery"
+    ).stdout
 
 
 @pytest.mark.parametrize("by_url", [False, True])

@@ -2,12 +2,11 @@
 
 import json
 import shutil
-from pathlib import Path
 
 import pytest
 from tests import services
 from tests.shim.steps import steps_project
-from tests.waiting import wait_for, whole_lines
+from tests.waiting import wait_for
 
 PROJECT = """
 import steps_project
@@ -31,8 +30,8 @@ class Deployment:
 
     def notes(self, *start):
         """The rest of each note that starts with these words."""
-        path, size = Path(self.program.folder, "notes"), len(start)
-        found = map(json.loads, whole_lines(path))
+        size = len(start)
+        found = map(json.loads, self.program.lines("notes"))
         return [words[size:] for words in found if words[:size] == list(map(str, start))]
 
     def wait_until_waiting(self, result, kind="wait"):

@@ -189,7 +189,7 @@ def test_a_step_that_cannot_start_ends_the_worker(program: Any) -> None:
     """)
     worker = program.worker("-P", "solo")
     worker.wait_for(r"Unrecoverable error: OSError\('no port'\)")
-    assert worker.process.wait(timeout=20) == 1
+    assert worker.wait(timeout=20) == 1
 
 
 def test_two_blueprints_can_be_connected_in_one_graph() -> None:

@@ -103,7 +103,7 @@ def test_a_long_task_is_live_and_draining_is_not_ready(program, probe, pool):
     wait_for((program.folder / "task.started").exists)
     probe.stays_live()
     assert program.taskmq("health", "--socket", "probe", "--ready").exit_code() == 0
-    for child in psutil.Process(worker.process.pid).children(recursive=True):
+    for child in psutil.Process(worker.pid).children(recursive=True):
         assert not [each for each in child.net_connections() if each.status == "LISTEN"]
     worker.send(signal.SIGTERM)
     probe.wait(live=True, ready=False, status="stopping")

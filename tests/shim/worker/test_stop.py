@@ -158,7 +158,7 @@ def test_a_killed_workers_task_runs_again_in_the_next_and_none_is_lost(
         print(json.dumps([app.AsyncResult(one).get(timeout=15) for one in {[sent, *ids]!r}]))
     """)
     assert results == [True, *(n + n for n in range(20))]
-    assert starts(tmp_path) == [first.process.pid, second.process.pid]
+    assert starts(tmp_path) == [first.pid, second.pid]
 
 
 def test_hup_restarts_the_worker_in_the_same_process(program: Any) -> None:
@@ -181,7 +181,7 @@ def test_usr1_dumps_the_stack_of_every_thread(program: Any) -> None:
 def test_a_pid_file_admits_only_one_worker(program: Any, tmp_path: Path) -> None:
     first = program.ready_worker("--pidfile", "%n.pid", "-n", "w1@box")
     path = tmp_path / "w1.pid"
-    assert path.read_text() == f"{first.process.pid}\n"
+    assert path.read_text() == f"{first.pid}\n"
     second = program.celery("-A", "proj", "-q", "worker", "--pidfile", str(path))
     assert second.returncode == 73
     assert f"ERROR: Pidfile ({path}) already exists." in second.stderr

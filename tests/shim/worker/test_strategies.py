@@ -108,7 +108,7 @@ def collect(requests):
     assert sorted(number for _, _, *batch in notes for number in batch) == list("0123456")
     assert max(len(batch) for _, _, *batch in notes) >= 2
     where = {pid for _, pid, *_ in notes}
-    assert (str(worker.process.pid) in where) is (pool != "prefork")
+    assert (str(worker.pid) in where) is (pool != "prefork")
 
 
 DYING = """
@@ -132,7 +132,7 @@ def test_a_batch_whose_worker_dies_runs_again(program: Any, pool: str, late: Any
     program.add_to_tasks(BATCHED + DYING.format(late=late, every=3, victim=victim))
     short = {"TASKMQ_LEASE": "1"}
     dying = program.ready_worker("-P", pool, "-c", "1", **short)
-    (program.folder / "worker").write_text(str(dying.process.pid))
+    (program.folder / "worker").write_text(str(dying.pid))
     ask = "import json; from proj import collect; print(json.dumps(%s))"
     ids = program.ask(ask % "[collect.delay(number).id for number in range(3)]")
     wait_for(lambda: notes_of(program) == [["began"]], "the first batch")

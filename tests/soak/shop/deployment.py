@@ -43,15 +43,13 @@ class Deployment(Shop):
         self.worker = self._start_worker("replaced")
 
     def start_server(self):
-        with (self.logs / "web.log").open("a") as log:
-            super().start_server(log)
+        super().start_server(self.logs / "web.log")
 
     def _start_worker(self, name):
         command = f"{self.variant.worker} --concurrency {CONCURRENCY}"
         if self.variant is CELERY:
             command += f" --pool prefork --loglevel INFO --hostname {name}@%h"
-        with (self.logs / f"worker-{name}.log").open("a") as log:
-            return self.enter_context(self.running(command, log=log))
+        return self.enter_context(self.running(command, log=self.logs / f"worker-{name}.log"))
 
     def query(self, statement, *parameters):
         """Connect each time, because the server restarts."""
@@ -88,7 +86,7 @@ class Deployment(Shop):
             ("web server", self.server),
         ]:
             if process.poll() is not None:
-                self.exits.append(f"the {name} exited unasked with status {process.returncode}")
+                self.exits.append(f"the {name} exited unasked with status {process.poll()}")
                 return False
         return True
 

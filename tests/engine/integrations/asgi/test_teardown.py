@@ -1,12 +1,11 @@
 """Real workers of each pool: lifespan, and dependency teardown after every outcome."""
 
 import os
-import subprocess
 import sys
-from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
+from tests.launcher import Process
 from tests.waiting import PATIENCE, wait_for, whole_lines
 
 from taskmq import App, Config, JobState
@@ -21,7 +20,6 @@ COMMANDS = {
 }
 
 
-@contextmanager
 def worker(folder, framework, pool, **variables):
     pool, _, start_method = pool.partition("+")
     command = [*COMMANDS[framework], "--concurrency", "2" if pool == "processes" else "20"]
@@ -32,18 +30,10 @@ def worker(folder, framework, pool, **variables):
     variables["TASKMQ_TRANSPORT"] = f"sqlite:///{folder}/jobs.db"
     variables["INTERRUPTS"] = "yes" if pool in ("processes", "gevent") else ""
     (folder / "events").touch()
-    with (folder / "log").open("w") as log:
-        process = subprocess.Popen(
-            [sys.executable, *command], cwd=folder, env=os.environ | variables, stderr=log
-        )
-    try:
-        yield process
-    finally:
-        process.kill()
-        process.wait()
-        print((folder / "log").read_text())
+    return Process([sys.executable, *command], cwd=folder, env=os.environ | variables)
 
 
+@pytest.mark.pairs("framework", "pool")
 @pytest.mark.parametrize("framework", COMMANDS)
 @pytest.mark.parametrize(
     "pool", ["asyncio", "threads", "solo", "processes+fork", "processes+spawn", "gevent"]
@@ -82,9 +72,10 @@ def test_teardown_runs_after_every_outcome(tmp_path, framework, pool):
     assert (events()[0], events()[-1]) == ("startup", "shutdown")
 
 
+@pytest.mark.pairs("framework", "pool")
 @pytest.mark.parametrize("framework", COMMANDS)
 @pytest.mark.parametrize("pool", ["asyncio", "processes+fork"])
 def test_a_failed_startup_stops_the_worker(tmp_path, framework, pool):
     with worker(tmp_path, framework, pool, FAIL_STARTUP="yes") as process:
-        assert process.wait(PATIENCE) != 0
-    assert "startup failed: OSError: the database is down" in (tmp_path / "log").read_text()
+        assert process.exit_code() != 0
+    assert "startup failed: OSError: the database is down" in process.output

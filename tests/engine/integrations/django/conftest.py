@@ -3,11 +3,11 @@
 import json
 import os
 import shutil
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from tests.launcher import run_command
 
 
 class Project:
@@ -26,7 +26,7 @@ class Project:
             "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
         }
         command = [self.python, *arguments]
-        return subprocess.run(command, cwd=self.folder, env=environ, capture_output=True, text=True)
+        return run_command(command, cwd=self.folder, env=environ, preload="django")
 
     def manage(self, *arguments):
         done = self.run("manage.py", *arguments)

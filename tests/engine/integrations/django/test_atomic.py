@@ -1,10 +1,10 @@
 """Jobs that are submitted inside atomic() follow the transaction, wherever the store is."""
 
-import subprocess
 import sys
 from urllib.parse import urlsplit
 
 import pytest
+from tests.launcher import run_command
 
 
 def database_at(url):
@@ -66,5 +66,5 @@ with transaction.atomic():
 
 def test_a_first_submit_that_is_locked_out_by_its_own_block_asks_for_migrate(tmp_path):
     command = [sys.executable, "-c", BEFORE_MIGRATE]
-    ran = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
+    ran = run_command(command, cwd=tmp_path, preload="django")
     assert "run manage.py migrate first" in ran.stderr.splitlines()[-1]

@@ -3,10 +3,10 @@
 import json
 import os
 import sqlite3
-import subprocess
 from contextlib import ExitStack, closing
 
 import pytest
+from tests.launcher import Process
 from tests.waiting import wait_for
 
 TASKMQ = {"TRANSPORT": "sqlite:///jobs.db", "INCLUDE": ["reports"]}
@@ -74,11 +74,11 @@ def test_workers_outlast_missing_tables_and_then_run_a_new_row_once(site):
     environ = os.environ | {"DJANGO_SETTINGS_MODULE": site.settings_module}
     log = site.folder / "log"
     with ExitStack() as stack:
-        output = stack.enter_context(log.open("a"))
+        log.touch()
         for _ in range(2):
-            worker = subprocess.Popen(command, cwd=site.folder, env=environ, stderr=output)
+            worker = Process(command, cwd=site.folder, env=environ, preload="django", log=log)
             stack.enter_context(worker)
-            stack.callback(worker.terminate)
+            stack.callback(worker.stop)
         wait_for(lambda: "django-periodic-tasks: unavailable" in log.read_text())
         site.manage("shell", "-c", "from reports import *; fail.delay()")
         wait_for(lambda: "cannot write the TaskResult" in log.read_text())

@@ -4,6 +4,9 @@ import pytest
 
 from taskmq import App, Config
 
+pytestmark = pytest.mark.real_start
+
+
 OWN_APP = """
 from taskmq import Config
 from taskmq.integrations.django import DjangoApp

@@ -3,12 +3,12 @@
 import os
 import re
 import socket
-import subprocess
 import sys
 from contextlib import contextmanager
 
 import httpx
 import pytest
+from tests.launcher import Process
 from tests.waiting import PATIENCE
 
 SERVERS = {
@@ -34,19 +34,16 @@ def portal(project):
 @contextmanager
 def serving(portal, command):
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        server = subprocess.Popen(
+        server = Process(
             [sys.executable, "-m", *command.format(listener.fileno()).split()],
             cwd=portal.folder,
             env=os.environ | {"DJANGO_SETTINGS_MODULE": portal.settings_module},
             pass_fds=[listener.fileno()],
         )
-        try:
-            url = f"http://127.0.0.1:{listener.getsockname()[1]}"
-            with httpx.Client(base_url=url, timeout=PATIENCE, trust_env=False) as client:
-                yield client
-        finally:
-            server.terminate()
-            server.wait(PATIENCE)
+        url = f"http://127.0.0.1:{listener.getsockname()[1]}"
+        with server, httpx.Client(base_url=url, timeout=PATIENCE, trust_env=False) as client:
+            yield client
+            server.stop()
 
 
 def log_in(client):

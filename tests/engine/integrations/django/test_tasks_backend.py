@@ -39,6 +39,7 @@ def django_6_python(request, recent_python, tmp_path_factory):
     return python
 
 
+@pytest.mark.pairs("django_6_python", "store")
 @pytest.mark.parametrize("store", ["sqlite", "redis", "postgres"])
 def test_the_backend_works_with_django_6(project, django_6_python, store, request):
     project.python = django_6_python

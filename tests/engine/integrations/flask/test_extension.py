@@ -1,13 +1,13 @@
 """The Flask extension: settings, an app context per job, and `flask taskmq`."""
 
 import asyncio
-import subprocess
 import sys
 from datetime import date
 from fractions import Fraction
 
 import pytest
 from flask import Flask, current_app, g
+from tests.launcher import run_command
 
 import taskmq
 from taskmq import ConfigError
@@ -139,7 +139,7 @@ def test_the_command_returns_the_output_and_exit_code_of_taskmq(jobs):
 def test_child_processes_get_the_app_of_a_factory(tmp_path, method):
     def flask(*words):
         command = [sys.executable, "-m", "flask", "--app", "web:create_app('hi')", "taskmq", *words]
-        done = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True)
+        done = run_command(command, cwd=tmp_path, preload="taskmq")
         assert done.returncode == 0, done.stderr
         return done.stdout
 
@@ -176,5 +176,5 @@ def test_a_forked_child_opens_its_own_database_connections(tmp_path):
     with taskmq.App(taskmq.Config(transport=f"sqlite:///{tmp_path}/jobs.db")) as producer:
         result = producer.call("app.is_inherited").submit()
         command = [sys.executable, "-m", "flask", "taskmq", "worker", *options]
-        subprocess.run(command, cwd=tmp_path, check=True)
+        run_command(command, cwd=tmp_path, check=True, preload="taskmq")
         assert result.get(0) is False

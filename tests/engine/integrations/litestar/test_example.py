@@ -2,13 +2,13 @@
 
 import shutil
 import socket
-import subprocess
 from contextlib import contextmanager
 from pathlib import Path
 
 import httpx
 import pytest
 from tests.install.sandbox import Sandbox
+from tests.launcher import Process
 from tests.waiting import PATIENCE, wait_for
 
 pytestmark = pytest.mark.integration
@@ -20,14 +20,10 @@ WORKER = "litestar workers run --queue high --concurrency 20"
 @contextmanager
 def running(sandbox, command, **options):
     program, *words = command.split()
-    process = subprocess.Popen(
-        [sandbox.bin / program, *words], cwd=sandbox.folder, env=sandbox.variables, **options
-    )
-    try:
+    options |= {"cwd": sandbox.folder, "env": sandbox.variables}
+    with Process([sandbox.bin / program, *words], **options) as process:
         yield process
-    finally:
-        process.terminate()
-        process.wait(PATIENCE)
+        process.stop()
 
 
 def test_the_installed_example_runs_a_job(tmp_path, redis_url):
@@ -49,7 +45,7 @@ def test_the_installed_example_runs_a_job(tmp_path, redis_url):
                 assert wait_for(lambda: job()["progress"])["pages"] == 3
                 assert wait_for(lambda: job()["result"]) == "3 pages"
                 assert client.get("/health").json()["queues"]["high"]["workers"] == 1
-            assert worker.returncode == 0
+            assert worker.poll() == 0
             assert client.get("/jobs/unknown").status_code == 404
     report = sandbox.folder / "reports" / f"{job_id}.txt"
     assert report.read_text() == "page 1\npage 2\npage 3\n"

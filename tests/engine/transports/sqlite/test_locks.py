@@ -5,9 +5,10 @@ all (https://www.sqlite.org/howtocorrupt.html, 2.2). Another process then takes 
 user, and deletes the log that is still written to.
 """
 
-import subprocess
 import sys
 from pathlib import Path
+
+from tests.launcher import run_command
 
 from taskmq import App, Config
 
@@ -26,7 +27,7 @@ def nothing() -> None: ...
 def visitor(url: str) -> str:
     """Another process that submits one job, looks, and closes the store."""
     command = [sys.executable, "-c", OTHER, url]
-    return subprocess.check_output(command, text=True, timeout=30).strip()
+    return run_command(command, timeout=30, check=True, preload="taskmq").stdout.strip()
 
 
 def test_a_short_lived_process_never_deletes_the_wal(tmp_path: Path) -> None:
