@@ -11,6 +11,9 @@ from collections import Counter, defaultdict
 
 import pytest
 
+MAY_NOT_RUN = ("extended", "skip", "skipif", "xfail")
+"""A case with one of these markers does not count for its values."""
+
 
 def cover(combinations, start):
     """A few of the combinations that contain every value. ``start`` selects the first one."""
@@ -29,12 +32,16 @@ def cover(combinations, start):
     return chosen
 
 
+def _case_marks(item):
+    return item.callspec.marks if hasattr(item, "callspec") else ()
+
+
 @pytest.hookimpl(tryfirst=True)  # before -m and -k select
 def pytest_collection_modifyitems(items):
     scenarios = defaultdict(lambda: defaultdict(list))
     for item in items:
         marker = item.get_closest_marker("pairs")
-        if marker is None or item.get_closest_marker("extended"):
+        if marker is None or any(each.name in MAY_NOT_RUN for each in _case_marks(item)):
             continue
         given = item.callspec.params if hasattr(item, "callspec") else {}
         if len(set(marker.args)) < 2 or not given.keys() >= set(marker.args):

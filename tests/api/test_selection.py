@@ -59,6 +59,12 @@ def test_each_scenario_meets_each_store_and_pool_in_a_fixed_choice(project):
     assert len(collected(project)) == 18
 
 
+def test_a_skipped_case_does_not_count_for_its_store(project):
+    source = PAIRED.format(names="'store', 'pool'").replace("mark.extended", "mark.skip")
+    project.write(source, "test_paired.py")
+    assert "6 passed" in project.run_python(*PYTEST, "-m", "not extended").stdout
+
+
 def test_pairs_of_an_unknown_parameter_are_refused(project):
     project.write(PAIRED.format(names="'broker', 'pool'"), "test_paired.py")
     done = project.run_python(*PYTEST)

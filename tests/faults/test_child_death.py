@@ -142,8 +142,8 @@ def test_a_job_that_outlasts_the_grace_period_runs_elsewhere_at_once(ground: Gro
     ground.word("a-runs")
     assert time.monotonic() - began < 10.0  # its lease has 50 s to go
     (ground.folder / "a-may-end").touch()
-    out, _ = first.communicate(timeout=PATIENCE)
-    assert "1 interrupted" in out
+    first.exit_code()
+    assert "1 interrupted" in first.output
     assert second.poll() is None
     assert job.get(PATIENCE) == "a"
     assert (job.record.reclaims, job.record.attempt) == (0, 1)

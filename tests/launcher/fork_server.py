@@ -4,7 +4,8 @@
 
 The first message on SOCKET says what the imports loaded and which environment variables they read.
 A request is JSON with four descriptors: a socket for the process id and later the exit status, and
-the three standard streams. When SOCKET closes, the remaining programs are killed.
+the three standard streams. A program that has exited stays a zombie until its status is asked for.
+When SOCKET closes, the remaining programs are killed.
 """
 
 import contextlib
@@ -48,18 +49,16 @@ def serve(control):
     while True:
         ready = select.select([control, *programs], [], [])[0][-1]
         if ready is not control:
-            report_exit(*programs.pop(ready))
-            os.close(ready)
+            report_exit(programs.pop(ready), ready)
             continue
         request, descriptors, _, _ = socket.recv_fds(control, MAX_MESSAGE, 4)
         if not request:
-            for pid, _ in programs.values():
-                with contextlib.suppress(ProcessLookupError):
-                    os.killpg(pid, signal.SIGKILL)
+            for pid in programs.values():
+                kill_group(pid)
             os._exit(0)
         reply, *streams = descriptors
         if pid := os.fork():
-            programs[os.pidfd_open(pid)] = pid, reply
+            programs[reply] = pid
             close_all(streams)
             continue
         os.setsid()
@@ -67,15 +66,23 @@ def serve(control):
             os.dup2(stream, number)
         os.write(reply, b"%d" % os.getpid())
         control.close()
-        close_all([*descriptors, *programs, *(other for _, other in programs.values())])
+        close_all([*descriptors, *programs])
         return json.loads(request)
 
 
 def report_exit(pid, reply):
-    status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
-    with contextlib.suppress(ConnectionError):  # nobody waits for it
-        os.write(reply, b"%d" % status)
-    os.close(reply)
+    """The test has asked for the status of an exited program, or has dropped its handle."""
+    with socket.socket(fileno=reply) as connection:
+        if not connection.recv(1):
+            kill_group(pid)
+        status = os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1])
+        with contextlib.suppress(ConnectionError):
+            connection.send(b"%d" % status)
+
+
+def kill_group(pid):
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(pid, signal.SIGKILL)
 
 
 def close_all(descriptors):

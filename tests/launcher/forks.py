@@ -4,11 +4,13 @@ import atexit
 import contextlib
 import json
 import os
+import re
 import select
 import socket
 import subprocess
 import sys
 import threading
+from pathlib import Path
 
 from . import fork_server
 from .preloads import PRELOADS
@@ -35,26 +37,32 @@ class ForkServerError(Exception):
 
 def fork(command, folder, environment, streams, preload):
     """Start the command as a fork, or return ``None`` if it needs a real start."""
+    if preload and preload not in PRELOADS:
+        raise ValueError(f"preload must be one of {', '.join(PRELOADS)}, got {preload!r}")
     needed = PRELOADS.get(command[2], ()) if command[1:2] == ["-m"] else ()
     if not set(needed) <= set(PRELOADS.get(preload, ())):
         preload = command[2]
-    if not (enabled and preload and _is_plain_python(command)) or _is_green(command, environment):
+    if not (enabled and preload and _is_plain_python(command, folder)) or _is_green(
+        command, environment
+    ):
         return None
     path = _module_path(command, folder, environment)
     with _lock:
         if preload not in _servers or _servers[preload].process.poll() is not None:
             _servers[preload] = ForkServer(PRELOADS[preload])
         server = _servers[preload]
-    if server.depends_on(environment) or any(server.is_shadowed_by(folder / each) for each in path):
+    if server.differs_from(environment) or any(
+        server.is_shadowed_by(folder / each) for each in path
+    ):
         return None
     request = {"command": command, "folder": str(folder), "environment": environment, "path": path}
     return server.fork(request, streams)
 
 
-def _is_plain_python(command):
+def _is_plain_python(command, folder):
     if command[0] != sys.executable or len(command) < 2:
         return False
-    return command[1] in ("-c", "-m") or command[1].endswith(".py")
+    return command[1] in ("-c", "-m") or (folder / command[1]).is_file()
 
 
 def _is_green(command, environment):
@@ -69,6 +77,11 @@ def _module_path(command, folder, environment):
     given = environment.get("PYTHONPATH")
     entries = [os.path.normpath(folder / each) for each in given.split(os.pathsep)] if given else []
     return [str(first), *dict.fromkeys(entries)]
+
+
+def _inherited_limits():
+    umask = re.search("Umask:.*", Path("/proc/self/status").read_text())
+    return umask and umask[0], Path("/proc/self/limits").read_text()
 
 
 class ForkServer:
@@ -86,13 +99,14 @@ class ForkServer:
             )
         atexit.register(self._close)
         loaded = _receive(self._control, "it had imported the modules of preloads.py")
+        self._limits = _inherited_limits()
         self._variables = set(loaded["variables"])
         self._packages = {*loaded["packages"], "sitecustomize", "usercustomize"}
 
-    def depends_on(self, environment):
-        """Whether a variable that the server has read already has another value there."""
+    def differs_from(self, environment):
+        """Whether the server has other limits, or has read a variable with another value."""
         changed = {name for name, _ in environment.items() ^ SERVER_ENVIRONMENT.items()}
-        return any(
+        return self._limits != _inherited_limits() or any(
             name in self._variables or name.startswith(STARTUP_VARIABLES)
             for name in changed.difference(APPLIED_IN_FORK)
         )
@@ -119,7 +133,7 @@ class Fork:
 
     def __init__(self, command, replies):
         self._command, self._replies = command, replies
-        self._status = None
+        self._status, self._lock = None, threading.Lock()
         self.pid = _receive(replies, "it had started the program")
 
     def poll(self):
@@ -128,13 +142,22 @@ class Fork:
         return None
 
     def wait(self, timeout):
-        if self._status is None:
+        with self._lock:
+            if self._status is not None:
+                return self._status
+        with (
+            contextlib.suppress(ProcessLookupError),
+            os.fdopen(os.pidfd_open(self.pid), "rb", 0) as end,
+        ):
             poller = select.poll()
-            poller.register(self._replies, select.POLLIN)
+            poller.register(end, select.POLLIN)
             if not poller.poll(timeout and timeout * 1000):
                 raise subprocess.TimeoutExpired(self._command, timeout)
-            self._status = -1  # what later calls return if the server has exited
-            with self._replies:
+        with self._lock, self._replies:
+            if self._status is None:
+                self._status = -1  # what later calls return if the server has exited
+                with contextlib.suppress(ConnectionError):
+                    self._replies.send(b"?")
                 self._status = _receive(self._replies, f"process {self.pid} did")
         return self._status
 
@@ -145,8 +168,9 @@ class Fork:
 
 
 def _receive(connection, event):
-    if message := connection.recv(fork_server.MAX_MESSAGE):
-        return json.loads(message)
+    with contextlib.suppress(ConnectionError):
+        if message := connection.recv(fork_server.MAX_MESSAGE):
+            return json.loads(message)
     raise ForkServerError(
         f"the fork server exited before {event}: see its stderr, or run pytest with --real-starts"
     )

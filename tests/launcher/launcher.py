@@ -1,5 +1,6 @@
 """A project's folder and environment, and the processes that run there."""
 
+import contextlib
 import json
 import os
 import sys
@@ -58,8 +59,9 @@ class Launcher:
         return json.loads(done.stdout.splitlines()[-1])
 
     def close(self):
-        while self.processes:
-            self.processes.pop(0).close()
+        with contextlib.ExitStack() as stack:
+            while self.processes:
+                stack.push(self.processes.pop())
 
     def _place(self, env):
         environment = {**self.environment, **(env or {})}

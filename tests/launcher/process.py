@@ -8,6 +8,7 @@ import subprocess
 import time
 from pathlib import Path
 
+import psutil
 from tests.services.processes import signal_family, suspend
 from tests.waiting import PATIENCE, wait_for
 
@@ -125,7 +126,8 @@ class Process:
     def exit_code(self):
         """Like `wait`, and then wait until its children have finished their output too."""
         status = self.wait()
-        self._output.wait_for_end(PATIENCE)
+        if not self._output.wait_for_end(PATIENCE):
+            raise self._error("the exit of its children")
         return status
 
     def stop(self, number=signal.SIGTERM):
@@ -142,11 +144,10 @@ class Process:
         self._close_stdin()
         if self.poll() is None:
             signal_family(self.pid, signal.SIGKILL)
-        # While the output is open, the group has members, so its id has not been reused.
-        if not self._output.wait_for_end(0):
+        self.wait()
+        if not psutil.pid_exists(self.pid):  # or else the id has been reused
             with contextlib.suppress(ProcessLookupError):
                 self.send_to_group(signal.SIGKILL)
-        self.wait()
         if not self._is_shown:
             self._is_shown = True
             print(self.output, end="")
@@ -162,6 +163,8 @@ class Process:
             self.stdin.close()
 
     def _error(self, what):
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self.wait(1)  # the output ends just before the process
         state = "still runs" if self.poll() is None else f"exited with status {self.poll()}"
         return AssertionError(f"{what} did not come; the process {state}:\n{self.output}")
 

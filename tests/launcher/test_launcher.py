@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import psutil
@@ -121,7 +122,9 @@ def test_the_status_names_the_signal(either, number):
 @pytest.mark.parametrize("wait", ["wait_for", "wait_for_output", "ask"])
 def test_a_wait_fails_with_the_output_when_the_process_exits(either, wait):
     process = either.python("-c", "1 / 0", piped=True)
-    with pytest.raises(AssertionError, match=r"(?s)ready.* did not come.*ZeroDivisionError"):
+    with pytest.raises(
+        AssertionError, match=r"(?s)ready.* did not come.*status 1.*ZeroDivisionError"
+    ):
         getattr(process, wait)("ready")
     assert process.wait() == 1
 
@@ -138,7 +141,8 @@ def test_a_run_that_hangs_is_ended(either):
 
 @pytest.mark.parametrize("is_orphan", [False, True])
 def test_closing_kills_the_descendants(either, is_orphan):
-    child = f"subprocess.Popen(['sleep', '600'], start_new_session={not is_orphan})"
+    silent = "stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL"
+    child = f"subprocess.Popen(['sleep', '600'], {silent}, start_new_session={not is_orphan})"
     process = either.python("-c", f"import subprocess; print({child}.pid); {SLEEP}")
     pid = int(process.wait_for(r"^\d+$"))
     if is_orphan:
@@ -151,12 +155,12 @@ def test_closing_kills_the_descendants(either, is_orphan):
 def test_a_dead_fork_server_is_reported_and_replaced(launcher):
     process = launcher.python("-c", f"{PARENT}; {SLEEP}")
     server = int(process.wait_for(r"^\d+$"))
+    other = launcher.python("-c", SLEEP)
     assert server != os.getpid()
     os.kill(server, signal.SIGKILL)
     with pytest.raises(forks.ForkServerError, match="--real-starts"):
-        process.wait()
-    launcher.close()
-    wait_for(lambda: has_exited(process.pid) and has_exited(server))
+        launcher.close()
+    wait_for(lambda: has_exited(process.pid) and has_exited(other.pid) and has_exited(server))
     assert is_forked(launcher)
 
 
@@ -179,3 +183,36 @@ print(Process([{sys.executable!r}, "-c", {SLEEP!r}], preload="taskmq").pid)
     pid = int(run.wait_for(r"^\d+$"))
     run.kill()
     wait_for(lambda: has_exited(pid))
+
+
+def test_a_killed_program_is_a_zombie_until_a_thread_waits_for_it(either):
+    process = either.python("-c", SLEEP)
+    process.send(signal.SIGKILL)
+    wait_for(lambda: has_exited(process.pid))
+    either.run_python("-c", "")  # the fork server has had its turn
+    assert psutil.pid_exists(process.pid)
+    with ThreadPoolExecutor() as threads:
+        assert set(threads.map(lambda _: process.wait(), range(4))) == {-signal.SIGKILL}
+    assert not psutil.pid_exists(process.pid)
+
+
+def test_a_child_that_outlives_a_kill_fails_the_test(either, monkeypatch):
+    process = either.python("-c", f"import os; os.fork(); {SLEEP}")
+    process.wait_for("ready")
+    monkeypatch.setattr("tests.launcher.process.PATIENCE", 0)
+    with pytest.raises(AssertionError, match="the exit of its children"):
+        process.kill()
+
+
+def test_a_program_gets_the_current_umask(launcher, request):
+    assert is_forked(launcher)
+    before = os.umask(0o057)
+    request.addfinalizer(lambda: os.umask(before))
+    assert launcher.ask("import os; print(os.umask(0))") == 0o057
+
+
+def test_an_unknown_script_or_preload_is_named(launcher):
+    assert "can't open file" in launcher.run_python("missing.py").stderr
+    launcher.preload = "flask"
+    with pytest.raises(ValueError, match=r"one of taskmq, .* got 'flask'"):
+        launcher.python("-c", "")

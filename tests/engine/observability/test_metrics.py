@@ -235,6 +235,7 @@ def test_a_bad_or_busy_address_is_refused():
             worker.run_until_idle()
 
 
+@pytest.mark.real_start
 def test_nothing_is_imported_while_both_features_are_off():
     program = (
         "import sys, taskmq, taskmq.worker\n"

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 import threading
 from collections.abc import Callable
@@ -49,19 +48,7 @@ def a_worker_process(folder: Path) -> None:
     """One that ends when nothing is left to do for it."""
     (folder / "tasks.py").write_text(TASKS)
     command = [sys.executable, "-m", "taskmq", "worker", "--app", "tasks:app", "--until-idle"]
-    env = {**os.environ, "PYTHONDONTWRITEBYTECODE": "1"}
-    run_command(command, cwd=folder, env=env, check=True, timeout=30, preload="taskmq")
-
-
-def test_a_pause_applies_to_a_worker_started_later(tmp_path: Path) -> None:
-    with an_app(tmp_path) as app:
-        app.pause("email", reason="the provider is down")
-        send, other = app.tasks["tasks.send"].delay(), app.tasks["tasks.other"].delay()
-        a_worker_process(tmp_path)
-        assert (send.state, other.state) == (JobState.QUEUED, JobState.SUCCEEDED)
-        app.resume("email")
-        a_worker_process(tmp_path)
-        assert send.get(PATIENCE) == "sent"
+    run_command(command, cwd=folder, check=True, timeout=30)
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,9 @@
 """A Celery worker whose broker's driver is not installed."""
 
+import pytest
+
+pytestmark = pytest.mark.real_start
+
 
 def test_a_worker_without_redis_py_says_what_to_install(program, redis_url):
     program.write(f"""

@@ -77,6 +77,7 @@ def test_a_running_worker_notices_the_fallback_store(rabbit, capsys):
     assert "cannot travel in Celery messages" in capsys.readouterr().err
 
 
+@pytest.mark.real_start
 def test_a_sqla_url_works_without_sqlalchemy(sql):
     sql.configure(code="import sys; sys.modules['sqlalchemy'] = None")
     sql.program.ask("import proj; proj.note.delay('stored'); print(1)")

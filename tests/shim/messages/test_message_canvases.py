@@ -76,11 +76,17 @@ def test_a_deployment_can_run_the_real_celery(deploy, real_celery):
     assert not deployment.ask(code).startswith(str(real_celery))
 
 
-@pytest.mark.pairs("servers", "workers")
-@pytest.mark.parametrize("workers", ["celery", "shim", "celery shim"])
-@pytest.mark.parametrize("servers", [*JOINS, ("rabbitmq", "rpc"), ("redis", "rpc")], ids="-".join)
-def test_celery_and_shim_run_each_others_canvases(deploy, real_celery, servers, workers):
-    broker, backend = servers
+@pytest.mark.parametrize(
+    ("broker", "backend", "workers"),
+    [
+        # CI mixes the workers on all servers. Each kind runs alone with and without chords.
+        pytest.param(*servers, workers, marks=() if in_ci else pytest.mark.extended)
+        for servers in [*JOINS, ("rabbitmq", "rpc"), ("redis", "rpc")]
+        for workers in ("celery", "shim", "celery shim")
+        for in_ci in [" " in workers or servers in [("redis", "redis"), ("rabbitmq", "rpc")]]
+    ],
+)
+def test_celery_and_shim_run_each_others_canvases(deploy, real_celery, broker, backend, workers):
     folders = {"celery": real_celery, "shim": None}
     deployment = deploy(broker, backend, taskmq_wire="celery")
     for name in workers.split():

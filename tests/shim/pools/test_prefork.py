@@ -126,30 +126,6 @@ def test_every_child_gets_the_init_and_shutdown_signals(program: Any) -> None:
         assert (program.folder / f"ended-{one}-0").exists()
 
 
-def test_terminate_kills_a_running_task(program: Any) -> None:
-    program.add_to_tasks("""
-        import time
-
-        @app.task
-        def sleep():
-            open("sleeps", "w").close()
-            time.sleep(60)
-    """)
-    worker = program.ready_worker("-c", "1")
-    state = program.ask("""
-        import json, os, time; from proj import add, sleep
-        result = sleep.delay()
-        while not os.path.exists("sleeps"):
-            time.sleep(0.01)
-        result.revoke(terminate=True)
-        while not result.ready():
-            time.sleep(0.01)
-        print(json.dumps([result.state, add.delay(1, 2).get(timeout=15)]))
-    """)
-    assert worker.stop() == 0
-    assert state == ["REVOKED", 3]
-
-
 def test_a_memory_broker_keeps_tasks_in_the_workers_process(program: Any) -> None:
     worker = program.ready_worker("-c", "2", CELERY_BROKER_URL="memory://")
     assert worker.stop() == 0

@@ -96,6 +96,7 @@ def test_a_prefork_child_handles_forks_coroutines_limits_and_terminate(program, 
     program.write("from proj import app\napp.task(lambda: 5, name='proj.new')", "later.py")
     client.control.pool_restart(["later"], **ASK)
     assert client.call("new") == 5
+    assert worker.stop() == 0
 
 
 def test_terminate_accepts_other_signals_and_a_timeout_can_requeue(program, client):
