@@ -68,7 +68,7 @@ test: ## style, layers, types, unit tests, conformance, the codemod and the main
 
 # Collecting first compiles the test modules once, not in each of pytest's workers. mypy leaves a CPU free for that.
 test-stages: lint contracts servers
-	@$(BIN)/pytest --collect-only -m "$(QUICK)" >/dev/null 2>&1 & $(MAKE) --no-print-directory typecheck; status=$$?; wait; exit $$status
+	@$(BIN)/pytest --collect-only >/dev/null 2>&1 & $(MAKE) --no-print-directory typecheck; status=$$?; wait; exit $$status
 	$(call pytest,tests of the engine,$(ENGINE_RUN) -m "$(QUICK)")
 	$(call pytest,tests of the shim and the tools,$(SHIM_RUN) -m "$(QUICK)")
 
@@ -76,7 +76,6 @@ test-system: ## all other tests: live workers, kills, outages, comparisons with 
 	+$(with_costs)
 
 test-system-stages: env servers
-	@$(call timed,compiling the tests,$(BIN)/pytest --collect-only >/dev/null 2>&1 || true)
 	$(call pytest,system tests of the engine,$(ENGINE_RUN) -m "system and not extended")
 	$(call pytest,system tests of the shim and the tools,$(SHIM_RUN) -m "system and not extended")
 

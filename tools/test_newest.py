@@ -38,7 +38,8 @@ def main(arguments: list[str]) -> int:
             print(f"skipped: no Python {NEWEST} (install it, or let micromamba: set CI=true)")
             return 0
         install()
-    return int(run(NEWEST, [*TESTS, "-m", "not system and not extended", *arguments]) != "passed")
+    options = ["-m", "not system and not extended", "-n0"]
+    return int(run(NEWEST, [*TESTS, *options, *arguments]) != "passed")
 
 
 if __name__ == "__main__":

@@ -145,6 +145,7 @@ def test_growth_is_that_of_one_round() -> None:
     assert "| redis | claim | 11 | 26.5 (2.00x) |" in said
 
 
+@pytest.mark.pairs("jobs", "pool")
 @pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 @pytest.mark.parametrize("jobs", ["--jobs=20000 --failing=0", "--jobs=0 --failing=2000"])

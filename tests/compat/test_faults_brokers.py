@@ -41,6 +41,7 @@ def test_tasks_are_found_in_the_list_and_in_the_redis_store(stack, start_service
     assert RedisBroker(stack, server).locate({*sent, "lost:0/0"}).keys() == sent
 
 
+@pytest.mark.extended
 def test_a_dead_letter_that_a_full_queue_refused_is_not_lost(stack, start_service, monkeypatch):
     server = start_service(services.RabbitMQ)
     broker = RabbitMQBroker(stack, server)

@@ -272,6 +272,7 @@ def test_two_servers_keep_their_usual_port(docker: client.Client, require_server
         redis.exec_run(["redis-cli", "SET", "word", word])
 
 
+@pytest.mark.extended
 @pytest.mark.slow
 def test_rabbitmq_is_reset_for_the_next_container(
     docker: client.Client, require_server: Require

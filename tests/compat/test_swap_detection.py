@@ -19,6 +19,7 @@ for key in ("deleted", "moved", "parked", "healthy"):
 """
 
 
+@pytest.mark.extended
 def test_deleted_moved_and_unconsumed_messages_are_detected(tmp_path, redis_url):
     venv = tmp_path / "venv"
     operator = Host("operator", venv)

@@ -25,7 +25,15 @@ BY_REDIS = [case for case in cases(CAPABILITIES) if case.facet in FACETS]
 BY_FILES = [case for case in BY_REDIS if case.facet in ("reserve", "settle")]
 
 
-@pytest.mark.parametrize("case", BY_REDIS, ids=str)
+@pytest.mark.parametrize(
+    "case",
+    [
+        # CI runs the races of this transport on RabbitMQ.
+        pytest.param(case, marks=pytest.mark.extended if case.facet == "concurrency" else ())
+        for case in BY_REDIS
+    ],
+    ids=str,
+)
 def test_kombu_redis(
     case: Case,
     conform: Callable[[Case, str], None],

@@ -16,7 +16,12 @@ def test_sqlite(case: Case, conform: Callable[[Case, str], None], tmp_path: Path
     conform(case, f"sqlite:///{tmp_path}/{{case}}.db")
 
 
-IN_ONE_PROCESS = [case for case in cases() if not str(case).startswith(("processes", "durability"))]
+IN_ONE_PROCESS = [
+    # One rule prefixes the tables of every statement, so CI runs a sample.
+    pytest.param(case, marks=pytest.mark.extended if number % 4 else ())
+    for number, case in enumerate(cases())
+    if not str(case).startswith(("processes", "durability"))
+]
 
 
 @pytest.mark.system

@@ -16,6 +16,8 @@ from .sides import ShimWithWorker, Side, shim, shim_with_worker
 pytestmark = pytest.mark.filterwarnings("ignore:task_allow_error_cb_on_chord_header=False")
 
 SLICES = 5
+IN_CI = {"redis": range(SLICES), "sqlite": [0], "postgres": [1], "rabbitmq": [2, 3]}
+"""Every canvas runs on Redis. The other brokers get a sample."""
 
 
 @pytest.fixture(autouse=True)
@@ -26,7 +28,7 @@ def without_logs() -> Iterator[None]:
     logging.disable(logging.NOTSET)
 
 
-@pytest.fixture(params=["redis", "sqlite", "postgres", "rabbitmq"])
+@pytest.fixture
 def side(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Side]:
     if request.param == "sqlite":
         urls = (f"sqlite:///{tmp_path}/jobs.db", "rpc://")
@@ -39,7 +41,15 @@ def side(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Side]:
         yield made
 
 
-@pytest.mark.parametrize("part", range(SLICES))
+@pytest.mark.parametrize(
+    ("side", "part"),
+    [
+        pytest.param(side, part, marks=() if part in parts else pytest.mark.extended)
+        for side, parts in IN_CI.items()
+        for part in range(SLICES)
+    ],
+    indirect=["side"],
+)
 def test_outcomes_match_the_celery_recording(side: Side, part: int) -> None:
     found = recorded.load()[part::SLICES]
     ours = side.run([canvas for canvas, _ in found])

@@ -52,7 +52,7 @@ def python(site: Path, *arguments: str, cwd: Path | None = None, **environ: str)
     ("url", "only"),
     [
         # tests/conformance is measured.
-        pytest.param("zip+memory://", "", marks=pytest.mark.no_cover),
+        pytest.param("zip+memory://", "", marks=[pytest.mark.no_cover, pytest.mark.extended]),
         ("zip+sqlite:///check.db", "deadletter"),
         ("zip+sqlite:///check.db", "durability"),
         ("zip+sqlite:///check.db", "retry"),

@@ -159,6 +159,6 @@ def test_usage_errors_are_one_line(filled: Path, capsys: pytest.CaptureFixture[s
     ]
     for arguments, status, says in calls:
         assert main(arguments) == status
-        answer = capsys.readouterr().output
+        answer = capsys.readouterr().err
         assert says in answer
         assert answer.count("\n") == 1

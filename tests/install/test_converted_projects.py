@@ -55,7 +55,7 @@ def assert_installed(sandbox):
     sandbox.run(sandbox.bin / "python", "-c", "import celery_batches, hiredis, redis")
 
 
-@pytest.mark.parametrize("installer", ["pip", "uv"])
+@pytest.mark.parametrize("installer", ["pip", pytest.param("uv", marks=pytest.mark.extended)])
 def test_requirements_file(sandbox, convert, installer):
     (sandbox.folder / "requirements").mkdir()
     (sandbox.folder / "requirements/base.txt").write_text("\n".join(OLD))
@@ -65,7 +65,7 @@ def test_requirements_file(sandbox, convert, installer):
     assert_installed(sandbox)
 
 
-@pytest.mark.parametrize("tool", ["uv", "poetry"])
+@pytest.mark.parametrize("tool", ["uv", pytest.param("poetry", marks=pytest.mark.extended)])
 def test_locked_project(sandbox, convert, tool):
     with (sandbox.folder / "pyproject.toml").open("a") as file:
         file.write(f"dependencies = {OLD}\n")
@@ -82,6 +82,7 @@ def test_poetry_tables(sandbox, convert):
     assert_installed(sandbox)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("convert", ["wheel"], indirect=True)
 def test_compiled_requirements_with_hashes(sandbox, convert):
     (sandbox.folder / "requirements.in").write_text("\n".join(OLD))

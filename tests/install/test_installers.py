@@ -10,7 +10,11 @@ import taskmq
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 SHIM = "5.6.3+taskmq"
-SWAPS = [("pip", "git", "5.6.3"), ("uv", "clone", "5.7.0"), ("poetry", "wheel", "5.4.0")]
+SWAPS = [
+    ("pip", "git", "5.6.3"),
+    ("uv", "clone", "5.7.0"),
+    pytest.param("poetry", "wheel", "5.4.0", marks=pytest.mark.extended),
+]
 UPGRADES = [("pip", "wheel")]
 if os.environ.get("ALL_INSTALLS"):
     RELEASES = ("5.4.0", "5.5.3", "5.6.3", "5.7.0")
@@ -50,7 +54,9 @@ def test_upgrade_from_three_distributions(sandbox, sources, released_folders, in
     sandbox.assert_runs("5.6.3", may_remain=old_files)
 
 
-@pytest.mark.parametrize("source", ["wheel", "all-wheels"])
+@pytest.mark.parametrize(
+    "source", ["wheel", pytest.param("all-wheels", marks=pytest.mark.extended)]
+)
 def test_pip_upgrades_the_wheels_of_the_last_release(
     sandbox, sources, last_released_wheels, source
 ):
@@ -61,6 +67,7 @@ def test_pip_upgrades_the_wheels_of_the_last_release(
     sandbox.assert_runs(SHIM)
 
 
+@pytest.mark.extended
 def test_the_engine_and_shim_folders_are_enough(sandbox, sources):
     sandbox.install("pip", *sources["folders"][:2])
     sandbox.assert_runs(SHIM, distribution="taskmq-celery")

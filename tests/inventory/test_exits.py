@@ -190,6 +190,6 @@ def test_a_worker_ends_when_its_terminal_closes(deploy):
             worker.send_signal(signal.SIGHUP)
             assert worker.wait(PATIENCE) == -signal.SIGHUP
         finally:
-            worker.close()
+            worker.kill()
             os.close(near)
             os.close(far)

@@ -10,9 +10,6 @@ import sys
 import pytest
 from tests.waiting import PATIENCE
 
-pytestmark = pytest.mark.real_start
-
-
 shows = pytest.mark.shows
 
 

@@ -8,6 +8,7 @@ the three standard streams. A program that has exited stays a zombie until its s
 When SOCKET closes, the remaining programs are killed.
 """
 
+import atexit
 import contextlib
 import gc
 import importlib
@@ -41,6 +42,12 @@ def preload(modules):
     gc.collect()
     gc.freeze()  # A fork's collections would copy every page.
     return sorted(names)
+
+
+def skip_teardown(modules):
+    """Hide modules from the interpreter's exit: freeing them takes most of a short fork's time."""
+    for name in modules:
+        sys.modules.pop(name, None)
 
 
 def serve(control):
@@ -127,7 +134,14 @@ def load_main(first, *rest):
 def main():
     del sys.path[0]
     control = socket.socket(fileno=int(sys.argv[1]))
+    preloaded = []
+    atexit.register(skip_teardown, preloaded)  # first, so that it runs last
     variables = preload(sys.argv[2:])
+    preloaded += [
+        name
+        for name in sys.modules
+        if name != "__main__" and name.partition(".")[0] not in sys.stdlib_module_names
+    ]
     packages = sorted({name.partition(".")[0] for name in sys.modules} - {"__main__"})
     control.send(json.dumps({"variables": variables, "packages": packages}).encode())
     request = serve(control)

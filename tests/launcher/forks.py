@@ -113,7 +113,8 @@ class ForkServer:
 
     def is_shadowed_by(self, folder):
         """Whether the folder has its own version of a loaded module, such as the real Celery."""
-        return any(each.name.removesuffix(".py") in self._packages for each in folder.glob("*"))
+        named = (each for each in folder.glob("*") if each.stem in self._packages)
+        return any(each.suffix == ".py" or (each / "__init__.py").exists() for each in named)
 
     def fork(self, request, streams):
         ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)

@@ -42,6 +42,8 @@ PRELOADS = {
     "taskmq": NATIVE,
     "celery": CELERY,
     "taskmq_migrate": ("taskmq_migrate.cli.main",),
+    # For the source of a release.
+    "drivers": ("argparse", "click", "kombu.transport.redis", "msgspec", "psycopg", "sqlite3"),
     "django": (*NATIVE, *DJANGO),
     "fastapi": (*NATIVE, "fastapi", "sqlalchemy.dialects.postgresql", "sqlalchemy.ext.asyncio"),
 }

@@ -27,6 +27,8 @@ for stream in (sys.stdout, sys.stderr):
     print(stream, type(stream.buffer), stream.line_buffering, stream.write_through, stream.errors)
 atexit.register(print, "at exit", file=sys.stderr)
 threading.Timer(0.05, print, ["from a thread"]).start()
+left_open = open(os.dup(2), "w")
+left_open.write("flushed")
 sys.exit(3)
 """
 
@@ -69,7 +71,7 @@ def test_a_fork_sees_what_a_real_start_sees(launcher, program, unbuffered):
     forked = launcher.run_python(*program, "--flag")
     launcher.preload = None
     assert vars(forked) == vars(launcher.run_python(*program, "--flag"))
-    assert (forked.returncode, forked.stderr) == (3, "at exit\n")
+    assert (forked.returncode, forked.stderr) == (3, "at exit\nflushed")
 
 
 @pytest.mark.parametrize("preload", PRELOADS)
@@ -91,6 +93,8 @@ def test_a_variable_that_is_read_at_startup_or_import_forces_a_real_start(launch
 
 @pytest.mark.parametrize("file", ["redis.py", "lib/taskmq/__init__.py", "lib/sitecustomize.py"])
 def test_another_version_of_a_loaded_module_forces_a_real_start(launcher, file):
+    launcher.write("", "lib/taskmq/README.md")
+    assert is_forked(launcher, PYTHONPATH="lib")
     launcher.write("", file)
     assert not is_forked(launcher, PYTHONPATH="lib")
 

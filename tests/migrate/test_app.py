@@ -1,11 +1,11 @@
 """The last step: the converted app has the settings that the Celery app had."""
 
 import os
-import subprocess
 import sys
 from types import ModuleType
 
 import pytest
+from tests.launcher import run_command
 from tests.migrate.tools import migrate
 
 from taskmq_migrate.analysis.brokers import brokers_in_text
@@ -33,7 +33,7 @@ def output(run, folder, code):
     for name, text in run.files.items():
         (folder / name).write_text(text)
     command = [sys.executable, "-c", code]
-    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=60)
+    done = run_command(command, cwd=folder, timeout=60, preload="drivers")
     assert done.returncode == 0, done.stderr
     return done.stdout.split()
 

@@ -7,7 +7,6 @@ of SQLite in place of RabbitMQ.
 import os
 import re
 import shutil
-import subprocess
 import sys
 from collections import Counter
 from pathlib import Path
@@ -16,6 +15,7 @@ import pytest
 from compat.fetch import sdist, unpack
 from compat.problems import Problem
 from tests.conftest import unavailable
+from tests.launcher import run_command
 from tests.migrate.tools import worker
 
 from taskmq_migrate.model import Status, Target
@@ -159,9 +159,7 @@ def test_an_example_runs_on_the_engine(name: str, project: Path) -> None:
 
 
 def command(arguments: list[str], folder: Path) -> str:
-    done = subprocess.run(
-        arguments, cwd=folder, env=variables(), capture_output=True, text=True, timeout=100
-    )
+    done = run_command(arguments, cwd=folder, env=variables(), timeout=100, preload="drivers")
     assert done.returncode == 0, done.stderr
     return done.stdout
 

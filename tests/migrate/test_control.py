@@ -1,9 +1,9 @@
 """Remote control, broker checks and ``apply`` work after the last step, or are marked."""
 
-import subprocess
 import sys
 
 import pytest
+from tests.launcher import run_command
 from tests.migrate.test_plan import APP, convert
 
 HEAD = "from jobs import send\nfrom main import app\n\n"
@@ -25,7 +25,7 @@ def output(code, folder, **options):
     for name, text in run.files.items():
         (folder / name).write_text(text)
     command = [sys.executable, "web.py"]
-    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
+    done = run_command(command, cwd=folder, preload="drivers")
     assert done.returncode == 0, done.stderr
     return done.stdout.split()
 

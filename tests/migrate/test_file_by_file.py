@@ -5,13 +5,12 @@ import random
 import re
 import shlex
 import shutil
-import subprocess
 import sys
 from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from tests.launcher import Process
+from tests.launcher import Process, run_command
 
 from taskmq_migrate.model import Target
 from taskmq_migrate.output.writing import write
@@ -74,7 +73,7 @@ def check(root, environment, step):
             "--rootdir",
             ".",
         ]
-        tests = subprocess.run(command, cwd=root, env=environment, capture_output=True, text=True)
+        tests = run_command(command, cwd=root, env=environment, preload="drivers")
     assert tests.returncode == 0, f"after {step}:\n{tests.stdout}{tests.stderr}"
 
 

@@ -1,9 +1,9 @@
 """The last step converts the tests' patches together with the calls that they catch."""
 
-import subprocess
 import sys
 
 import pytest
+from tests.launcher import run_command
 from tests.migrate.test_plan import APP, convert
 from tests.migrate.tools import migrate
 
@@ -49,7 +49,7 @@ def passes(files, folder):
         (folder / name).write_text(text)
     # No bytecode cache: it misses a rewrite that keeps the size and happens in the same second.
     command = [sys.executable, "-B", "-m", "unittest", "test_web"]
-    done = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=False)
+    done = run_command(command, cwd=folder, preload="drivers")
     assert done.returncode == 0, done.stderr
     assert "Ran 1 test" in done.stderr
 

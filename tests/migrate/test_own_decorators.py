@@ -1,10 +1,10 @@
 """Tasks that a project makes with its own decorators, or without a decorator, are all found."""
 
 import os
-import subprocess
 import sys
 
 import pytest
+from tests.launcher import run_command
 from tests.migrate.test_plan import convert
 from tests.migrate.tools import one_line
 
@@ -96,9 +96,7 @@ def output(files, folder):
         (folder / name).write_text(text)
     environ = {**os.environ, "CELERY_BROKER_URL": "memory://"}
     command = [sys.executable, "-c", SHOW]
-    done = subprocess.run(
-        command, cwd=folder, env=environ, text=True, capture_output=True, check=False
-    )
+    done = run_command(command, cwd=folder, env=environ, preload="drivers")
     assert done.returncode == 0, done.stderr
     return done.stdout.strip()
 

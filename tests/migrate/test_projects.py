@@ -10,12 +10,12 @@ environment that has the real Celery, Django, Flask and FastAPI, this says wheth
 import os
 import re
 import shutil
-import subprocess
 import sys
 from collections import Counter
 from pathlib import Path
 
 import pytest
+from tests.launcher import run_command
 from tests.migrate.tools import worker
 
 from taskmq_migrate.model import Status, Target
@@ -155,12 +155,7 @@ def _pass(root: Path, *options: str) -> None:
         "--rootdir",
         ".",
     ]
-    tests = subprocess.run(
-        [*command, *options],
-        cwd=root,
-        env=VARIABLES,
-        capture_output=True,
-        text=True,
-        timeout=100,
+    tests = run_command(
+        [*command, *options], cwd=root, env=VARIABLES, timeout=100, preload="drivers"
     )
     assert tests.returncode == 0, tests.stdout + tests.stderr

@@ -1,9 +1,9 @@
 """Handlers of logging and lifecycle signals: what is marked, and when the converted ones run."""
 
-import subprocess
 import sys
 
 import pytest
+from tests.launcher import run_command
 from tests.migrate.tools import migrate
 
 APP = "from celery import Celery, signals\n\napp = Celery(broker='memory://')\n\n\n"
@@ -129,7 +129,7 @@ def run(folder, handlers, command):
     (folder / "shop.py").write_text(NATIVE_APP)
     start = "import shop, sys, taskmq.cli.main as m; shop.greet.delay(); sys.exit(m.main())"
     words = [sys.executable, "-c", start, "-A", "shop", *command.split()]
-    return subprocess.run(words, cwd=folder, capture_output=True, text=True, timeout=60)
+    return run_command(words, cwd=folder, timeout=60, preload="drivers")
 
 
 @pytest.mark.parametrize(

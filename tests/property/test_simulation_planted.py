@@ -528,7 +528,11 @@ PLANTS: list[tuple[Callable[[Patch], None], set[Rule], int | range]] = [
 
 
 @pytest.mark.parametrize(
-    ("plant", "rules", "seeds"), PLANTS, ids=[plant.__name__ for plant, _, _ in PLANTS]
+    ("plant", "rules", "seeds"),
+    [
+        pytest.param(*each, id=each[0].__name__, marks=pytest.mark.extended if number % 3 else ())
+        for number, each in enumerate(PLANTS)
+    ],
 )
 def test_a_planted_bug_is_detected(
     plant: Callable[[Patch], None], rules: set[Rule], seeds: int | range, monkeypatch: Patch

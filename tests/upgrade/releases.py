@@ -36,4 +36,6 @@ def python(*arguments, source="", cwd=None, **variables):
     """The output of a program; without ``source`` it runs on today's code."""
     environment = {**os.environ, "PYTHONPATH": source, **variables}
     command = [sys.executable, *arguments]
-    return run_command(command, env=environment, cwd=cwd, timeout=180, check=True).stdout
+    return run_command(
+        command, env=environment, cwd=cwd, preload="drivers", timeout=180, check=True
+    ).stdout

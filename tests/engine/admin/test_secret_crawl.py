@@ -113,7 +113,7 @@ def plant(app, name, tmp_path):
 @pytest.mark.parametrize(
     ("name", "settings"),
     [
-        ("password", {}),
+        pytest.param("password", {}, marks=pytest.mark.extended),
         ("token", {"keep_arguments": 1000}),
         ("iban", {"secret_names": ("iban",)}),
         ("pin", {"redact": f"{__name__}:hide_pin", "keep_arguments": 1000}),

@@ -235,7 +235,6 @@ def test_a_bad_or_busy_address_is_refused():
             worker.run_until_idle()
 
 
-@pytest.mark.real_start
 def test_nothing_is_imported_while_both_features_are_off():
     program = (
         "import sys, taskmq, taskmq.worker\n"
@@ -243,6 +242,4 @@ def test_nothing_is_imported_while_both_features_are_off():
         "taskmq.worker.Worker(app).run_until_idle()\n"
         "print([m for m in sys.modules for w in ('observab', 'prometheus', 'telemetry') if w in m])"
     )
-    assert (
-        run_command([sys.executable, "-c", program], check=True, preload="taskmq").stdout == "[]\n"
-    )
+    assert run_command([sys.executable, "-c", program], check=True).stdout == "[]\n"
