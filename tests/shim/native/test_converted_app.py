@@ -406,3 +406,20 @@ def query():
     program.taskmq("-A", "proj", "worker", "-c", "1")
     code = "import json, proj; print(json.dumps([proj.query.delay().get(40) for _ in 'ab']))"
     assert program.ask(code) == [False, False]
+
+
+def test_children_inherit_what_a_worker_sets_up_beside_a_thread(program):
+    """With a second thread, the pool would choose a start method that imports the app again."""
+    program.write("""
+        import os, threading
+        from taskmq.compat import ConvertedApp
+
+        app, importer = ConvertedApp(), os.getpid()
+        threading.Thread(target=threading.Event().wait, daemon=True).start()
+
+        @app.task
+        def imported_by():
+            return importer
+    """)
+    worker = program.taskmq("-A", "proj", "worker", "-c", "1")
+    assert program.ask("import proj; print(proj.imported_by.delay().get(40))") == worker.pid
