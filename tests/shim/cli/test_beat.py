@@ -60,6 +60,23 @@ def test_beat_uses_a_custom_scheduler(ticking: Any) -> None:
     assert not (ticking.folder / "beat.pid").exists()
 
 
+def test_beat_stops_when_the_signal_arrives_in_a_finalizer(program: Any) -> None:
+    """Python ignores an exception there, and each import runs such a callback."""
+    program.add_to_tasks("""
+        import signal, weakref
+        from celery.beat import Scheduler
+
+        class Signalled(Scheduler):
+            def tick(self):
+                print("one tick")
+                weakref.finalize(set(), signal.raise_signal, signal.SIGTERM)
+                return 600
+    """)
+    beat = program.beat("-S", "proj:Signalled")
+    assert beat.exit_code() == os.EX_OK
+    assert beat.output.count("one tick") == 1
+
+
 def test_an_unknown_scheduler_is_an_error(ticking: Any) -> None:
     done = ticking.celery("-A", "proj", "beat", "-S", "proj:Nosuch")
     assert done.returncode == 1

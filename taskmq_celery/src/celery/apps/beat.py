@@ -174,8 +174,10 @@ class Beat:
         """On TERM or INT, save the schedule and exit."""
 
         def stop(number: int, frame: Any) -> None:
-            if isinstance(service, Service) and service._stop_after_tick():
-                return
+            if isinstance(service, Service):
+                if service._stop_after_tick():
+                    return
+                service._end_loop_from_signal()
             service.sync()
             raise SystemExit
 

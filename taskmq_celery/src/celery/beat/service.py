@@ -158,6 +158,15 @@ class Service:
         self._is_shutdown.set()
         return True
 
+    def _end_loop_from_signal(self) -> None:
+        """End the loop even if the handler's ``SystemExit`` is ignored, as it is in a finalizer.
+
+        A waiting loop is left alone: this thread may hold the event's lock there.
+        """
+        is_waiting = self._busy_since is None and self._last_tick is not None
+        if self._leader_loop is None and not is_waiting and not self._is_shutdown.is_set():
+            self._is_shutdown.set()
+
     def stop(self, wait: bool = False) -> None:
         """Make `start` return. With ``wait``, block until the scheduler is closed."""
         beat.info("beat: Shutting down...")
