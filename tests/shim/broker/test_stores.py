@@ -90,5 +90,7 @@ def test_the_check_for_a_former_store_keeps_no_connection(proxy, monkeypatch):
     app = Celery(broker=proxy.url, set_as_current=False)
     with app, closing(BrokerAdmin(app)) as broker, broker.driver() as driver:
         assert not driver.has_exchange("taskmq")
-        assert proxy.round_trips
+        accepted = proxy.accepted
+        assert not driver.has_exchange("taskmq")
+        assert proxy.accepted == accepted + 1, "the first connection was kept"
         wait_for(lambda: not proxy.connections, "the connection to close")

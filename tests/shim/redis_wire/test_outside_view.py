@@ -158,6 +158,8 @@ def test_another_service_needs_only_the_queue_of_the_task_after_its_own(site, ha
     part.link(p.add.s(0).set(queue="other"))
     result = chord([part | p.add.s(1).set(queue="after") if has_next_step else part], body).delay()
     work(p.app)
+    waiters = site.store(p.app).find(JobFilter(task=AWAIT_RESULT_TASK))
+    assert [job.queue for job in waiters] == ["after"]
     queues = [Queue(name, routing_key=name) for name in ("other", "after")]
     other = site.app(
         task_queues=queues, task_default_queue="other", task_create_missing_queues=False
