@@ -27,8 +27,10 @@ MAX_MESSAGE = 1 << 20
 
 
 def preload(modules):
-    """Import the modules, and return the names of the environment variables that they read."""
-    kind, names = type(os.environ), set()
+    """Import the modules. Returns the variables that they read, and the packages that they
+    looked for, including missing ones."""
+    kind, names, wanted = type(os.environ), set(), set(sys.modules) - {"__main__"}
+    finder = types.SimpleNamespace(find_spec=lambda name, *_: wanted.add(name))
     lookup = kind.__getitem__
 
     def record(environment, name):
@@ -36,12 +38,14 @@ def preload(modules):
         return lookup(environment, name)
 
     kind.__getitem__ = record
+    sys.meta_path.insert(0, finder)
     for module in modules:
         importlib.import_module(module)
+    sys.meta_path.remove(finder)
     kind.__getitem__ = lookup
     gc.collect()
     gc.freeze()  # A fork's collections would copy every page.
-    return sorted(names)
+    return sorted(names), sorted(name for name in wanted if "." not in name)
 
 
 def skip_teardown(modules):
@@ -136,13 +140,12 @@ def main():
     control = socket.socket(fileno=int(sys.argv[1]))
     preloaded = []
     atexit.register(skip_teardown, preloaded)  # first, so that it runs last
-    variables = preload(sys.argv[2:])
+    variables, packages = preload(sys.argv[2:])
     preloaded += [
         name
         for name in sys.modules
         if name != "__main__" and name.partition(".")[0] not in sys.stdlib_module_names
     ]
-    packages = sorted({name.partition(".")[0] for name in sys.modules} - {"__main__"})
     control.send(json.dumps({"variables": variables, "packages": packages}).encode())
     request = serve(control)
     os.chdir(request["folder"])

@@ -91,7 +91,9 @@ def test_a_variable_that_is_read_at_startup_or_import_forces_a_real_start(launch
     assert not is_forked(launcher, **{variable: "1"})
 
 
-@pytest.mark.parametrize("file", ["redis.py", "lib/taskmq/__init__.py", "lib/sitecustomize.py"])
+@pytest.mark.parametrize(
+    "file", ["redis.py", "msvcrt.py", "lib/taskmq/__init__.py", "lib/sitecustomize.py"]
+)
 def test_another_version_of_a_loaded_module_forces_a_real_start(launcher, file):
     launcher.write("", "lib/taskmq/README.md")
     assert is_forked(launcher, PYTHONPATH="lib")
