@@ -18,7 +18,7 @@ from tests.waiting import wait_for
 
 from taskmq import JobState
 
-from .outages import LEASE, Crew, Ground, Scene, scene
+from .outages import LEASE, Ground, Scene, scene
 
 Measured = Callable[..., None]
 OPTIONS = ("--lease", str(LEASE))
@@ -151,22 +151,16 @@ def test_a_task_longer_than_the_consumer_timeout_runs_once(hurt: Scene, measured
 # -- the state store beside it ------------------------------------------------------------------
 
 
-def test_no_job_is_lost_when_the_store_or_the_broker_is_killed(
-    tmp_path: Path, require_server: Callable[[str], Path], measured: Measured
+def test_no_job_is_lost_when_the_store_is_killed(
+    tmp_path: Path, rabbitmq_url: str, start_service: Any, measured: Measured
 ) -> None:
-    require_server(services.RabbitMQ.program)
-    require_server(services.Postgres.program)
-    with ExitStack() as stack:
-        broker = stack.enter_context(services.RabbitMQ())
-        state = stack.enter_context(services.Postgres(fsync=True))
-        proxy = stack.enter_context(services.Proxy(state))
-        ground = Ground(state, proxy, f"{broker.url}?state={proxy.url}")
-        crew = Crew(tmp_path, ground.url, OPTIONS)
-        stack.callback(crew.close)
-        crew.start()
-        servers: tuple[Any, ...] = (state, broker)
-        for server in servers:
-            with Scene(ground, crew).outage(server.program, measured) as producer:
-                with producer.failing():
-                    server.kill()
-                server.restart()
+    state = start_service(services.Postgres, fsync=True)
+    proxy = start_service(services.Proxy, state)
+    ground = Ground(state, proxy, f"{rabbitmq_url}?state={proxy.url}")
+    with (
+        scene(tmp_path, lambda _: ground, OPTIONS) as made,
+        made.outage("store", measured) as producer,
+    ):
+        with producer.failing():
+            state.kill()
+        state.restart()

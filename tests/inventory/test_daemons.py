@@ -64,9 +64,8 @@ def site(require_server):
     require_server("redis-server")
     with tempfile.TemporaryDirectory() as folder, services.Redis() as server:
         site = Deployment(Path(folder), server.url)
-        site.notes("daemon")
         site.folder.chmod(0o777)
-        (site.folder / "notes").chmod(0o666)
+        site.touch("notes").chmod(0o666)
         yield site
         site.close()
         for daemon in site.notes("daemon"):

@@ -97,9 +97,10 @@ def imports_celery(root):
 
 
 @pytest.mark.parametrize("name", [*SMALL, *LARGE])
-def test_a_project_works_after_every_file(name, tmp_path, redis_url):
+@pytest.mark.parametrize("seeds", [1, pytest.param(3, marks=pytest.mark.extended)])
+def test_a_project_works_after_every_file(name, seeds, tmp_path, redis_url):
     checked, ends = [], []
-    for seed in range(3):
+    for seed in range(seeds):
         root = copy(name, tmp_path / str(seed))
         for step in steps(root, seed):
             if contents(root) not in checked:

@@ -4,6 +4,7 @@ import json
 import re
 import subprocess
 import sys
+from functools import cache
 from importlib.resources import files
 from pathlib import Path
 
@@ -40,16 +41,18 @@ def mypy(case: Path, python: str) -> Errors:
     return found
 
 
-def pyright(case: Path, python: str) -> Errors:
+@cache
+def pyright(python: str) -> dict[Path, Errors]:
+    """All cases in one run, which reads the engine once."""
+    found: dict[Path, Errors] = {case: {} for case in CASES.glob("*.py")}
     command = [sys.executable, "-m", "pyright", "--outputjson", "--pythonversion", python]
-    command += ["--pythonpath", sys.executable, str(case)]
+    command += ["--pythonpath", sys.executable, *map(str, found)]
     run = subprocess.run(command, cwd=CASES, capture_output=True, text=True, timeout=110)
     assert run.returncode in (0, 1), run.stdout + run.stderr
-    found: Errors = {}
     for each in json.loads(run.stdout)["generalDiagnostics"]:
         if each["severity"] == "error":
             line = each["range"]["start"]["line"] + 1
-            found.setdefault(line, set()).add(each.get("rule", each["message"]))
+            found[Path(each["file"])].setdefault(line, set()).add(each.get("rule", each["message"]))
     return found
 
 
@@ -62,7 +65,7 @@ def test_mypy(case: Path, python: str) -> None:
 @pytest.mark.parametrize("python", PYTHONS)
 @pytest.mark.parametrize("case", sorted(CASES.glob("*.py")), ids=lambda case: case.stem)
 def test_pyright(case: Path, python: str) -> None:
-    assert pyright(case, python) == expected(case, "pyright")
+    assert pyright(python)[case] == expected(case, "pyright")
 
 
 def test_the_engine_says_that_it_is_typed() -> None:

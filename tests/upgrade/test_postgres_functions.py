@@ -33,6 +33,7 @@ def test_a_released_program_works_on_the_replaced_functions(source_of, postgres_
     assert python(PROGRAMS / "store.py", "drain", postgres_url, source=source_of(release)) == ""
 
 
+@pytest.mark.pairs("release", "reader")
 @pytest.mark.parametrize("release", RELEASES[2:])
 @pytest.mark.parametrize("reader", ["released", "current"])
 def test_steps_and_unique_keys_survive_the_migration(source_of, postgres_url, release, reader):

@@ -11,7 +11,10 @@ from tests.upgrade.releases import FIRST, FOURTH, PROGRAMS, RELEASES, SECOND, TH
 from taskmq import worker
 
 pytestmark = [pytest.mark.integration, pytest.mark.no_cover]
-since_second = pytest.mark.parametrize("release", RELEASES[1:])
+# CI runs the release that introduced these formats, and the latest ones.
+since_second = pytest.mark.parametrize(
+    "release", [SECOND, pytest.param(THIRD, marks=pytest.mark.extended), *RELEASES[3:]]
+)
 since_third = pytest.mark.parametrize("release", RELEASES[2:])
 since_fourth = pytest.mark.parametrize("release", RELEASES[3:])
 
@@ -66,6 +69,7 @@ def test_released_progress_is_readable(source_of, release, url_of, store):
     upgrade(source_of(release), "progress.py", url_of(store))
 
 
+@pytest.mark.pairs("release", "store")
 @pytest.mark.parametrize("store", ["sqlite", "redis", "redis_without_lua", "postgres"])
 @since_third
 def test_released_steps_signals_unique_keys_history_and_logs_continue(

@@ -33,7 +33,7 @@ def django_6_python(request, recent_python, tmp_path_factory):
     folder = tmp_path_factory.mktemp("django6")
     subprocess.run([UV, "venv", "-q", "--python", recent_python, folder], check=True)
     python = folder / "bin" / "python"
-    packages = [f"{CORE}[redis,postgres]", f"django=={request.param}.*", "pytest"]
+    packages = [f"--editable={CORE}[redis,postgres]", f"django=={request.param}.*", "pytest"]
     install = [UV, "pip", "install", "-q", "--python", python, "--refresh-package", "taskmq-py"]
     subprocess.run([*install, *packages], check=True)
     return python
