@@ -46,7 +46,8 @@ def test_subprocesses_end_with_their_task_unless_they_detached(deploy, ending):
     attached, detached = list(map(psutil.Process, pids)), psutil.Process(detached_pid)
     try:
         if ending == "cold_shutdown":
-            worker.stop(signal.SIGQUIT)
+            worker.send(signal.SIGQUIT)
+            worker.wait()  # The detached process keeps the output open.
         elif ending != "time_limit":
             site.client(f"result.revoke(terminate=True, signal={ending!r})")
         wait_for(lambda: not any(map(is_running, attached)), "the end of the subprocesses")
