@@ -73,7 +73,7 @@ def check(root, environment, step):
             "--rootdir",
             ".",
         ]
-        tests = run_command(command, cwd=root, env=environment, preload="drivers")
+        tests = run_command(command, cwd=root, env=environment)
     assert tests.returncode == 0, f"after {step}:\n{tests.stdout}{tests.stderr}"
 
 

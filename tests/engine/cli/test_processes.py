@@ -314,7 +314,9 @@ def test_a_database_without_permissions_is_reported(project: Project, mode: int)
     project.submit("tasks.add", "--args", "[1, 2]")
     project.database.chmod(mode)
     options = {"cwd": project.folder, "env": project.environment, "preexec_fn": without_superpowers}
-    ran = subprocess.run([*TASKMQ, "status"], capture_output=True, text=True, **options)
+    ran = subprocess.run(
+        [*TASKMQ, "status"], capture_output=True, text=True, timeout=PATIENCE, **options
+    )
     assert ran.returncode == 3
     assert "jobs.db is not readable and writable for this user" in error_of(ran)
 
