@@ -116,7 +116,7 @@ def redis_server(require_server: Require) -> Iterator[services.Redis]:
 @pytest.fixture
 def redis_url(redis_server: services.Redis) -> str:
     """An empty redis-server."""
-    redis_server.cli("FLUSHALL")
+    redis_server.flush()
     return redis_server.url
 
 
@@ -131,7 +131,7 @@ def redis_without_lua_server(require_server: Require) -> Iterator[services.Redis
 @pytest.fixture
 def redis_without_lua_url(redis_without_lua_server: services.Redis) -> str:
     """An empty redis-server that denies scripting."""
-    redis_without_lua_server.cli("FLUSHALL")
+    redis_without_lua_server.flush()
     return redis_without_lua_server.url
 
 

@@ -11,7 +11,7 @@ from .home import Home
 from .service import START_SECONDS, Service, ServiceError
 
 G = TypeVar("G", bound="Group")
-POLL_SECONDS = 0.02
+POLL_SECONDS = 0.1  # most conditions start a client program
 
 
 class Group:

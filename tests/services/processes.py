@@ -14,9 +14,9 @@ STOP_TIMEOUT = 60.0
 def descendants(root: int) -> list[int]:
     """The process and all below it, parents first."""
     children: dict[int, list[int]] = {}
-    for path in Path("/proc").glob("[0-9]*/stat"):
+    for pid in filter(str.isdecimal, os.listdir("/proc")):  # noqa: PTH208  # pathlib is slower
         with contextlib.suppress(OSError):
-            children.setdefault(int(_stat_fields(path)[1]), []).append(int(path.parent.name))
+            children.setdefault(int(_stat_fields(f"/proc/{pid}/stat")[1]), []).append(int(pid))
     family = [root]
     for each in family:
         family += children.get(each, [])
@@ -54,9 +54,10 @@ def _can_run(stat: Path) -> bool:
         return False
 
 
-def _stat_fields(stat: Path) -> list[str]:
+def _stat_fields(stat: Path | str) -> list[str]:
     """The fields after the name: the state, the parent's id, and so on."""
-    return stat.read_text(errors="replace").rpartition(")")[2].split()
+    with open(stat, "rb", 0) as file:  # noqa: PTH123
+        return file.read().rpartition(b")")[2].decode().split()
 
 
 def _send(pid: int, number: signal.Signals) -> None:

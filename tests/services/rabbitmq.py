@@ -13,6 +13,7 @@ from urllib.parse import quote
 from .home import Home
 from .ports import HOST
 from .programs import find_program
+from .rabbitmq_boot import lean_boot_variables
 from .service import START_SECONDS, Place, Service, ServiceError
 
 COOKIE = "taskmq"
@@ -90,7 +91,12 @@ class RabbitMQ(Service):
 
     def command(self) -> Sequence[str | Path]:
         self._start_port_mapper()
-        return [self._find(self.program)]
+        return self._node_command()
+
+    def _node_command(self) -> Sequence[str | Path]:
+        server = self._find(self.program)
+        variables = lean_boot_variables(server, self._find("epmd"), self.folder / "code")
+        return ["env", *(f"{name}={value}" for name, value in variables.items()), server]
 
     def _find(self, program: str) -> Path:
         return find_program(program, self.program_folders)

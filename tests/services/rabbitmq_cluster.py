@@ -26,7 +26,7 @@ class Peer(RabbitMQ):
         return super().environment() | {"ERL_EPMD_PORT": str(self._first.place.ports["epmd"])}
 
     def command(self) -> Sequence[str | Path]:
-        return [self._find(self.program)]
+        return self._node_command()
 
 
 class RabbitMQCluster(Group):

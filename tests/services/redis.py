@@ -11,7 +11,7 @@ from urllib.parse import quote
 from .home import Home
 from .ports import HOST
 from .programs import find_program
-from .service import Place, Service
+from .service import START_SECONDS, Place, Service
 
 NO_SCRIPTING = "user default on nopass ~* &* +@all -@scripting"
 """For `users`: an ACL that denies Lua scripts."""
@@ -143,6 +143,13 @@ class Redis(Service):
     def answers(self) -> bool:
         # Who may not ask (-NOAUTH) is answered all the same; -LOADING means not yet.
         return self.exchange(b"PING\r\n", self.port).startswith((b"+PONG", b"-NO"))
+
+    def flush(self) -> None:
+        """Delete all keys. Raises `ServiceError`, also if the server needs a password."""
+        with socket.create_connection((HOST, self.port), timeout=START_SECONDS) as connection:
+            connection.sendall(b"FLUSHALL\r\n")
+            if (reply := connection.recv(256)) != b"+OK\r\n":
+                raise self._error(f"answered FLUSHALL with {reply!r}")
 
     def cli(self, *arguments: str | int) -> str:
         """What redis-cli prints for a command, without the line's end. Raises `ServiceError`."""
