@@ -4,7 +4,7 @@ On one page, in order, in one directory and one namespace:
 
 * ``python`` is executed; if its first line is ``# name.py``, it is written to that file instead;
 * ``pycon`` is a doctest;
-* ``console``: what follows ``$`` is run by bash, and must print the lines below it;
+* ``console``: what follows ``$`` is a shell command, and must print the lines below it;
 * ``json`` must be JSON. Other languages are there to be looked at.
 
 ``…`` in an expected output stands for anything, also for several lines.
@@ -14,7 +14,7 @@ import doctest
 import json
 import os
 import re
-import subprocess
+import shlex
 import sys
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
@@ -22,6 +22,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.launcher import Process
 
 from celery import _state
 from celery.app import builtins  # noqa: F401  # registers the built-in tasks before any page
@@ -30,6 +31,7 @@ DOCS = Path(__file__).parents[2] / "docs"
 ELSEWHERE = {"howto/testing-your-tasks.md"}  # tests/docs/test_testing_howto.py
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 FILE = re.compile(r"# (\w+\.py)\n")
+PLAIN_COMMAND = re.compile(r"(taskmq|celery) ([\w .,:=/-]|'[^']*')*")
 CHECKER = doctest.OutputChecker()
 FLAGS = doctest.ELLIPSIS | doctest.NORMALIZE_WHITESPACE
 
@@ -67,6 +69,13 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     for name in set(sys.modules) - before:
         if not name.startswith(("taskmq", "encodings", "_")):
             del sys.modules[name]
+
+
+def arguments_of(command: str) -> list[str]:
+    """One of our commands runs without bash if it uses no shell syntax, so that it is forked."""
+    if PLAIN_COMMAND.fullmatch(command):
+        return [sys.executable, "-m", *shlex.split(command)]
+    return ["bash", "-c", command]
 
 
 class Page:
@@ -114,18 +123,12 @@ class Page:
                 name, _, value = command.removeprefix("export ").partition("=")
                 self.environ[name] = value
                 continue
-            run = subprocess.run(
-                ["bash", "-c", command],
-                cwd=self.folder,
-                env=self.environ,
-                stdout=subprocess.PIPE,
-                stderr=subprocess.STDOUT,
-                text=True,
-                timeout=50,
-            )
+            place = {"cwd": self.folder, "env": self.environ}
+            with Process(arguments_of(command), **place) as process:
+                process.exit_code()
             wanted = expected.replace("…", "...")
-            assert CHECKER.check_output(wanted, run.stdout, FLAGS), (
-                f"{self.path.name}: $ {command}\n{run.stdout}"
+            assert CHECKER.check_output(wanted, process.output, FLAGS), (
+                f"{self.path.name}: $ {command}\n{process.output}"
             )
 
 

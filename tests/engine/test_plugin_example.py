@@ -2,11 +2,11 @@
 
 import importlib
 import os
-import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+from tests.launcher import run_command
 
 # What pytest itself uses on 3.10.
 tomllib = importlib.import_module("tomllib" if sys.version_info >= (3, 11) else "tomli")
@@ -36,13 +36,12 @@ def site(tmp_path: Path) -> Path:
 
 def python(site: Path, *arguments: str, cwd: Path | None = None, **environ: str) -> str:
     """Run Python with the example installed; what it printed."""
-    run = subprocess.run(
+    run = run_command(
         [sys.executable, *arguments],
         env={**os.environ, "PYTHONPATH": str(site), **environ},
         cwd=cwd,
-        capture_output=True,
-        text=True,
         timeout=DEADLINE,
+        preload="taskmq",
     )
     assert run.returncode == 0, run.stdout + run.stderr
     return run.stdout

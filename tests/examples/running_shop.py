@@ -67,7 +67,8 @@ class Shop(contextlib.ExitStack):
     def running(self, command, variables=None, **options):
         """Start a process, as a context manager."""
         options |= {"cwd": self.folder, "env": self.variables | (variables or {})}
-        preload = "django" if self.variant.example == "django" else "fastapi"
+        front = "celery" if "USE_CELERY" in self.variables else "taskmq"
+        preload = f"{front} {self.variant.example}"
         return Process(self.arguments(command), preload=preload, **options)
 
     def start_worker(self, concurrency=4, **variables):

@@ -3,14 +3,15 @@
 import random
 import signal
 import sqlite3
-import subprocess
 import sys
-import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
 import pytest
+from tests.launcher import Process
+from tests.waiting import PATIENCE
 
 from taskmq.clock import SystemClock
 from taskmq.states import JobState
@@ -25,15 +26,11 @@ WANTED = Reservation(queues={"q": 1}, worker="last", lease=60.0, limit=1000)
 def churn_until_killed(url: str, moment: float) -> list[str]:
     """Let a process work and kill it at a random moment; the ids it was told to be stored."""
     command = [sys.executable, str(CHILD), "churn", url]
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as child:
-        assert child.stdout
-        first = child.stdout.readline()
-        timer = threading.Timer(moment, child.send_signal, (signal.SIGKILL,))
-        timer.start()
-        rest = child.stdout.read()
-        timer.join()
-    assert child.returncode == -signal.SIGKILL
-    lines = [line for line in (first + rest).splitlines(keepends=True) if line.endswith("\n")]
+    with Process(command, preload="taskmq", piped=True) as child:
+        assert child.stdout.next_line(PATIENCE), child.output
+        time.sleep(moment)
+        assert child.stop(signal.SIGKILL) == -signal.SIGKILL
+    lines = [line for line in child.stdout.text.splitlines(keepends=True) if line.endswith("\n")]
     return [job_id for line in lines for job_id in line.split()]
 
 

@@ -2,7 +2,6 @@
 
 import signal
 import socket
-import subprocess
 import sys
 import time
 from collections.abc import Iterator
@@ -10,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.launcher import run_command
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq.cli.probe import ask
@@ -18,7 +18,7 @@ from taskmq.cli.probe import ask
 def health(path: Path, *options: str) -> tuple[int, str]:
     """What ``taskmq health`` says."""
     command = [sys.executable, "-m", "taskmq", "health", "--socket", str(path), *options]
-    ran = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE)
+    ran = run_command(command, timeout=PATIENCE, preload="taskmq")
     return ran.returncode, ran.stdout + ran.stderr
 
 

@@ -20,6 +20,7 @@ import select
 import signal
 import socket
 import sys
+import sysconfig
 import types
 from pathlib import Path
 
@@ -29,6 +30,7 @@ MAX_MESSAGE = 1 << 20
 def preload(modules):
     """Import the modules. Returns the variables that they read, and the packages that they
     looked for, including missing ones."""
+    sysconfig.get_config_vars()  # It reads HOME, for a folder that a virtual environment ignores.
     kind, names, wanted = type(os.environ), set(), set(sys.modules) - {"__main__"}
     finder = types.SimpleNamespace(find_spec=lambda name, *_: wanted.add(name))
     lookup = kind.__getitem__
@@ -151,7 +153,8 @@ def main():
     os.chdir(request["folder"])
     os.environ.clear()
     os.environ.update(request["environment"])
-    sys.path[:0] = request["path"]
+    sys.path[:] = dict.fromkeys([*request["path"], *sys.path])
+    sys.dont_write_bytecode = bool(os.environ.get("PYTHONDONTWRITEBYTECODE"))
     sys.orig_argv[:] = request["command"]
     reopen_streams()
     code = load_main(*request["command"][1:])

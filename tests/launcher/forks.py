@@ -13,12 +13,13 @@ import threading
 from pathlib import Path
 
 from . import fork_server
-from .preloads import PRELOADS
+from .preloads import PRELOADS, modules_of
 
+COMMANDS = ("taskmq", "celery", "taskmq_migrate")
 GREEN_POOLS = ("gevent", "eventlet")
 STARTUP_VARIABLES = ("PYTHON", "LANG", "LC_", "TZ", "LD_", "MALLOC_", "COVERAGE_PROCESS_")
 """Prefixes of the variables that take effect before a program's first line."""
-APPLIED_IN_FORK = ("PYTHONPATH", "PYTHONUNBUFFERED")
+APPLIED_IN_FORK = ("PYTHONPATH", "PYTHONUNBUFFERED", "PYTHONDONTWRITEBYTECODE")
 SERVER_ENVIRONMENT = {
     name: value
     for name, value in os.environ.items()
@@ -28,6 +29,7 @@ SERVER_ENVIRONMENT = {
 enabled = False
 """The pytest plugin sets this for each test. Other users, such as the soak, get real starts."""
 _servers = {}
+_other_versions = {}
 _lock = threading.Lock()
 
 
@@ -35,25 +37,31 @@ class ForkServerError(Exception):
     """A fork server has exited."""
 
 
+def add_other_version(folders, modules):
+    """Programs with these folders on their path get a server that imports ``modules`` from there,
+    whatever their preload is. The folders must not change any more."""
+    _other_versions[tuple(map(str, folders))] = tuple(modules)
+
+
 def fork(command, folder, environment, streams, preload):
     """Start the command as a fork, or return ``None`` if it needs a real start."""
-    if preload and preload not in PRELOADS:
-        raise ValueError(f"preload must be one of {', '.join(PRELOADS)}, got {preload!r}")
-    needed = PRELOADS.get(command[2], ()) if command[1:2] == ["-m"] else ()
-    if not set(needed) <= set(PRELOADS.get(preload, ())):
-        preload = command[2]
-    if not (enabled and preload and _is_plain_python(command, folder)) or _is_green(
-        command, environment
-    ):
+    modules = modules_of(preload)
+    if command[1:2] == ["-m"] and command[2] in COMMANDS:
+        needed = PRELOADS[command[2]]
+        modules = modules if set(needed) <= set(modules) else needed
+    if not (enabled and modules and _is_plain_python(command, folder)):
+        return None
+    if _is_green(command, environment):
         return None
     path = _module_path(command, folder, environment)
+    version = next((each for each in _other_versions if set(each) <= set(path)), ())
+    key = _other_versions.get(version, modules), version
     with _lock:
-        if preload not in _servers or _servers[preload].process.poll() is not None:
-            _servers[preload] = ForkServer(PRELOADS[preload])
-        server = _servers[preload]
-    if server.differs_from(environment) or any(
-        server.is_shadowed_by(folder / each) for each in path
-    ):
+        if key not in _servers or _servers[key].process.poll() is not None:
+            _servers[key] = ForkServer(*key)
+        server = _servers[key]
+    is_shadowed = any(server.is_shadowed_by(folder / each) for each in path if each not in version)
+    if is_shadowed or server.differs_from(environment):
         return None
     request = {"command": command, "folder": str(folder), "environment": environment, "path": path}
     return server.fork(request, streams)
@@ -85,13 +93,13 @@ def _inherited_limits():
 
 
 class ForkServer:
-    def __init__(self, modules):
+    def __init__(self, modules, path):
         self._control, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with theirs:
             self.process = subprocess.Popen(
                 [sys.executable, fork_server.__file__, str(theirs.fileno()), *modules],
                 cwd="/",
-                env=SERVER_ENVIRONMENT,
+                env={**SERVER_ENVIRONMENT, "PYTHONPATH": os.pathsep.join(path)},
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.DEVNULL,
                 pass_fds=[theirs.fileno()],
@@ -112,7 +120,7 @@ class ForkServer:
         )
 
     def is_shadowed_by(self, folder):
-        """Whether the folder has its own version of a loaded module, such as the real Celery."""
+        """Whether the folder has its own version of a loaded module."""
         named = (each for each in folder.glob("*") if each.stem in self._packages)
         return any(each.suffix == ".py" or (each / "__init__.py").exists() for each in named)
 

@@ -36,14 +36,23 @@ CELERY = (
     "taskmq_celery.wire.broker",
     "taskmq_celery.wire.redis",
 )
-DJANGO = ("django.core.management", "django.db.migrations", "django.db.models", "django.urls")
 
 PRELOADS = {
     "taskmq": NATIVE,
     "celery": CELERY,
     "taskmq_migrate": ("taskmq_migrate.cli.main",),
-    # For the source of a release.
-    "drivers": ("argparse", "click", "kombu.transport.redis", "msgspec", "psycopg", "sqlite3"),
-    "django": (*NATIVE, *DJANGO),
-    "fastapi": (*NATIVE, "fastapi", "sqlalchemy.dialects.postgresql", "sqlalchemy.ext.asyncio"),
+    # The others are combined with these, as in "taskmq django".
+    "django": ("django.core.management", "django.db.migrations", "django.db.models", "django.urls"),
+    "fastapi": ("fastapi", "sqlalchemy.dialects.postgresql", "sqlalchemy.ext.asyncio"),
+    "kombu": ("click", "kombu.transport.redis"),
+    "pytest": ("pytest", "unittest.mock"),
+    "sqs": ("kombu.transport.SQS",),
 }
+
+
+def modules_of(preload):
+    """The modules of these entries, whose names are separated by spaces."""
+    names = (preload or "").split()
+    if not PRELOADS.keys() >= set(names):
+        raise ValueError(f"preload must be one of {', '.join(PRELOADS)}, got {preload!r}")
+    return tuple(module for name in names for module in PRELOADS[name])

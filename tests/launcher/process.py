@@ -20,8 +20,8 @@ class Process:
     """A command in its own session. As a context manager, it is closed at the end of the block.
 
     Standard output and error go to `output` and to the file ``log``. With ``piped``, `ask` and
-    `stdout` use standard input and output instead. ``preload`` names the entry of `preloads.py`
-    to fork from; ``python -m`` with one of those packages implies it.
+    `stdout` use standard input and output instead. ``preload`` names the entries of `preloads.py`
+    to fork from; ``python -m`` with one of our packages implies its entry.
     """
 
     def __init__(

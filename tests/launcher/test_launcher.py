@@ -87,7 +87,7 @@ def test_a_preload_has_no_framework_but_its_own(launcher, preload):
 @pytest.mark.parametrize("variable", ["C_FAKEFORK", "PYTHONHASHSEED", "TZ"])
 def test_a_variable_that_is_read_at_startup_or_import_forces_a_real_start(launcher, variable):
     launcher.preload = "celery"
-    assert is_forked(launcher, ANOTHER="1")
+    assert is_forked(launcher, ANOTHER="1", HOME=launcher.folder)
     assert not is_forked(launcher, **{variable: "1"})
 
 
@@ -99,6 +99,23 @@ def test_another_version_of_a_loaded_module_forces_a_real_start(launcher, file):
     assert is_forked(launcher, PYTHONPATH="lib")
     launcher.write("", file)
     assert not is_forked(launcher, PYTHONPATH="lib")
+
+
+def test_an_added_version_is_forked_from_its_own_server(launcher):
+    launcher.write("import os; IMPORTED_BY = os.getpid()", "lib/redis.py")
+    forks.add_other_version([launcher.folder / "lib"], ["redis"])
+    code = "import os, redis; print(int(getattr(redis, 'IMPORTED_BY', 0) == os.getppid()))"
+    assert launcher.ask(code, {"PYTHONPATH": "lib"})
+    assert not launcher.ask(code)
+    launcher.write("", "redis.py")  # comes before the added version
+    assert not launcher.ask(code, {"PYTHONPATH": "lib"})
+
+
+@pytest.mark.parametrize("value", ["", "1"])
+def test_a_program_may_turn_off_bytecode_files(either, value):
+    either.write("")
+    either.run_python("-c", "import proj", env={"PYTHONDONTWRITEBYTECODE": value}, check=True)
+    assert (either.folder / "__pycache__").exists() == (not value)
 
 
 def test_a_green_pool_gets_a_real_start(launcher):

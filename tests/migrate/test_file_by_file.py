@@ -70,10 +70,11 @@ def check(root, environment, step):
             "-q",
             "-pno:cacheprovider",
             "-pno:faker",
+            "-pno:hypothesispytest",
             "--rootdir",
             ".",
         ]
-        tests = run_command(command, cwd=root, env=environment)
+        tests = run_command(command, cwd=root, env=environment, preload="taskmq kombu pytest")
     assert tests.returncode == 0, f"after {step}:\n{tests.stdout}{tests.stderr}"
 
 

@@ -1,5 +1,6 @@
 """The last step converts the tests' patches together with the calls that they catch."""
 
+import os
 import sys
 
 import pytest
@@ -48,8 +49,9 @@ def passes(files, folder):
     for name, text in files.items():
         (folder / name).write_text(text)
     # No bytecode cache: it misses a rewrite that keeps the size and happens in the same second.
-    command = [sys.executable, "-B", "-m", "unittest", "test_web"]
-    done = run_command(command, cwd=folder, preload="drivers")
+    environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "1"}
+    command = [sys.executable, "-m", "unittest", "test_web"]
+    done = run_command(command, cwd=folder, env=environment, preload="taskmq kombu")
     assert done.returncode == 0, done.stderr
     assert "Ran 1 test" in done.stderr
 

@@ -6,11 +6,21 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.launcher import run_command
+from tests.launcher import forks, run_command
 
 FIRST, SECOND, THIRD, FOURTH = RELEASES = ("3c5a88c", "81e3b94", "b69cd36", "eb1827b")
 PROGRAMS = Path(__file__).parent / "programs"
 SOURCE_FOLDERS = ("taskmq_core/src", "taskmq_celery/src")
+PRELOADED = (
+    "click",
+    "kombu.transport.redis",
+    "taskmq.transports.postgres",
+    "taskmq.transports.redis",
+    "taskmq.transports.sqlite",
+    "taskmq.worker",
+    "taskmq.workflow",
+)
+"""Modules that every release has."""
 
 
 def unpack(commit, folder, *paths):
@@ -36,6 +46,8 @@ def python(*arguments, source="", cwd=None, **variables):
     """The output of a program; without ``source`` it runs on today's code."""
     environment = {**os.environ, "PYTHONPATH": source, **variables}
     command = [sys.executable, *arguments]
+    if source:
+        forks.add_other_version(source.split(os.pathsep), PRELOADED)
     return run_command(
-        command, env=environment, cwd=cwd, preload="drivers", timeout=180, check=True
+        command, env=environment, cwd=cwd, preload="taskmq kombu", timeout=180, check=True
     ).stdout

@@ -138,6 +138,7 @@ def test_released_names_parameters_and_flags_are_still_there(source_of, release)
     assert before - set(python(PROGRAMS / "surface.py").splitlines()) == set()
 
 
+@pytest.mark.real_start
 @pytest.mark.parametrize("release", RELEASES)
 def test_released_top_level_modules_still_import_with_their_names(source_of, release):
     listing = """
@@ -152,6 +153,7 @@ for each in pkgutil.iter_modules(taskmq.__path__):
     python("-c", "import pkgutil, sys; [*map(pkgutil.resolve_name, sys.argv[1:])]", *names)
 
 
+@pytest.mark.real_start
 def test_released_names_in_the_regrouped_packages_are_found(source_of):
     listing = """
 import importlib, pkgutil

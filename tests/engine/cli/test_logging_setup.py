@@ -1,11 +1,11 @@
 """A worker's log is complete whichever way the program configures logging."""
 
 import builtins
-import subprocess
 import sys
 import traceback
 
 import pytest
+from tests.launcher import run_command
 
 from taskmq.model.failures import describe
 from taskmq.support.remote_traceback import rebuild_exception
@@ -41,7 +41,7 @@ def log_of_failure(folder, setup, *options):
 
     def run(*words):
         command = [sys.executable, *words]
-        return subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=60)
+        return run_command(command, cwd=folder, timeout=60, preload="taskmq")
 
     job = run("shop.py").stdout.strip()
     return job, run("-m", "taskmq", "worker", "--app", "shop", "--until-idle", *options).stderr

@@ -181,7 +181,7 @@ os.kill(os.getpid(), 9)
 def test_a_django_commit_survives_a_kill(app: App, url: str) -> None:
     kind = url.partition(":")[0]
     ended = run_command(
-        [sys.executable, "-c", DJANGO, kind, url], timeout=PATIENCE, preload="django"
+        [sys.executable, "-c", DJANGO, kind, url], timeout=PATIENCE, preload="taskmq django"
     )
     assert ended.returncode == -signal.SIGKILL, ended.stderr
     drain(app)

@@ -141,9 +141,10 @@ def proxy(start_service, rabbitmq_server):
 
 
 @pytest.fixture
-def sqs(moto, deploy, monkeypatch):
+def sqs(program, moto, deploy, monkeypatch):
     for name, value in moto.client_environment.items():
         monkeypatch.setenv(name, value)
+    program.preload = "celery sqs"
     timing = {"wait_time_seconds": 1, "polling_interval": 0.05, "visibility_timeout": 3}
     prefix = f"{uuid.uuid4().hex}-"
     return deploy(moto.url, queue_name_prefix=prefix, **timing, **moto.transport_options)

@@ -26,7 +26,7 @@ class Project:
             "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
         }
         command = [self.python, *arguments]
-        return run_command(command, cwd=self.folder, env=environ, preload="django")
+        return run_command(command, cwd=self.folder, env=environ, preload="taskmq django")
 
     def manage(self, *arguments):
         done = self.run("manage.py", *arguments)

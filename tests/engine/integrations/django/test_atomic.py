@@ -66,5 +66,5 @@ with transaction.atomic():
 
 def test_a_first_submit_that_is_locked_out_by_its_own_block_asks_for_migrate(tmp_path):
     command = [sys.executable, "-c", BEFORE_MIGRATE]
-    ran = run_command(command, cwd=tmp_path, preload="django")
+    ran = run_command(command, cwd=tmp_path, preload="taskmq django")
     assert "run manage.py migrate first" in ran.stderr.splitlines()[-1]

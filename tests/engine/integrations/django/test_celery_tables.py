@@ -76,7 +76,9 @@ def test_workers_outlast_missing_tables_and_then_run_a_new_row_once(site):
     with ExitStack() as stack:
         log.touch()
         for _ in range(2):
-            worker = Process(command, cwd=site.folder, env=environ, preload="django", log=log)
+            worker = Process(
+                command, cwd=site.folder, env=environ, preload="taskmq django", log=log
+            )
             stack.enter_context(worker)
             stack.callback(worker.stop)
         wait_for(lambda: "django-periodic-tasks: unavailable" in log.read_text())

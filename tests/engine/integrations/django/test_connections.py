@@ -33,7 +33,7 @@ print(seen[0] is seen[1], seen[2] is seen[3])
 
 def test_connections_are_closed_between_jobs(tmp_path):
     command = [sys.executable, "-c", PROGRAM]
-    done = run_command(command, cwd=tmp_path, timeout=60, preload="django")
+    done = run_command(command, cwd=tmp_path, timeout=60, preload="taskmq django")
     assert done.stdout.split() == ["False", "True"], done.stderr
 
 
@@ -74,7 +74,7 @@ for each in seen:
 
 def test_the_sqlite_connections_of_async_code_end_with_their_jobs(tmp_path):
     command = [sys.executable, "-c", ASYNC_PROGRAM]
-    done = run_command(command, cwd=tmp_path, timeout=60, preload="django")
+    done = run_command(command, cwd=tmp_path, timeout=60, preload="taskmq django")
     assert done.stdout.split() == ["True", "True"], done.stderr
 
 
@@ -95,5 +95,5 @@ def test_the_query_log_of_debug_mode_is_cleared_between_jobs(tmp_path):
         .replace("seen[0] is seen[1], seen[2] is seen[3]", "*seen")
     )
     command = [sys.executable, "-c", program]
-    done = run_command(command, cwd=tmp_path, timeout=60, preload="django")
+    done = run_command(command, cwd=tmp_path, timeout=60, preload="taskmq django")
     assert done.stdout.split() == ["1", "1", "1", "2"], done.stderr
