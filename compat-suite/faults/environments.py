@@ -14,7 +14,7 @@ from swap.hosts import REAL, Host
 
 def real_celery(folder: Path) -> Host:
     host = Host(CELERY, folder / CELERY)
-    host.create([f"celery[redis,sqs]=={REAL.version}"])
+    host.create(["--compile-bytecode", f"celery[redis,sqs]=={REAL.version}"])
     return host
 
 
@@ -24,7 +24,7 @@ def shim(folder: Path, revision: str | None) -> Host:
     host = Host(SHIM, folder / SHIM, implementation=SHIM)
     # Older revisions do not depend on kombu's own requirements for these brokers.
     packages = (f"celery[redis,sqs] @ {source.as_uri()}", "kombu[redis,sqs]")
-    host.create(["--refresh-package", CELERY, *packages])
+    host.create(["--compile-bytecode", "--refresh-package", CELERY, *packages])
     return host
 
 

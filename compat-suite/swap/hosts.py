@@ -1,4 +1,4 @@
-"""A host is one virtual environment, in which Celery is replaced and later restored."""
+"""A host runs from a virtual environment, in which Celery is replaced and later restored."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class Host:
     def create(self, packages: Sequence[str] = PACKAGES) -> None:
         uv = find_uv_bin()
         self._run(uv, "venv", "--relocatable", "--python", sys.executable, self.venv)
-        options = ("--compile-bytecode", "--constraint", str(REAL.constraints))
+        options = ("--constraint", str(REAL.constraints))
         self._run(uv, "pip", "install", "--python", self.venv, *options, *packages)
 
     def copy_from(self, other: Host) -> None:
@@ -51,8 +51,6 @@ class Host:
         shutil.copytree(other.venv, self.venv, symlinks=True, copy_function=os.link)
 
     def install(self, implementation: str) -> None:
-        if implementation == self.implementation:
-            return
         rollback = ["pip", "install", f"celery==={REAL.version}"]
         pip, *arguments = install_command() if implementation == SHIM else rollback
         self._run(self.program(pip), *arguments)

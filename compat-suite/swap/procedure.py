@@ -32,14 +32,25 @@ FULL = Load(tasks=5000, producers=2, rate=6, soak=200)
 SHORT = Load(tasks=300, producers=1, rate=5, soak=15)
 
 
+def install(host: Host, implementation: str) -> None:
+    """Run pip in a copy of the host's environment. Later hosts reuse it, as they would an image."""
+    if implementation != host.implementation:
+        image = replace(host, venv=host.venv.with_name(f"{host.venv.name}-{implementation}"))
+        if not image.venv.exists():
+            image.copy_from(host)
+            image.install(implementation)
+        host.venv, host.implementation = image.venv, implementation
+
+
 class Procedure:
     def __init__(self, fleet: Fleet, load: Load, venvs: Path) -> None:
         self._fleet = fleet
         self._load = load
+        original = venvs / "original"
         senders = ["beat", *(f"producer-{number + 1}" for number in range(load.producers))]
-        self._senders = [Host(name, venvs / name) for name in senders]
-        self._workers = [Host(name, venvs / name, queues) for name, queues in WORKER_QUEUES.items()]
-        self._operator = Host("operator", venvs / "operator")
+        self._senders = [Host(name, original) for name in senders]
+        self._workers = [Host(name, original, queues) for name, queues in WORKER_QUEUES.items()]
+        self._operator = Host("operator", original)
 
     def rehearse(self) -> None:
         self._deploy()
@@ -60,11 +71,10 @@ class Procedure:
         self._operator.create()
         self._fleet.each(Deployment.prepare, self._operator)
         for host in (*self._senders, *self._workers):
-            host.copy_from(self._operator)
             self._fleet.each(Deployment.start, host)
 
     def _swap(self) -> None:
-        self._operator.install(SHIM)
+        install(self._operator, SHIM)
         self._run_celery("doctor")
         first, *others = self._workers
         self._restart([first], SHIM, CELERY_WIRE)
@@ -102,7 +112,7 @@ class Procedure:
             setting = f" with TASKMQ_WIRE={wire}" if wire else ""
             self._fleet.log(f"{host.name}: restart on {implementation}{setting}")
             self._fleet.each(Deployment.stop, host)
-            host.install(implementation)
+            install(host, implementation)
             self._fleet.each(Deployment.start, host, wire)
         self._fleet.each(Deployment.soak, self._load.soak)
 
