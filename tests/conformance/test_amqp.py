@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 from tests import services
+from tests.conformance.conftest import SYSTEM_FACETS
 from tests.servers import fresh_name
 
 from taskmq.testing.conformance import Case, cases
@@ -21,9 +22,19 @@ CAPABILITIES = capabilities_of(
 )
 DELIVERY = ("reserve", "settle", "retry", "lease", "defer")
 """`make test` runs these facets. The others mostly check the store behind the broker."""
+
+
+def marks_of(number: int, case: Case) -> list[pytest.MarkDecorator]:
+    """CI checks the store alone with every case, and behind the broker with every third one."""
+    if case.facet in DELIVERY:
+        return []
+    is_in_ci = case.facet in SYSTEM_FACETS or number % 3 == 0
+    return [pytest.mark.system, *([] if is_in_ci else [pytest.mark.extended])]
+
+
 CASES = [
-    pytest.param(case, marks=() if case.facet in DELIVERY else pytest.mark.system)
-    for case in cases(CAPABILITIES)
+    pytest.param(case, marks=marks_of(number, case))
+    for number, case in enumerate(cases(CAPABILITIES))
 ]
 
 

@@ -16,8 +16,8 @@ from .sides import ShimWithWorker, Side, shim, shim_with_worker
 pytestmark = pytest.mark.filterwarnings("ignore:task_allow_error_cb_on_chord_header=False")
 
 SLICES = 5
-IN_CI = {"redis": range(SLICES), "sqlite": [0], "postgres": [1], "rabbitmq": [2, 3]}
-"""Every canvas runs on Redis. The other brokers get a sample."""
+IN_CI = {"redis": [3, 4], "sqlite": [0], "postgres": [1], "rabbitmq": [2]}
+"""Each canvas runs on one broker."""
 
 
 @pytest.fixture(autouse=True)

@@ -102,6 +102,7 @@ def test_a_celery_program(request, launcher, start_service, broker):
     run_program(launcher, CELERY, worker, **variables)
 
 
+@pytest.mark.pairs("command", "pool")
 @pytest.mark.system
 @pytest.mark.parametrize("pool", ["solo", "threads", "asyncio"])
 @pytest.mark.parametrize("command", ["taskmq", "celery"])

@@ -126,19 +126,19 @@ def test_a_straight_run_leaves_the_expected_rows(shop, straight):
         shop.wait_until((shop.folder / "sentry-reported").exists, "a report to Sentry")
 
 
-def test_a_retry_at_each_point(shop, straight):
-    finish_and_compare(shop, start_with_faults(shop, "retry"), straight)
+def retry_at_each_point(shop):
+    return start_with_faults(shop, "retry")
 
 
-def test_a_deploy_at_each_point(shop, straight):
+def deploy_at_each_point(shop):
     started = start_with_faults(shop, "deploy")
     wait_at_all_points(shop)
     shop.stop_worker()
     shop.start_worker(SLOTS)
-    finish_and_compare(shop, started, straight)
+    return started
 
 
-def test_a_kill_at_each_point(shop, straight):
+def kill_at_each_point(shop):
     """SIGKILL ends the process that runs the job: a child process, or else the whole worker."""
     if shop.variant.pool in ("processes", "prefork"):
         started = start_with_faults(shop, "child_kill")
@@ -147,7 +147,15 @@ def test_a_kill_at_each_point(shop, straight):
         wait_at_all_points(shop)
         shop.kill_worker()
         shop.start_worker(SLOTS)
-    finish_and_compare(shop, started, straight)
+    return started
+
+
+@pytest.mark.pairs("variant", "interrupt")
+@pytest.mark.parametrize(
+    "interrupt", [retry_at_each_point, deploy_at_each_point, kill_at_each_point]
+)
+def test_an_interrupted_flow_leaves_the_rows_of_a_straight_run(shop, straight, interrupt):
+    finish_and_compare(shop, interrupt(shop), straight)
 
 
 @contextmanager

@@ -95,10 +95,13 @@ def test_no_job_is_lost_when_queues_are_deleted(hurt: Scene, measured: Measured)
             wait_for(lambda before=acknowledged: len(producer.acknowledged) > before + 8, "jobs")  # type: ignore[misc]  # bound in this round
 
 
-def test_no_job_is_lost_when_the_broker_is_killed_twice(hurt: Scene, measured: Measured) -> None:
+@pytest.mark.parametrize("kills", [1, pytest.param(2, marks=pytest.mark.extended)])
+def test_no_job_is_lost_when_the_broker_is_killed(
+    hurt: Scene, measured: Measured, kills: int
+) -> None:
     server = hurt.ground.server
-    with hurt.outage("killed", measured) as producer:
-        for _ in range(2):
+    with hurt.outage(f"killed-{kills}", measured) as producer:
+        for _ in range(kills):
             with producer.failing():
                 server.kill()
             server.restart()

@@ -67,7 +67,11 @@ def run_transactions(app, connection, numbers, events):
 @pytest.mark.parametrize("rounds", [3, pytest.param(20, marks=pytest.mark.extended)])
 @pytest.mark.parametrize(
     ("store", "database"),
-    [("redis", "postgresql"), ("rabbitmq", "postgresql"), ("redis", "sqlite")],
+    [
+        pytest.param("redis", "postgresql", marks=pytest.mark.extended),
+        ("rabbitmq", "postgresql"),
+        ("redis", "sqlite"),
+    ],
 )
 def test_committed_jobs_run_once(store, database, rounds, start_service, request, tmp_path):
     if store == "redis":

@@ -11,8 +11,10 @@ pytestmark = [pytest.mark.integration, pytest.mark.slow]
 
 SHIM = "5.6.3+taskmq"
 SWAPS = [
-    ("pip", "git", "5.6.3"),
-    ("uv", "clone", "5.7.0"),
+    ("uv", "git", "5.6.3"),
+    # In CI, `make swap-ci` replaces Celery from a clone with pip, and rolls back.
+    pytest.param("pip", "git", "5.6.3", marks=pytest.mark.extended),
+    pytest.param("uv", "clone", "5.7.0", marks=pytest.mark.extended),
     pytest.param("poetry", "wheel", "5.4.0", marks=pytest.mark.extended),
 ]
 UPGRADES = [("pip", "wheel")]

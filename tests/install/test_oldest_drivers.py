@@ -1,6 +1,7 @@
 """A worker runs on the driver versions that Celery 5.4 deployments pin."""
 
 import pytest
+from tests.install.sandbox import Sandbox
 from tests.launcher import Process
 
 pytestmark = [pytest.mark.integration, pytest.mark.slow]
@@ -28,9 +29,15 @@ def main():
 """
 
 
+@pytest.fixture(scope="module")
+def sandbox(tmp_path_factory, sources):
+    made = Sandbox(tmp_path_factory.mktemp("oldest"))
+    made.install("uv", f"{sources['wheel'][0]}[redis]", *OLDEST)
+    return made
+
+
 @pytest.mark.parametrize("broker", ["redis_url", "rabbitmq_url"])
-def test_tasks_chords_and_remote_control(sandbox, sources, redis_url, request, broker):
-    sandbox.install("uv", f"{sources['wheel'][0]}[redis]", *OLDEST)
+def test_tasks_chords_and_remote_control(sandbox, redis_url, request, broker):
     program = TASKS.format(broker=request.getfixturevalue(broker), backend=redis_url)
     (sandbox.folder / "tasks.py").write_text(program)
     sandbox.variables["HOME"] = str(sandbox.folder)

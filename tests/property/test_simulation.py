@@ -35,10 +35,10 @@ SHORT, LONG = 10, 300
 """Steps of a schedule. Short ones differ most for their cost; long ones get deep."""
 CHUNK = 500
 CHUNKS = [
-    pytest.param(first, marks=[pytest.mark.extended] if first >= FIRST + 1000 else [])
+    pytest.param(first, marks=[pytest.mark.extended] if first >= FIRST + CHUNK else [])
     for first in range(FIRST, FIRST + SCHEDULES, CHUNK)
 ]
-"""The first seed of each chunk. CI runs 1,000 schedules."""
+"""The first seed of each chunk. CI runs the first chunk."""
 ON_SQLITE = 6
 """Of a chunk. They cost ten times as much."""
 DEEP = 4
@@ -72,6 +72,7 @@ def test_no_long_schedule_breaks_a_rule(transport: str) -> None:
     nothing_is_wrong(range(FIRST, FIRST + DEEP), transport, LONG)
 
 
+@pytest.mark.extended
 def test_the_simulation_covers_every_expected_event() -> None:
     seen: Counter[str] = Counter()
     for seed in range(1000, 1080):

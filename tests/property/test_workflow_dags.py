@@ -154,6 +154,7 @@ def server_url(request: pytest.FixtureRequest) -> Iterator[str]:
     server.drop_database(name)
 
 
+@pytest.mark.pairs("on_failure", "store")
 @pytest.mark.parametrize("store", STORES)
 @pytest.mark.parametrize("on_failure", ["finish", "continue"])
 @settings(max_examples=EXAMPLES)
@@ -164,6 +165,7 @@ def test_random_graphs_match_the_model(
     compare(store, on_failure, depth, width, seed)
 
 
+@pytest.mark.pairs("on_failure", "server_url")
 @pytest.mark.parametrize("on_failure", ["finish", "continue"])
 @settings(max_examples=ON_SERVERS)
 @given(st.integers(1, 6), st.integers(1, 50), st.integers(0, 2**32))

@@ -14,7 +14,6 @@ TOP = Path(__file__).parents[2]
 CASES = Path(__file__).parent / "cases"
 EXPECTED = re.compile(r"# E: (?P<mypy>[\w, -]+) \| (?P<pyright>[\w, ]+)$")
 MYPY_LINE = re.compile(r".*?:(?P<line>\d+): error: .*\[(?P<code>[\w-]+)\]$")
-PYTHONS = ["3.10", "3.13"]
 
 Errors = dict[int, set[str]]
 
@@ -56,13 +55,13 @@ def pyright(python: str) -> dict[Path, Errors]:
     return found
 
 
-@pytest.mark.parametrize("python", PYTHONS)
+@pytest.mark.parametrize("python", ["3.10", pytest.param("3.13", marks=pytest.mark.extended)])
 @pytest.mark.parametrize("case", sorted(CASES.glob("*.py")), ids=lambda case: case.stem)
 def test_mypy(case: Path, python: str) -> None:
     assert mypy(case, python) == expected(case, "mypy")
 
 
-@pytest.mark.parametrize("python", PYTHONS)
+@pytest.mark.parametrize("python", [pytest.param("3.10", marks=pytest.mark.extended), "3.13"])
 @pytest.mark.parametrize("case", sorted(CASES.glob("*.py")), ids=lambda case: case.stem)
 def test_pyright(case: Path, python: str) -> None:
     assert pyright(python)[case] == expected(case, "pyright")

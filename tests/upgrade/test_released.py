@@ -36,7 +36,7 @@ def test_a_released_store_without_lua_opens_whole(source_of, release, redis_with
     upgrade(source_of(release), "store.py", redis_without_lua_url, "without-limits")
 
 
-@pytest.mark.pairs("release", "broker")
+@pytest.mark.pairs("release", "broker", "prefix")
 @pytest.mark.parametrize(
     ("broker", "prefix"),
     [("redis", ""), ("redis", "shop:"), ("redis_without_lua", ""), ("rabbitmq", "")],

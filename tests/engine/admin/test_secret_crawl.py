@@ -114,8 +114,10 @@ def plant(app, name, tmp_path):
     ("name", "settings"),
     [
         pytest.param("password", {}, marks=pytest.mark.extended),
-        ("token", {"keep_arguments": 1000}),
-        ("iban", {"secret_names": ("iban",)}),
+        pytest.param("token", {"keep_arguments": 1000}, marks=pytest.mark.extended),
+        pytest.param("iban", {"secret_names": ("iban",)}, marks=pytest.mark.extended),
+        # The jobs also have a secret under a default name, `api_key`.
+        ("iban", {"secret_names": ("iban",), "keep_arguments": 1000}),
         ("pin", {"redact": f"{__name__}:hide_pin", "keep_arguments": 1000}),
     ],
 )
@@ -141,7 +143,7 @@ def test_the_crawl_finds_a_value_that_nothing_masks(make_shop, tmp_path, capsys)
     assert expected | {"spool list", "outbox list", f"workflow show {names[0]}"} <= found.keys()
 
 
-@pytest.mark.parametrize("broker", ["sqlite", "redis"])
+@pytest.mark.parametrize("broker", [pytest.param("sqlite", marks=pytest.mark.extended), "redis"])
 def test_a_celery_app_shows_the_secret_nowhere(broker, request, tmp_path, capsys):
     url = f"sqlite:///{tmp_path}/jobs.db"
     url = request.getfixturevalue("redis_url") if broker == "redis" else url

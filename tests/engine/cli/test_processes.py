@@ -134,6 +134,7 @@ def test_an_ignored_environment_variable_is_warned_about(project: Project) -> No
     assert warnings[0].startswith("taskmq: warning: TASKMQ_CONCURRENCY has no effect: the app sets")
 
 
+@pytest.mark.pairs("command", "stop")
 @pytest.mark.parametrize("stop", [signal.SIGTERM, signal.SIGINT])
 @pytest.mark.parametrize("command", ["worker", "dev"])
 def test_a_signal_lets_running_jobs_finish(

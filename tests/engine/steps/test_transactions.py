@@ -96,6 +96,7 @@ WRITES = {
 }
 
 
+@pytest.mark.pairs("write", "database")
 @EVERYWHERE
 @pytest.mark.parametrize("write", WRITES)
 def test_a_rollback_repeats_the_write_and_not_the_payment(

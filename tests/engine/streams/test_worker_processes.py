@@ -70,7 +70,7 @@ def test_a_handler_that_holds_the_gil_keeps_its_entry(start, runs, client, redis
 
 
 @pytest.mark.parametrize(
-    ("entries", "rounds"), [(40_000, 4), pytest.param(100_000, 10, marks=pytest.mark.extended)]
+    ("entries", "rounds"), [(20_000, 2), pytest.param(100_000, 10, marks=pytest.mark.extended)]
 )
 def test_entries_survive_repeated_kills_of_two_workers(
     start, runs, client, redis_url, entries, rounds

@@ -45,6 +45,7 @@ def found(client, text):
     return [job["id"] for job in client.get("/api/jobs", params={"argument": text}).json()["jobs"]]
 
 
+@pytest.mark.pairs("url", "note", "count")
 @pytest.mark.parametrize("count", [1, 40], ids=["alone", "in a batch"])
 @pytest.mark.parametrize("note", ["", "n" * 2500], ids=["small", "large"])
 def test_a_success_keeps_the_envelope_that_was_submitted(url, billing, count, note):

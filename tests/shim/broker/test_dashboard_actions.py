@@ -21,6 +21,7 @@ def site(request, deploy):
     return deploy(request.getfixturevalue(f"{request.param}_url"))
 
 
+@pytest.mark.pairs("site", "start_worker")
 def test_a_job_is_terminated_and_a_worker_resized_and_stopped(site, start_worker, watch):
     worker, web = start_worker(site), watch(site, allow_submit=True)
     web.wait_for_events()

@@ -49,13 +49,9 @@ def redis(redis_url, deploy):
     return deploy(redis_url)
 
 
-@pytest.mark.parametrize(
-    ("broker", "pool"),
-    [
-        *(("redis", pool) for pool in ("prefork", "threads", "solo", "gevent", "asyncio")),
-        *((broker, "prefork") for broker in ("rabbit", "no_lua", "sqs")),
-    ],
-)
+@pytest.mark.pairs("broker", "pool")
+@pytest.mark.parametrize("broker", ["redis", "rabbit", "no_lua", "sqs"])
+@pytest.mark.parametrize("pool", ["prefork", "threads", "solo", "gevent", "asyncio"])
 def test_no_cycle_keeps_the_arguments(request, redis_url, broker, pool):
     site = request.getfixturevalue(broker)
     site.configure(f"result_backend={redis_url!r}", PROBE)

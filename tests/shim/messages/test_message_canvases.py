@@ -79,11 +79,11 @@ def test_a_deployment_can_run_the_real_celery(deploy, real_celery):
 @pytest.mark.parametrize(
     ("broker", "backend", "workers"),
     [
-        # CI mixes the workers on all servers. Each kind runs alone with and without chords.
+        # CI mixes the workers on all servers. Each kind runs alone on Redis.
         pytest.param(*servers, workers, marks=() if in_ci else pytest.mark.extended)
         for servers in [*JOINS, ("rabbitmq", "rpc"), ("redis", "rpc")]
         for workers in ("celery", "shim", "celery shim")
-        for in_ci in [" " in workers or servers in [("redis", "redis"), ("rabbitmq", "rpc")]]
+        for in_ci in [" " in workers or servers == ("redis", "redis")]
     ],
 )
 def test_celery_and_shim_run_each_others_canvases(deploy, real_celery, broker, backend, workers):

@@ -125,6 +125,7 @@ def collect(requests):
 """
 
 
+@pytest.mark.pairs("pool", "late")
 @pytest.mark.parametrize("late", [None, True])
 @pytest.mark.parametrize("pool", ["prefork", "threads"])
 def test_a_batch_whose_worker_dies_runs_again(program: Any, pool: str, late: Any) -> None:

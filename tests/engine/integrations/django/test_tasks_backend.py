@@ -27,7 +27,7 @@ def recent_python(tmp_path_factory):
     return prefix / "bin" / "python"
 
 
-@pytest.fixture(scope="module", params=["6.0", "6.1"])
+@pytest.fixture(scope="module", params=[pytest.param("6.0", marks=pytest.mark.extended), "6.1"])
 def django_6_python(request, recent_python, tmp_path_factory):
     """The interpreter of a new environment with that Django release."""
     folder = tmp_path_factory.mktemp("django6")

@@ -4,7 +4,10 @@ import pytest
 from tests.engine.integrations.wsgi_examples import WsgiExample
 
 
-@pytest.mark.parametrize(("store", "pool"), [("sqlite", "threads"), ("redis", "processes")])
+@pytest.mark.parametrize(
+    ("store", "pool"),
+    [pytest.param("sqlite", "threads", marks=pytest.mark.extended), ("redis", "processes")],
+)
 def test_the_example_reports_progress_and_result(tmp_path, monkeypatch, request, store, pool):
     if store == "redis":
         monkeypatch.setenv("FLASK_TASKMQ_TRANSPORT", request.getfixturevalue("redis_url"))

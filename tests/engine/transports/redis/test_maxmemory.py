@@ -88,6 +88,7 @@ def test_maintenance_deletes_the_oldest_finished_jobs_and_warns_once(site, caplo
     assert [each.levelname for each in caplog.records if "maxmemory" in each.message] == ["WARNING"]
 
 
+@pytest.mark.pairs("site", "login")
 @pytest.mark.parametrize("login", ["", "hosted:secret@"])
 def test_a_full_server_takes_new_jobs_and_loses_only_unneeded_ones(site, login):
     store = site.store
