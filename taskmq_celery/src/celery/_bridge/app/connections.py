@@ -156,6 +156,10 @@ class Connected:
             raise
         if connection.transport_cls in REDIS_TRANSPORTS:
             tolerate_denied_scripts()
+        elif connection.transport_cls == "filesystem":
+            from .kombu_filesystem import hide_unfinished_files  # needs pywin32 on Windows
+
+            hide_unfinished_files()
         if connection.ssl is True and connection.transport_cls in REDIS_TRANSPORTS:
             # kombu ignores a bare True for Redis, and would send the password in clear text.
             login["ssl"] = {"ssl_cert_reqs": "required"}

@@ -1,0 +1,58 @@
+"""Keep readers on ``filesystem://`` from seeing a file that is still being written.
+
+kombu creates a file under its final name and fills it afterwards. A consumer of events, commands or
+replies that takes it in between loses the message and its connection. kombu has no hook for this,
+so two of its methods are replaced.
+"""
+
+from __future__ import annotations
+
+import time
+import uuid
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cache, wraps
+from json import JSONDecodeError
+from pathlib import Path
+from typing import Any
+
+from kombu.exceptions import ChannelError
+from kombu.transport.filesystem import Channel
+from kombu.utils.json import dumps
+
+__all__ = ("hide_unfinished_files",)
+
+
+@cache
+def hide_unfinished_files() -> None:
+    """The files keep kombu's names and contents."""
+    Channel._put = _put
+    Channel.get_table = _allowing_empty_file(Channel.get_table)
+
+
+def _put(channel: Any, queue: str, payload: object, **_: object) -> None:
+    folder = Path(channel.data_folder_out)
+    stem = f"{round(time.monotonic() * 1000)}_{uuid.uuid4()}"
+    temporary = folder / f"{stem}.tmp"
+    try:
+        temporary.write_bytes(dumps(payload).encode())
+        temporary.replace(folder / f"{stem}.{queue}.msg")
+    except OSError as error:
+        with suppress(OSError):
+            temporary.unlink()
+        raise ChannelError(f"cannot write a message to {folder}: {error}") from error
+
+
+def _allowing_empty_file(get_table: Callable[..., list[Any]]) -> Callable[..., list[Any]]:
+    """An exchange's file is empty until its first binding has been written."""
+
+    @wraps(get_table)
+    def call(channel: Any, exchange: str) -> list[Any]:
+        try:
+            return get_table(channel, exchange)
+        except JSONDecodeError as error:
+            if error.doc:
+                raise
+        return []
+
+    return call
