@@ -6,18 +6,20 @@ only the frameworks that its programs use.
 
 ENGINE = (
     "email.parser",  # for entry points
+    "kombu.transport.pyamqp",
     "taskmq.pools.aio",
     "taskmq.pools.processes",
     "taskmq.pools.solo",
     "taskmq.pools.threads",
     "taskmq.scheduler",
+    "taskmq.transports.amqp",
     "taskmq.transports.postgres",
     "taskmq.transports.redis",
     "taskmq.transports.sqlite",
     "taskmq.worker",
     "taskmq.workflow",
 )
-NATIVE = (*ENGINE, "taskmq.cli.main", "taskmq.cli.run")
+NATIVE = (*ENGINE, "taskmq.cli.main", "taskmq.cli.run", "taskmq.testing")
 CELERY = (
     *ENGINE,
     "celery._bridge.execution.outages",
@@ -27,12 +29,13 @@ CELERY = (
     "celery.app.trace",
     "celery.apps.worker",
     "celery.backends.redis",
+    "celery.backends.rpc",
     "celery.bin.celery",
     "celery.canvas",
     "celery.concurrency.prefork",
     "celery.result",
-    "kombu.transport.pyamqp",
     "kombu.transport.redis",
+    "taskmq_celery.configuration.url_options",
     "taskmq_celery.wire.broker",
     "taskmq_celery.wire.redis",
 )
@@ -44,7 +47,6 @@ PRELOADS = {
     # The others are combined with these, as in "taskmq django".
     "django": ("django.core.management", "django.db.migrations", "django.db.models", "django.urls"),
     "fastapi": ("fastapi", "sqlalchemy.dialects.postgresql", "sqlalchemy.ext.asyncio"),
-    "kombu": ("click", "kombu.transport.redis"),
     "pytest": ("pytest", "unittest.mock"),
     "sqs": ("kombu.transport.SQS",),
 }

@@ -33,7 +33,7 @@ def output(run, folder, code):
     for name, text in run.files.items():
         (folder / name).write_text(text)
     command = [sys.executable, "-c", code]
-    done = run_command(command, cwd=folder, timeout=60, preload="taskmq kombu")
+    done = run_command(command, cwd=folder, timeout=60, preload="taskmq")
     assert done.returncode == 0, done.stderr
     return done.stdout.split()
 

@@ -159,7 +159,7 @@ def test_an_example_runs_on_the_engine(name: str, project: Path) -> None:
 
 
 def command(arguments: list[str], folder: Path) -> str:
-    done = run_command(arguments, cwd=folder, env=variables(), timeout=100, preload="taskmq kombu")
+    done = run_command(arguments, cwd=folder, env=variables(), timeout=100, preload="taskmq")
     assert done.returncode == 0, done.stderr
     return done.stdout
 

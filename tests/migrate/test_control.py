@@ -25,7 +25,7 @@ def output(code, folder, **options):
     for name, text in run.files.items():
         (folder / name).write_text(text)
     command = [sys.executable, "web.py"]
-    done = run_command(command, cwd=folder, preload="taskmq kombu")
+    done = run_command(command, cwd=folder, preload="taskmq")
     assert done.returncode == 0, done.stderr
     return done.stdout.split()
 

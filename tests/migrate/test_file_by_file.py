@@ -74,7 +74,7 @@ def check(root, environment, step):
             "--rootdir",
             ".",
         ]
-        tests = run_command(command, cwd=root, env=environment, preload="taskmq kombu pytest")
+        tests = run_command(command, cwd=root, env=environment, preload="taskmq pytest")
     assert tests.returncode == 0, f"after {step}:\n{tests.stdout}{tests.stderr}"
 
 

@@ -51,7 +51,7 @@ def passes(files, folder):
     # No bytecode cache: it misses a rewrite that keeps the size and happens in the same second.
     environment = {**os.environ, "PYTHONDONTWRITEBYTECODE": "1"}
     command = [sys.executable, "-m", "unittest", "test_web"]
-    done = run_command(command, cwd=folder, env=environment, preload="taskmq kombu")
+    done = run_command(command, cwd=folder, env=environment, preload="taskmq")
     assert done.returncode == 0, done.stderr
     assert "Ran 1 test" in done.stderr
 

@@ -96,7 +96,7 @@ def output(files, folder):
         (folder / name).write_text(text)
     environ = {**os.environ, "CELERY_BROKER_URL": "memory://"}
     command = [sys.executable, "-c", SHOW]
-    done = run_command(command, cwd=folder, env=environ, preload="taskmq kombu")
+    done = run_command(command, cwd=folder, env=environ, preload="taskmq")
     assert done.returncode == 0, done.stderr
     return done.stdout.strip()
 

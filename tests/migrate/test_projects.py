@@ -156,6 +156,6 @@ def _pass(root: Path, *options: str) -> None:
         ".",
     ]
     tests = run_command(
-        [*command, *options], cwd=root, env=VARIABLES, timeout=100, preload="taskmq kombu pytest"
+        [*command, *options], cwd=root, env=VARIABLES, timeout=100, preload="taskmq pytest"
     )
     assert tests.returncode == 0, tests.stdout + tests.stderr

@@ -129,7 +129,7 @@ def run(folder, handlers, command):
     (folder / "shop.py").write_text(NATIVE_APP)
     start = "import shop, sys, taskmq.cli.main as m; shop.greet.delay(); sys.exit(m.main())"
     words = [sys.executable, "-c", start, "-A", "shop", *command.split()]
-    return run_command(words, cwd=folder, timeout=60, preload="taskmq kombu")
+    return run_command(words, cwd=folder, timeout=60, preload="taskmq")
 
 
 @pytest.mark.parametrize(

@@ -49,5 +49,5 @@ def python(*arguments, source="", cwd=None, **variables):
     if source:
         forks.add_other_version(source.split(os.pathsep), PRELOADED)
     return run_command(
-        command, env=environment, cwd=cwd, preload="taskmq kombu", timeout=180, check=True
+        command, env=environment, cwd=cwd, preload="taskmq", timeout=180, check=True
     ).stdout
