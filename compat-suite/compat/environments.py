@@ -45,6 +45,17 @@ class Environment:
         return self.folder / "bin" / "python"
 
     @property
+    def pip(self) -> list[str]:
+        """The command that runs this process's pip on the environment, which has none."""
+        return [
+            sys.executable,
+            "-m",
+            "pip",
+            "--disable-pip-version-check",
+            f"--python={self.python}",
+        ]
+
+    @property
     def constraints(self) -> Path:
         return CONSTRAINTS / f"{self.version}.txt"
 
@@ -101,7 +112,7 @@ def ensure(environment: Environment, catalog: Catalog, *, pinned: bool = True) -
         if pinned and environment.stamp.exists() and environment.stamp.read_text() == wanted:
             return False
         base = getattr(sys, "_base_executable", sys.executable)
-        call(environment, [base, "-m", "venv", "--clear", str(environment.folder)])
+        call(environment, [base, "-m", "venv", "--clear", "--without-pip", str(environment.folder)])
         arguments = requirements(environment, catalog)
         if pinned and environment.constraints.exists():
             arguments = ["--constraint", str(environment.constraints), *arguments]
@@ -136,7 +147,7 @@ def pip_install(environment: Environment, arguments: Sequence[str]) -> None:
     python = str(environment.python)
     # uv's cache does not know that the version of our `celery` depends on a variable.
     uv = [sys.executable, "-m", "uv", "pip", "install", "--refresh-package", CELERY]
-    pip = [python, "-m", "pip", "install", "--disable-pip-version-check", "--no-compile"]
+    pip = [*environment.pip, "install", "--no-compile"]
     try:
         call(environment, [*uv, "--python", python, *arguments])
     except Problem:
@@ -156,7 +167,7 @@ def call(environment: Environment, command: Sequence[str]) -> None:
 
 def pin(environment: Environment, catalog: Catalog) -> int:
     """Write the constraints from what is installed; how many packages that are."""
-    command = [str(environment.python), "-m", "pip", "freeze", "--disable-pip-version-check"]
+    command = [*environment.pip, "freeze"]
     frozen = subprocess.run(command, capture_output=True, text=True, check=True).stdout
     lines = [line for line in frozen.splitlines() if "==" in line and not line.startswith(OURS)]
     head = f"# What the environments hold, by `python -m compat env --pin` ({environment}).\n"

@@ -31,7 +31,8 @@ HOPELESS = 15
 """Tests of one file in a row whose set-up fails in the same way: so would that of the others."""
 ERROR_LINE = re.compile(r"(?:\b[Ee]rror|Error|Exception|Exit): ")
 PYTEST = ["-p", "compat.recorder", "-p", "no:cacheprovider", "-p", "no:randomly"]
-PYTEST += ["--rootdir=.", "--tb=short", "--color=no", "-q"]
+# The other traceback styles parse a whole test file for each of the many expected failures.
+PYTEST += ["--rootdir=.", "--tb=native", "--color=no", "-q"]
 
 
 class Journal:

@@ -22,6 +22,12 @@ SHORT = (
     "sqs-fifo/healthy",
 )
 """The setups and conditions that CI runs."""
+NOT_IN_SHORT = (
+    "redis/healthy",
+    "redis/pause/acks-early",
+    "redis/wiped/acks-early",
+)
+"""Scenarios whose workloads CI runs on the same setup under another condition."""
 
 
 @dataclass(frozen=True)
@@ -75,4 +81,5 @@ def select(
         and (not conditions or each.condition in conditions)
         and (not workloads or not set(workloads).isdisjoint(each.workloads))
         and (not short or f"{each.setup}/{each.condition}" in SHORT)
+        and not (short and each.name in NOT_IN_SHORT)
     ]

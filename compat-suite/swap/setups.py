@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import ssl
 import time
 from collections.abc import Callable
@@ -63,6 +64,8 @@ def redis_tls(servers: Servers) -> Setup:
     return Setup(
         settings,
         neighbour={"CELERY_BROKER_TRANSPORT_OPTIONS": {}},
+        # Otherwise redis-py parses all of the system's certificates for each connection.
+        variables={"SSL_CERT_FILE": os.devnull},
         outages={"pause": partial(_pause, server), "reset": proxy.reset},
     )
 
