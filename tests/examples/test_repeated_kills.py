@@ -24,7 +24,7 @@ POINTS_PER_ORDER = 2 * len(TABLES)
 @pytest.mark.parametrize(
     ("name", "orders", "kills"),
     [
-        ("django-threads-sentry", 20, 3),
+        pytest.param("django-threads-sentry", 20, 3, marks=pytest.mark.extended),
         ("celery-prefork", 20, 2),
         pytest.param("django-threads", 1000, 40, marks=pytest.mark.extended),
         pytest.param("celery-prefork", 1000, 40, marks=pytest.mark.extended),

@@ -29,6 +29,7 @@ def lose_port_at_launch(server, occupy, times):
     return taken
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", [services.Redis, services.Postgres])
 def test_a_port_lost_during_the_start_is_replaced(kind, occupy, require_server):
     require_server(kind.program)

@@ -82,6 +82,7 @@ def test_a_server_that_does_not_start_shows_the_end_of_its_log() -> None:
         pass
 
 
+@pytest.mark.extended
 def test_postgres_survives_a_kill(start_service: StartService) -> None:
     postgres = start_service(services.Postgres, {"log_statement": "all"}, fsync=True)
     url = postgres.create_database("app")
@@ -100,6 +101,7 @@ def test_each_test_has_a_database_of_its_own(postgres_url: str) -> None:
         connection.execute("CREATE TABLE only_here ()")
 
 
+@pytest.mark.extended
 def test_rabbitmq_gives_each_test_a_virtual_host(
     rabbitmq_server: services.RabbitMQ, rabbitmq_url: str
 ) -> None:
@@ -108,6 +110,7 @@ def test_rabbitmq_gives_each_test_a_virtual_host(
     assert rabbitmq_server.evaluate("1 + 1") == "2"
 
 
+@pytest.mark.extended
 def test_servers_and_folder_go_with_an_owner_that_is_killed() -> None:
     with subprocess.Popen([sys.executable, "-c", OWNER], cwd=TOP, stdout=subprocess.PIPE) as owner:
         assert owner.stdout is not None

@@ -6,6 +6,7 @@ from tests import services
 from tests.servers import StartService
 
 
+@pytest.mark.extended
 def test_sentinels_name_the_replica_when_the_master_dies(start_service: StartService) -> None:
     redis = start_service(services.SentinelSet, password="pw", down_after=1.0)  # noqa: S106  # of a test's server
     master, replica = redis.master, redis.replica
@@ -18,6 +19,7 @@ def test_sentinels_name_the_replica_when_the_master_dies(start_service: StartSer
     assert [str(port) in redis.url for _, port in redis.addresses] == [True] * 3
 
 
+@pytest.mark.extended
 def test_a_slot_moves_with_its_keys_and_a_replica_takes_over(start_service: StartService) -> None:
     cluster = start_service(services.RedisCluster)
     slot, source = cluster.slot("{tag}"), cluster.owner("{tag}")
@@ -39,6 +41,7 @@ def test_a_slot_moves_with_its_keys_and_a_replica_takes_over(start_service: Star
     assert cluster.owner("{tag}").cli("GET", "{tag}4") == "4"
 
 
+@pytest.mark.extended
 def test_a_standby_follows_and_is_promoted(start_service: StartService) -> None:
     primary = start_service(services.Postgres)
     standby = start_service(services.Standby, primary)
@@ -53,6 +56,7 @@ def test_a_standby_follows_and_is_promoted(start_service: StartService) -> None:
         assert connection.execute("SELECT sum(number) FROM kept").fetchone() == (15,)
 
 
+@pytest.mark.extended
 def test_pgbouncer_shares_few_sessions_among_many_clients(start_service: StartService) -> None:
     postgres = start_service(services.Postgres)
     bouncer = start_service(services.PgBouncer, postgres, {"default_pool_size": 1})

@@ -19,6 +19,7 @@ def test_redis_with_tls_serves_only_encrypted_connections(start_service):
         plain.ping()
 
 
+@pytest.mark.extended
 def test_moto_carries_a_kombu_message(moto, monkeypatch):
     for name, value in moto.client_environment.items():
         monkeypatch.setenv(name, value)
