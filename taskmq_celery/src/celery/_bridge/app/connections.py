@@ -157,9 +157,9 @@ class Connected:
         if connection.transport_cls in REDIS_TRANSPORTS:
             tolerate_denied_scripts()
         elif connection.transport_cls == "filesystem":
-            from .kombu_filesystem import hide_unfinished_files  # needs pywin32 on Windows
+            from .kombu_filesystem import hide_unfinished_files  # rarely needed
 
-            hide_unfinished_files()
+            hide_unfinished_files(connection.get_transport_cls().Channel)
         if connection.ssl is True and connection.transport_cls in REDIS_TRANSPORTS:
             # kombu ignores a bare True for Redis, and would send the password in clear text.
             login["ssl"] = {"ssl_cert_reqs": "required"}

@@ -17,17 +17,16 @@ from pathlib import Path
 from typing import Any
 
 from kombu.exceptions import ChannelError
-from kombu.transport.filesystem import Channel
 from kombu.utils.json import dumps
 
 __all__ = ("hide_unfinished_files",)
 
 
 @cache
-def hide_unfinished_files() -> None:
+def hide_unfinished_files(channel_class: Any) -> None:
     """The files keep kombu's names and contents."""
-    Channel._put = _put
-    Channel.get_table = _allowing_empty_file(Channel.get_table)
+    channel_class._put = _put
+    channel_class.get_table = _allowing_empty_file(channel_class.get_table)
 
 
 def _put(channel: Any, queue: str, payload: object, **_: object) -> None:
