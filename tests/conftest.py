@@ -33,6 +33,7 @@ pytest_plugins = [
     "tests.durations",
     "tests.launcher.plugin",
     "tests.pairs",
+    "tests.samples",
     "tests.servers",
     "tests.throttle",
 ]

@@ -1,9 +1,13 @@
-"""The marker ``pairs``: CI runs a test with each value of some parameters, not each combination.
+"""Two markers with which CI runs each value of some parameters, but not each combination.
 
     @pytest.mark.pairs("store", "pool")
 
 With five stores and four pools, five of the twenty cases stay, and the rest become ``extended``.
 The test's other parameters are scenarios: each scenario still meets every store and every pool.
+
+    pytestmark = pytest.mark.rotate("store")
+
+The file's tests take turns: each scenario meets one store, and the file meets them all.
 """
 
 import zlib
@@ -32,27 +36,54 @@ def cover(combinations, start):
     return chosen
 
 
-def _case_marks(item):
-    return item.callspec.marks if hasattr(item, "callspec") else ()
+def _parameters(item):
+    return item.callspec.params if hasattr(item, "callspec") else {}
 
 
-@pytest.hookimpl(tryfirst=True)  # before -m and -k select
-def pytest_collection_modifyitems(items):
+def _may_not_run(item):
+    marks = item.callspec.marks if hasattr(item, "callspec") else ()
+    return any(each.name in MAY_NOT_RUN for each in marks)
+
+
+def _scenario(item, names):
+    others = [repr(value) for name, value in _parameters(item).items() if name not in names]
+    return item.parent, item.originalname, *others
+
+
+def _paired(items):
+    """For each scenario, its cases by combination."""
     scenarios = defaultdict(lambda: defaultdict(list))
     for item in items:
         marker = item.get_closest_marker("pairs")
-        if marker is None or any(each.name in MAY_NOT_RUN for each in _case_marks(item)):
+        if marker is None or _may_not_run(item):
             continue
-        given = item.callspec.params if hasattr(item, "callspec") else {}
+        given = _parameters(item)
         if len(set(marker.args)) < 2 or not given.keys() >= set(marker.args):
             raise pytest.UsageError(
                 f"{item.nodeid}: the marker pairs must name two or more of the test's parameters "
                 f"({', '.join(given)}), got {marker.args}"
             )
-        scenario = [repr(value) for name, value in given.items() if name not in marker.args]
         combination = tuple(repr(given[name]) for name in marker.args)
-        scenarios[item.parent, item.originalname, tuple(scenario)][combination].append(item)
-    for cases in scenarios.values():
+        scenarios[_scenario(item, marker.args)][combination].append(item)
+    return scenarios.values()
+
+
+def _rotated(items):
+    """For each file, its cases by scenario and value. A test's own marker ``pairs`` wins."""
+    files = defaultdict(lambda: defaultdict(list))
+    for item in items:
+        marker = item.get_closest_marker("rotate")
+        if marker is None or any(map(item.get_closest_marker, ("pairs", *MAY_NOT_RUN))):
+            continue
+        (name,) = marker.args
+        if name in (given := _parameters(item)):
+            files[item.path][_scenario(item, [name]), repr(given[name])].append(item)
+    return files.values()
+
+
+@pytest.hookimpl(tryfirst=True)  # before -m and -k select
+def pytest_collection_modifyitems(items):
+    for cases in (*_paired(items), *_rotated(items)):
         # Tests start at different combinations, so together they try more of them.
         first = next(iter(cases.values()))[0]
         chosen = cover(list(cases), zlib.crc32(first.name.encode()))

@@ -1,6 +1,7 @@
 """Which cases CI runs, in which order, and what a run says about its cost."""
 
 import json
+import re
 import shutil
 import sys
 from itertools import product
@@ -23,13 +24,33 @@ GREEN = pytest.param("green", marks=pytest.mark.extended)
 @pytest.mark.parametrize("store", ["sqlite", "redis", "postgres"])
 def test_it(store, pool, fault): ...
 """
-PYTEST = ["-m", "pytest", "-q", "-p", "tests.pairs", "-p", "tests.durations"]
+ROTATED = """
+import pytest
+
+pytestmark = pytest.mark.rotate("store")
+
+@pytest.fixture(params=["sqlite", "redis", "postgres"])
+def store(): ...
+
+@pytest.fixture(params=["kill", "stop"])
+def fault(): ...
+
+def test_without_a_store(): ...
+"""
+SAMPLED = """
+import pytest
+from tests.samples import sample_size
+
+@pytest.mark.parametrize("seed", range(sample_size(6)))
+def test_it(seed): ...
+"""
+PYTEST = ["-m", "pytest", "-q", "-p", "tests.pairs", "-p", "tests.durations", "-p", "tests.samples"]
 
 
 @pytest.fixture
 def project(launcher):
     launcher.environment.update(PYTHONPATH=TOP, PYTEST_DISABLE_PLUGIN_AUTOLOAD="1", TEST_COSTS="")
-    launcher.write("[pytest]\nmarkers =\n  pairs\n  extended", "pytest.ini")
+    launcher.write("[pytest]\nmarkers =\n  pairs\n  rotate\n  extended", "pytest.ini")
     launcher.write((TOP / "tools/costs.py").read_text(), "tools/costs.py")
     return launcher
 
@@ -57,6 +78,25 @@ def test_each_scenario_meets_each_store_and_pool_in_a_fixed_choice(project):
     on_redis = collected(project, "-m", "not extended", "-k", "redis", PYTHONHASHSEED="2")
     assert on_redis == [each for each in in_ci if "redis" in each]
     assert len(collected(project)) == 18
+
+
+@pytest.mark.parametrize("tests", [1, 2, 7])
+def test_in_a_rotation_each_scenario_runs_and_the_file_meets_each_store(project, tests):
+    functions = "".join(f"def test_{number}(store, fault): ...\n" for number in range(tests))
+    project.write(ROTATED + functions, "test_rotated.py")
+    plain, *in_ci = collected(project, "-m", "not extended")
+    cases = [re.split(r"[\[-]", each) for each in in_ci]
+    assert plain.endswith("::test_without_a_store")
+    assert len(cases) == max(3, 2 * tests)
+    assert len({(name, fault) for name, _, fault in cases}) == 2 * tests
+    assert {store for _, store, _ in cases} == {"sqlite", "redis", "postgres"}
+    assert len(collected(project)) == 1 + 6 * tests
+
+
+def test_only_a_run_without_extended_cases_takes_smaller_samples(project):
+    project.write(SAMPLED, "test_sampled.py")
+    assert len(collected(project, "-m", "not extended")) == 2
+    assert len(collected(project)) == 6
 
 
 def test_a_skipped_case_does_not_count_for_its_store(project):

@@ -6,6 +6,7 @@ from zoneinfo import ZoneInfo
 from cronsim import CronSim
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
+from tests.samples import sample_size
 
 from taskmq.schedule import Cron
 
@@ -63,7 +64,7 @@ instants = st.one_of(
 
 
 @given(expressions, st.sampled_from(ZONES), instants)
-@settings(max_examples=400)
+@settings(max_examples=sample_size(400))
 def test_runs_match_cronsim(expression: tuple[str, ...], zone: str, start: datetime) -> None:
     # Where clocks change at midnight, cronsim lets a star run at hours that do not exist.
     assume(zone in SIMPLE or not any(field.startswith("*") for field in expression[:2]))

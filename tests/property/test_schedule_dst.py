@@ -25,6 +25,7 @@ from tests.property.schedule_oracle import (
     expression,
     kinds_of,
 )
+from tests.samples import sample_size
 
 from taskmq.schedule import Cron, every
 
@@ -75,7 +76,7 @@ def test_the_sample_covers_every_kind_of_clock_change() -> None:
 
 
 @given(st.data())
-@settings(max_examples=100)
+@settings(max_examples=sample_size(100))
 def test_runs_follow_the_daylight_saving_policy(data: st.DataObject) -> None:
     change = data.draw(st.sampled_from(changes(data.draw(st.sampled_from(ZONES)))))
     kinds = [text for _, text in kinds_of(change)]
@@ -100,7 +101,7 @@ def field(first: int, last: int) -> st.SearchStrategy[str]:
     st.sampled_from([change for zone in ZONES for change in changes(zone)]),
     st.tuples(field(0, 59), field(0, 6), st.just("*"), st.just("*"), field(0, 6)),
 )
-@settings(max_examples=100)
+@settings(max_examples=sample_size(100))
 def test_random_expressions_match_the_oracle(change: Change, fields: tuple[str, ...]) -> None:
     compare(change, " ".join(fields))
 
@@ -125,7 +126,7 @@ def test_a_zone_without_clock_changes_matches_the_oracle(zone: str) -> None:
     st.sampled_from([change for zone in ZONES for change in changes(zone, 1970)]),
     st.integers(0, 86_400 * 2),
 )
-@settings(max_examples=60)
+@settings(max_examples=sample_size(60))
 def test_the_next_run_does_not_depend_on_the_start_of_the_search(
     change: Change, seconds: int
 ) -> None:

@@ -12,6 +12,7 @@ from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 from tests import services
+from tests.samples import sample_size
 
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportError
@@ -366,7 +367,7 @@ class Agreement(RuleBasedStateMachine):
 
 
 TestTransportsAgree = Agreement.TestCase
-TestTransportsAgree.settings = settings(max_examples=60, stateful_step_count=40)
+TestTransportsAgree.settings = settings(max_examples=sample_size(60), stateful_step_count=40)
 
 
 class RedisAgreement(Agreement):
@@ -384,4 +385,4 @@ def redis_agreement(redis_server: services.Redis) -> None:
 
 
 TestRedisAgrees = pytest.mark.usefixtures("redis_agreement")(RedisAgreement.TestCase)
-TestRedisAgrees.settings = settings(max_examples=20, stateful_step_count=40)
+TestRedisAgrees.settings = settings(max_examples=sample_size(20), stateful_step_count=40)

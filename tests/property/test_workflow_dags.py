@@ -18,6 +18,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from tests import services
 from tests.property.workflow_graphs import Ended, Graph, Interpreter, Shape, build, define
+from tests.samples import sample_size
 from tests.servers import fresh_name
 
 from taskmq import App, Config
@@ -37,8 +38,8 @@ from taskmq.transport import (
 )
 from taskmq.workflow import OnFailure, Workflow, WorkflowRun
 
-EXAMPLES = int(os.environ.get("WORKFLOW_EXAMPLES", "30"))
-ON_SERVERS = BY_BROKER = max(1, EXAMPLES // 6)
+EXAMPLES = int(os.environ.get("WORKFLOW_EXAMPLES") or sample_size(30))
+ON_SERVERS = BY_BROKER = max(3, EXAMPLES // 6)
 STORES = ("memory", "sqlite")
 LEASE = 30.0
 S = JobState

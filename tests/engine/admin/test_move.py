@@ -24,6 +24,9 @@ from taskmq.transport import Ack, DeadLetter
 from taskmq.transports import _staged_batches
 from taskmq.transports.sqlite import cascades, exporter
 
+pytestmark = pytest.mark.rotate("server")
+
+
 on_every_server = pytest.mark.parametrize(
     "server", ["postgres", "redis", "redis_without_lua"], indirect=True
 )

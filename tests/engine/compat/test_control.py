@@ -10,6 +10,8 @@ from taskmq.compat import CeleryInspect, celery_ping
 from taskmq.records import WorkerRecord
 from taskmq.transport import Reservation
 
+pytestmark = pytest.mark.rotate("app")
+
 
 @pytest.fixture(params=["memory", "sqlite", "redis", "redis_without_lua", "postgres"])
 def app(request, tmp_path):

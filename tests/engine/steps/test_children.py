@@ -8,6 +8,8 @@ from taskmq import RemoteError, current_task
 from taskmq.errors import JobRevoked
 from taskmq.records import JobFilter
 
+pytestmark = pytest.mark.rotate("config")
+
 
 @pytest.fixture(params=["memory", "sqlite", "redis", "redis_without_lua", "postgres"])
 def config(request, tmp_path):

@@ -10,6 +10,7 @@ import random
 from contextlib import closing, suppress
 
 import pytest
+from tests.samples import sample_size
 
 from taskmq import App, Config, current_task
 from taskmq.execution.executor import Executor
@@ -19,7 +20,7 @@ from taskmq.testing import FakeClock, TransportWrapper
 from taskmq.transport import LeaseStatus, Reservation
 from taskmq.transports.memory import checkpoints, settle
 
-SEEDS = int(os.environ.get("STEP_SEEDS", "100"))
+SEEDS = int(os.environ.get("STEP_SEEDS") or sample_size(100))
 SIGNALS, TIMEOUT, LEASE = 4, 5.0, 20.0
 MAX_DEPTH = 2
 

@@ -13,6 +13,9 @@ from taskmq.errors import JobFinished
 from taskmq.testing import FakeClock, worker_for
 from taskmq.workflow import chain
 
+pytestmark = pytest.mark.rotate("config")
+
+
 STORES = pytest.mark.parametrize(
     "config", ["memory", "sqlite", "redis", "redis_without_lua", "postgres"], indirect=True
 )

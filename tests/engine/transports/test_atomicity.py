@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from tests.samples import sample_size
 
 from taskmq.plugins import open_transport
 from taskmq.records import JobFilter
@@ -26,7 +27,7 @@ from taskmq.transport import Ack, Delivery, Reservation, Settled, Transport
 from .atomicity_work import QUEUES, TWO, Journal, disagreement, work
 
 PROCESSES = 3
-SECONDS = float(os.environ.get("ATOMICITY_SECONDS", "6"))
+SECONDS = float(os.environ.get("ATOMICITY_SECONDS") or sample_size(9))
 PATIENCE = 120.0
 """Seconds that starting and stopping may take on a busy machine."""
 FIXTURES = {"sqlite": "tmp_path", "redis": "redis_url", "postgres": "postgres_url"}

@@ -12,6 +12,8 @@ from taskmq.web import job_search, sampler
 from taskmq.web.actions import ACTIONS
 from taskmq.worker import Worker
 
+pytestmark = pytest.mark.rotate("url")
+
 
 @pytest.fixture
 def shop(url, stack):

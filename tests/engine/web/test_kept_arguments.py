@@ -11,6 +11,8 @@ from taskmq.errors import DecodeError
 from taskmq.transport import Ack, Reservation
 from taskmq.worker import Worker
 
+pytestmark = pytest.mark.rotate("url")
+
 
 @pytest.fixture(params=["memory", "sqlite", "redis", "redis_without_lua", "postgres", "rabbitmq"])
 def url(request, tmp_path):

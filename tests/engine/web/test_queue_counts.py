@@ -16,6 +16,9 @@ from taskmq.testing import TransportWrapper
 from taskmq.transport import DeadLetter, Defer, Reservation, RetryLater
 from taskmq.web import create_app
 
+pytestmark = pytest.mark.rotate("app")
+
+
 FAILURE = Failure(type="builtins.ValueError")
 STORES = ["memory", "sqlite", "redis", "redis_without_lua", "postgres"]
 

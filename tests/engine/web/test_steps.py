@@ -18,6 +18,9 @@ from taskmq.testing import FakeClock, worker_for
 from taskmq.transport import Reservation
 from taskmq.worker import Worker
 
+pytestmark = pytest.mark.rotate("url")
+
+
 MARKUP = "<b>\x1b[2J</b>"
 
 

@@ -22,6 +22,9 @@ from taskmq.transport import Capabilities
 from taskmq.worker import Worker
 from taskmq.workflow import Workflow
 
+pytestmark = pytest.mark.rotate("app")
+
+
 S = JobState
 BIG = "x" * 5000
 

@@ -17,6 +17,9 @@ from taskmq.testing import TransportWrapper, worker_for
 from taskmq.transport import MAX_YIELDS, Capabilities, Release, Reservation
 from taskmq.workflow import Workflow, WorkflowRun, Workflows, WorkflowState
 
+pytestmark = pytest.mark.rotate("app")
+
+
 S = JobState
 
 

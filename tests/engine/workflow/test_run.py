@@ -15,6 +15,9 @@ from taskmq.states import JobState
 from taskmq.testing import worker_for
 from taskmq.workflow import Workflow, WorkflowRun
 
+pytestmark = pytest.mark.rotate("app")
+
+
 S = JobState
 
 

@@ -8,6 +8,9 @@ from tests.waiting import wait_for
 from celery import chord
 from celery.exceptions import MaxRetriesExceededError
 
+pytestmark = pytest.mark.rotate("site")
+
+
 TASKS = """
 @app.task(name="log_in", bind=True)
 def log_in(self, user, pin):

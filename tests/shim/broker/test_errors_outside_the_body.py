@@ -2,6 +2,9 @@
 
 import pytest
 
+pytestmark = pytest.mark.rotate("broker")
+
+
 PROBE = """
 from celery import Task, signals
 

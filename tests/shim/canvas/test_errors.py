@@ -13,6 +13,9 @@ import pytest
 from celery import chain, chord, group
 from celery.exceptions import ChordError, TaskRevokedError
 
+pytestmark = pytest.mark.rotate("url")
+
+
 Work = Callable[[], None]
 
 

@@ -17,6 +17,8 @@ from taskmq import JobState
 from taskmq.records import JobFilter
 from taskmq.worker import Worker
 
+pytestmark = pytest.mark.rotate("app")
+
 
 @pytest.fixture(params=["sqlite", "postgres", "redis", "redis+redis"])
 def app(request, tmp_path):
@@ -111,7 +113,6 @@ def test_a_hook_of_another_task_leaves_a_canvas_native(app, kind):
     assert engine_for(app).transport.get([result.id])[0].enqueued_at == last.enqueued_at
 
 
-@pytest.mark.pairs("app", "canvas")
 @pytest.mark.parametrize("kind", ["override", "signal"])
 @pytest.mark.parametrize(
     "canvas",
@@ -162,7 +163,6 @@ def test_a_router_function_is_called_when_the_step_is_published(app):
     ]
 
 
-@pytest.mark.pairs("app", "in_chain")
 @pytest.mark.parametrize("in_chain", [False, True])
 def test_retries_and_replacements_go_through_hooks(app, in_chain):
     app.actions = {"a": retry_twice, "b": lambda task: task.replace(app.step("c"))}
@@ -175,7 +175,6 @@ def test_retries_and_replacements_go_through_hooks(app, in_chain):
     assert [each.get(PATIENCE) for each in results] == (["c"] if in_chain else ["a", "c"])
 
 
-@pytest.mark.pairs("app", "stepwise")
 @pytest.mark.parametrize("stepwise", [False, True])
 def test_redelivery_after_publishing_repeats_no_step_and_no_join(app, stepwise):
     def fail_to_settle(self, *_):
@@ -263,7 +262,6 @@ def test_worker_hooks_keep_the_links_of_a_chain_that_ends_in_a_group(app):
         assert sorted(work(app)) == list("abcll")
 
 
-@pytest.mark.pairs("app", "has_backend")
 @pytest.mark.parametrize("has_backend", [True, False])
 def test_worker_hooks_keep_every_step_of_two_chords(app, has_backend):
     if not has_backend:

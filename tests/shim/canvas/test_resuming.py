@@ -16,6 +16,8 @@ from taskmq.records import JobFilter
 from taskmq.worker import Worker
 from taskmq_celery.wire.job_pages import UNFINISHED
 
+pytestmark = pytest.mark.rotate("url")
+
 
 @pytest.fixture(autouse=True)
 def _poll_quickly(monkeypatch):
@@ -83,7 +85,6 @@ SHAPES = {
 }
 
 
-@pytest.mark.pairs("url", "shape")
 @pytest.mark.parametrize("shape", SHAPES)
 def test_a_saved_signature_continues_its_canvas(t, webhook, until, shape):
     build, expected = SHAPES[shape]
@@ -95,7 +96,6 @@ def test_a_saved_signature_continues_its_canvas(t, webhook, until, shape):
     assert result.get(timeout=1) == expected
 
 
-@pytest.mark.pairs("url", "shape")
 @pytest.mark.parametrize("shape", SHAPES)
 def test_a_task_may_send_its_signature_before_it_ends(t, webhook, until, shape):
     build, expected = SHAPES[shape]
@@ -133,7 +133,6 @@ def test_a_chord_outlasts_a_failing_backend(app, t, webhook, until, monkeypatch,
     assert result.get(timeout=1) == 13
 
 
-@pytest.mark.pairs("url", "shape")
 @pytest.mark.parametrize("backend", ["rpc://", None])
 @pytest.mark.parametrize("shape", ["part", "chain in a header"])
 def test_a_chord_resumes_without_a_backend_that_workers_read(

@@ -12,6 +12,9 @@ from celery import chain, chord, group, signature
 from celery._bridge.engine import engine_for
 from celery.canvas import _chain
 
+pytestmark = pytest.mark.rotate("url")
+
+
 Value = Callable[[Any], Any]
 
 CANVASES: dict[str, tuple[Callable[[Any], Any], Any]] = {
