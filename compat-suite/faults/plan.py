@@ -11,23 +11,13 @@ from .setups import SETUPS
 from .workloads import WORKLOADS
 
 SHORT = (
-    "redis/healthy",
-    "redis/pause",
     "redis/reset",
-    "redis/wiped",
     "redis/sigterm-reset",
     "redis/twenty-clients",
-    "rabbitmq/memory-alarm",
     "rabbitmq/crash",
     "sqs-fifo/healthy",
 )
 """The setups and conditions that CI runs."""
-NOT_IN_SHORT = (
-    "redis/healthy",
-    "redis/pause/acks-early",
-    "redis/wiped/acks-early",
-)
-"""Scenarios whose workloads CI runs on the same setup under another condition."""
 
 
 @dataclass(frozen=True)
@@ -81,5 +71,4 @@ def select(
         and (not conditions or each.condition in conditions)
         and (not workloads or not set(workloads).isdisjoint(each.workloads))
         and (not short or f"{each.setup}/{each.condition}" in SHORT)
-        and not (short and each.name in NOT_IN_SHORT)
     ]

@@ -77,6 +77,7 @@ def test_the_import_contracts_are_kept() -> None:
     assert run.returncode == 0, run.stdout + run.stderr
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("contract", "file", "line"), PLANTED)
 def test_a_planted_import_breaks_its_contract(broken_contracts, contract, file, line):
     module = file.removesuffix(".py").replace("/", ".")

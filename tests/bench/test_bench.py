@@ -31,6 +31,7 @@ def bench(*arguments: str) -> Any:
     return json.loads(run.stdout)
 
 
+@pytest.mark.extended
 def test_every_workload_runs() -> None:
     said = bench("--store", "memory", "--jobs", "3", "--rounds", "1")
     assert {run["workload"] for run in said["runs"]} == set(JOBS)
@@ -173,6 +174,7 @@ def test_a_leak_is_told_from_noise(leak: int, flat: bool) -> None:
     assert verdict.bytes_a_job == pytest.approx(leak, abs=60)
 
 
+@pytest.mark.extended
 def test_a_fleet_is_measured() -> None:
     row = dict(zip(fleet.HEADER, fleet.measure("redis", 3, 0.25, 0.05), strict=True))
     assert row["jobs"] == "3"

@@ -14,10 +14,14 @@ def test_redis_without_lua(case, conform, redis_without_lua_server):
 
 
 GRAPHS = [case for case in cases(CAPABILITIES) if {"dependencies", "workflows"} & {*case.needs}]
+SAMPLED = [
+    pytest.param(case, marks=pytest.mark.extended if number % 2 else ())
+    for number, case in enumerate(GRAPHS)
+]
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("case", GRAPHS, ids=str)
+@pytest.mark.parametrize("case", SAMPLED, ids=str)
 def test_with_all_edges_outside_the_record(case, conform, redis_without_lua_url, monkeypatch):
     monkeypatch.setattr(working_set, "MAX_INLINE_EDGES", 0)
     conform(case, f"{redis_without_lua_url}?namespace={{case}}")

@@ -16,7 +16,12 @@ pytestmark = pytest.mark.integration
         pytest.param(
             CELERY, "../..[postgres] django gunicorn", id="celery", marks=pytest.mark.extended
         ),
-        pytest.param(FASTAPI, "../../taskmq_core -r requirements.txt", id="fastapi"),
+        pytest.param(
+            FASTAPI,
+            "../../taskmq_core -r requirements.txt",
+            id="fastapi",
+            marks=pytest.mark.extended,
+        ),
     ],
 )
 def test_an_installed_shop_ships_an_order_and_sends_a_mailing(

@@ -104,7 +104,9 @@ def test_workers_recover_from_lost_listener_connections(hurt: Scene, measured: M
 # -- failover ----------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("trouble", ["killed", "black-holed"])
+@pytest.mark.parametrize(
+    "trouble", [pytest.param("killed", marks=pytest.mark.extended), "black-holed"]
+)
 def test_jobs_in_flight_survive_a_failover_to_a_standby(
     tmp_path: Path, require_server: Callable[[str], Path], measured: Measured, trouble: str
 ) -> None:

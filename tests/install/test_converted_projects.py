@@ -75,6 +75,7 @@ def test_locked_project(sandbox, convert, tool):
     assert_installed(sandbox)
 
 
+@pytest.mark.extended
 def test_poetry_tables(sandbox, convert):
     (sandbox.folder / "pyproject.toml").write_text(POETRY_TABLE)
     follow(sandbox, "poetry lock")

@@ -41,6 +41,7 @@ def test_swap_roll_back_and_swap_again(sandbox, sources, installer, source, rele
     sandbox.assert_runs(SHIM)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("installer", "source"), UPGRADES)
 def test_upgrade_from_three_distributions(sandbox, sources, released_folders, installer, source):
     """The old distributions can stay installed, and with them the modules that have moved since."""

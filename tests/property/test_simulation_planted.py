@@ -527,6 +527,7 @@ PLANTS: list[tuple[Callable[[Patch], None], set[Rule], int | range]] = [
 ]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("plant", "rules", "seeds"),
     [

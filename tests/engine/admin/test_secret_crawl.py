@@ -118,7 +118,11 @@ def plant(app, name, tmp_path):
         pytest.param("iban", {"secret_names": ("iban",)}, marks=pytest.mark.extended),
         # The jobs also have a secret under a default name, `api_key`.
         ("iban", {"secret_names": ("iban",), "keep_arguments": 1000}),
-        ("pin", {"redact": f"{__name__}:hide_pin", "keep_arguments": 1000}),
+        pytest.param(
+            "pin",
+            {"redact": f"{__name__}:hide_pin", "keep_arguments": 1000},
+            marks=pytest.mark.extended,
+        ),
     ],
 )
 def test_a_native_app_shows_the_secret_nowhere(make_shop, tmp_path, capsys, name, settings):

@@ -42,8 +42,14 @@ def django_6_python(request, recent_python, tmp_path_factory):
     return python
 
 
-@pytest.mark.pairs("django_6_python", "store")
-@pytest.mark.parametrize("store", ["sqlite", "redis", "postgres"])
+@pytest.mark.parametrize(
+    "store",
+    [
+        pytest.param("sqlite", marks=pytest.mark.extended),
+        pytest.param("redis", marks=pytest.mark.extended),
+        "postgres",
+    ],
+)
 def test_the_backend_works_with_django_6(project, django_6_python, store, request):
     project.python = django_6_python
     url = "sqlite:///jobs.db" if store == "sqlite" else request.getfixturevalue(f"{store}_url")

@@ -26,6 +26,7 @@ def running(sandbox, command, **options):
         process.stop()
 
 
+@pytest.mark.extended
 def test_the_installed_example_runs_a_job(tmp_path, redis_url):
     sandbox = Sandbox(shutil.copytree(TOP / "examples" / "litestar", tmp_path / "litestar"))
     core = f"{TOP / 'taskmq_core'}[redis]"
