@@ -6,8 +6,8 @@ BIN := .venv/bin
 ARGS ?=
 # Tests often wait for a process or a server, so more workers than CPUs keep the CPUs busy. A file stays in one
 # process, where its tests share workers and servers.
-SPARE_WORKERS = 2
-test-system-stages: SPARE_WORKERS = 3
+SPARE_WORKERS = 1
+test-system-stages test-full-stages: SPARE_WORKERS = 3
 PARALLEL = -n $$(( $$(getconf _NPROCESSORS_ONLN) + $(SPARE_WORKERS) )) --dist loadfile --no-loadscope-reorder
 COSTS = $${TEST_COSTS:+"--costs=$$TEST_COSTS"}
 QUICK := not system and not extended

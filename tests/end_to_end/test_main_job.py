@@ -7,9 +7,6 @@ import pytest
 from tests import services
 from tests.waiting import PATIENCE
 
-pytestmark = pytest.mark.real_start
-
-
 NATIVE = """
 import os
 from taskmq import App, Config, RemoteError, Retry, current_task
@@ -59,7 +56,13 @@ def produce(timeout):
     return [each.get(timeout) for each in (plain, retried, joined)], type(error) is TypeError
 """
 PRODUCE = f"import json, proj; print(json.dumps(proj.produce({PATIENCE})))"
-STORES = ["sqlite", "redis", "redis_without_lua", "postgres", "rabbitmq"]
+STORES = [
+    "sqlite",
+    pytest.param("redis", marks=pytest.mark.real_start),
+    "redis_without_lua",
+    "postgres",
+    "rabbitmq",
+]
 
 
 @pytest.fixture
@@ -102,12 +105,13 @@ def test_a_celery_program(request, launcher, start_service, broker):
     run_program(launcher, CELERY, worker, **variables)
 
 
+@pytest.mark.real_start
 @pytest.mark.pairs("command", "pool")
 @pytest.mark.system
 @pytest.mark.parametrize("pool", ["solo", "threads", "asyncio"])
 @pytest.mark.parametrize("command", ["taskmq", "celery"])
 def test_the_other_pools_start_in_a_new_interpreter(launcher, redis_url, command, pool):
-    """The tests above use the process pools, and green pools are never forked."""
+    """The tests above start the process pools on Redis, and green pools are never forked."""
     source = NATIVE if command == "taskmq" else CELERY
     worker = [command, "-A", "proj:app", "worker", "-P", pool]
     run_program(launcher, source, worker, BROKER=redis_url, BACKEND=redis_url, OPTIONS="{}")

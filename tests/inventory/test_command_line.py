@@ -6,9 +6,6 @@ from urllib.parse import urlsplit
 import pytest
 import redis
 
-pytestmark = pytest.mark.real_start
-
-
 shows = pytest.mark.shows
 
 LOADER = """

@@ -45,7 +45,13 @@ PRELOADS = {
     "celery": CELERY,
     "taskmq_migrate": ("taskmq_migrate.cli.main",),
     # The others are combined with these, as in "taskmq django".
-    "django": ("django.core.management", "django.db.migrations", "django.db.models", "django.urls"),
+    "django": (
+        "django.contrib.admin",
+        "django.core.management",
+        "django.db.migrations",
+        "django.db.models",
+        "django.urls",
+    ),
     "fastapi": ("fastapi", "sqlalchemy.dialects.postgresql", "sqlalchemy.ext.asyncio"),
     "pytest": ("pytest", "unittest.mock"),
     "sqs": ("kombu.transport.SQS",),

@@ -14,7 +14,7 @@ from celery import Celery
 from celery._bridge.app.lookup import find_app
 from celery.bin.celery import celery
 
-pytestmark = [pytest.mark.integration, pytest.mark.real_start]
+pytestmark = [pytest.mark.integration]
 
 MODULES = {
     "flat.py": """

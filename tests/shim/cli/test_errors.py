@@ -16,7 +16,7 @@ from click.testing import CliRunner
 from celery import Celery, _state
 from celery.bin.celery import celery
 
-pytestmark = [pytest.mark.integration, pytest.mark.real_start]
+pytestmark = [pytest.mark.integration]
 
 
 def refused(done: subprocess.CompletedProcess[str], code: int, message: str) -> None:
