@@ -18,7 +18,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-BUSY_PERCENT = 85.0
+BUSY_PERCENT = 90.0
 SAMPLE_SECONDS = 0.5
 SAMPLE_LIFETIME = 2.0
 """Seconds for which an idle sample admits tests, so that short ones do not each wait for one."""

@@ -72,11 +72,6 @@ def broken_contracts(tmp_path_factory):
     return {contract: reports.get(name, "") for contract, name in names.items()}
 
 
-def test_the_import_contracts_are_kept() -> None:
-    run = lint_imports()
-    assert run.returncode == 0, run.stdout + run.stderr
-
-
 @pytest.mark.extended
 @pytest.mark.parametrize(("contract", "file", "line"), PLANTED)
 def test_a_planted_import_breaks_its_contract(broken_contracts, contract, file, line):

@@ -15,9 +15,6 @@ from pathlib import Path
 
 import pytest
 
-pytestmark = pytest.mark.rotate("store")
-
-
 TASKS = """
 import sys
 from taskmq import App, Config

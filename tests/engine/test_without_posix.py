@@ -9,7 +9,7 @@ from tests.launcher import Process
 from tests.waiting import PATIENCE
 from tests.windows.posix_names import HIDE
 
-pytestmark = [pytest.mark.real_start, pytest.mark.rotate("store")]
+pytestmark = pytest.mark.real_start
 
 
 NATIVE = """

@@ -2,9 +2,6 @@
 
 import pytest
 
-pytestmark = pytest.mark.rotate("broker")
-
-
 PROBE = """
 from celery import Task, signals
 

@@ -6,9 +6,6 @@ let large arguments pile up. Retries are left out: as in Celery, `Retry` refers 
 
 import pytest
 
-pytestmark = pytest.mark.rotate("broker")
-
-
 SIZE = 100_000
 PROBE = f"""
 import gc, inspect

@@ -18,7 +18,7 @@ from celery._bridge.engine import engine_for
 from taskmq.worker import Worker
 
 
-@pytest.fixture(params=[pytest.param("memory", marks=pytest.mark.extended), "sqlite", "redis"])
+@pytest.fixture(params=["memory", "sqlite", "redis"])
 def url(request: pytest.FixtureRequest, tmp_path: Path) -> str:
     if request.param == "redis":
         return request.getfixturevalue("redis_url")

@@ -14,6 +14,9 @@ from celery import chain, chord, group
 from celery.canvas import _chain
 from celery.exceptions import ChordError, ImproperlyConfigured
 
+pytestmark = pytest.mark.rotate("url")
+
+
 Value = Callable[[Any], Any]
 Work = Callable[[], None]
 

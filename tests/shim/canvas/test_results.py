@@ -13,6 +13,9 @@ import pytest
 from celery import chain, chord, group, signature
 from celery.result import AsyncResult, GroupResult, ResultSet, result_from_tuple
 
+pytestmark = pytest.mark.rotate("url")
+
+
 Value = Callable[[Any], Any]
 Work = Callable[[], None]
 

@@ -7,7 +7,7 @@ import pytest
 from celery import Celery
 from celery.events.state import State
 
-pytestmark = [pytest.mark.rotate("broker"), pytest.mark.integration, pytest.mark.system]
+pytestmark = [pytest.mark.integration, pytest.mark.system]
 
 TASKS = """
 import os, time

@@ -4,9 +4,6 @@ import pytest
 
 from celery import Celery, chord, group
 
-pytestmark = pytest.mark.rotate("broker")
-
-
 EVERYTHING = "show(compare(WITHOUT_CHORDS | WITH_CHORDS))"
 JOINS = [("redis", "redis"), ("rabbitmq", "django-db"), ("rabbitmq", "file")]
 

@@ -3,7 +3,7 @@
 import pytest
 from tests.real_celery import celery_folder
 
-pytestmark = [pytest.mark.integration, pytest.mark.rotate("options")]
+pytestmark = pytest.mark.integration
 
 TASKS = """
 app.conf.update(include=["library"], broker_transport_options={options})

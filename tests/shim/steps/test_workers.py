@@ -13,7 +13,7 @@ from taskmq.envelope import load
 from taskmq.errors import JobFinished, UnknownJob
 from taskmq.records import JobFilter
 
-pytestmark = [pytest.mark.integration, pytest.mark.rotate("broker")]
+pytestmark = pytest.mark.integration
 
 
 def extended(*values):

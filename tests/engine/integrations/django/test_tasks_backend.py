@@ -9,9 +9,6 @@ import pytest
 from environment import interpreters
 from tests.conftest import unavailable
 
-pytestmark = pytest.mark.rotate("store")
-
-
 CORE = Path(__file__).parents[4] / "taskmq_core"
 UV = Path(sys.executable).with_name("uv")
 
