@@ -16,24 +16,19 @@ from taskmq.transports.amqp.capabilities import capabilities_of
 from taskmq.transports.amqp.options import parse
 from taskmq.transports.sqlite import SqliteTransport
 
+pytestmark = pytest.mark.system
+
+
 ORDER = {"fifo", "global_priority", "weighted_turns", "fair_turns"}
 CAPABILITIES = capabilities_of(
     Broker(parse("amqp://host/?state=sqlite:///jobs.db")), SqliteTransport.capabilities
 )
-DELIVERY = ("reserve", "settle", "retry", "lease", "defer")
-"""`make test` runs these facets. The others mostly check the store behind the broker."""
-
-
-def marks_of(number: int, case: Case) -> list[pytest.MarkDecorator]:
-    """CI checks the store alone with every case, and behind the broker with every third one."""
-    if case.facet in DELIVERY:
-        return []
-    is_in_ci = case.facet in SYSTEM_FACETS or number % 3 == 0
-    return [pytest.mark.system, *([] if is_in_ci else [pytest.mark.extended])]
-
-
+DELIVERY = ("reserve", "settle", "retry", "lease", "defer", *SYSTEM_FACETS)
+"""The other facets mostly check the store behind the broker, so CI runs every third case."""
 CASES = [
-    pytest.param(case, marks=marks_of(number, case))
+    pytest.param(
+        case, marks=pytest.mark.extended if number % 3 and case.facet not in DELIVERY else ()
+    )
     for number, case in enumerate(cases(CAPABILITIES))
 ]
 
