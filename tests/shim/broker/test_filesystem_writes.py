@@ -1,6 +1,8 @@
 """On ``filesystem://``, kombu's consumers never see a file that is still being written."""
 
+import os
 import sys
+from json import JSONDecodeError
 from pathlib import Path
 
 import pytest
@@ -34,6 +36,16 @@ def test_an_exchange_whose_first_binding_is_being_written_has_no_queues(channel)
     (channel.control_folder / "news.exchange").touch()
     producer.publish("unheard")
     assert [each.name for each in Path(channel.data_folder_out).iterdir()] == ["news.exchange"]
+
+
+@pytest.mark.parametrize(("text", "times"), [("", (0, 0)), ("[[", None)], ids=["empty", "cut off"])
+def test_publishing_to_a_damaged_exchange_raises(channel, text, times):
+    producer = Producer(channel, Exchange("orders", "direct"))
+    file = channel.control_folder / "orders.exchange"
+    file.write_text(text)
+    os.utime(file, times)
+    with pytest.raises(JSONDecodeError):
+        producer.publish("order", routing_key="orders")
 
 
 def test_a_failed_write_raises_and_leaves_no_file(channel):

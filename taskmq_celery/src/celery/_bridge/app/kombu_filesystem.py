@@ -19,6 +19,8 @@ from typing import Any
 from kombu.exceptions import ChannelError
 from kombu.utils.json import dumps
 
+from taskmq_celery.wire.broker.drivers.filesystem import WRITE_TIMEOUT
+
 __all__ = ("hide_unfinished_files",)
 
 
@@ -43,14 +45,16 @@ def _put(channel: Any, queue: str, payload: object, **_: object) -> None:
 
 
 def _allowing_empty_file(get_table: Callable[..., list[Any]]) -> Callable[..., list[Any]]:
-    """An exchange's file is empty until its first binding has been written."""
+    """An exchange's file is empty until its first binding has been written. One that stays empty
+    is damaged, and publishing to it must fail."""
 
     @wraps(get_table)
     def call(channel: Any, exchange: str) -> list[Any]:
         try:
             return get_table(channel, exchange)
         except JSONDecodeError as error:
-            if error.doc:
+            file = Path(channel.control_folder, f"{exchange}.exchange")
+            if error.doc or time.time() - file.stat().st_mtime > WRITE_TIMEOUT:
                 raise
         return []
 
