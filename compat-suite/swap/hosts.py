@@ -46,15 +46,18 @@ class Host:
         options = ("--constraint", str(REAL.constraints))
         self._run(uv, "pip", "install", "--python", self.venv, *options, *packages)
 
-    def copy_from(self, other: Host) -> None:
-        """Hard links are safe here because pip replaces files instead of editing them."""
-        shutil.copytree(other.venv, self.venv, symlinks=True, copy_function=os.link)
-
     def install(self, implementation: str) -> None:
-        rollback = ["pip", "install", f"celery==={REAL.version}"]
-        pip, *arguments = install_command() if implementation == SHIM else rollback
-        self._run(self.program(pip), *arguments)
-        self.implementation = implementation
+        """Run pip in a copy of the environment. Later hosts reuse it, as they would an image."""
+        if implementation == self.implementation:
+            return
+        copy = self.venv.with_name(f"{self.venv.name}-{implementation}")
+        if not copy.exists():
+            # Hard links are safe here because pip replaces files instead of editing them.
+            shutil.copytree(self.venv, copy, symlinks=True, copy_function=os.link)
+            rollback = ["pip", "install", f"celery==={REAL.version}"]
+            pip, *arguments = install_command() if implementation == SHIM else rollback
+            self._run(copy / "bin" / pip, *arguments)
+        self.venv, self.implementation = copy, implementation
 
     def _run(self, *command: str | Path) -> None:
         variables = os.environ | {"PYTHONPATH": "", "PYTHONDONTWRITEBYTECODE": ""}

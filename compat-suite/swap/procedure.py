@@ -32,16 +32,6 @@ FULL = Load(tasks=5000, producers=2, rate=6, soak=200)
 SHORT = Load(tasks=300, producers=1, rate=5, soak=15)
 
 
-def install(host: Host, implementation: str) -> None:
-    """Run pip in a copy of the host's environment. Later hosts reuse it, as they would an image."""
-    if implementation != host.implementation:
-        image = replace(host, venv=host.venv.with_name(f"{host.venv.name}-{implementation}"))
-        if not image.venv.exists():
-            image.copy_from(host)
-            image.install(implementation)
-        host.venv, host.implementation = image.venv, implementation
-
-
 class Procedure:
     def __init__(self, fleet: Fleet, load: Load, venvs: Path) -> None:
         self._fleet = fleet
@@ -74,7 +64,7 @@ class Procedure:
             self._fleet.each(Deployment.start, host)
 
     def _swap(self) -> None:
-        install(self._operator, SHIM)
+        self._operator.install(SHIM)
         self._run_celery("doctor")
         first, *others = self._workers
         self._restart([first], SHIM, CELERY_WIRE)
@@ -112,7 +102,7 @@ class Procedure:
             setting = f" with TASKMQ_WIRE={wire}" if wire else ""
             self._fleet.log(f"{host.name}: restart on {implementation}{setting}")
             self._fleet.each(Deployment.stop, host)
-            install(host, implementation)
+            host.install(implementation)
             self._fleet.each(Deployment.start, host, wire)
         self._fleet.each(Deployment.soak, self._load.soak)
 
