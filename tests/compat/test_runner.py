@@ -62,7 +62,6 @@ def seen(module_bench: Bench) -> Seen:
     return Seen(status, said, module_bench.found(), module_bench.request().folder)
 
 
-@pytest.mark.extended
 def test_unexpected_outcomes_set_the_exit_status(seen: Seen) -> None:
     assert seen.status == 1
 

@@ -125,6 +125,7 @@ class Page:
                 continue
             place = {"cwd": self.folder, "env": self.environ}
             with Process(arguments_of(command), **place) as process:
+                process.wait(50)
                 process.exit_code()
             wanted = expected.replace("…", "...")
             assert CHECKER.check_output(wanted, process.output, FLAGS), (

@@ -12,7 +12,7 @@ SECONDS = 10
 
 @pytest.fixture
 def proxy(redis_server: services.Redis) -> Iterator[Proxy]:
-    redis_server.cli("FLUSHALL")
+    redis_server.flush()
     with Proxy(redis_server) as running:
         yield running
 

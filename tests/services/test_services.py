@@ -12,6 +12,7 @@ import psycopg
 import pytest
 from tests import services
 from tests.servers import Run, StartService
+from tests.services.rabbitmq_boot import lean_boot_variables
 
 AWKWARD = "se:/"
 TOP = Path(__file__).parents[2]
@@ -134,3 +135,8 @@ def test_the_processes_of_a_run_share_one_server(require_server: Callable[[str],
     services.wait_until(lambda: not first.folder.parent.exists(), "the folder goes")
     with pytest.raises(OSError, match="refused"):
         first.answers()
+
+
+def test_rabbitmq_in_an_unknown_layout_gets_the_usual_boot(tmp_path):
+    server, epmd = tmp_path / "bin/rabbitmq-server", tmp_path / "bin/epmd"
+    assert lean_boot_variables(server, epmd, tmp_path / "code") == {}

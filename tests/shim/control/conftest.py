@@ -15,7 +15,7 @@ from tests.waiting import PATIENCE
 
 @pytest.fixture(scope="module")
 def shared(redis_server: services.Redis) -> Iterator[Any]:
-    redis_server.cli("FLUSHALL")
+    redis_server.flush()
     app = make_app(redis_server.url)
     with worker_of(app):
         yield app

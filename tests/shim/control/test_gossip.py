@@ -16,7 +16,7 @@ pytestmark = pytest.mark.integration
 
 
 def test_workers_discover_each_other_and_elect_one(redis_server: services.Redis) -> None:
-    redis_server.cli("FLUSHALL")
+    redis_server.flush()
     app = make_app(redis_server.url)
     seen: queue.SimpleQueue[tuple[str, str, str]] = queue.SimpleQueue()
     done: list[tuple[str, Any]] = []
