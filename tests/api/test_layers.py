@@ -42,13 +42,12 @@ PLANTED = [
 ]
 
 
-def lint_imports(sources: Path | None = None) -> subprocess.CompletedProcess[str]:
+def lint_imports(sources: Path) -> subprocess.CompletedProcess[str]:
     linter = Path(sys.executable).with_name("lint-imports")
-    path = {} if sources is None else {"PYTHONPATH": str(sources)}
     return subprocess.run(
         [linter, "--no-logo", "--no-cache"],
         cwd=TOP,
-        env=os.environ | path | {"COLUMNS": "500"},
+        env=os.environ | {"PYTHONPATH": str(sources), "COLUMNS": "500"},
         capture_output=True,
         text=True,
         timeout=60,
