@@ -6,6 +6,7 @@ import socket
 import pytest
 from tests import services
 from tests.inventory.deployment import ClientError
+from tests.waiting import wait_for_success
 
 SECOND_HOST = "127.0.0.2"
 USERS = ["user ann on >pw ~* &* +@all"]
@@ -79,9 +80,16 @@ def connect(site, url, **settings):
     site.client(f"backend = backend_with({url!r}, **{settings!r}); backend.get_state('one')")
 
 
+def connect_with_short_timeout(site, url, **settings):
+    """A busy server can exceed the timeout too."""
+    wait_for_success(
+        lambda: connect(site, url, redis_socket_timeout=0.5, **settings), ClientError, "a reply"
+    )
+
+
 @pytest.mark.shows("setting:redis_socket_timeout")
 def test_a_read_from_a_slow_server_times_out(site, proxy):
-    connect(site, proxy.url, redis_socket_timeout=0.5)
+    connect_with_short_timeout(site, proxy.url)
     proxy.delay(0.5)
     with pytest.raises(ClientError, match="TimeoutError: Timeout reading"):
         site.client("backend.get_state('one')")
@@ -89,10 +97,10 @@ def test_a_read_from_a_slow_server_times_out(site, proxy):
 
 @pytest.mark.shows("setting:redis_retry_on_timeout")
 def test_a_command_that_timed_out_is_repeated_on_request(site, proxy):
-    connect(site, proxy.url, redis_socket_timeout=0.5, redis_retry_on_timeout=True)
+    connect_with_short_timeout(site, proxy.url, redis_retry_on_timeout=True)
     proxy.strand()
     assert site.client("backend.client.ping()")
-    connect(site, proxy.url, redis_socket_timeout=0.5)
+    connect_with_short_timeout(site, proxy.url)
     proxy.strand()
     with pytest.raises(ClientError, match="TimeoutError"):
         site.client("backend.client.ping()")

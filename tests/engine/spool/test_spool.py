@@ -53,6 +53,10 @@ class Place:
 
     def heal(self) -> None:
         self.proxy.heal()
+        self.wait_until_stored()
+
+    def wait_until_stored(self) -> None:
+        """A healthy store can also exceed the publish timeout, for example as it creates tables."""
         wait_for(lambda: not self.file.waiting(), "an empty spool")
 
 
@@ -80,7 +84,7 @@ def stored(app: App) -> list[str]:
 
 
 def test_without_an_outage_there_is_no_file(place: Place) -> None:
-    app = place.app()
+    app = place.app(publish_timeout=PATIENCE)
     ids = echo(app, 1)
     assert stored(app) == ids
     assert not place.path.exists()
@@ -90,6 +94,7 @@ def test_without_an_outage_there_is_no_file(place: Place) -> None:
 def test_jobs_are_kept_in_an_outage_and_stored_in_order_after_it(place: Place) -> None:
     app = place.app()
     ids = echo(app, 0)
+    place.wait_until_stored()
     place.cut()
     for number in range(20):
         ids += echo(app, number, -number)
@@ -105,6 +110,7 @@ def test_jobs_are_kept_in_an_outage_and_stored_in_order_after_it(place: Place) -
 def test_only_the_first_job_waits_for_an_unresponsive_store(place: Place) -> None:
     app = place.app(publish_timeout=1.0)
     ids = echo(app, 0)
+    place.wait_until_stored()
     place.proxy.black_hole()
     began = time.monotonic()
     ids += echo(app, 1)
@@ -123,6 +129,7 @@ def test_only_the_first_job_waits_for_an_unresponsive_store(place: Place) -> Non
 def test_a_batch_whose_answer_was_lost_is_stored_once(place: Place) -> None:
     app = place.app()
     ids = echo(app, 0)
+    place.wait_until_stored()
     place.proxy.reset_after(0, services.Way.ANSWERS)
     ids += echo(app, 1, 2)
     place.heal()
@@ -207,7 +214,7 @@ def test_a_worker_forwards_the_jobs_of_a_dead_producer(place: Place) -> None:
     worker = Worker(app)
     thread = threading.Thread(target=worker.run)
     thread.start()
-    wait_for(lambda: not place.file.waiting(), "an empty spool")
+    place.wait_until_stored()
     assert app.result(ids[-1]).get(PATIENCE) == 9
     worker.stop()
     thread.join(PATIENCE)
@@ -222,7 +229,7 @@ def test_the_next_producer_forwards_leftover_jobs(place: Place) -> None:
     place.proxy.heal()
     after = place.app()
     new = echo(after, 3)
-    wait_for(lambda: not place.file.waiting(), "an empty spool")
+    place.wait_until_stored()
     assert sorted(stored(after)) == sorted(left + new)
 
 

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.shim.known_tasks import known
-from tests.waiting import PATIENCE, wait_for
+from tests.waiting import PATIENCE, wait_for, wait_for_success
 
 from celery import chord
 from taskmq.codec import Payload
@@ -317,8 +317,9 @@ def test_an_exchange_without_a_reply_keeps_no_task_leased(site, monkeypatch, is_
 def test_an_exchange_that_runs_after_its_timeout_leases_nothing(site, monkeypatch):
     """Its worker may have exited, and an at-most-once task would then never run."""
     app = site.app(broker_transport_options={"socket_timeout": 1})
-    step(app, "a").delay()
-    assert site.reserve(app, limit=0) == []
+    step(site.app(), "a").delay()
+    # A busy server can exceed the timeout too.
+    assert not wait_for_success(lambda: site.reserve(app, limit=0), TransportUnavailable, "a reply")
     send, requests = Server.send, []
 
     def held_up(*arguments):

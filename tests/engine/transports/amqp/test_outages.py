@@ -72,12 +72,22 @@ def vhost_url(server: services.RabbitMQ, request: pytest.FixtureRequest) -> Iter
     server.delete_vhost(name)
 
 
+def with_timeouts(vhost_url: str, folder: Path, seconds: float) -> str:
+    return (
+        f"{vhost_url}?publish_timeout={seconds}&connect_timeout={seconds}"
+        f"&state=sqlite:///{folder}/jobs.db"
+    )
+
+
 @pytest.fixture
 def url(vhost_url: str, tmp_path: Path) -> str:
-    return (
-        f"{vhost_url}?publish_timeout={PUBLISH_TIMEOUT}&connect_timeout={PUBLISH_TIMEOUT}"
-        f"&state=sqlite:///{tmp_path}/jobs.db"
-    )
+    return with_timeouts(vhost_url, tmp_path, PATIENCE)
+
+
+@pytest.fixture
+def impatient_url(vhost_url: str, tmp_path: Path) -> str:
+    """For tests that wait for a timeout. A healthy broker can exceed it too."""
+    return with_timeouts(vhost_url, tmp_path, PUBLISH_TIMEOUT)
 
 
 def opened(url: str) -> closing[AmqpTransport]:
@@ -190,13 +200,13 @@ def test_tls_requires_a_trusted_certificate(
 
 @pytest.mark.parametrize("is_used_before", [False, True])
 def test_the_transport_recovers_from_a_black_hole(
-    server: services.RabbitMQ, url: str, is_used_before: bool
+    server: services.RabbitMQ, impatient_url: str, is_used_before: bool
 ) -> None:
     """Packets disappear; no connection is reset."""
-    with services.Proxy(server) as proxy, opened(proxy.through(url)) as transport:
+    with services.Proxy(server) as proxy, opened(proxy.through(impatient_url)) as transport:
         if is_used_before:
             comes_by_message_again(transport)
-            transport.enqueue([job()])
+            enqueues_again(transport)
             time.sleep(1.1)  # the last answer must be too old to be trusted
         proxy.black_hole()
         refused(transport, "did not answer|did not confirm")
@@ -207,8 +217,10 @@ def test_the_transport_recovers_from_a_black_hole(
         comes_by_message_again(transport)
 
 
-def test_the_transport_recovers_from_a_memory_alarm(server: services.RabbitMQ, url: str) -> None:
-    with opened(url) as transport:
+def test_the_transport_recovers_from_a_memory_alarm(
+    server: services.RabbitMQ, impatient_url: str
+) -> None:
+    with opened(impatient_url) as transport:
         comes_by_message_again(transport)
         server.evaluate(ALARM.format("set", "{" + MEMORY + ", []}"))
         try:

@@ -39,7 +39,7 @@ def _wakes(store: RedisTransport) -> bool:
 
 def test_sentinels_resolve_the_master_after_a_failover(start_service: Start) -> None:
     group = start_service(services.SentinelSet)
-    store = open_store(f"{group.url}?namespace=shop&timeout=2")
+    store = open_store(f"{group.url}?namespace=shop")
     store.enqueue([job() for _ in range(3)])
     (held,) = store.exchange((), wanted()).deliveries
     assert _wakes(store)
