@@ -10,7 +10,6 @@ import inspect
 import os
 import sys
 from collections.abc import Callable, Iterable, Mapping
-from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
 
 from kombu import pools
@@ -18,6 +17,7 @@ from kombu.connection import Connection
 from kombu.entity import Exchange, Queue
 from kombu.messaging import Consumer, Producer
 
+from celery._bridge.app.cached import cached_property
 from celery._bridge.execution.retry_events import has_sent_event
 from celery._bridge.publishing.message_builder import arguments_of
 from celery._bridge.publishing.pooled_producer import PooledProducer
@@ -298,11 +298,12 @@ class AMQP:
     @property
     def producer_pool(self) -> Any:
         """Producers on the connections of ``app.pool``. A forked child has its own."""
-        if self._producer_pool is None or self._producer_pool[0] != os.getpid():
+        entry = self._producer_pool  # another thread may reset it
+        if entry is None or entry[0] != os.getpid():
             connections = self.app.pool
             pool = pools.ProducerPool(connections, limit=connections.limit, Producer=PooledProducer)
-            self._producer_pool = os.getpid(), pool
-        return self._producer_pool[1]
+            entry = self._producer_pool = os.getpid(), pool
+        return entry[1]
 
     publisher_pool = producer_pool
 

@@ -12,7 +12,7 @@ import warnings
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime, tzinfo
-from functools import cached_property, lru_cache
+from functools import lru_cache
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, ClassVar
 
@@ -20,6 +20,7 @@ from kombu.clocks import LamportClock
 from kombu.utils.imports import symbol_by_name
 from kombu.utils.uuid import uuid
 
+from celery._bridge.app.cached import cached_property
 from celery._bridge.app.configuration import Configured
 from celery._bridge.app.connections import Connected
 from celery._bridge.app.declared import Declared

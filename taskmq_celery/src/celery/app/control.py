@@ -9,12 +9,12 @@ from __future__ import annotations
 import logging
 import warnings
 from collections.abc import Callable, Iterable, Mapping
-from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from kombu import pidbox
 from kombu.matcher import match
 
+from celery._bridge.app.cached import cached_property
 from celery._bridge.app.configured import properly_configured
 from celery._bridge.control.revocation import revoke, revoke_stamped
 from celery._bridge.engine import purge

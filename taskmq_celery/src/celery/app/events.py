@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from functools import cached_property
 from typing import Any
 
+from celery._bridge.app.cached import cached_property
 from taskmq_celery.configuration.broker_urls import carries_control
 
 __all__ = ("Events",)

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable
-from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from celery.app.utils import Settings, Source
 from celery.exceptions import ImproperlyConfigured
 from celery.loaders import get_loader_cls
 from celery.utils.dispatch import Signal
+
+from .cached import cached_property
 
 if TYPE_CHECKING:
     from celery.loaders.base import BaseLoader

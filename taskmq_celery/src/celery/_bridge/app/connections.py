@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 from contextlib import AbstractContextManager, contextmanager, nullcontext
-from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 from kombu.exceptions import LimitExceeded
@@ -12,6 +11,7 @@ from kombu.utils.imports import symbol_by_name
 
 from taskmq_celery.wire.pool_timeout import pool_timeout_error
 
+from .cached import cached_property
 from .kombu_without_lua import tolerate_denied_scripts
 
 if TYPE_CHECKING:
@@ -176,14 +176,22 @@ class Connected:
     @property
     def pool(self) -> Any:
         """Connections for writing, ``broker_pool_limit`` of them. A forked child has its own."""
-        if self._pool is None or self._pool[0] != os.getpid():
-            self._pool = os.getpid(), self.amqp.connection_pool(self.conf.broker_pool_limit)
-            template = self._pool[1].connection
-            if self._confirms_publishes and template.transport.driver_name == "py-amqp":
-                from taskmq_celery.wire.amqp_publishers import watch_connections  # slow to import
+        pid, entry = os.getpid(), self._pool
+        if entry is None or entry[0] != pid:
+            created = self._new_pool()
+            entry = self._pool  # another thread may have finished first
+            if entry is None or entry[0] != pid:
+                entry = self._pool = pid, created
+        return entry[1]
 
-                watch_connections(template, confirm=True)
-        return self._pool[1]
+    def _new_pool(self) -> Any:
+        """A fully configured pool that has not connected yet."""
+        pool = self.amqp.connection_pool(self.conf.broker_pool_limit)
+        if self._confirms_publishes and pool.connection.transport.driver_name == "py-amqp":
+            from taskmq_celery.wire.amqp_publishers import watch_connections  # slow to import
+
+            watch_connections(pool.connection, confirm=True)
+        return pool
 
     def _confirm_publishes(self) -> None:
         """Make pooled producers wait for RabbitMQ's confirms, here and in forked children.

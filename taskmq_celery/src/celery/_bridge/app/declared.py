@@ -5,7 +5,6 @@ from __future__ import annotations
 import threading
 from collections import deque
 from collections.abc import Callable, Mapping
-from functools import cached_property
 from typing import TYPE_CHECKING, Any, cast
 
 from kombu.utils.imports import symbol_by_name
@@ -18,6 +17,8 @@ from celery.app.task import Header
 from celery.local import PromiseProxy, maybe_evaluate
 from celery.utils.dispatch import Signal
 from celery.utils.imports import gen_task_name
+
+from .cached import cached_property
 
 if TYPE_CHECKING:
     from celery.app import task as tasks_module
