@@ -61,9 +61,15 @@ def test_without_retry_the_worker_waits_at_startup_but_exits_after_a_loss(deploy
 def test_the_worker_exits_after_its_last_reconnection_attempt(deploy, broker):
     site = deploy(**broker.settings, broker_connection_max_retries=1)
     worker = site.worker()
-    broker.reset()  # the first attempt succeeds
-    worker.wait_for_output("Connection to broker lost")
     assert site.client(RUN_TASK) == 41
+    if "broker_transport_options" in broker.settings:
+        # Without Lua, an idle connection is replaced silently. This breaks it during a command.
+        broker.reset_after(0)
+        site.client("echo.delay(0).id")
+    else:
+        broker.reset()
+    worker.wait_for_output("Connection to broker lost")
+    assert site.client(RUN_TASK) == 41  # the first attempt has succeeded
     cut(broker)
     assert worker.exit_code() == 1
     assert "(1/1)" in worker.output

@@ -7,7 +7,6 @@ import signal
 import sqlite3
 import subprocess
 import sys
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -154,7 +153,7 @@ def test_a_second_signal_releases_running_jobs_and_logs_it(project: Project) -> 
     project.submit("tasks.slow", "--args", "[60]")
     wait_for((project.folder / "started").exists)
     worker.send(signal.SIGINT)
-    time.sleep(0.2)  # two of the same in one instant would count as one
+    worker.wait_for_output("stopping")  # two pending signals of one kind count as one
     worker.send(signal.SIGINT)
     assert worker.exit_code() == 130
     assert "1 left running, to run again" in worker.output
