@@ -16,6 +16,7 @@ from taskmq.records import Dropped
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, Delivery, Reservation, Settlement
 from taskmq.worker import Worker
+from taskmq.worker.leases.solo_watchdog import Watchdog
 
 RunWorker = Callable[..., Any]
 
@@ -162,8 +163,12 @@ def test_a_failing_hook_does_not_affect_the_worker(
     assert "on_dropped of the worker hook failed" in caplog.text
 
 
-def test_a_job_revoked_during_a_solo_batch_does_not_start(app: App, clock: FakeClock) -> None:
+def test_a_job_revoked_during_a_solo_batch_does_not_start(
+    app: App, clock: FakeClock, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """The loop is inside a job then, and hears of it only afterwards."""
+    # The watchdog runs on real time, and would release the batch on a busy machine.
+    monkeypatch.setattr(Watchdog, "release_waiting", lambda self: None)
     ran: list[int] = []
     revoked: list[Any] = []
     sink, hook = events_of(app), Slow(clock, 0)
