@@ -38,13 +38,24 @@ ASSUME = (
     "consumer_timeout.DEFAULT = {}\n"
 )
 KINDS = pytest.mark.parametrize("kind", ["classic", "quorum"])
+# RabbitMQ checks once a minute, and each check closes a channel again until the client has replied.
+# A short channel_tick_interval would leave the worker only that long, so these skip such a channel.
+FREQUENT_TIMEOUT_CHECKS = """
+    application:set_env(rabbit, channel_tick_interval, 86400000),
+    IsClosing = fun(C) -> (catch rabbit_channel:info(C, [state])) == [{state, closing}] end,
+    spawn(fun Check() ->
+        [C ! tick || C <- rabbit_channel:list_local(), not IsClosing(C)],
+        timer:sleep(200),
+        Check()
+    end),
+    ok"""
 
 
 @pytest.fixture(scope="module")
 def server(require_server):
     require_server(services.RabbitMQ.program)
     with services.RabbitMQ() as own:
-        own.evaluate("application:set_env(rabbit, channel_tick_interval, 200)")
+        own.evaluate(FREQUENT_TIMEOUT_CHECKS)
         own.evaluate(
             "application:set_env(rabbit, dead_letter_worker_publisher_confirm_timeout, 500)"
         )

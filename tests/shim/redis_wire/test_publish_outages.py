@@ -22,6 +22,8 @@ pytestmark = pytest.mark.integration
 
 ANSWERS, REQUESTS = services.Way.ANSWERS, services.Way.REQUESTS
 AT_ONCE = {"max_retries": 2, "interval_start": 0, "interval_step": 0, "interval_max": 0}
+WITH_LUA = {"lua": True}
+"""For tests with a short timeout: if the probe for Lua exceeds it, calls take another path."""
 
 
 def mark(app, text):
@@ -133,7 +135,8 @@ def test_a_worker_resumes_a_group_where_the_outage_stopped_it(site, proxy, monke
 @pytest.mark.parametrize("name", ["plain", "chain"])
 def test_a_producer_waits_through_a_pause(site, server, proxy, name, monkeypatch):
     monkeypatch.setattr(Options, "timeout", 0.1)
-    app, (call, runs) = producer(site, proxy, broker_connection_timeout=0.1), CALLS[name]
+    app = producer(site, proxy, broker_connection_timeout=0.1, broker_transport_options=WITH_LUA)
+    call, runs = CALLS[name]
     call(app), call(app)
     accepted = proxy.accepted
     server.pause()
@@ -176,7 +179,7 @@ def test_a_producer_that_ignores_the_result_does_not_wait(site, proxy, caplog):
 
 def test_a_producer_leaves_a_half_open_connection(site, proxy, monkeypatch):
     monkeypatch.setattr(Options, "timeout", 0.2)
-    app = producer(site, proxy)
+    app = producer(site, proxy, broker_transport_options=WITH_LUA)
     for number in range(3):
         if number == 2:
             proxy.strand()
@@ -185,7 +188,7 @@ def test_a_producer_leaves_a_half_open_connection(site, proxy, monkeypatch):
 
 
 def test_a_socket_timeout_ends_the_wait(site, proxy):
-    app = producer(site, proxy, broker_transport_options={"socket_timeout": 0.1})
+    app = producer(site, proxy, broker_transport_options={**WITH_LUA, "socket_timeout": 0.1})
     # A busy server can exceed the timeout too.
     wait_for_success(lambda: CALLS["chain"][0](app), OperationalError, "a first publish")
     proxy.stall()
