@@ -287,6 +287,39 @@ def test_an_interrupted_task_that_its_full_queue_refuses_is_logged_and_kept(site
     assert sorted(site.notes(6)) == ["0", "1", "2", "long", "long", "long done"]
 
 
+COPY_ARRIVES_AT_SHUTDOWN = """
+from taskmq_celery.wire.broker.drivers.rabbitmq.driver import RabbitMQDriver
+from taskmq_celery.wire.broker.drivers.rabbitmq.holding import HoldingQueues
+
+renew, take_copies, leave = HoldingQueues.renew, HoldingQueues.take_copies, RabbitMQDriver.leave
+
+def renew_once(self, queue, due):
+    if self.arrived:
+        print("the copy has arrived")
+    elif not self._awaited:
+        renew(self, queue, due)
+
+def leave_with_the_copy(self):
+    HoldingQueues.take_copies = take_copies
+    leave(self)
+
+HoldingQueues.renew, HoldingQueues.take_copies = renew_once, lambda self: {}
+RabbitMQDriver.leave = leave_with_the_copy
+"""
+
+
+def test_a_stopping_worker_discards_a_late_copy_of_a_finished_task(site, server):
+    """The copy would expire into the task's queue, and run again."""
+    site.configure("task_acks_late=True", COPY_ARRIVES_AT_SHUTDOWN, consumer_timeout=1.5)
+    site.send("block", "long")
+    worker = site.worker("-P", "threads")
+    worker.wait_for_output("the copy has arrived")
+    site.unblock()
+    assert worker.stop() == 0
+    assert site.notes() == ["long", "long done"]
+    assert (own_queues(server, site, "taskmq.held"), site.depth()) == ([], 0)
+
+
 def test_a_deleted_holding_queue_is_replaced_without_disturbing_the_task(site, server):
     site.configure("task_acks_late=True", consumer_timeout=1.5)
     site.send("block", "long")

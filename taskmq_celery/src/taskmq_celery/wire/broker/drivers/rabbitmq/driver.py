@@ -362,6 +362,7 @@ class RabbitMQDriver(Driver):
         self._starts.prune()
         deadline = time.monotonic() + LEAVE_TIMEOUT
         self._finish_background(deadline)
+        _ack_handles(self._adopt_copies())  # or a late copy of a finished task would run again
         self._holding.delete_if_empty()
         self._finish_background(deadline)
 
