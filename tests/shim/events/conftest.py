@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -54,10 +56,15 @@ class Listener:
             partial(Consumer, self._connection.channel()), receiver.channel
         )
         consumer.consume()
+        if self._connection.transport.driver_type == "redis":  # it subscribes on the first read
+            with suppress(TimeoutError):
+                self._connection.drain_events(timeout=0.01)
 
     def until(self, type: str, count: int = 1) -> list[dict[str, Any]]:
         """The events of that type, when there are so many."""
+        deadline = time.monotonic() + PATIENCE  # heartbeats keep a read from timing out
         while len(found := [each for each in self.events if each["type"] == type]) < count:
+            assert time.monotonic() < deadline, f"{count} of {type} did not come: {self.events}"
             self._connection.drain_events(timeout=PATIENCE)
         return found
 
