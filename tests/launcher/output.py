@@ -10,9 +10,9 @@ class Output:
     """Give `writer` to the process and close it. ``log`` is a file that gets a copy."""
 
     def __init__(self, log=None):
+        self._log = log.open("ab", buffering=0) if log else None  # its folder may be removed first
         self._reader, self.writer = os.pipe()
         os.set_blocking(self._reader, False)
-        self._log = log
         self._data = bytearray()
         self._position = 0
         self._has_ended = False
@@ -53,6 +53,8 @@ class Output:
             with self._changed:
                 self._drain()
         os.close(self._reader)
+        if self._log:
+            self._log.close()
 
     def _drain(self):
         """One read takes all that a pipe can hold."""
@@ -64,5 +66,4 @@ class Output:
             self._has_ended = not data
             self._changed.notify_all()
             if self._log:
-                with self._log.open("ab") as file:
-                    file.write(data)
+                self._log.write(data)

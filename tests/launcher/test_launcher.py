@@ -10,8 +10,9 @@ from pathlib import Path
 import psutil
 import pytest
 from tests.launcher import forks
+from tests.launcher.output import Output
 from tests.launcher.preloads import PRELOADS
-from tests.waiting import wait_for
+from tests.waiting import PATIENCE, wait_for
 
 pytestmark = pytest.mark.no_cover
 
@@ -239,3 +240,18 @@ def test_an_unknown_script_or_preload_is_named(launcher):
     launcher.preload = "flask"
     with pytest.raises(ValueError, match=r"one of taskmq, .* got 'flask'"):
         launcher.python("-c", "")
+
+
+def test_output_may_end_after_the_folder_of_its_log_is_removed(tmp_path):
+    """pytest removes a test's folder while the last output of its processes is being read."""
+    log = tmp_path / "logs" / "worker.log"
+    log.parent.mkdir()
+    output = Output(log)
+    os.write(output.writer, b"first\n")
+    assert output.text == log.read_text() == "first\n"
+    log.unlink()
+    log.parent.rmdir()
+    os.write(output.writer, b"last\n")
+    os.close(output.writer)
+    assert output.wait_for_end(PATIENCE)
+    assert output.text == "first\nlast\n"
