@@ -319,7 +319,8 @@ def test_an_exchange_that_runs_after_its_timeout_leases_nothing(site, monkeypatc
     app = site.app(broker_transport_options={"socket_timeout": 1})
     step(site.app(), "a").delay()
     # A busy server can exceed the timeout too.
-    assert not wait_for_success(lambda: site.reserve(app, limit=0), TransportUnavailable, "a reply")
+    taken = wait_for_success(lambda: site.reserve(app, limit=0), TransportUnavailable, "a reply")
+    assert taken == []
     send, requests = Server.send, []
 
     def held_up(*arguments):
