@@ -252,10 +252,23 @@ class Database:
             return
         ((self.version, is_supported),) = self.call(HAS_UNIQUE_AND_STEPS)
         if self.version == 1 and not is_supported:
-            raise SchemaMismatch(
-                f"{self.options.where}: schema {self.options.schema!r} has the functions of an "
-                f"older taskmq, which do not support {feature}; run: taskmq migrate-schema"
-            )
+            raise self._unsupported(feature)
+
+    def require_version(self, version: int, feature: str) -> None:
+        """Raise `SchemaMismatch` if the schema is older than the version that added a feature.
+        An older version is read again, so a migration needs no restart."""
+        if not self.version:
+            self.prepare()
+        if self.version < version:
+            ((self.version,),) = self.call("SELECT version FROM taskmq.meta")
+        if self.version < version:
+            raise self._unsupported(feature)
+
+    def _unsupported(self, feature: str) -> SchemaMismatch:
+        return SchemaMismatch(
+            f"{self.options.where}: schema {self.options.schema!r} has the functions of an "
+            f"older taskmq, which do not support {feature}; run: taskmq migrate-schema"
+        )
 
     def close(self) -> None:
         """Close the connections. Closing twice is allowed."""

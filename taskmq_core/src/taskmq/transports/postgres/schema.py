@@ -45,7 +45,7 @@ LACKS_IDENTITY = "SELECT 1 FROM pg_class WHERE oid = 'taskmq.meta'::regclass AND
 
 MIGRATIONS = {1: "0001_tables.sql"}
 """The files, by the schema version that they produce."""
-VERSION = 5
+VERSION = 6
 """Rises with every change to the tables or the functions."""
 
 
