@@ -279,3 +279,9 @@ def test_a_timestamp_in_place_of_seconds_warns_once(app, warnings, option, scale
         task.submit(**{option: time.time() * scale})
     (warning,) = warnings()
     assert "looks like a timestamp" in warning
+
+
+def test_a_queue_pattern_points_to_fair_keys(caplog):
+    Worker(App(Config()), queues=["tenant-*", "mail"]).run_until_idle()
+    (warning,) = [each for each in caplog.messages if "fair_key" in each]
+    assert "'tenant-*' is not a pattern" in warning

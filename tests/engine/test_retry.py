@@ -87,3 +87,32 @@ def test_an_interrupt_is_not_retried_by_default() -> None:
 def test_a_wrong_policy_is_refused(field: str, value: Any) -> None:
     with pytest.raises(ConfigError, match=f"^Retry.{field}"):
         Retry(**{field: value})
+
+
+def test_a_list_of_delays_gives_one_exact_retry_for_each():
+    policy = Retry(delays=[0, 10, "1m", "2h"])
+    assert [policy.delay_after(n, OSError()) for n in range(1, 6)] == [0, 10, 60, 7200, None]
+    assert hash(policy) == hash(Retry(delays=(0, 10, 60, 7200)))
+
+
+def test_the_last_of_the_delays_repeats_and_jitter_is_optional():
+    assert Retry(delays=[1, 5], max_attempts=None).delay_after(9, None) == 5
+    assert Retry(delays=[1, 5, 7, 9], max_attempts=3).delay_after(3, None) is None
+    assert Retry(delays=[8], jitter=True).delay_after(1, None, lambda: 0.0) == 4
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        {"delays": []},
+        {"delays": "5m"},
+        {"delays": [-1]},
+        {"delays": [None]},
+        {"delays": ["soon"]},
+        {"delays": [1], "base": 5},
+        {"backoff": [1, 5]},
+    ],
+)
+def test_bad_delays_are_refused(given):
+    with pytest.raises(ConfigError, match="delays"):
+        Retry(**given)

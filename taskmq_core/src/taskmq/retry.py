@@ -3,16 +3,23 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from typing import Literal
+from functools import wraps
+from typing import TYPE_CHECKING, Literal
 
+from .durations import Duration
 from .errors import ConfigError
 from .support.celery_words import explain_keywords
-from .support.units import Seconds, convert_durations, initially
+from .support.units import Seconds, convert_durations, initially, to_seconds
 from .support.validation import Check, count, not_negative, one_of, optional
 
 __all__ = ["DEFAULT_RETRY", "NamedRetry", "Retry", "policy_of_job"]
+
+if TYPE_CHECKING:
+    Delays = Sequence[Duration]
+else:  # the converted value, which a child process decodes
+    Delays = tuple[float, ...]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,6 +33,9 @@ class Retry:
     or ``base * factor ** (n - 1)`` (``exp``), capped at ``max_delay``. ``jitter=True`` multiplies
     it by a random factor from 0.5 to 1.5, and ``jitter="full"`` by one from 0 to 1.
 
+    ``delays=[10, "1m", "1h"]`` lists the delays instead. By default there is then one retry for
+    each, without jitter. With a higher ``max_attempts``, the last delay repeats.
+
     >>> Retry(max_attempts=5, backoff="exp", jitter=False).delay_after(3, OSError())
     4.0
     """
@@ -38,11 +48,17 @@ class Retry:
     jitter: bool | Literal["full"] = True
     retry_on: tuple[type[BaseException], ...] = (Exception,)
     give_up_on: tuple[type[BaseException], ...] = ()
+    delays: Delays | None = None
 
     def __post_init__(self) -> None:
         convert_durations(self, "base", "max_delay", label="Retry.")
         for name, check in _CHECKS.items():
             check(f"Retry.{name}", getattr(self, name))
+        if self.delays is not None:
+            object.__setattr__(self, "delays", _seconds_of(self.delays))
+            for name in ("backoff", "base", "factor", "max_delay"):
+                if getattr(self, name) != getattr(DEFAULT_RETRY, name):
+                    raise ConfigError(f"Retry.{name} has no effect beside delays: remove one")
 
     def delay_after(
         self,
@@ -57,7 +73,10 @@ class Retry:
         """
         if self.is_last(attempt) or (error is not None and not self.covers(error)):
             return None
-        delay = min(self.max_delay, self._backoff(attempt))
+        if self.delays is None:
+            delay = min(self.max_delay, self._backoff(attempt))
+        else:
+            delay = _seconds_of(self.delays)[:attempt][-1]
         if self.jitter == "full":
             return delay * draw()
         return delay * (0.5 + draw()) if self.jitter else delay
@@ -81,7 +100,28 @@ class Retry:
             return self.max_delay
 
 
-setattr(Retry, "__init__", explain_keywords(Retry.__init__))  # noqa: B010  # mypy forbids `=`
+def _seconds_of(delays: object) -> tuple[float, ...]:
+    if not isinstance(delays, Sequence) or isinstance(delays, (str, bytes)) or not delays:
+        raise ConfigError(f'Retry.delays must be a list such as [10, "1m", "1h"], got {delays!r}')
+    seconds = [to_seconds("each of Retry.delays", each) for each in delays]
+    for each in seconds:
+        not_negative("each of Retry.delays", each)
+    return tuple(map(float, seconds))
+
+
+def _with_defaults_for_delays(init: Callable[..., None]) -> Callable[..., None]:
+    """``__post_init__`` could not tell a default from the same value given explicitly."""
+
+    @wraps(init)
+    def initialize(*args: object, **given: object) -> None:
+        if (delays := given.get("delays")) is not None:
+            given = {"max_attempts": len(_seconds_of(delays)) + 1, "jitter": False, **given}
+        init(*args, **given)
+
+    return initialize
+
+
+setattr(Retry, "__init__", explain_keywords(_with_defaults_for_delays(Retry.__init__)))  # noqa: B010  # mypy forbids `=`
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -107,6 +147,12 @@ def _exceptions(name: str, value: object) -> None:
             raise ConfigError(f"{name} must contain exception classes, got {kind!r}")
 
 
+def _backoff(name: str, value: object) -> None:
+    if isinstance(value, (list, tuple)):
+        raise ConfigError(f"{name} takes a name; for a list, write Retry(delays={value!r})")
+    one_of("fixed", "linear", "exp")(name, value)
+
+
 def _jitter(name: str, value: object) -> None:
     if not isinstance(value, bool) and value != "full":
         raise ConfigError(f"{name} must be True, False or 'full', got {value!r}")
@@ -114,7 +160,7 @@ def _jitter(name: str, value: object) -> None:
 
 _CHECKS: dict[str, Check] = {
     "max_attempts": optional(count),
-    "backoff": one_of("fixed", "linear", "exp"),
+    "backoff": _backoff,
     "base": not_negative,
     "factor": not_negative,
     "max_delay": not_negative,

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import msgspec
@@ -26,12 +26,36 @@ PRUNE_CHANCE_BITS = 10
 
 
 class Progress(msgspec.Struct, frozen=True):
-    """A job's last progress report, with its attempt and time (epoch seconds)."""
+    """A job's last progress report, with its attempt and time (epoch seconds).
+
+    ``dict(progress)`` gives its fields. It can be a FastAPI response, or a pydantic model's field.
+    """
 
     state: str
     meta: Any
     attempt: int
     at: float
+
+    def __iter__(self) -> Iterator[tuple[str, Any]]:
+        return iter(msgspec.structs.asdict(self).items())
+
+    @classmethod
+    def __get_pydantic_core_schema__(cls, source: object, handler: object) -> object:
+        from pydantic_core import core_schema as schema  # only pydantic calls this
+
+        fields = schema.typed_dict_schema(
+            {
+                "state": schema.typed_dict_field(schema.str_schema()),
+                "meta": schema.typed_dict_field(schema.any_schema()),
+                "attempt": schema.typed_dict_field(schema.int_schema()),
+                "at": schema.typed_dict_field(schema.float_schema()),
+            }
+        )
+        return schema.no_info_wrap_validator_function(
+            lambda value, check: value if isinstance(value, cls) else cls(**check(value)),
+            fields,
+            serialization=schema.plain_serializer_function_ser_schema(dict, return_schema=fields),
+        )
 
 
 class Report(msgspec.Struct, frozen=True):

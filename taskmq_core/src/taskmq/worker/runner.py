@@ -379,6 +379,13 @@ class Worker:
         return report
 
     def _announce(self, session: Session) -> None:
+        for queue in self.queues:
+            if self.app.explains_mistakes and "*" in queue and queue not in self.app.queues():
+                logger.warning(
+                    "the queue name %r is not a pattern: only a queue with exactly this name is "
+                    "consumed. To share workers between tenants, use one queue and fair_key",
+                    queue,
+                )
         logger.info(
             "%s ready: queues %s, pool %s, concurrency %d",
             self.name,

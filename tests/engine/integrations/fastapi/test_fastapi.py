@@ -16,7 +16,7 @@ from fastapi import APIRouter, Depends, FastAPI, Header, Query, Request
 from fastapi.security import OAuth2PasswordBearer
 from fastapi.testclient import TestClient
 
-from taskmq import INJECTED, App, Config, ConfigError, JobState, current_task
+from taskmq import INJECTED, App, Config, ConfigError, JobState, Progress, current_task
 from taskmq.cli.main import main
 from taskmq.integrations.fastapi import lifespan_state, setup_taskmq
 from taskmq.worker import Worker
@@ -271,3 +271,20 @@ def test_max_concurrency_limits_jobs(api, app):
     work.submit_many([()] * 8)
     Worker(app).run_until_idle(timeout=30)
     assert (len(counts), max(counts)) == (8, 2)
+
+
+def test_a_route_can_return_progress():
+    app, api = App(Config(eager=True)), FastAPI()
+    job = app.task(name="upload")(lambda: current_task().progress("UP", {"done": [1]})).delay()
+    api.get("/plain")(lambda: job.progress)
+    api.get("/nested")(lambda: {"progress": job.progress})
+
+    @api.get("/typed")
+    async def typed() -> Progress | None:
+        return await job.aprogress()
+
+    client = TestClient(api)
+    fields = {"state": "UP", "meta": {"done": [1]}, "attempt": 1, "at": job.progress.at}
+    assert client.get("/plain").json() == client.get("/typed").json() == fields
+    assert client.get("/nested").json() == {"progress": fields}
+    assert '"attempt"' in client.get("/openapi.json").text
