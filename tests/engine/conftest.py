@@ -77,3 +77,10 @@ def run_worker() -> Iterator[RunWorker]:
     yield run
     for running in started:
         running.end()
+
+
+@pytest.fixture(params=["memory", "sqlite", "redis", "postgres"])
+def each_store(request, tmp_path):
+    """The URL of an empty store of each kind."""
+    local = {"memory": "memory://", "sqlite": f"sqlite:///{tmp_path}/jobs.db"}
+    return local.get(request.param) or request.getfixturevalue(f"{request.param}_url")

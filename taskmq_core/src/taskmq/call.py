@@ -70,7 +70,7 @@ class Pattern(NamedTuple):
     policy: TaskPolicy
     options: Options
     envelope: Envelope
-    """The fields in `taskmq.envelope.OWN` are not set yet."""
+    """The fields in `taskmq.envelope.OWN` are not set yet, apart from the option ``after``."""
     capacity: Capacity | None
 
 
@@ -99,7 +99,9 @@ class Call(msgspec.Struct, Generic[R], frozen=True):
 
     def options(self, **options: Any) -> Call[R]:
         """A copy with these options changed. Raises `ConfigError` for an unknown one."""
-        Options.of(options)
+        checked = Options.of(options)
+        if "after" in options:  # it may be an iterator
+            options["after"] = checked.after
         return msgspec.structs.replace(self, with_=replace(self.with_, **options))
 
     def with_arguments(self, /, *args: Any, **kwargs: Any) -> Call[R]:

@@ -206,9 +206,15 @@ class Result(Generic[R]):
 
         Return false if it is finished or unknown. ``by`` records who asked (default ``user@host``).
         With ``terminate``, a job in the processes pool has its child process killed; in other pools
-        it is only asked to stop.
+        it is only asked to stop. The jobs that it waits for in a workflow go on, with a warning.
         """
-        return revoke_ids(self.app.job_store, [self.id], terminate=terminate, by=author(by))[0]
+        store = self.app.job_store
+        (is_revoked,) = revoke_ids(store, [self.id], terminate=terminate, by=author(by))
+        if is_revoked and self.app.explains_mistakes:
+            from .admin.revoked_jobs import warn_if_workflow_goes_on  # most programs never revoke
+
+            warn_if_workflow_goes_on(store, self.id)
+        return is_revoked
 
     def signal(
         self,
@@ -332,6 +338,10 @@ class Result(Generic[R]):
         task = self._task or self.app.tasks.find(record.task)
         hint = task.result_type if task else None
         return cast("R", value if hint is None else convert(value, hint, self.app.codecs.adapters))
+
+    def _awaited_id(self) -> str:
+        """For the option ``after``."""
+        return self.id
 
     def __str__(self) -> str:
         return self.id

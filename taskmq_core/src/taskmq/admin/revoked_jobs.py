@@ -1,18 +1,22 @@
-"""Release what a revoked job still holds: its awaited children and its dedup key."""
+"""Follow up a revocation: release what the job still holds, and warn of what goes on."""
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Sequence
+from contextlib import suppress
 
 from taskmq.envelope import load
-from taskmq.errors import MessageError
+from taskmq.errors import MessageError, TransportError
 from taskmq.model import step_records
 from taskmq.model.deliveries import DEDUP_PREFIX
 from taskmq.records import JobRecord
 from taskmq.states import JobState
 from taskmq.transport import Transport
 
-__all__ = ["release_revoked"]
+__all__ = ["release_revoked", "warn_if_workflow_goes_on"]
+
+logger = logging.getLogger("taskmq.mistakes")
 
 
 def release_revoked(store: Transport, job_ids: Sequence[str], *, terminate: bool = False) -> None:
@@ -28,6 +32,19 @@ def release_revoked(store: Transport, job_ids: Sequence[str], *, terminate: bool
                 answers = store.revoke(children, terminate=terminate, by=f"job {job.id}")
                 revoked += [child for child, done in zip(children, answers, strict=True) if done]
         job_ids = revoked
+
+
+def warn_if_workflow_goes_on(store: Transport, job_id: str) -> None:
+    """The id of a chain is that of its last step, so its caller may mean to stop all steps."""
+    with suppress(TransportError):
+        (job,) = store.get([job_id])
+        if job and job.pending and (job.workflow or job.delegated_to):
+            logger.warning(
+                "only job %s was revoked: the jobs that it waited for go on. To stop them too, "
+                "call app.revoke(workflow=%r)",
+                job.id,
+                job.workflow or job.id,
+            )
 
 
 def _dedup_key(job: JobRecord) -> str | None:

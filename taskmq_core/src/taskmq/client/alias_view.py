@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from taskmq.model.aliases import KIND
+from taskmq.model.aliases import jobs_of
 from taskmq.model.forwarding import ForwardingTransport
 from taskmq.records import JobRecord
 
@@ -16,7 +16,7 @@ class StoreWithAliases(ForwardingTransport):
 
     def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
         found = dict(zip(job_ids, self.inner.get(job_ids), strict=True))
-        if jobs := self._jobs_of([job_id for job_id in found if found[job_id] is None]):
+        if jobs := jobs_of(self.inner, [job_id for job_id in found if found[job_id] is None]):
             found |= zip(jobs, self.inner.get(list(jobs.values())), strict=True)
         return [found[job_id] for job_id in job_ids]
 
@@ -25,13 +25,9 @@ class StoreWithAliases(ForwardingTransport):
     ) -> list[bool]:
         answers = self.inner.revoke(job_ids, terminate=terminate, by=by)
         pairs = list(zip(job_ids, answers, strict=True))
-        jobs = self._jobs_of([job_id for job_id, is_done in pairs if not is_done])
+        jobs = jobs_of(self.inner, [job_id for job_id, is_done in pairs if not is_done])
         if not jobs:
             return answers
         again = self.inner.revoke(list(jobs.values()), terminate=terminate, by=by)
         by_alias = dict(zip(jobs, again, strict=True))
         return [by_alias.get(job_id, is_done) for job_id, is_done in pairs]
-
-    def _jobs_of(self, ids: Sequence[str]) -> dict[str, str]:
-        found = self.inner.documents(KIND, ids) if ids else []
-        return {each.name: each.data.decode() for each in found}

@@ -8,7 +8,13 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from taskmq.config import Config
 from taskmq.envelope import Envelope, Sealed, is_debounced
-from taskmq.errors import ConfigError, IdempotencyConflict, TransportUnavailable, WrongDatabase
+from taskmq.errors import (
+    ConfigError,
+    IdempotencyConflict,
+    TransportUnavailable,
+    UnknownDependency,
+    WrongDatabase,
+)
 from taskmq.events import Emitter, JobSubmitted
 from taskmq.model.documents import DocumentChange
 from taskmq.model.payload_references import OFFLOADED
@@ -89,6 +95,10 @@ def store_jobs(
         from taskmq.model.repeated_calls import retry_conflict
 
         stored = retry_conflict(enqueue, sealed, conflict)
+    except UnknownDependency:
+        if (resolved := _with_stored_dependencies(to, sealed)) is None:
+            raise
+        stored = enqueue(sealed := resolved)
     for answer in stored:
         if not answer.created and to.reuses_revoked_ids and not has_new_ids:
             from taskmq.model.repeated_calls import reuse_ids  # most calls make a new job
@@ -117,6 +127,20 @@ def submitted_event(
         key=to.masked(key, job.envelope) if key and to is not None else key,
         created=stored.created,
     )
+
+
+def _with_stored_dependencies(to: Destination, sealed: Sequence[Sealed]) -> list[Sealed] | None:
+    """A handle's id can be an alias, or its job can still be in the outbox. Return the batch with
+    ids that the store has, or ``None`` if one is unknown."""
+    from taskmq.model.earlier_jobs import outside_ids, with_stored_ids  # rarely needed
+
+    ids = outside_ids(sealed)
+    if not ids or not all(to.job_store.get(ids)):
+        return None
+    if to.outbox is not None:
+        to.outbox.flush(lambda: all(to.transport.get(ids)))
+    jobs = zip(ids, to.job_store.get(ids), strict=True)
+    return with_stored_ids(sealed, {one: job.id for one, job in jobs if job and job.id != one})
 
 
 def _enqueue(

@@ -15,6 +15,7 @@ from taskmq.config import Config
 from taskmq.envelope import (
     DAY,
     VERSION,
+    Dependency,
     Envelope,
     Sealed,
     embed,
@@ -61,7 +62,7 @@ class EnvelopeBuilder:
         pattern = self._pattern(call, now)
         own = self._arguments(call, call.with_.codec or call.task.policy.codec)
         if call.after or call.feeds:
-            own["after"], own["feeds"] = call.after, call.feeds
+            own["after"], own["feeds"] = (*call.after, *pattern.envelope.after), call.feeds
         job_id = call.id or call.with_.id or self.new_id(now)
         envelope = replace(pattern.envelope, id=job_id, enqueued_at=now, **own)
         if self._offload is not None:
@@ -127,7 +128,7 @@ class EnvelopeBuilder:
                 envelopes.append(replace(pattern, id=job_id, enqueued_at=now, args=Raw(args)))
                 continue
             if call.after or call.feeds:
-                own["after"], own["feeds"] = call.after, call.feeds
+                own["after"], own["feeds"] = (*call.after, *pattern.after), call.feeds
             envelopes.append(replace(pattern, id=job_id, enqueued_at=now, **own))
         return envelopes
 
@@ -225,6 +226,7 @@ class EnvelopeBuilder:
             key_ttl=_or(options.key_ttl, config.key_ttl),
             store_result=_or(options.store_result, _or(policy.store_result, config.store_results)),
             result_ttl=_or(options.result_ttl, _or(policy.result_ttl, config.result_ttl)),
+            after=tuple(map(Dependency, options.after or ())),
             run_if=call.run_if,
             workflow=call.workflow,
             fail_fast=call.fail_fast,

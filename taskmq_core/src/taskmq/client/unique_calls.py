@@ -30,6 +30,11 @@ def unique_of(
     key = computed or key_of("unique", call, policy.unique)
     if key is None:
         return None, eta
+    if call.with_.after:
+        raise ConfigError(
+            f"{name}: a unique call cannot take after=, because it may be merged into a job that "
+            "does not wait. Add unique=False to the call's options"
+        )
     identifier(f"{name}: the unique key", key)
     result_ttl = _own_result_ttl(call, config)
     if policy.debounce is None:

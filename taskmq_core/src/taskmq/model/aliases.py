@@ -14,7 +14,7 @@ from taskmq.transport import Enqueued, Transport
 from .documents import DocumentChange
 from .ids import new_id
 
-__all__ = ["KIND", "prune", "save"]
+__all__ = ["KIND", "jobs_of", "prune", "save"]
 
 KIND = "alias"
 PAGE = 1000
@@ -29,6 +29,12 @@ def save(store: Transport, calls: Sequence[Sealed], answers: Sequence[Enqueued])
     ]
     if changes:
         store.write(changes)
+
+
+def jobs_of(store: Transport, ids: Sequence[str]) -> dict[str, str]:
+    """The job of each id that is an alias."""
+    found = store.documents(KIND, ids) if ids else []
+    return {each.name: each.data.decode() for each in found}
 
 
 def prune(store: Transport) -> None:

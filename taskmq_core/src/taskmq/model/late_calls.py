@@ -12,6 +12,8 @@ from taskmq.errors import IdempotencyConflict
 from taskmq.states import JobState
 from taskmq.transport import Enqueued, Transport, unique_holders
 
+from . import aliases
+from .earlier_jobs import outside_ids, with_stored_ids
 from .limits import entry_name
 from .repeated_calls import retry_conflict, reuse_ids
 
@@ -21,6 +23,7 @@ __all__ = ["enqueue_late", "with_newest_arguments"]
 def enqueue_late(store: Transport, sealed: Sequence[Sealed]) -> list[Enqueued]:
     """Raises as `taskmq.transport.Producer.enqueue` does. It is safe to repeat."""
     sealed = with_newest_arguments(store, sealed)
+    sealed = with_stored_ids(sealed, aliases.jobs_of(store, outside_ids(sealed)))
     answers: Sequence[Enqueued]
     try:
         answers = store.enqueue(sealed)

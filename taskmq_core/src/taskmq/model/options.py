@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import datetime
 import time
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields
 from operator import attrgetter
-from typing import Any, Literal, Union, get_args
+from typing import Any, Literal, Protocol, Union, get_args, runtime_checkable
 
 from taskmq.envelope import AckPolicy
 from taskmq.errors import ConfigError
@@ -84,6 +84,26 @@ def _unique(name: str, value: object) -> None:
         identifier(name, value)
 
 
+@runtime_checkable
+class _Handle(Protocol):
+    def _awaited_id(self) -> str: ...
+
+
+def _job_ids(given: object) -> tuple[str, ...]:
+    """The ids in a value of ``after``: an id, a handle, or an iterable of them."""
+    if isinstance(given, _Handle):
+        given = given._awaited_id()
+    if isinstance(given, str):
+        identifier("a job id in after", given)
+        return (given,)
+    if not isinstance(given, Iterable) or isinstance(given, bytes):
+        raise ConfigError(
+            "after takes the handles or ids of submitted jobs, as in after=[upload.delay()], "
+            f"got a value of type {type(given).__name__}"
+        )
+    return tuple(dict.fromkeys(job_id for each in given for job_id in _job_ids(each)))
+
+
 _CHECKS: tuple[tuple[str, Check], ...] = (
     ("queue", name_of),
     ("eta", _when),
@@ -151,8 +171,14 @@ class Options:
     dedup: str | None = None
     """A literal dedup key: the job is skipped if another job with this key ran or is running."""
     dedup_ttl: OptionalSeconds = initially(None)
+    after: tuple[str, ...] | None = None
+    """Jobs that were submitted earlier, and have to succeed first. Give their handles or ids."""
 
     def __post_init__(self) -> None:
+        if self.after is not None:
+            object.__setattr__(self, "after", _job_ids(self.after) or None)
+            if self.id in (self.after or ()):
+                raise ConfigError(f"job {self.id} cannot wait for itself: remove it from after")
         for (name, check), value in zip(_CHECKS, _checked_values(self), strict=True):
             if value is None:
                 continue

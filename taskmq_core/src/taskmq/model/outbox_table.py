@@ -52,6 +52,10 @@ class OutboxTable(ABC):
         """Add one batch in the open transaction of the caller's connection."""
 
     @abstractmethod
+    def ids_within(self, connection: object, job_ids: Sequence[str]) -> set[str]:
+        """Which of these ids the open transaction of the caller's connection sees."""
+
+    @abstractmethod
     def relay_lock(self) -> AbstractContextManager[bool]:
         """Try to become the only relay; yield whether that succeeded."""
 

@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import importlib
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from dataclasses import replace
+from functools import partial
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from taskmq.config import Config
 from taskmq.envelope import Sealed
-from taskmq.errors import ConfigError, MessageError, TransportError
+from taskmq.errors import ConfigError, MessageError, TransportError, TransportUnavailable
 from taskmq.model.documents import DocumentChange
+from taskmq.model.earlier_jobs import check_known, outside_ids, with_stored_ids
 from taskmq.model.late_calls import enqueue_late
 from taskmq.spool import Batch, BatchRefused, Forwarded, Forwarder
 from taskmq.support.deadlines import within
@@ -65,6 +68,10 @@ class Outbox:
 
         Also raises `ConfigError` for a connection that cannot be used.
         """
+        if any((job.pattern or job.envelope).after for job in jobs):
+            # During an outage of the store, the relay finds an unknown id and refuses the batch.
+            with suppress(TransportUnavailable), within(self._timeout):
+                check_known(jobs, partial(self.table.ids_within, connection), self._store())
         if jobs:
             self.backlog.put([_repeatable(job) for job in jobs], documents, now, connection)
         return [Enqueued(job.envelope.id, True) for job in jobs]
@@ -92,6 +99,8 @@ class Outbox:
     def _send(self, batches: Sequence[Batch]) -> None:
         store = self._store()
         jobs = [job for batch in batches for job in batch.jobs]
+        earlier = self.table.with_ids(outside_ids(jobs))
+        jobs = with_stored_ids(jobs, {row.id: row.stored_as for row in earlier if row.stored_as})
         documents = [each for batch in batches for each in batch.documents]
         try:
             with within(self._timeout):

@@ -14,6 +14,7 @@ from taskmq.result import Result
 from taskmq.support.to_thread import submit_in_thread
 
 from .builder import Workflow
+from .chain_result import ChainResult
 from .group_result import GroupResult
 from .mapping import collect_call
 from .node import Node, NodeResult
@@ -44,17 +45,18 @@ class Composition:
         self, app: App | None = None, *, connection: object | None = None
     ) -> Result[Any] | GroupResult:
         """Store all jobs as one workflow. Returns the handle of the last step: a `GroupResult` if
-        that is a group or if there are no steps. Raises as `Workflow.submit` does."""
+        that is a group or if there are no steps. Its ``revoke`` stops all steps.
+        Raises as `Workflow.submit` does."""
         flow, value = self._build()
         if not flow.nodes:
             return GroupResult([], None)
         run = flow.submit(app, connection=connection)
+        if isinstance(value, Node):
+            return ChainResult(run, value.call.task)
         handles = {
             node: Result(run.app, planned.id, node.call.task)
             for node, planned in zip(flow.nodes, run.plan.nodes, strict=True)
         }
-        if isinstance(value, Node):
-            return handles[value]
         return GroupResult([handles[node] for node in value or ()], run)
 
     async def asubmit(

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from taskmq.call import Call, Options
+from taskmq.errors import ConfigError
 from taskmq.execution.builtin_tasks import COLLECT, MAP
 from taskmq.tasks import Task
 
@@ -16,7 +17,8 @@ __all__ = ["collect_call", "map_call"]
 
 def map_call(task: Task[..., Any], over: Node, options: Mapping[str, Any]) -> Call[Any]:
     """A call that runs a task for each item of a node's result. Raises `ConfigError`."""
-    Options.of(options)
+    if Options.of(options).after:
+        raise ConfigError("a map over a node cannot take after=: give the option to that node")
     queue = options.get("queue") or task.policy.queue
     mapper = task.app.tasks[MAP]
     return _in_queue(mapper.call(over, task=task.name, options=dict(options)), queue)

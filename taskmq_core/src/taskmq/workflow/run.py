@@ -55,6 +55,10 @@ class WorkflowRun:
         """The handle of the job whose result is the workflow's."""
         return self.app.result(self.plan.result)
 
+    def _awaited_id(self) -> str:
+        """For the option ``after``."""
+        return self.plan.result
+
     def get(self, timeout: Duration | None = None) -> Any:
         """Wait for the result; as `Result.get`."""
         return self.result.get(timeout)
@@ -106,6 +110,10 @@ class WorkflowRun:
     def cancel(self, *, terminate: bool = False, by: str | None = None) -> int:
         """Revoke all unfinished jobs. Return the count."""
         return self.app.revoke(workflow=self.id, terminate=terminate, by=by)
+
+    def revoke(self, *, terminate: bool = False, by: str | None = None) -> int:
+        """`cancel`, under the name that the other handles use."""
+        return self.cancel(terminate=terminate, by=by)
 
     def retry(self, nodes: Sequence[str] = ()) -> int:
         """Replay the workflow's dead letters, and return the count. Jobs skipped because of them

@@ -53,6 +53,7 @@ IF NOT EXISTS ({EXISTS}) THEN
 END IF;
 END $$
 """
+WITH_IDS = "SELECT id FROM taskmq.outbox WHERE channel = %s::text AND id = ANY (%s::text[])"
 INSERT = f"""
 WITH batch AS MATERIALIZED (SELECT nextval('taskmq.outbox_place_seq') AS number),
 added AS (
@@ -87,6 +88,12 @@ class PostgresOutbox(OutboxTable):
         ids, workflows, envelopes, extras = zip(*rows, strict=True)
         columns = (texts(ids), texts(workflows), array(envelopes), array(extras))
         caller.execute(INSERT, (self._channel, now, *columns))
+
+    def ids_within(self, connection: object, job_ids: Sequence[str]) -> set[str]:
+        caller = CallersConnection(self._database, connection, "outbox")
+        if not (self._is_prepared or caller.execute(EXISTS, ())):
+            return set()
+        return {row[0] for row in caller.execute(WITH_IDS, (self._channel, texts(job_ids)))}
 
     @contextmanager
     def relay_lock(self) -> Iterator[bool]:

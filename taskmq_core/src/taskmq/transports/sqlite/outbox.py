@@ -45,6 +45,7 @@ CREATE = (
 )
 NEXT_BATCH = "SELECT coalesce(max(seq), 0) + 1 FROM sqlite_sequence WHERE name = 'taskmq_outbox'"
 """A batch number is never used twice, so a slow relay cannot delete a newer batch."""
+HAS = "SELECT 1 FROM taskmq_outbox WHERE channel = ? AND id = ?"
 INSERT = """
 INSERT INTO taskmq_outbox (channel, batch, created_at, id, workflow, envelope, extras)
 VALUES (?, ?, ?, ?, ?, ?, ?)
@@ -67,6 +68,12 @@ class SqliteOutbox(OutboxTable):
                     caller.execute(statement)
             [(batch,)] = caller.execute(NEXT_BATCH).fetchall()
             caller.executemany(INSERT, [(self._channel, batch, now, *row) for row in rows])
+
+    def ids_within(self, connection: object, job_ids: Sequence[str]) -> set[str]:
+        with callers_connection(connection, self._options.path, "outbox") as caller:
+            if not caller.execute(EXISTS).fetchall():
+                return set()
+            return {one for one in job_ids if caller.execute(HAS, (self._channel, one)).fetchall()}
 
     def relay_lock(self) -> AbstractContextManager[bool]:
         path = self._options.path

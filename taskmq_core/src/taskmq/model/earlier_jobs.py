@@ -1,0 +1,50 @@
+"""Dependencies on jobs that were submitted earlier: the option ``after``."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+
+import msgspec
+from msgspec.structs import replace
+
+from taskmq.envelope import Sealed
+from taskmq.errors import UnknownDependency
+from taskmq.transport import Transport
+
+from . import aliases
+
+__all__ = ["check_known", "outside_ids", "with_stored_ids"]
+
+
+def outside_ids(batch: Sequence[Sealed]) -> list[str]:
+    """The ids that the jobs of a batch wait for, apart from those of the batch."""
+    own = {job.envelope.id for job in batch}
+    return sorted({each.job for job in batch for each in job.envelope.after} - own)
+
+
+def with_stored_ids(batch: Sequence[Sealed], stored_as: Mapping[str, str]) -> list[Sealed]:
+    """Make the jobs wait for the job that a call was matched with, in place of that call's id."""
+    changed = list(batch)
+    for index, job in enumerate(batch):
+        if any(each.job in stored_as for each in job.envelope.after):
+            after = (
+                replace(one, job=stored_as.get(one.job, one.job)) for one in job.envelope.after
+            )
+            envelope = replace(job.envelope, after=tuple(after))
+            changed[index] = Sealed(envelope, msgspec.json.encode(envelope), job.capacity)
+    return changed
+
+
+def check_known(
+    batch: Sequence[Sealed], in_outbox: Callable[[Sequence[str]], set[str]], store: Transport
+) -> None:
+    """Raise `UnknownDependency` for an id that neither the outbox nor the store has. Jobs move
+    from the outbox to the store, so they are looked for in that order."""
+    ids = outside_ids(batch)
+    ids = sorted(set(ids) - in_outbox(ids))
+    ids = [job_id for job_id, job in zip(ids, ids and store.get(ids), strict=True) if job is None]
+    if unknown := set(ids) - aliases.jobs_of(store, ids).keys():
+        raise UnknownDependency(
+            f"after= names job {min(unknown)}, which is neither in the outbox nor in the store; "
+            "nothing was stored"
+        )
