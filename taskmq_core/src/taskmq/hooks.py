@@ -116,7 +116,7 @@ class WorkerHook:
         """The store has accepted these settlements of jobs that ran."""
 
     def on_dropped(self, worker: Worker, dropped: Sequence[Dropped]) -> None:
-        """These jobs ended without an attempt, so no task hook is called for them.
+        """These jobs ended without an attempt. Of the task hooks, only ``on_failure`` can follow.
 
         Called once per job, after the store has recorded it, in the worker that ended the job or
         whose maintenance did (for any queue). ``reason`` is ``expired``, ``revoked`` (while it

@@ -170,7 +170,8 @@ class Task(Generic[P, R]):
         """Called after the body returns, before the result is stored."""
 
     def on_failure(self, ctx: TaskContext, error: BaseException) -> None:
-        """After the last attempt failed, before the job goes to the dead letters."""
+        """Called after the last attempt has failed, before the job becomes a dead letter. If the
+        job's worker was lost, or the job could not start, a worker of its queue calls it later."""
 
     def on_retry(self, ctx: TaskContext, error: BaseException | None) -> None:
         """Called after a failed attempt that will be retried. ``error`` is ``None`` if the task

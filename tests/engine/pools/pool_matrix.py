@@ -205,6 +205,7 @@ def observe(pool: str, flavour: str, folder: Path) -> dict[str, Seen]:
             worker.wait(PATIENCE)
             worker = ground.start()
         job.wait(PATIENCE)
+    ground.until(lambda: any(hook[0] == "F" for hook in ground.hooks_of(job)))
     worker.stop()
     seen = ground.seen()
     ground.app.close()

@@ -63,8 +63,10 @@ def test_each_failure_or_expiry_is_reported_once(jobs: dict[str, Any]) -> None:
     for name, job in jobs.items():
         ended = job["end"].startswith(("FAILED", "EXPIRED"))
         ended = ended or name.endswith("revoked unstarted")
-        told = sum(letter[0] in "FD" for letter in job["hooks"])
-        assert told == ended, name
+        told = Counter(letter[0] for letter in job["hooks"])
+        assert max(told["F"], told["D"]) == ended, name
+        has_task = not job["end"].endswith("unknown_task")
+        assert told["F"] == (job["end"].startswith("FAILED") and has_task), name
         assert (job["events"][-1:] in (["failed"], ["dropped"])) == (
             ended or (job["end"] == "REVOKED" and "B" in job["hooks"])
         ), name

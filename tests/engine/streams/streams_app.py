@@ -4,7 +4,7 @@ import ctypes
 import os
 from pathlib import Path
 
-from taskmq import App, Config, current_task
+from taskmq import App, Config, Task, current_task
 from taskmq.streams import Streams
 
 app = App(Config.from_env())
@@ -42,3 +42,13 @@ def misbehave(how: str):
         ctypes.PyDLL(None).sleep(16)  # longer than its lease and the next sweep
     if how == "hang" and not reclaims:
         ctypes.CDLL(None).sleep(600)
+
+
+class Recording(Task):
+    def on_failure(self, ctx, error):
+        record("failures", type(error).__name__)
+
+
+@streams.subscribe("poison", group="taskmq", max_deliveries=1, base=Recording)
+def kill_worker(how: str):
+    os._exit(1)

@@ -140,3 +140,11 @@ def test_the_example_runs_and_status_shows_its_stream(client, redis_url):
     )
     assert "receipt for order 7: book" in taskmq("worker", "--until-idle")
     assert client.xrange("invoices")[0][1] == {b"payload": b'{"order":7}'}
+
+
+@pytest.mark.parametrize("pool", ["processes", "threads"])
+def test_on_failure_runs_once_for_an_entry_that_is_given_up(start, runs, client, pool):
+    client.xadd("poison", {"payload": "exit"})
+    start("--pool", pool, "--concurrency", "1", "--until-idle").wait(60)
+    assert start("--pool", "threads", "--until-idle").wait(60) == 0
+    assert (runs("failures"), pending(client, "poison")) == (["WorkerLost"], 0)

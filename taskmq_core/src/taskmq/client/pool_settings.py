@@ -44,6 +44,10 @@ class PoolSettings:
     """Set by the Sentry integration. A worker calls it with the settlements that the store has
     accepted, and with the jobs that the store has ended."""
 
+    has_native_tasks = True
+    """Whether SQL can submit the tasks, and ``on_failure`` is also called outside of attempts. A
+    front end with its own messages and hooks turns it off."""
+
     masks_logs = True
     """Whether the log records of jobs are masked. A front end with its own log turns it off."""
 

@@ -1,4 +1,4 @@
-"""The built-in tasks, which workflows and steps use."""
+"""The built-in tasks, which workflows, steps and ``on_failure`` use."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from taskmq.context import current_task
 from taskmq.envelope import Dependency
 from taskmq.model.ids import child_id, new_id
 from taskmq.model.policy import TaskPolicy
+from taskmq.steps.definitions import CALL_ON_FAILURE
 from taskmq.steps.methods import STEP_TASKS
 from taskmq.tasks import FunctionTask
 
@@ -33,18 +34,25 @@ def builtin_tasks(app: App) -> list[FunctionTask[..., Any]]:
     tasks: list[FunctionTask[..., Any]] = [
         FunctionTask(map_items, name=MAP, policy=policy),
         FunctionTask(collect, name=COLLECT, policy=policy),
-        *(FunctionTask(act_on_steps, name=name, policy=policy) for name in STEP_TASKS),
+        *(FunctionTask(act_for_job, name=name, policy=policy) for name in STEP_TASKS),
     ]
     for task in tasks:
+        task.applies_middleware = task.name == CALL_ON_FAILURE
         task.bind(app)
     return tasks
 
 
-def act_on_steps(*args: str, **_from_middleware: Any) -> None:
-    """See `taskmq.steps.internal_jobs`."""
+def act_for_job(*args: str, **_from_middleware: Any) -> None:
+    """The body of `STEP_TASKS`. Most workers never run one, so the imports are lazy."""
     from taskmq.steps.internal_jobs import run_internal_job
 
-    run_internal_job(current_task(), *args)
+    from .failure_hooks import call_on_failure
+
+    context = current_task()
+    if context.task == CALL_ON_FAILURE:
+        call_on_failure(context, *args)
+    else:
+        run_internal_job(context, *args)
 
 
 def collect(results: list[Any], **_from_middleware: Any) -> list[Any]:

@@ -276,7 +276,7 @@ class OutcomeResolver:
         if envelope.ack != "on_receipt" and delivery.reclaims + 1 < envelope.max_deliveries:
             return settlement, JobState.QUEUED
         call_hook(task, "on_failure", context, error)
-        return settlement, JobState.FAILED
+        return replace(settlement, has_called_hook=True), JobState.FAILED
 
     def _failure_of(self, error: BaseException, context: TaskContext) -> Failure:
         failure = self._app.failure_of(error, context.envelope)

@@ -222,6 +222,8 @@ class Nack(msgspec.Struct, frozen=True):
     delivery: Delivery
     delay: float = 0.0
     detail: str = ""
+    has_called_hook: bool = False
+    """The worker has called ``on_failure``, as this was the last delivery. Stores ignore it."""
 
     def __post_init__(self) -> None:
         _check_delay(self)

@@ -6,6 +6,7 @@ import datetime
 from typing import Any, NamedTuple
 
 __all__ = [
+    "CALL_ON_FAILURE",
     "DELIVER_OUTCOME",
     "DELIVER_SIGNAL",
     "REPLACES",
@@ -23,8 +24,9 @@ Duration = float | str | datetime.timedelta | datetime.datetime
 DELIVER_OUTCOME = "taskmq.deliver_outcome"
 DELIVER_SIGNAL = "taskmq.deliver_signal"
 REVOKE_CHILDREN = "taskmq.revoke_children"
-STEP_TASKS = (DELIVER_OUTCOME, DELIVER_SIGNAL, REVOKE_CHILDREN)
-"""The built-in tasks of `taskmq.steps.internal_jobs`."""
+CALL_ON_FAILURE = "taskmq.call_on_failure"
+STEP_TASKS = (DELIVER_OUTCOME, DELIVER_SIGNAL, REVOKE_CHILDREN, CALL_ON_FAILURE)
+"""The built-in tasks that act for another job. Lists and metrics leave them out."""
 
 REPLACES = "taskmq.replaces"
 """The header with the id of the job that this one has replaced."""

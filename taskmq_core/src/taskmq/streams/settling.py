@@ -4,8 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from taskmq.errors import WorkerLost
+from taskmq.model.failures import describe
 from taskmq.transport import (
     Ack,
+    DeadLetter,
     Defer,
     Delivery,
     Nack,
@@ -47,7 +50,7 @@ def settle_entries(
         lost = lost_tokens(reader, [each.delivery for each in others])
         statuses = dict.fromkeys(lost, Settled.LEASE_LOST)
         valid = held.keys() - lost
-        current = [each for each in others if each.delivery.token in valid]
+        current = [_given_up(each) for each in others if each.delivery.token in valid]
         store_outcomes(store, [each for each in current if needs_store(each)], now)
         released = [
             each
@@ -63,3 +66,11 @@ def settle_entries(
     if released:
         reader.release(released)
     return statuses
+
+
+def _given_up(settlement: Settlement) -> Settlement:
+    """An entry whose ``on_failure`` has run fails now. A later claim would report it again."""
+    if isinstance(settlement, Nack) and settlement.has_called_hook:
+        lost = describe(WorkerLost(settlement.detail))
+        return DeadLetter(settlement.delivery, "worker_lost", lost)
+    return settlement

@@ -117,6 +117,7 @@ class Intake:
         else:
             self.should_poll = len(response.deliveries) >= (wanted or 0)
             self._receive(response, limit, requested_at)
+            self.should_poll |= self._fetcher.has_added_jobs
 
     def _receive(self, response: Exchange, limit: int, requested_at: float) -> None:
         deliveries = response.deliveries

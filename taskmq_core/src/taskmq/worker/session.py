@@ -22,7 +22,7 @@ from taskmq.pools.base import CanBlock
 from taskmq.pools.forking import reset_signals_in_forks
 from taskmq.records import Dropped, WorkerRecord
 from taskmq.support.deadlines import within
-from taskmq.transport import Delivery, Release, Settlement, keeps_jobs
+from taskmq.transport import Delivery, Release, Settled, Settlement, keeps_jobs
 
 from .flow.hook_deliveries import HookDeliveries, Take
 from .flow.pauses import Pauses
@@ -401,8 +401,9 @@ class Session:
             settlements = [*done, *map(interrupted_settlement, running)]
             self.keeper.stop_renewing(settlements)
             self.loop.journal.save(done)  # the process may end before the store answers
-            self._transport.settle(settlements)
+            answers = zip(settlements, self._transport.settle(settlements), strict=True)
             self.loop.journal.save(())
+            self.fetcher.queue_hooks_for([each for each, how in answers if how is Settled.DONE])
         # The loop may have interrupted the same jobs meanwhile.
         return len({each.job_id for each in (*running, *self.loop.interrupted)})
 

@@ -27,6 +27,7 @@ class AppWithCelerySteps(taskmq.App):
     awaits_sentry = False  # Sentry's Celery integration reports these jobs
     masks_logs = False
     explains_mistakes = False
+    has_native_tasks = False
     reuses_revoked_ids = False
     waits_out_outages = False
 

@@ -14,14 +14,12 @@ from taskmq.app import App
 from taskmq.envelope import try_load
 from taskmq.errors import TaskmqError, WorkerLost
 from taskmq.execution.dedup import is_final
-from taskmq.execution.executor import never_ran
 from taskmq.masking.output import MaskedEnvelope
 from taskmq.records import Dropped, Failure, JobRecord
 from taskmq.support.deadlines import within
 from taskmq.support.remote_traceback import rebuild_exception
 from taskmq.transport import Ack, DeadLetter, Nack, Settlement, keeps_jobs
-from taskmq.worker.store.fetcher import dropped_record
-from taskmq.worker.store.refused_settlements import REFUSED
+from taskmq.worker.store.fetcher import REJECTION, dropped_record, is_outside_attempts
 
 from .job_context import describe_job
 from .options import active_integration
@@ -34,17 +32,6 @@ logger = logging.getLogger("taskmq.worker")
 
 LOST = "worker_lost"
 NOT_DEAD = ("expired", "revoked")
-OUTSIDE_ATTEMPTS = (
-    LOST,
-    REFUSED,
-    "dedup_unavailable",
-    "payload_damaged",
-    "payload_missing",
-    "undecodable_entry",
-)
-"""With `never_ran`, the reasons of the dead letters that the middleware does not report."""
-REJECTION = "taskmq.errors.RejectJob"
-"""A task can reject its job with any reason."""
 READ_TIMEOUT = 2.0
 REMEMBERED = 1000
 
@@ -62,7 +49,7 @@ class DeadLetterReporter:
             return
         try:
             for each in others:
-                if isinstance(each, DeadLetter) and _is_outside_attempts(each):
+                if isinstance(each, DeadLetter) and _is_unreported(each):
                     job = dropped_record(each.delivery, each.reason)
                     self._capture(job, each.delivery.envelope, each.failure)
                 elif isinstance(each, Nack):
@@ -116,6 +103,6 @@ class DeadLetterReporter:
                 capture_unhandled(error)
 
 
-def _is_outside_attempts(letter: DeadLetter) -> bool:
-    is_listed = letter.reason in OUTSIDE_ATTEMPTS and letter.failure.type != REJECTION
-    return is_listed or never_ran(letter)
+def _is_unreported(letter: DeadLetter) -> bool:
+    is_lost = letter.reason == LOST and letter.failure.type != REJECTION
+    return is_lost or is_outside_attempts(letter)

@@ -8,14 +8,16 @@ from collections.abc import Callable, Mapping, Sequence
 import msgspec
 
 from taskmq.app import App
-from taskmq.envelope import load
+from taskmq.envelope import Sealed, load, try_load
 from taskmq.errors import (
     MalformedEnvelope,
+    TaskmqError,
     TransportError,
     TransportUnavailable,
     UnsupportedVersion,
 )
 from taskmq.events import JobDropped, TransportFailed
+from taskmq.execution.dedup import is_final
 from taskmq.execution.executor import never_ran
 from taskmq.model.limits import Limit
 from taskmq.records import Dropped
@@ -25,10 +27,12 @@ from taskmq.transport import (
     Delivery,
     Exchange,
     Expire,
+    Nack,
     Reservation,
     Revoke,
     Settled,
     Settlement,
+    keeps_jobs,
 )
 from taskmq.worker.flow.quotas import Quotas
 from taskmq.worker.flow.time_limits import TimeLimits
@@ -39,11 +43,22 @@ from taskmq.worker.monitoring.stall_detection import LoopPhase, StallDetector
 from taskmq.worker.timing import REAL, Timing
 
 from .backoff import FIRST_DELAY, Backoff
-from .refused_settlements import FATAL, settle_separately, split_by_size
+from .refused_settlements import FATAL, REFUSED, settle_separately, split_by_size
 
 __all__ = ["Fetcher"]
 
 logger = logging.getLogger("taskmq.worker")
+
+OUTSIDE_ATTEMPTS = (
+    REFUSED,
+    "dedup_unavailable",
+    "payload_damaged",
+    "payload_missing",
+    "undecodable_entry",
+)
+"""With `never_ran`, the reasons of the dead letters that no attempt has made."""
+REJECTION = "taskmq.errors.RejectJob"
+"""A task can reject its job with any reason."""
 
 
 class Fetcher:
@@ -75,6 +90,9 @@ class Fetcher:
         self.time_limits = TimeLimits()
         self.rates: Mapping[str, Limit] = {}
         """See `Reservation.rates`."""
+        self.has_added_jobs = False
+        """Whether the store has got jobs from this worker since the last exchange began."""
+        self._hook_jobs: list[Sealed] = []  # not stored yet
         self._app = app
         self._transport = app.transport
         self._worker = worker
@@ -118,7 +136,7 @@ class Fetcher:
             from taskmq.model.kept_arguments import with_kept_arguments  # only with the setting
 
             settlements = [with_kept_arguments(each, max_bytes) for each in settlements]
-        self.sending = settlements
+        self.sending, self.has_added_jobs = settlements, False
         if settlements:
             self._quotas.release(settlement.delivery for settlement in settlements)
             self._keeper.stop_renewing(settlements)
@@ -140,6 +158,8 @@ class Fetcher:
             return None
         if self._backoff.failures:
             self._record_recovery()
+        if self._hook_jobs:
+            self._queue_failure_hooks(())
         if settlements:
             self._record_settled(settlements, response.settled)
         if response.deliveries:
@@ -199,6 +219,8 @@ class Fetcher:
         if self._unstarted:
             done = self._record_unstarted(settlements, done)
         self.counts.add(done)
+        if set(map(type, done)) != {Ack}:
+            self.queue_hooks_for(done)
         if self._app.report_endings is not None:
             self._app.report_endings(done)
         if self._on_settled is not None:
@@ -222,6 +244,7 @@ class Fetcher:
 
     def report_dropped(self, dropped: Sequence[Dropped]) -> None:
         """Log, emit events and call hooks for jobs that ended without running."""
+        self._queue_failure_hooks(dropped)
         for job in dropped:
             logger.info("job %s of task %s dropped: %s", job.job_id, job.task, job.reason)
         if self._app.emitter.active:
@@ -241,6 +264,28 @@ class Fetcher:
     def _notify_dropped(self, dropped: Sequence[Dropped]) -> None:
         if dropped and self._on_dropped is not None:
             self._on_dropped(dropped)
+
+    def queue_hooks_for(self, stored: Sequence[Settlement]) -> None:
+        """Have ``on_failure`` called for the jobs that these settlements have failed without it."""
+        if failed := list(filter(None, map(_failure_without_hook, stored))):
+            self._queue_failure_hooks(failed)
+
+    def _queue_failure_hooks(self, ended: Sequence[Dropped]) -> None:
+        """Store the jobs before a delivery starts, which may kill this worker too. After an error,
+        the next exchange tries again."""
+        if not (self._app.has_native_tasks and keeps_jobs(self._transport)):
+            return
+        from taskmq.execution.failure_hooks import hook_job  # most workers never need it
+
+        try:
+            self._hook_jobs += filter(None, (hook_job(self._app, job) for job in ended))
+            if self._hook_jobs:
+                self._transport.enqueue(self._hook_jobs)
+                self._hook_jobs, self.has_added_jobs = [], True
+        except TaskmqError as error:
+            logger.log(
+                logging.WARNING if ended else logging.DEBUG, "cannot queue on_failure: %s", error
+            )
 
     # -- store outages -----------------------------------------------------------------------
 
@@ -289,6 +334,22 @@ class Fetcher:
         self.refusal = (since, str(error)) if isolated.left else None
         if isolated.left or not isolated.done:
             self._record_failure(error, started_at)
+
+
+def is_outside_attempts(letter: DeadLetter) -> bool:
+    """Whether neither hooks nor middleware have seen a job's failure."""
+    is_listed = letter.reason in OUTSIDE_ATTEMPTS and letter.failure.type != REJECTION
+    return is_listed or never_ran(letter)
+
+
+def _failure_without_hook(settlement: Settlement) -> Dropped | None:
+    if isinstance(settlement, DeadLetter) and is_outside_attempts(settlement):
+        return dropped_record(settlement.delivery, settlement.reason)
+    if isinstance(settlement, Nack) and not settlement.has_called_hook:
+        envelope = try_load(settlement.delivery.envelope)
+        if envelope is not None and is_final(settlement, envelope):
+            return dropped_record(settlement.delivery, "worker_lost")
+    return None
 
 
 def dropped_record_of(settlement: Settlement) -> Dropped | None:
