@@ -64,6 +64,7 @@ nav:
       - howto/workflows.md
       - howto/steps.md
       - howto/streams.md
+      - howto/other-languages.md
       - howto/async.md
       - howto/control.md
       - howto/dashboard.md

@@ -83,7 +83,7 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 235, "redis": 224, "postgres": 221}
+MODULES = {"sqlite": 235, "redis": 224, "postgres": 224}
 """The most taskmq modules that a worker may import."""
 
 

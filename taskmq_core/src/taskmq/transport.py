@@ -184,6 +184,7 @@ __all__ = [
     "SchemaOwner",
     "Settled",
     "Settlement",
+    "TaskDeclarations",
     "TransactionalCheckpoints",
     "TransactionalDocuments",
     "TransactionalProducer",
@@ -572,6 +573,15 @@ class SchemaOwner(Protocol):
         self, *, check_only: bool = False
     ) -> tuple[int | None, int, list[str]] | None:
         """The version found, the version needed and the files run; ``None`` without a schema."""
+
+
+@runtime_checkable
+class TaskDeclarations(Protocol):
+    """A store that builds jobs itself, for submits from SQL."""
+
+    def declare_tasks(self, describe: Callable[[], Mapping[str, bytes]]) -> None:
+        """Store the encoded `taskmq.model.declarations.Declaration` of each task by its name.
+        A wrapper around another kind of store never calls ``describe``."""
 
 
 @runtime_checkable

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from taskmq.envelope import Envelope
     from taskmq.tasks import Task
 
-__all__ = ["dedup_of", "key_of", "limits_of_call", "with_current_limits"]
+__all__ = ["dedup_of", "key_of", "limits_of_call", "limits_of_queue", "with_current_limits"]
 
 NO_LIMITS: tuple[tuple[Limit, ...], Fair | None] = ((), None)
 
@@ -32,13 +32,20 @@ def limits_of_call(
     if call.task.flow is None and declared is None and call.with_ is NO_OPTIONS:
         return NO_LIMITS
     limits = [*_own_limits(call)]
-    if declared is not None and declared.rate_limit is not None and declared.rate_scope == "fleet":
-        limits.append(rate_of(declared.rate_limit).limit(f"queue:{queue}"))
+    if declared is not None:
+        limits += limits_of_queue(queue, declared)
     key = _key("fair_key", call)
     if key is None:
         return tuple(limits), None
     weights = {} if declared is None else declared.fair_weights
     return tuple(limits), Fair(key, weights.get(key, 1.0))
+
+
+def limits_of_queue(queue: str, declared: QueueConfig) -> tuple[Limit, ...]:
+    """The limits that a queue adds to those of a task."""
+    if declared.rate_limit is None or declared.rate_scope != "fleet":
+        return ()
+    return (rate_of(declared.rate_limit).limit(f"queue:{queue}"),)
 
 
 def _own_limits(call: Call[Any]) -> Iterator[Limit]:

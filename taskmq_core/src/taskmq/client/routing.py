@@ -52,6 +52,15 @@ class Routing:
                 return call.options(**unset) if unset else call
         return call
 
+    def apply_mappings(self, call: Call[R]) -> Call[R] | None:
+        """`apply`, or ``None`` if that would call a function."""
+        for router in self._routers_of(call.task.policy.router):
+            if not isinstance(router, Mapping):
+                return None
+            if find_route(router, call.task.name) is not None:
+                break
+        return self.apply(call)
+
     def calls_functions(self, own: Router | None) -> bool:
         """Whether `apply` may run code of the program, for a task with this router."""
         return any(type(router) is not dict for router in self._routers_of(own))

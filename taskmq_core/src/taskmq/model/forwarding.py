@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 import msgspec
@@ -37,6 +37,7 @@ from taskmq.transport import (
     SchemaOwner,
     Settled,
     Settlement,
+    TaskDeclarations,
     TransactionalCheckpoints,
     TransactionalDocuments,
     TransactionalProducer,
@@ -230,6 +231,10 @@ class ForwardingTransport:
         if not isinstance(self.inner, SchemaOwner):
             return None
         return self.inner.migrate_schema(check_only=check_only)
+
+    def declare_tasks(self, describe: Callable[[], Mapping[str, bytes]]) -> None:
+        if isinstance(self.inner, TaskDeclarations):
+            self.inner.declare_tasks(describe)
 
     def enqueue_within(self, sealed: Sequence[Sealed], connection: object) -> list[Enqueued]:
         if not isinstance(self.inner, TransactionalProducer):

@@ -13,7 +13,7 @@ from taskmq.support.warn_once import warn_once
 from .limits import Rate, rate_of, template_names
 from .policy import TaskPolicy
 
-__all__ = ["Rules", "depends_on_arguments", "rules_of"]
+__all__ = ["TEMPLATES", "Rules", "depends_on_arguments", "rules_of"]
 
 TEMPLATES = ("rate_key", "concurrency_key", "fair_key", "unique", "dedup")
 

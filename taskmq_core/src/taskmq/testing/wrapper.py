@@ -199,6 +199,9 @@ class TransportWrapper:
         store = checkpoints_of(self.inner)
         return self.around("wake", lambda: store.wake(job_id, added, any_delay=any_delay))
 
+    def declare_tasks(self, describe: Callable[[], Mapping[str, bytes]]) -> None:
+        ForwardingTransport(self.inner).declare_tasks(describe)
+
     def maintain(self, limit: int = 1000) -> MaintenanceReport:
         return self.around("maintain", lambda: self.inner.maintain(limit))
 

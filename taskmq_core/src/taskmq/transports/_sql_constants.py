@@ -8,13 +8,16 @@ from __future__ import annotations
 
 import re
 
+from taskmq.envelope import DAY
 from taskmq.model.deliveries import ON_HOLD
 from taskmq.model.documents import JOB_KIND_PREFIX, JOB_REVISION
+from taskmq.model.ids import ALPHABET
+from taskmq.model.limits import MAX_KEY_LENGTH
 from taskmq.transport import MAX_BATCH_BYTES
 
 from ._fair import UNIT
 from ._suspension import SUSPENDED, WOKEN
-from ._unique import CHECK_INTERVAL, KEY_PREFIX
+from ._unique import CHECK_INTERVAL, ID_PREFIX, KEY_PREFIX
 
 __all__ = [
     "DEAD",
@@ -79,6 +82,14 @@ CONSTANTS = {
     "DEFERRED_KIND": "taskmq:deferred",
     "BLOCKED_KIND_PREFIX": "taskmq:blocked:",
     "GATE_FLOOR_PREFIX": "taskmq:floor:",
+    # PostgreSQL: submits from SQL
+    "DECLARATION_KIND": "taskmq:task",
+    "UNDECLARED_PREFIX": "undeclared.",
+    "SQL_FINGERPRINT_PREFIX": "sql:",
+    "ENVELOPE_ID_PREFIX": ID_PREFIX,
+    "ULID_ALPHABET": ALPHABET,
+    "MAX_KEY_LENGTH": MAX_KEY_LENGTH,
+    "DAY": DAY,
     # PostgreSQL: waits for locks
     "NO_WAIT": "1ms",  # the shortest `lock_timeout`
     "BRIEF_WAIT": "20ms",

@@ -31,6 +31,7 @@ FUNCTIONS = (
     "base", "locks", "rows", "queue_head", "gates", "fair", "placement", "dependencies", "losses",
     "workflows", "keys", "unique", "deferred", "wakeups", "capacity", "edges", "insert", "enqueue",
     "settle", "sweep", "claim", "exchange", "reserve", "checkpoints", "upkeep", "admin",
+    "sql_submit",
 )  # fmt: skip
 FUNCTION_FILES = tuple(f"functions/{name}.sql" for name in FUNCTIONS)
 OLDEST_USER = 1

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -167,6 +167,11 @@ class PostgresTransport(HasLoopIO):
         caller = self._caller(connection)
         caller.check_may_write_documents()
         return bool(caller.execute(control.CREATE, (job_kind(job_id), name, data, JOB_REVISION)))
+
+    def declare_tasks(self, describe: Callable[[], Mapping[str, bytes]]) -> None:
+        from .declarations import declare_tasks  # only workers need it
+
+        declare_tasks(self.database, describe())
 
     def _caller(self, connection: object) -> CallersConnection:
         from .caller import CallersConnection  # imported lazily: most programs never need it

@@ -14,12 +14,12 @@ import msgspec
 from taskmq.app import App
 from taskmq.clock import SystemClock
 from taskmq.config import Config
-from taskmq.errors import TransportError
+from taskmq.errors import TransportError, TransportUnavailable
 from taskmq.events import QueueDepth, WorkerHeartbeat
 from taskmq.model import lease_grace, worker_commands
 from taskmq.records import WorkerRecord
 from taskmq.support.deadlines import within
-from taskmq.transport import known_capabilities
+from taskmq.transport import TaskDeclarations, known_capabilities
 from taskmq.worker.leases.process_liveness import mark_of_this_process
 
 if TYPE_CHECKING:
@@ -78,14 +78,29 @@ class Heartbeat:
         return self._app.clock.now()
 
     def register(self) -> None:
-        """Register the worker and unpark the jobs of its tasks. Raises `TransportError`."""
+        """Register the worker, declare its tasks and unpark their jobs. Raises `TransportError`."""
         transport = self._app.transport
+        if isinstance(transport, TaskDeclarations):
+            self._declare_tasks(transport)
         self._is_due()
         self._write(self._current())
         self.registered = True
         unparked = transport.unpark(self.record.tasks)
         if unparked:
             logger.info("%d parked jobs can run now", unparked)
+
+    def _declare_tasks(self, store: TaskDeclarations) -> None:
+        def describe() -> dict[str, bytes]:
+            from taskmq.client.task_declarations import declarations_of  # only for such a store
+
+            return declarations_of(self._app)
+
+        try:
+            store.declare_tasks(describe)
+        except TransportUnavailable:
+            raise
+        except Exception:  # most programs do not need the declarations
+            logger.exception("cannot declare the tasks for submits from SQL")
 
     def resize(self, slots: int) -> None:
         """Set the concurrency that later heartbeats report."""

@@ -9,6 +9,7 @@
 --   skip       skip these `seqs`, which depend on a lost job
 --   revoke     revoke these `jobs` of a workflow that has failed
 --   resume     end the pause that kept this `workflow` from running while it was being revoked
+--   declare    store the calls from SQL that wait for the declaration of this `task`
 --   unblock    put the items of the kind `group` back, once one of these `transactions` has ended,
 --              or else after 20 ms for each item: another transaction may have taken over the key
 -- Exchanges and maintenance do the items that are due, under the exclusive lock.
@@ -144,6 +145,8 @@ BEGIN
         WHEN 'revoke' THEN
             SELECT revoked.queues, revoked.ended, revoked.lanes INTO queues, ended, lanes
             FROM taskmq.revoke_jobs(p_now, v_jobs, 1, 'workflow', queues, ended, lanes) AS revoked;
+        WHEN 'declare' THEN
+            SELECT * INTO queues, ended FROM taskmq.apply_declaration(p_item->>'task', p_now, queues, ended);
         WHEN 'unblock' THEN
             IF p_item->>'transactions' <> '{}' AND (p_item->>'transactions')::text[] <@ taskmq.locking_transactions()
                 AND p_now < (p_item->>'since')::double precision

@@ -32,9 +32,14 @@ BEGIN
         SELECT json_build_array(id, entry.job_id) INTO v_conflict
         FROM unnest(p_ids, v_remaining, p_links) AS job (id, remaining, link)
         CROSS JOIN LATERAL (SELECT * FROM taskmq.keys WHERE key = link->>'key' OFFSET 0) AS entry
-        WHERE id IS NOT NULL AND remaining IS NULL AND entry.fingerprint <> link->>'fingerprint' LIMIT 1;
+        WHERE id IS NOT NULL AND remaining IS NULL AND entry.fingerprint <> link->>'fingerprint'
+            -- SQL and Python hash arguments in different ways, so their calls cannot be compared.
+            AND starts_with(entry.fingerprint, '{SQL_FINGERPRINT_PREFIX}')
+                = starts_with(link->>'fingerprint', '{SQL_FINGERPRINT_PREFIX}')
+        LIMIT 1;
         IF FOUND THEN
-            RAISE EXCEPTION 'taskmq: key in use' USING ERRCODE = 'TQ001', DETAIL = v_conflict::text;
+            RAISE EXCEPTION 'taskmq: the key is in use by job %, which has another task or other arguments',
+                v_conflict->>1 USING ERRCODE = 'TQ001', DETAIL = v_conflict::text;
         END IF;
     END IF;
     RETURN v_remaining;

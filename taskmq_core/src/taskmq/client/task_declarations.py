@@ -1,0 +1,115 @@
+"""Describe an app's tasks for a store that accepts submits from SQL."""
+
+from __future__ import annotations
+
+import datetime
+import inspect
+import re
+import string
+import uuid
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any, get_args
+
+import msgspec
+
+from taskmq.call import Call
+from taskmq.codec import BUILT_IN
+from taskmq.config import QueueConfig
+from taskmq.envelope import OWN, Envelope
+from taskmq.errors import ConfigError, TaskmqError
+from taskmq.model.declarations import Argument, Declaration, QueueRules
+from taskmq.model.limits import entry_name
+from taskmq.model.task_limits import TEMPLATES
+from taskmq.tasks import Task
+
+from .job_limits import limits_of_queue
+
+if TYPE_CHECKING:
+    from taskmq.app import App
+
+__all__ = ["declarations_of"]
+
+FIELD = re.compile(r"(\w+)((?:\[[^\]]+\])*)")
+"""An argument and its items. An attribute may be a property, which only Python can read."""
+PRINTED_AS_IN_JSON = (uuid.UUID, datetime.date, type(None))
+WITHOUT_RULES = "taskmq.queue_without_rules"
+
+
+def declarations_of(app: App) -> dict[str, bytes]:
+    """The encoded `Declaration` of each task, by name."""
+    queues = {name: _rules_of(name, declared) for name, declared in app.config.queues.items()}
+    queues = {name: rules for name, rules in queues.items() if rules != QueueRules()}
+    found = {}
+    for task in app.tasks:
+        try:
+            declaration = _declaration_of(app, task, queues)
+        except TaskmqError as error:
+            declaration = Declaration(refusal=str(error))
+        found[task.name] = msgspec.json.encode(declaration)
+    return found
+
+
+def _rules_of(queue: str, declared: QueueConfig) -> QueueRules:
+    capacity = None if declared.capacity is None else declared.room
+    return QueueRules(limits_of_queue(queue, declared), capacity, dict(declared.fair_weights))
+
+
+def _declaration_of(app: App, task: Task[..., Any], queues: dict[str, QueueRules]) -> Declaration:
+    """Raises `ConfigError` with the reason if SQL cannot build the task's jobs."""
+    if not app.has_native_tasks:
+        raise ConfigError("it is a Celery task")
+    if type(task)._unique_key is not Task._unique_key:
+        raise ConfigError("Python code computes its unique key")
+    routed = app.routing.apply_mappings(Call(task))
+    call, policy = routed or Call(task), task.policy
+    route = call.with_
+    if route.eta or route.key or route.id or route.after:
+        raise ConfigError("its route sets eta, key, id or after")
+    if (codec := route.codec or policy.codec) and codec not in BUILT_IN:
+        raise ConfigError(f"its arguments need the codec {codec}")
+    keys = {name: template for name in TEMPLATES if (template := getattr(policy, name))}
+    envelope = app.seal(call.options(queue=WITHOUT_RULES, **keys), 0.0).envelope
+    queue = route.queue or policy.queue or (routed and app.config.default_queue)
+    unique = envelope.unique and msgspec.structs.replace(envelope.unique, key="")
+    return Declaration(
+        fields={**_fields_of(envelope), "queue": queue},
+        templates={template: list(_parts_of(task, template)) for template in keys.values()},
+        unique_prefix=entry_name(task.name, unique) if unique else "",
+        queues=queues,
+        max_bytes=app.config.max_message_bytes,
+        id_format=app.config.id_format,
+    )
+
+
+def _fields_of(envelope: Envelope) -> dict[str, object]:
+    """With their defaults, which SQL does not know."""
+    fields = msgspec.structs.asdict(envelope).items()
+    return {n: value for n, value in fields if n not in ("v", *OWN) and value not in (None, (), {})}
+
+
+def _parts_of(task: Task[..., Any], template: str) -> Iterator[str | Argument]:
+    for text, field, spec, conversion in string.Formatter().parse(template):
+        if text:
+            yield text
+        if field is None:
+            continue
+        match = FIELD.fullmatch(field)
+        if spec or conversion or match is None or not _is_printed_as_in_json(task, match[1]):
+            raise ConfigError(f"only Python can format {field} in its key {template}")
+        yield _argument(task.call_signature, match[1], tuple(re.findall(r"\[(.+?)\]", match[2])))
+
+
+def _is_printed_as_in_json(task: Task[..., Any], parameter: str) -> bool:
+    """Only parameters of types that JSON lacks have a hint."""
+    hint = task._parameters().hints.get(parameter) if task.policy.convert else None
+    return hint is None or all(kind in PRINTED_AS_IN_JSON for kind in get_args(hint) or [hint])
+
+
+def _argument(signature: inspect.Signature, name: str, path: tuple[str, ...]) -> Argument:
+    parameter = signature.parameters.get(name)
+    if parameter is None:  # one of ``**kwargs``
+        return Argument(name, path)
+    is_positional = parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD)
+    position = list(signature.parameters).index(name) if is_positional else None
+    default = None if parameter.default is parameter.empty else format(parameter.default)
+    return Argument(name, path, position, default)
