@@ -633,7 +633,7 @@ class UniqueLookup(Protocol):
 
     def unique_holders(self, names: Sequence[str]) -> list[str]:
         """The ids of the last jobs that were stored with these keys, in any order. They may have
-        ended. See `taskmq.model.limits.entry_name`."""
+        ended. A name is an idempotency key or a `taskmq.model.limits.entry_name`."""
 
 
 def unique_holders(transport: object, names: Sequence[str]) -> list[str]:

@@ -343,7 +343,9 @@ class RedisTransport(HasLoopIO):
 
     def unique_holders(self, names: Sequence[str]) -> list[str]:
         entries = filter(None, self._server.ask("HMGET", "keys", *names))
-        return [msgspec.msgpack.decode(entry)[0] for entry in entries]
+        # The fingerprint after the id is binary, but Lua packs it as text.
+        ids = (msgspec.msgpack.decode(entry, type=list[msgspec.Raw])[0] for entry in entries)
+        return [msgspec.msgpack.decode(each, type=str) for each in ids]
 
     def reroute(self, sealed: Sequence[Sealed]) -> None:
         self._count("reroute", jobs=[(each.envelope.id, *replacement_of(each)) for each in sealed])

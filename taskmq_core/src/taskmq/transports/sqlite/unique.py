@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import sqlite3
 from collections.abc import Mapping, Sequence
 
@@ -9,7 +10,7 @@ from taskmq.states import JobState
 from taskmq.transports._unique import CHECK_INTERVAL, Holder, UniquePlan, Window
 
 from .gates import refill
-from .rows import load, save
+from .rows import json_of, load, save
 from .statements import ENQUEUE as SQL
 from .terminal_states import departures_of, places_of, replace
 
@@ -27,7 +28,7 @@ def holder_of(connection: sqlite3.Connection, name: str) -> Holder | None:
 
 def holder_ids(connection: sqlite3.Connection, names: Sequence[str]) -> list[str]:
     """See `taskmq.transport.UniqueLookup`."""
-    return [holder.job_id for name in names if (holder := holder_of(connection, name))]
+    return [job_id for _, job_id, _ in connection.execute(SQL["keys"], (json_of(names), -math.inf))]
 
 
 def apply(connection: sqlite3.Connection, plan: UniquePlan, now: float) -> None:
