@@ -110,6 +110,7 @@ def third_party_imports(package: str, *, outside: tuple[str, ...] = ()) -> set[s
 def test_the_engine_imports_only_msgspec_outside_its_adapters_and_edges() -> None:
     adapters_and_edges = (
         "taskmq.cli.web",
+        "taskmq.encryption.cipher",
         "taskmq.integrations",
         "taskmq.observability",
         "taskmq.steps.queries.django",

@@ -28,7 +28,14 @@ from .client.decorators import (
 from .client.enqueue import store_jobs
 from .client.envelope_builder import EnvelopeBuilder
 from .client.job_limits import with_current_limits
-from .client.optional_stores import make_offload, make_outbox, make_spool, view_for_handles
+from .client.optional_stores import (
+    make_cipher,
+    make_offload,
+    make_outbox,
+    make_spool,
+    view_for_handles,
+    with_encryption,
+)
 from .client.pool_settings import PoolSettings
 from .client.registry import Registry
 from .client.result_watcher import ResultWatcher
@@ -163,7 +170,9 @@ class App(QueueOperations, PoolSettings, StepHooks):
         self._configured_sink: EventSink | None = None
         self._configure(config or Config.from_env(), payloads)
         if transport is not None:
+            self.store_name = type(transport).__name__
             self._check_required(transport)
+            self._transport = self._wrapped(transport)
         if adopt:
             set_adopter(self)
 
@@ -171,6 +180,7 @@ class App(QueueOperations, PoolSettings, StepHooks):
         """Build everything that depends on the config."""
         if config.eager and self._given:
             raise ConfigError("eager=True uses its own in-memory store: remove transport=")
+        cipher = make_cipher(config)
         self.config: Config = config
         self._retry_policies = config.retry_policies
         for each in self.tasks:
@@ -180,7 +190,7 @@ class App(QueueOperations, PoolSettings, StepHooks):
             self.codecs: CodecRegistry = CodecRegistry(config.serializer, self.plugins.make_codec)
         self._wants_foreign = config.drain_celery and not config.eager
         self.load_plugins(*config.plugins)
-        self.offload: Offload | None = make_offload(config, self.plugins, payloads)
+        self.offload: Offload | None = make_offload(config, self.plugins, payloads, cipher)
         """Moves large arguments and results to the payload store, if one is configured."""
         if self.offload is not None:
             self.codecs.fetch = self.offload.fetch_result
@@ -597,6 +607,7 @@ class App(QueueOperations, PoolSettings, StepHooks):
                 self._transport = wrapper(self._transport)
 
     def _wrapped(self, store: Transport) -> Transport:
+        store = with_encryption(store, self.config, self.clock)
         for wrapper in () if self.is_eager else self._wrappers:
             store = wrapper(store)
         return store
@@ -652,8 +663,6 @@ class App(QueueOperations, PoolSettings, StepHooks):
         class name of a transport that was passed in."""
         if self._eager is not None:
             return "memory:// (eager)"
-        if self._given:
-            return type(self._transport).__name__
         return self.config.transport.partition("://")[0] + "://"
 
     def check_needs(self) -> None:

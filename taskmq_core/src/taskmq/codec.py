@@ -20,7 +20,7 @@ from typing import Any, Literal, Protocol
 
 import msgspec
 
-from .errors import ConfigError, DecodeError, EncodeError
+from .errors import ConfigError, DecodeError, DecryptionError, EncodeError
 from .model import typed_values
 from .model.payload_references import OFFLOADED
 from .model.standard_types import advice_for, plain_scalar
@@ -28,6 +28,9 @@ from .model.type_adapters import TypeAdapter, TypeAdapters
 
 __all__ = [
     "BUILT_IN",
+    "CIPHERTEXT",
+    "CIPHERTEXT_PATTERN",
+    "ENCRYPTED",
     "FINITE",
     "JSON",
     "NO_PAYLOAD_STORE",
@@ -44,6 +47,11 @@ BUILT_IN = frozenset({JSON, TAGGED})
 NO_PAYLOAD_STORE = "the data is in a payload store, but this app has none: set payload_store"
 SKIPPED = "skipped"
 """The wire name, in place of a codec's, of the result of a job that did not have to run."""
+ENCRYPTED = "taskmq-encrypted"
+"""The wire name of arguments and results that have not been decrypted."""
+CIPHERTEXT = f"{ENCRYPTED}:".encode()
+"""The start of every encrypted value."""
+CIPHERTEXT_PATTERN = f"{ENCRYPTED}:[A-Za-z0-9_=-]+"
 FINITE = frozenset({str, int, bool, type(None)})
 """Types whose every value is valid JSON."""
 TAG, VALUE, PLAIN_DICT = "$type", "value", "$dict"
@@ -117,7 +125,7 @@ class CodecRegistry:
 
     def register(self, codec: Codec) -> None:
         """Make ``codec`` readable (and writable, where a task or call names it)."""
-        if codec.name in (*BUILT_IN, OFFLOADED, SKIPPED) or codec.name in self._codecs:
+        if codec.name in (*BUILT_IN, ENCRYPTED, OFFLOADED, SKIPPED) or codec.name in self._codecs:
             raise ConfigError(f"codec {codec.name!r} is registered already")
         self._codecs[codec.name] = codec
 
@@ -258,6 +266,8 @@ class CodecRegistry:
         try:
             return self._codecs[name]
         except KeyError:
+            if name == ENCRYPTED:
+                raise DecryptionError from None
             raise DecodeError(f"codec {name!r} is not registered in this app") from None
 
     def _encode_json(self, values: tuple[Any, ...]) -> tuple[str, list[bytes]]:

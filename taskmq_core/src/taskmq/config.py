@@ -14,7 +14,7 @@ import dataclasses
 import functools
 import os
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Literal, TypeVar, get_args
 
@@ -334,6 +334,9 @@ class Config:
     retry_policies: Mapping[str, Retry] = field(default_factory=dict)
     """Retry policies by name, for ``@app.task(retry="name")``. One named ``default`` replaces
     ``Retry()`` as the meaning of ``retry="default"``."""
+    encryption_keys: Sequence[str] = field(default=(), repr=False)
+    """Fernet keys for the arguments, results, errors and other values of jobs. The first encrypts,
+    and all decrypt. Needs the extra ``encryption``."""
 
     def __post_init__(self) -> None:
         if self.eager and not self.transport:  # Test settings often name no store.
@@ -344,6 +347,12 @@ class Config:
         if given_ttl is None and self.result is None:
             object.__setattr__(self, "result_ttl", DAY)
         _convert_and_check(self, _CHECKS)
+        object.__setattr__(self, "encryption_keys", tuple(map(_key_text, self.encryption_keys)))
+        if self.encryption_keys and self.drain_celery:
+            raise ConfigError(
+                "encryption_keys cannot encrypt Celery messages: once none is left, turn "
+                "drain_celery off (taskmq_drain_celery = False in a converted app)"
+            )
         if self.result is not None and normalized(self.result) != normalized(self.transport):
             raise ConfigError(
                 f"results are stored with their jobs, in one atomic step: remove result= and set "
@@ -475,7 +484,7 @@ def _parse(variable: str, name: str, text: str, hint: str) -> Any:
     try:
         if hint == "bool":
             return BOOLEANS[text.strip().lower()]
-        if hint.startswith("tuple[str"):
+        if hint.startswith(("tuple[str", "Sequence[str")):
             return tuple(part.strip() for part in text.split(",") if part.strip())
         if hint.startswith("tuple"):
             return tuple(int(part) for part in text.split(","))
@@ -546,6 +555,22 @@ def _names(name: str, value: object) -> None:
         raise ConfigError(f"{name} must be a tuple of names, got {value!r}")
     for each in value:
         name_of(name, each)
+
+
+def _key_text(key: object) -> str:
+    return key.decode(errors="replace") if isinstance(key, bytes) else str(key)
+
+
+def _encryption_keys(name: str, value: object) -> None:
+    """The messages never quote a key."""
+    if not isinstance(value, (list, tuple)):
+        raise ConfigError(f"{name} must be a list of keys, got a {type(value).__name__}")
+    for position, key in enumerate(value):
+        if not re.fullmatch(r"[A-Za-z0-9_+/-]{43}=", _key_text(key)):
+            raise ConfigError(
+                f"{name}[{position}] must be 32 bytes in URL-safe base64: make a key with "
+                "cryptography.fernet.Fernet.generate_key()"
+            )
 
 
 def _size_or_zero(name: str, value: object) -> None:
@@ -676,6 +701,7 @@ _CHECKS: dict[str, Check] = {
     "celery_beat_file": text,
     "keep_arguments": _size_or_zero,
     "secret_names": _names,
+    "encryption_keys": _encryption_keys,
     "retry_policies": _retry_policies,
     "plugins": _names,
     "require": _capabilities,

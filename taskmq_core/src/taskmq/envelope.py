@@ -40,6 +40,7 @@ __all__ = [
     "extract",
     "fingerprint",
     "has_arguments",
+    "has_keys",
     "is_debounced",
     "load",
     "seal",
@@ -214,6 +215,11 @@ def without_arguments(envelope: Envelope) -> Envelope:
 def has_arguments(envelope: Envelope) -> bool:
     """False after `without_arguments`, and for shortened arguments."""
     return envelope.args != NOT_KEPT and envelope.codec != SHORTENED
+
+
+def has_keys(envelope: Envelope) -> bool:
+    """Whether the store compares any key of this job with those of others."""
+    return envelope.key is not None or bool(envelope.unique or envelope.limits or envelope.fair)
 
 
 def is_debounced(envelope: Envelope) -> bool:

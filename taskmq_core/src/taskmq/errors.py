@@ -11,6 +11,7 @@
     │   ├── MessageTooLarge         over ``max_message_bytes`` or ``max_result_bytes``
     │   ├── EncodeError             a value has no wire form
     │   ├── DecodeError             bytes that no codec can read
+    │   │   ├── DecryptionError     encrypted with a key that this process lacks, or damaged
     │   │   └── PayloadLost         offloaded bytes that are missing or damaged
     │   ├── MalformedEnvelope       bytes that are not an envelope at all
     │   └── UnsupportedVersion      an envelope of a later protocol
@@ -61,6 +62,7 @@ __all__ = [
     "ConfigError",
     "ControlSignal",
     "DecodeError",
+    "DecryptionError",
     "EncodeError",
     "HardTimeLimit",
     "IdempotencyConflict",
@@ -150,6 +152,17 @@ class EncodeError(MessageError):
 
 class DecodeError(MessageError):
     """Bytes that the named codec cannot read, or a codec that is not registered here."""
+
+
+class DecryptionError(DecodeError):
+    """A value is encrypted with a key that is not in ``encryption_keys``, or is damaged."""
+
+    def __init__(self, message: str = "") -> None:
+        super().__init__(
+            message
+            or "the data is encrypted with a key that this process lacks, or is damaged: add the "
+            "key to encryption_keys"
+        )
 
 
 class PayloadLost(DecodeError):

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from .codec import Payload
+from .codec import ENCRYPTED, Payload
 from .model.limits import Limit
 from .states import JobState
 
@@ -45,6 +45,11 @@ class Failure(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """``repr`` of each of the exception's arguments."""
     expected: bool = False
     """Whether the task's ``throws`` names the exception."""
+
+    @property
+    def is_encrypted(self) -> bool:
+        """Whether its texts are ciphertext, because this process lacks their key."""
+        return (self.traceback or self.message).startswith(f"{ENCRYPTED}:")
 
 
 class Loss(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

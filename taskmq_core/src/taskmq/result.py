@@ -16,6 +16,7 @@ from .codec import SKIPPED
 from .durations import Duration
 from .envelope import try_load
 from .errors import (
+    DecryptionError,
     JobExpired,
     JobRevoked,
     JobSkipped,
@@ -488,6 +489,8 @@ def _error_of(record: JobRecord) -> ResultError:
     failure, reason = record.failure, record.dead_reason or ""
     if failure is None:
         return RemoteError(reason or "failed", f"job {record.id}", reason=reason)
+    if failure.is_encrypted:
+        return RemoteError(failure.type, str(DecryptionError()), reason=reason)
     note_failure(record.id, failure)
     return RemoteError(failure.type, failure.message, failure.traceback, reason)
 

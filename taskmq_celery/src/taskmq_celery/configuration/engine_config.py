@@ -82,6 +82,12 @@ def slots(setting: Any) -> int:
 
 def native_config(conf: Any) -> Config:
     """The engine's configuration for an app's settings. Raises `ConfigError`."""
+    if variable_value(os.environ, "TASKMQ_ENCRYPTION_KEYS") or conf.get("taskmq_encryption_keys"):
+        raise ConfigError(
+            "a Celery app cannot use TASKMQ_ENCRYPTION_KEYS or taskmq_encryption_keys, because its "
+            "messages keep Celery's format: remove the setting, and use an encrypting serializer "
+            "or a native app"
+        )
     return Config(
         transport=_transport_url(conf),
         outbox=variable_value(os.environ, "TASKMQ_OUTBOX"),

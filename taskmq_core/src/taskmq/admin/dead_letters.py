@@ -11,10 +11,10 @@ from typing import Any, Protocol
 import msgspec
 
 from taskmq.clock import Clock
-from taskmq.codec import CodecRegistry
+from taskmq.codec import ENCRYPTED, CodecRegistry
 from taskmq.durations import Duration
 from taskmq.envelope import Envelope, Sealed, embed, has_arguments, load
-from taskmq.errors import DecodeError, MessageError, UnknownJob
+from taskmq.errors import DecodeError, DecryptionError, MessageError, UnknownJob
 from taskmq.records import JobFilter, JobRecord
 from taskmq.support.slices import pages_of
 from taskmq.support.units import to_seconds
@@ -233,6 +233,8 @@ def _arguments(
     app: JobAccess, envelope: Envelope, edit: _Edit
 ) -> tuple[Envelope, list[Any], dict[str, Any]]:
     """The envelope and the edited arguments. The old ones are not decoded if both are replaced."""
+    if envelope.codec == ENCRYPTED:
+        raise DecryptionError
     if edit.args is not None and edit.kwargs is not None:
         return envelope, list(edit.args), dict(edit.kwargs)
     envelope = app.fetch(envelope)

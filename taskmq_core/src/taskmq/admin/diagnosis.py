@@ -21,6 +21,7 @@ MAX_WAITS = 5
 PARKED = {
     "unknown_task": "no worker that took it knows the task",
     "arguments_do_not_fit": "its arguments do not fit the task's signature on the worker",
+    "undecryptable": "it is encrypted with a key that the worker lacks, or is damaged",
     "undecodable_arguments": "the worker cannot decode its arguments",
     "unsupported_version": "it was written by a later version of taskmq than the worker's",
 }

@@ -33,6 +33,8 @@ def log_of(app: PayloadSource, hook: Redact | None, job: JobRecord) -> ShownLog 
     if not job_logs.can_keep(app.transport):
         return None
     log = job_logs.load(app.transport, job.id)
+    if log.is_encrypted:
+        return ShownLog([], "The log is encrypted with a key that this process lacks.")
     if not log.lines:
         return None
     note = f"Older lines dropped to fit job_log_bytes: {log.dropped:,}." if log.dropped else ""

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import Any, Protocol
 
 from taskmq.clock import Clock
+from taskmq.codec import ENCRYPTED
 from taskmq.envelope import SHORTENED, Envelope, has_arguments, load
 from taskmq.errors import MessageError
 from taskmq.masking.job_secrets import ARGUMENTS, JSON_CODECS, NOT_JSON, parsed, payloads_of
@@ -148,6 +149,8 @@ def _arguments_in_row(job: JobRecord, redaction: Redaction) -> str:
         return ""
     if envelope.codec == OFFLOADED:
         return "(in the payload store)"
+    if envelope.codec == ENCRYPTED:
+        return "(encrypted)"
     if envelope.codec == TEXT:
         return _shortened(_printed(envelope, redaction), MAX_ARGUMENTS)
     if envelope.codec not in JSON_CODECS or ENCODED_BODY in envelope.headers:

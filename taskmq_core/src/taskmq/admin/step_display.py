@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from taskmq.codec import Payload
+from taskmq.codec import ENCRYPTED, Payload
 from taskmq.masking.redaction import JSON_CODECS, Redaction
 from taskmq.masking.secrets import MASK
 from taskmq.model.payload_references import OFFLOADED
@@ -104,6 +104,8 @@ def _value(payload: Payload, redaction: Redaction) -> tuple[str, str]:
     for a task without steps covers it too."""
     if payload.codec == OFFLOADED:
         return "", "in the payload store"
+    if payload.codec == ENCRYPTED:
+        return "", "encrypted"
     if payload.codec not in JSON_CODECS:
         return "", f"{len(payload.data):,} bytes of {payload.codec}"
     if redaction.lacks_secrets:

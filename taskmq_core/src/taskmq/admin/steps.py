@@ -6,8 +6,8 @@ from typing import Literal
 
 import msgspec
 
-from taskmq.codec import Payload
-from taskmq.errors import JobFinished, StepError, UnknownJob
+from taskmq.codec import ENCRYPTED, Payload
+from taskmq.errors import DecryptionError, JobFinished, StepError, UnknownJob
 from taskmq.model import step_records as records
 from taskmq.model.documents import JOB_REVISION, DocumentChange, job_kind
 from taskmq.model.ids import new_id
@@ -60,10 +60,16 @@ class JobSteps(msgspec.Struct, frozen=True):
 
 
 def steps_of(store: Transport, job_id: str, now: float) -> JobSteps:
-    """Read a job's steps; none on a store without them. Raises `TransportError`."""
+    """Read a job's steps; none on a store without them, and one placeholder without their
+    encryption key. Raises `TransportError`."""
     if not store.capabilities.steps:
         return JobSteps([], [])
-    known = records.read(store, job_id)
+    try:
+        known = records.read(store, job_id)
+    except DecryptionError:
+        value = Payload(ENCRYPTED, b"")
+        hidden = Step(kind="step", name="(encrypted)", number=0, at=now, is_done=True, value=value)
+        known = Records(steps={hidden.name: hidden})
     steps = sorted(known.steps.values(), key=lambda step: step.number)
     pending = [signal.name for signal in known.unconsumed_signals().values()]
     return JobSteps([_info(known, step, now) for step in steps], pending)

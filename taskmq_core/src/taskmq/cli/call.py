@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 
 from taskmq import App, Call, ConfigError, Result, Task
+from taskmq.admin.encrypted_stores import refuse_plaintext
 from taskmq.codec import Payload
 from taskmq.envelope import Envelope
 from taskmq.errors import RemoteError, ResultTimeout, UnknownTask
@@ -35,6 +36,7 @@ def call(arguments: argparse.Namespace) -> int:
     redaction = _redaction(app, request)
     if arguments.local:
         return _run_locally(app, redaction, app.seal(request, app.clock.now()).envelope)
+    refuse_plaintext(app)
     result = request.submit()
     if not result.created:
         sys.stderr.write(f"taskmq: {result.id} already has that key; no new job was stored\n")

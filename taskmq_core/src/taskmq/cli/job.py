@@ -13,6 +13,7 @@ from taskmq.admin.diagnosis import format_duration, is_indefinite
 from taskmq.admin.job_logs import ShownLog
 from taskmq.admin.job_rows import start_of
 from taskmq.admin.progress import report_of
+from taskmq.codec import ENCRYPTED
 from taskmq.envelope import SHORTENED, Envelope, try_load
 from taskmq.errors import MessageError, TransportUnavailable
 from taskmq.masking.redaction import JSON_CODECS, Redaction, load_hook
@@ -161,6 +162,8 @@ def _revoked(job: JobRecord, instant: Callable[[float | None], str]) -> str:
 def _arguments(envelope: Envelope | None, name: str) -> str:
     if envelope is None or envelope.codec == OFFLOADED:
         return ""
+    if envelope.codec == ENCRYPTED:
+        return "(encrypted)"
     text = bytes(getattr(envelope, name)).decode(errors="backslashreplace")
     return shorten(
         text if envelope.codec in JSON_CODECS else f"{text} (base64 of {envelope.codec})"

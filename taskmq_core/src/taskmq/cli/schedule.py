@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from taskmq import App, ConfigError
 from taskmq.admin.diagnosis import format_duration
+from taskmq.admin.encrypted_stores import refuse_plaintext
 from taskmq.masking.redaction import Redaction, load_hook
 from taskmq.schedule import At, Cron, Every, Rule, Schedule
 from taskmq.scheduler import ScheduleInfo, Schedules
@@ -108,6 +109,7 @@ def add_schedule(arguments: argparse.Namespace) -> int:
     """Store a schedule for one of the app's tasks."""
     app = open_app(arguments)
     made = _schedule(arguments, app)
+    refuse_plaintext(app)
     Schedules(app).add(made, replace=arguments.replace)
     following = Schedules(app).get(made.name).next_run
     if following is not None:

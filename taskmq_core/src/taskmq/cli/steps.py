@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 
+from taskmq.admin.encrypted_stores import refuse_plaintext
 from taskmq.admin.step_display import ShownStep, ShownSteps
 from taskmq.admin.steps import run_delayed
 from taskmq.support.text import counted
@@ -21,7 +22,9 @@ MAX_CHILDREN = 3
 def signal(arguments: argparse.Namespace) -> int:
     """Send a signal to a job."""
     value = parse_value("--value", arguments.value)
-    open_store(arguments).result(arguments.job).signal(arguments.name, value, key=arguments.key)
+    app = open_store(arguments)
+    refuse_plaintext(app)
+    app.result(arguments.job).signal(arguments.name, value, key=arguments.key)
     Printer().line(f"signal {arguments.name!r} sent to {arguments.job}")
     return Exit.OK
 

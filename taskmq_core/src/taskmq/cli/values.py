@@ -7,7 +7,7 @@ import json
 from typing import Any
 
 from taskmq import ConfigError
-from taskmq.codec import BUILT_IN, SKIPPED, Payload
+from taskmq.codec import BUILT_IN, ENCRYPTED, SKIPPED, Payload
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.support.text import counted
 from taskmq.support.units import parse_duration
@@ -56,6 +56,8 @@ def payload_text(payload: Payload) -> str:
     """JSON text unchanged; for other codecs, only the size."""
     if payload.codec in BUILT_IN:
         return payload.data.decode(errors="backslashreplace")
+    if payload.codec == ENCRYPTED:
+        return "(encrypted)"
     if payload.codec == SKIPPED:
         return f"skipped, another job has done the work: {payload.data.decode()}"
     if payload.codec == OFFLOADED:

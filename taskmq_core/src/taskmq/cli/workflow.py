@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from taskmq import App, ConfigError
 from taskmq.admin.diagnosis import format_duration
+from taskmq.admin.encrypted_stores import refuse_plaintext
 from taskmq.records import PausedWorkflow
 from taskmq.support.text import counted
 from taskmq.workflow import (
@@ -126,6 +127,7 @@ def submit_workflow(arguments: argparse.Namespace) -> int:
             sys.stderr.write(f"{arguments.file}: {mistake}\n")
         many = counted(len(error.mistakes), "mistake")
         raise CommandFailed(f"{arguments.file} has {many}", Exit.USAGE) from None
+    refuse_plaintext(app)
     Printer().line(flow.submit(app).id)
     return Exit.OK
 

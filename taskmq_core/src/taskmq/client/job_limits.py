@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from taskmq.call import NO_OPTIONS, Call
+from taskmq.codec import ENCRYPTED
 from taskmq.config import QueueConfig
 from taskmq.errors import ConfigError, DecodeError
 from taskmq.model.limits import Fair, Limit, rate_of, render
@@ -91,6 +92,8 @@ def with_current_limits(app: App, before: Envelope, after: Envelope) -> Envelope
     """
     task = app.tasks.find(after.task)
     if task is None or (task.flow is None and before.queue == after.queue):
+        return after
+    if after.codec == ENCRYPTED:  # so are its real keys
         return after
     try:
         is_derived = _stored_limits(app, task, before) == tuple(before.limits)

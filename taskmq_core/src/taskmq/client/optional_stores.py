@@ -1,10 +1,11 @@
-"""Set up an app's payload store, spool and outbox. Each package is imported only if configured."""
+"""Set up an app's payload store, spool, outbox and encryption, each imported only if needed."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
+from taskmq.clock import Clock
 from taskmq.config import Config
 from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError
@@ -14,14 +15,53 @@ from taskmq.support.urls import normalized
 from taskmq.transport import Transport
 
 if TYPE_CHECKING:
+    from taskmq.encryption.backlog import BacklogCipher
+    from taskmq.encryption.cipher import Cipher
     from taskmq.outbox import Outbox
     from taskmq.payloads import Offload, PayloadStore
     from taskmq.spool import Spool
 
-__all__ = ["make_offload", "make_outbox", "make_spool", "view_for_handles"]
+__all__ = [
+    "make_cipher",
+    "make_offload",
+    "make_outbox",
+    "make_spool",
+    "view_for_handles",
+    "with_encryption",
+]
 
 
-def make_offload(config: Config, plugins: Plugins, given: PayloadStore | None) -> Offload | None:
+def make_cipher(config: Config) -> Cipher | None:
+    """``None`` without keys. Raises `ConfigError` if the library is missing."""
+    if not config.encryption_keys:
+        return None
+    from taskmq.encryption.cipher import Cipher
+
+    return Cipher(config.encryption_keys)
+
+
+def with_encryption(store: Transport, config: Config, clock: Clock) -> Transport:
+    """The store itself without keys, and in eager mode, where no job leaves the process."""
+    if not config.encryption_keys or config.eager:
+        return store
+    from taskmq.encryption.transport import EncryptedTransport
+
+    if isinstance(store, EncryptedTransport):  # it was taken from another app
+        store = store.inner
+    return EncryptedTransport(store, config, clock)
+
+
+def _backlog_cipher(config: Config) -> BacklogCipher | None:
+    if not config.encryption_keys:
+        return None
+    from taskmq.encryption.backlog import BacklogCipher
+
+    return BacklogCipher(config.encryption_keys)
+
+
+def make_offload(
+    config: Config, plugins: Plugins, given: PayloadStore | None, cipher: Cipher | None
+) -> Offload | None:
     """The offloader for ``given`` or ``config.payload_store``; ``None`` if there is neither."""
     url, above = config.payload_store, config.offload_above
     if given is None and url is None:
@@ -30,7 +70,7 @@ def make_offload(config: Config, plugins: Plugins, given: PayloadStore | None) -
         return None
     from taskmq.payloads import Offload, open_payload_store
 
-    return Offload(lambda: given or open_payload_store(str(url), plugins), above)
+    return Offload(lambda: given or open_payload_store(str(url), plugins), above, cipher)
 
 
 def make_spool(config: Config, store: Callable[[], Transport]) -> Spool | None:
@@ -45,7 +85,7 @@ def make_spool(config: Config, store: Callable[[], Transport]) -> Spool | None:
         with within(config.publish_timeout):
             aliases.save(store(), sealed, enqueue_late(store(), sealed))
 
-    return Spool(config.spool, send)
+    return Spool(config.spool, send, _backlog_cipher(config))
 
 
 def make_outbox(config: Config, store: Callable[[], Transport], channel: str = "") -> Outbox | None:
@@ -57,7 +97,7 @@ def make_outbox(config: Config, store: Callable[[], Transport], channel: str = "
         return None
     from taskmq.outbox import Outbox
 
-    return Outbox(config, store, channel)
+    return Outbox(config, store, channel, _backlog_cipher(config))
 
 
 def view_for_handles(store: Transport, outbox: Outbox | None) -> Transport:

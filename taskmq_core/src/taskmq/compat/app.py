@@ -308,6 +308,8 @@ class ConvertedApp(LazyApp):
         """Send a Celery message, with the arguments and the result of ``Celery.send_task``. Raises
         `ConfigError` without taskmq's ``celery`` package."""
         instead = "use app.call(name, ...).submit() if a native worker runs this task"
+        if self.config.encryption_keys:
+            raise ConfigError(f"encryption_keys cannot encrypt a Celery message: {instead}")
         return self._needing(f"send_task({name!r})", instead).send_task(name, *args, **options)
 
     def start(self, argv: Sequence[str] | None = None) -> None:

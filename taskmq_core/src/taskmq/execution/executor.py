@@ -19,6 +19,7 @@ from taskmq.context import CoroutineContext, TaskContext, active_context
 from taskmq.envelope import Envelope, load
 from taskmq.errors import (
     DecodeError,
+    DecryptionError,
     Interrupted,
     JobCancelled,
     MalformedEnvelope,
@@ -43,7 +44,8 @@ from taskmq.events import (
     JobSucceeded,
 )
 from taskmq.middleware import Run
-from taskmq.model.dependency_inputs import inject
+from taskmq.model.deliveries import UNDECRYPTABLE
+from taskmq.model.dependency_inputs import inject, require_decrypted
 from taskmq.model.documents import job_kind
 from taskmq.model.failures import describe
 from taskmq.model.options import FROM_READY
@@ -92,6 +94,7 @@ UNRUNNABLE: dict[str, Exception] = {
     "unsupported_version": UnsupportedVersion("no worker here reads envelopes of its version"),
     "unknown_task": UnknownTask("no worker here has that task"),
     "undecodable_arguments": DecodeError("no worker here could decode its arguments"),
+    UNDECRYPTABLE: DecryptionError("no worker here has its encryption key, or it is damaged"),
     "arguments_do_not_fit": TypeError("its arguments fit the task of no worker here"),
 }
 """The reasons for parking a job, and the failure that is stored if it stays parked too long."""
@@ -253,6 +256,7 @@ class Executor:
             args: Sequence[Any]
             args, kwargs = self._arguments_of(envelope)
             if envelope.after:
+                require_decrypted(delivery)
                 args, kwargs = inject(delivery, envelope, self._codecs.decode, args, kwargs)
             if task.converter is not None:
                 args, kwargs = task.converter(args, kwargs)
@@ -267,8 +271,12 @@ class Executor:
             return self._defer_for_outage(delivery, envelope, error)
         except DecodeError as error:
             if delivery.parked_at is None:
-                text = self._app.masked(str(error), envelope, delivery, "error")
+                text = str(error)
+                if not isinstance(error, DecryptionError):
+                    text = self._app.masked(text, envelope, delivery, "error")
                 logger.warning("job %s of %s cannot run: %s", envelope.id, envelope.task, text)
+            if isinstance(error, DecryptionError):
+                return self._park(delivery, UNDECRYPTABLE, envelope)
             return self._park(delivery, "undecodable_arguments", envelope)
         except TypeError:
             return self._park(delivery, "arguments_do_not_fit", envelope)

@@ -30,7 +30,7 @@ from taskmq.errors import (
     TaskmqError,
     WorkerLost,
 )
-from taskmq.model.deliveries import ReleaseInPlace
+from taskmq.model.deliveries import UNDECRYPTABLE, ParkWithoutKey, ReleaseInPlace
 from taskmq.model.failures import describe, forget_frames, text_of
 from taskmq.model.unstarted_results import LAZY_TYPES, refuse_unstarted
 from taskmq.records import Failure
@@ -204,6 +204,8 @@ class OutcomeResolver:
             return Defer(delivery, signal.delay, suspends=True)
         if isinstance(signal, JobCancelled):
             return Revoke(delivery)
+        if isinstance(signal, ParkWithoutKey):
+            return Defer(delivery, signal.delay, UNDECRYPTABLE, self._app.config.park_ttl)
         if isinstance(signal, ReleaseJob):
             return Defer(delivery, signal.delay, behind=not isinstance(signal, ReleaseInPlace))
         given = signal.reason if isinstance(signal, RejectJob) else None

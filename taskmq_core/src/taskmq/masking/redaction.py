@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import os
 import pkgutil
+import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from typing import Any
@@ -16,7 +17,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from taskmq.codec import JSON, SKIPPED, Payload
+from taskmq.codec import CIPHERTEXT_PATTERN, ENCRYPTED, JSON, SKIPPED, Payload
 from taskmq.config import Config
 from taskmq.envelope import SHORTENED, Envelope, load
 from taskmq.errors import ConfigError, MessageError
@@ -49,6 +50,7 @@ __all__ = ["HOOK_FAILED", "JSON_CODECS", "PayloadSource", "Redact", "Redaction",
 PRINTED_ARGUMENTS = "(hidden: it may repeat arguments that no event has reported as JSON)"
 NO_ARGUMENTS = "(hidden: it may repeat arguments that are no longer stored)"
 UNDECODABLE = "(hidden: it may repeat arguments that cannot be decoded here)"
+NO_KEY = "(encrypted)"
 ENCODED_BODY = "taskmq_body"
 """The header with the base64 of a Celery message that is not plain JSON."""
 
@@ -172,6 +174,9 @@ class Redaction:
 
     def text(self, field: str, text: str) -> str:
         """An ``error``, a ``traceback`` or a ``log`` line, as it may be shown."""
+        if re.fullmatch(CIPHERTEXT_PATTERN, text):
+            return NO_KEY
+        text = re.sub(CIPHERTEXT_PATTERN, NO_KEY, text)
         if text and self._secrets.are_undecodable:
             return UNDECODABLE
         return str(self.value(field, text)) if text else ""
@@ -194,6 +199,7 @@ class Redaction:
             failure = replace(failure, message=message, traceback=trace, args=args)
         history = [replace(each, detail=self._detail(each.detail)) for each in job.history]
         reason = job.dead_reason and self.without_secrets(job.dead_reason)  # a task can give any
+        reason = reason and re.sub(CIPHERTEXT_PATTERN, NO_KEY, reason)
         return replace(job, failure=failure, history=tuple(history), dead_reason=reason)
 
     def _detail(self, text: str) -> str:
@@ -243,6 +249,8 @@ class Redaction:
 
     def _payload(self, field: str, payload: Payload) -> Payload:
         """The same object if nothing in it is secret."""
+        if payload.codec == ENCRYPTED:
+            return payload
         if payload.codec == TEXT:
             text = self.printed(field, json.loads(payload.data))
             return _as_json(PRINTED_ARGUMENTS if text is None else text)
@@ -283,6 +291,8 @@ class Redaction:
         )
 
     def _with_arguments(self, envelope: Envelope) -> Envelope:
+        if envelope.codec == ENCRYPTED:
+            return envelope
         if envelope.codec not in (*JSON_CODECS, TEXT):
             if not (self._secrets.are_expected or self._secrets.has_reprs):
                 return envelope

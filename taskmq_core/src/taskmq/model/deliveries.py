@@ -23,9 +23,11 @@ __all__ = [
     "MAX_YIELDS",
     "MOST_READIED",
     "ON_HOLD",
+    "UNDECRYPTABLE",
     "Ack",
     "BatchDelivery",
     "DeadLetter",
+    "DecryptedDelivery",
     "Defer",
     "Delegate",
     "Delivery",
@@ -34,6 +36,7 @@ __all__ = [
     "Expire",
     "LeaseStatus",
     "Nack",
+    "ParkWithoutKey",
     "Release",
     "ReleaseInPlace",
     "Reservation",
@@ -41,6 +44,7 @@ __all__ = [
     "Revoke",
     "Settled",
     "Settlement",
+    "as_stored",
     "batch_of",
     "envelope_bytes",
     "goes_behind",
@@ -58,6 +62,8 @@ MAX_BATCH_BYTES = 4 << 20
 DEDUP_PREFIX = "dedup:"
 """Precedes a dedup key in the name of its lease."""
 
+UNDECRYPTABLE = "undecryptable"
+"""The reason for parking a job that has a value which the worker cannot decrypt."""
 INDEFINITELY = 100 * 365 * 86_400.0
 """The delay of a suspension without a deadline."""
 
@@ -119,11 +125,23 @@ class BatchDelivery(Delivery, frozen=True, kw_only=True, gc=False):
     jobs: Sequence[Delivery]
 
 
+class DecryptedDelivery(Delivery, frozen=True, kw_only=True, gc=False):
+    """A delivery in plaintext. ``stored`` is the form that may leave the worker."""
+
+    stored: Delivery
+
+
+def as_stored(delivery: Delivery) -> Delivery:
+    """The delivery as its store has returned it."""
+    return delivery.stored if isinstance(delivery, DecryptedDelivery) else delivery
+
+
 def batch_of(jobs: Sequence[Delivery]) -> Delivery:
     """The delivery that runs these jobs in one call. A single job needs no batch."""
     if len(jobs) == 1:
         return jobs[0]
     fields = msgspec.structs.asdict(jobs[0])
+    fields.pop("stored", None)
     fields["priority"] = max([job.priority for job in jobs])
     fields["yields"] = max([job.yields for job in jobs])
     return BatchDelivery(**fields, jobs=jobs)
@@ -266,6 +284,10 @@ class Defer(msgspec.Struct, frozen=True):
 
 class ReleaseInPlace(ReleaseJob):
     """A `ReleaseJob` that the task has not asked for, so the job keeps its position."""
+
+
+class ParkWithoutKey(ReleaseInPlace):
+    """Parks a running job whose steps or signals this worker cannot decrypt."""
 
 
 class Release(msgspec.Struct, frozen=True):

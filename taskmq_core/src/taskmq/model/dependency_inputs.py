@@ -5,13 +5,24 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any
 
-from taskmq.codec import Payload
+from taskmq.codec import ENCRYPTED, Payload
 from taskmq.envelope import Envelope
+from taskmq.errors import DecryptionError
 from taskmq.records import LostJob
 
 from .deliveries import Delivery
 
-__all__ = ["inject"]
+__all__ = ["inject", "require_decrypted"]
+
+
+def require_decrypted(delivery: Delivery) -> None:
+    """Raises `DecryptionError` if the result or the error of a dependency is still encrypted."""
+    for payload in (delivery.inputs or {}).values():
+        if payload.codec == ENCRYPTED:
+            raise DecryptionError
+    for loss in (delivery.losses or {}).values():
+        if loss.failure is not None and loss.failure.is_encrypted:
+            raise DecryptionError
 
 
 def inject(

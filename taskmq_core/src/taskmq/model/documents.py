@@ -9,15 +9,20 @@ import msgspec
 
 __all__ = [
     "EARLY_OUTCOME_KIND",
+    "HASH_SECRET_KIND",
     "JOB_KIND_PREFIX",
     "JOB_LOG_KINDS",
     "JOB_REVISION",
+    "SCHEDULE_KIND",
     "Document",
     "DocumentChange",
     "job_kind",
 ]
 
 EARLY_OUTCOME_KIND = "early_outcome"
+HASH_SECRET_KIND = "encryption"  # noqa: S105  # a kind, not a secret
+"""A store has documents of this kind once it was used with ``encryption_keys``."""
+SCHEDULE_KIND = "schedule"
 JOB_LOG_KINDS = "job_log"
 """The prefix of the kinds that hold job logs and their index."""
 JOB_KIND_PREFIX = "steps:"

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from taskmq.codec import Payload
+from taskmq.codec import CIPHERTEXT, Payload
 from taskmq.records import Failure, JobRecord
 from taskmq.states import JobState
 from taskmq.transport import Ack, DeadLetter, Delivery, RetryLater, Transport
@@ -63,7 +63,7 @@ def read(store: Transport, job_ids: Sequence[str]) -> list[JobRecord | None]:
 
 
 def _with_outcome(job: JobRecord, data: bytes | None) -> JobRecord:
-    if data is None or job.state is not JobState.RUNNING:
+    if data is None or data.startswith(CIPHERTEXT) or job.state is not JobState.RUNNING:
         return job
     early = msgspec.json.decode(data, type=_Outcome)
     if early.run != _run_of(job):

@@ -8,6 +8,7 @@ from typing import Protocol, runtime_checkable
 
 import msgspec
 
+from taskmq.codec import CIPHERTEXT
 from taskmq.envelope import load as load_envelope
 from taskmq.errors import MessageError
 from taskmq.transport import Documents, Transport, keeps_jobs
@@ -79,6 +80,8 @@ class JobLog:
         self.envelopes: list[bytes] = []
         self.lacks_arguments = False
         """Whether some arguments were too large for ``envelopes``."""
+        self.is_encrypted = False
+        """Whether it is empty because this process lacks its key."""
 
     @property
     def total_size(self) -> int:
@@ -134,6 +137,7 @@ class _Stored(msgspec.Struct, array_like=True):
 def decode(document: Document | None) -> JobLog:
     """The log in a document. It is empty if the document is missing or damaged."""
     log = JobLog()
+    log.is_encrypted = document is not None and document.data.startswith(CIPHERTEXT)
     try:
         stored = msgspec.msgpack.decode(document.data if document else b"", type=_Stored)
     except msgspec.DecodeError:

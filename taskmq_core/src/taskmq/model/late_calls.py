@@ -7,8 +7,9 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
-from taskmq.envelope import Envelope, Sealed, fingerprint, is_debounced, try_load
-from taskmq.errors import IdempotencyConflict
+from taskmq.codec import ENCRYPTED
+from taskmq.envelope import Envelope, Sealed, fingerprint, has_keys, is_debounced, try_load
+from taskmq.errors import IdempotencyConflict, TransportUnavailable
 from taskmq.states import JobState
 from taskmq.transport import Enqueued, Transport, unique_holders
 
@@ -22,6 +23,12 @@ __all__ = ["enqueue_late", "with_newest_arguments"]
 
 def enqueue_late(store: Transport, sealed: Sequence[Sealed]) -> list[Enqueued]:
     """Raises as `taskmq.transport.Producer.enqueue` does. It is safe to repeat."""
+    for job in sealed:
+        if job.envelope.codec == ENCRYPTED and has_keys(job.envelope):  # they are yet to be hashed
+            raise TransportUnavailable(
+                f"job {job.envelope.id} is encrypted, and waits for a process that can decrypt "
+                "it: add its key to encryption_keys"
+            )
     sealed = with_newest_arguments(store, sealed)
     sealed = with_stored_ids(sealed, aliases.jobs_of(store, outside_ids(sealed)))
     answers: Sequence[Enqueued]

@@ -7,7 +7,8 @@ from typing import Any, Literal
 
 import msgspec
 
-from taskmq.codec import Payload
+from taskmq.codec import CIPHERTEXT, Payload
+from taskmq.errors import DecryptionError
 from taskmq.model.documents import job_kind
 from taskmq.records import Loss
 from taskmq.transport import Documents
@@ -142,9 +143,11 @@ def outcome_name(outcome_id: str) -> str:
 
 
 def read(store: Documents, job_id: str) -> Records:
-    """Load a job's documents in one round trip. Raises `TransportError`."""
+    """Load a job's documents in one round trip. Raises `TransportError` and `DecryptionError`."""
     records, signals = Records(), {}
     for document in store.documents(job_kind(job_id)):
+        if document.data.startswith(CIPHERTEXT):
+            raise DecryptionError
         if document.name.startswith(SIGNAL):
             signals[document.name] = _decode_signal(document.data)
         elif document.name.startswith(OUTCOME):

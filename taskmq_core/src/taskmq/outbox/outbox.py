@@ -25,7 +25,8 @@ from taskmq.transport import Enqueued, Transport
 from .backlog import OutboxBacklog, batch_of
 
 if TYPE_CHECKING:
-    from taskmq.model.outbox_table import OutboxTable
+    from taskmq.encryption.backlog import BacklogCipher
+    from taskmq.model.outbox_table import OutboxTable, Row
 
 __all__ = ["Outbox"]
 
@@ -45,7 +46,13 @@ class Outbox:
     Outboxes with different ``channel`` names share the table but not their jobs.
     """
 
-    def __init__(self, config: Config, store: Callable[[], Transport], channel: str = "") -> None:
+    def __init__(
+        self,
+        config: Config,
+        store: Callable[[], Transport],
+        channel: str = "",
+        cipher: BacklogCipher | None = None,
+    ) -> None:
         url = normalized(str(config.outbox))
         module = importlib.import_module(TABLES[url.partition("://")[0]])
         self.url = without_passwords(url)
@@ -55,6 +62,7 @@ class Outbox:
         """Seconds for which the id of a duplicate leads to the job that owns its key."""
         self._timeout = config.publish_timeout
         self._store = store
+        self._cipher = cipher
         self._forwarder = Forwarder("outbox", self.backlog, self._send)
 
     def put(
@@ -73,7 +81,11 @@ class Outbox:
             with suppress(TransportUnavailable), within(self._timeout):
                 check_known(jobs, partial(self.table.ids_within, connection), self._store())
         if jobs:
-            self.backlog.put([_repeatable(job) for job in jobs], documents, now, connection)
+            rows = [_repeatable(job) for job in jobs]
+            if self._cipher is not None:
+                rows = self._cipher.encrypt(rows)
+                documents = self._cipher.encrypt_documents(documents)
+            self.backlog.put(rows, documents, now, connection)
         return [Enqueued(job.envelope.id, True) for job in jobs]
 
     def flush(self, should_stop: Callable[[], bool] = lambda: False) -> Forwarded:
@@ -93,12 +105,21 @@ class Outbox:
                 self._send([replace(batch, jobs=tuple(jobs))])
                 self.backlog.remove([batch])
 
+    def rows_of(self, job_ids: Sequence[str]) -> list[Row]:
+        """The rows of these jobs, decrypted if possible."""
+        rows, cipher = self.table.with_ids(job_ids), self._cipher
+        if cipher is None:
+            return rows
+        return [row._replace(envelope=cipher.decrypt_envelope(row.envelope)) for row in rows]
+
     def close(self) -> None:
         self.table.close()
 
     def _send(self, batches: Sequence[Batch]) -> None:
         store = self._store()
         jobs = [job for batch in batches for job in batch.jobs]
+        if self._cipher is not None:
+            jobs = self._cipher.decrypt(jobs)
         earlier = self.table.with_ids(outside_ids(jobs))
         jobs = with_stored_ids(jobs, {row.id: row.stored_as for row in earlier if row.stored_as})
         documents = [each for batch in batches for each in batch.documents]

@@ -37,7 +37,7 @@ class StoreWithOutbox(ForwardingTransport):
         except TransportUnavailable:
             found = dict.fromkeys(job_ids)  # the outbox may have them all
         missing = [job_id for job_id, record in found.items() if _may_be_in_outbox(record)]
-        rows = self._outbox.table.with_ids(missing)
+        rows = self._outbox.rows_of(missing)
         found |= {row.id: record_of(row) for row in rows if _is_current(row, found[row.id])}
         # A job that is in neither may have been relayed between the two reads.
         others = [job_id for job_id in missing if found[job_id] is None]

@@ -7,17 +7,21 @@ import logging
 import threading
 from collections.abc import Callable
 from functools import partial
+from typing import TYPE_CHECKING
 
 import msgspec
 
-from taskmq.codec import Payload
+from taskmq.codec import CIPHERTEXT, Payload
 from taskmq.envelope import Envelope, fingerprint, is_debounced
-from taskmq.errors import DecodeError, EncodeError, PayloadLost, PayloadUnavailable
+from taskmq.errors import DecodeError, DecryptionError, EncodeError, PayloadLost, PayloadUnavailable
 from taskmq.model.payload_references import OFFLOADED, Reference, dump_reference, load_reference
 from taskmq.support.active_job import call_in_job
 
 from .names import DEBOUNCED, Kind, is_name, name_of
 from .store import PayloadStore
+
+if TYPE_CHECKING:
+    from taskmq.encryption.cipher import Cipher
 
 __all__ = ["Offload"]
 
@@ -43,10 +47,16 @@ class Offload:
     reference gives the exact bytes or raises `PayloadLost`.
     """
 
-    def __init__(self, open_store: Callable[[], PayloadStore], above: int | None) -> None:
+    def __init__(
+        self,
+        open_store: Callable[[], PayloadStore],
+        above: int | None,
+        cipher: Cipher | None = None,
+    ) -> None:
         """Payloads larger than ``above`` bytes are offloaded; with ``None`` they are only read.
         ``open_store`` is called on first use."""
         self.above = above
+        self._cipher = cipher
         self._open_store = open_store
         self._store: PayloadStore | None = None
         self._opening = threading.Lock()
@@ -72,7 +82,7 @@ class Offload:
             return envelope
         encoded = msgspec.structs.replace(envelope, fingerprint=None)
         mark = fingerprint(encoded).hex() if envelope.key is not None else ""
-        data = _encode(_Arguments(envelope.args, envelope.kwargs))
+        data = self._encrypted(_encode(_Arguments(envelope.args, envelope.kwargs)))
         digest = hashlib.sha256(data).hexdigest()
         name = name_of(
             envelope.id, Kind.ARGUMENTS, digest, DEBOUNCED if is_debounced(envelope) else None
@@ -114,10 +124,11 @@ class Offload:
         """
         if self.above is None or len(payload.data) <= self.above:
             return payload
-        digest = hashlib.sha256(payload.data).hexdigest()
+        data = self._encrypted(payload.data)
+        digest = hashlib.sha256(data).hexdigest()
         try:
             name = name_of(job_id, Kind.RESULT, digest, workflow)
-            reference = self._put(name, digest, payload.data, payload.codec)
+            reference = self._put(name, digest, data, payload.codec)
         except (EncodeError, PayloadUnavailable) as error:
             logger.warning("the result of job %s stays in the job store: %s", job_id, error)
             return payload
@@ -132,6 +143,10 @@ class Offload:
         return Payload(reference.codec, self._get(reference))
 
     # -- storage ------------------------------------------------------------------------------
+
+    def _encrypted(self, data: bytes) -> bytes:
+        """Names and digests are made from this, so that they say nothing about the content."""
+        return data if self._cipher is None else self._cipher.encrypt(data)
 
     def _put(self, name: str, digest: str, data: bytes, codec: str, mark: str = "") -> Reference:
         self.store.put(name, data)
@@ -151,7 +166,11 @@ class Offload:
                 f"payload {reference.name} is damaged: its size or SHA-256 differs "
                 f"({len(data):,} bytes found, {reference.size:,} expected)"
             )
-        return data
+        if not data.startswith(CIPHERTEXT):
+            return data
+        if self._cipher is None or (plain := self._cipher.decrypt(data)) is None:
+            raise DecryptionError
+        return plain
 
 
 def reference_of(envelope: Envelope) -> Reference:

@@ -14,7 +14,8 @@ from itertools import islice
 
 import msgspec
 
-from taskmq.envelope import load
+from taskmq.codec import ENCRYPTED
+from taskmq.envelope import load, try_load
 from taskmq.errors import ConfigError, MessageError
 from taskmq.model.payload_references import OFFLOADED, load_reference
 from taskmq.records import JobFilter, JobRecord
@@ -119,6 +120,8 @@ def _still_used(transport: Transport, results: Sequence[StoredPayload]) -> set[s
     after: str | None = None
     while page := transport.find(JobFilter(after=after, limit=PAGE)):
         for record in page:
+            if _is_encrypted(record):  # it may refer to any of them
+                return {each.name for each in results}
             jobs.update(_dependencies(record))
             names.update(_own_result(record))
             names.update(_own_arguments(record))
@@ -127,6 +130,11 @@ def _still_used(transport: Transport, results: Sequence[StoredPayload]) -> set[s
         # Paging stops at a job that was deleted meanwhile, so the scan may be incomplete.
         return {each.name for each in results}
     return used | {each.name for each in results if each.name in names or job_of(each.name) in jobs}
+
+
+def _is_encrypted(record: JobRecord) -> bool:
+    parts = (record.result, try_load(record.envelope))
+    return any(each is not None and each.codec == ENCRYPTED for each in parts)
 
 
 def _dependencies(record: JobRecord) -> Iterator[str]:

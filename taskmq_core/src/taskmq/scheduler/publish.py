@@ -30,11 +30,13 @@ def publish(
     defined = {
         schedule.name: schedule for schedule in (app.schedules if schedules is None else schedules)
     }
-    if not defined and not program:
+    if not defined and not program and not app.config.encryption_keys:
         return
     known = {record.name: record for record in store.records()}
     for name, schedule in defined.items():
         record = known.get(name)
+        if record is not None and record.is_encrypted:
+            continue  # a write would lose its state, and might be plaintext
         if record is not None and record.entry is not None and record.entry.origin != "code":
             logger.error(
                 "schedule %r was added by %s; ignoring the one in code: rename one of them",
@@ -45,6 +47,17 @@ def publish(
         _write(app, store, program, schedule, record)
     if program:
         _remove_undefined(store, program, defined, known)
+    if app.config.encryption_keys:
+        _encrypt_again(store, program, known)
+
+
+def _encrypt_again(store: ScheduleStore, program: str, known: Mapping[str, ScheduleRecord]) -> None:
+    """Rewrite schedules with the first key, since they outlive a rotation. The write fails for
+    those that have just changed."""
+    for name, record in known.items():
+        entry = record.entry
+        if entry is not None and (entry.origin != "code" or entry.program == program):
+            store.write(name, entry, record.revision)
 
 
 def restore(

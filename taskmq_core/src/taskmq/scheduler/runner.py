@@ -224,6 +224,9 @@ class Scheduler:
                 return 0.0  # the lease may have expired meanwhile
             self._ticked_at = now
             self._next = self._tick.take(self._records, now) or float("inf")
+            if any(record.is_encrypted for record in self._records):
+                self._lead.release()  # for a scheduler that has the key
+                return 2 * RENEW
         return min(RENEW, max(0.0, self._next - self.app.clock.now()))
 
     def _publish(self) -> None:

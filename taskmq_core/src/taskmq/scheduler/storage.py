@@ -8,8 +8,9 @@ from typing import Literal
 
 import msgspec
 
-from taskmq.errors import SchemaMismatch, TaskmqError
-from taskmq.model.documents import Document, DocumentChange
+from taskmq.codec import CIPHERTEXT
+from taskmq.errors import DecryptionError, SchemaMismatch, TaskmqError
+from taskmq.model.documents import SCHEDULE_KIND, Document, DocumentChange
 from taskmq.model.ids import new_id
 from taskmq.schedule import Schedule
 from taskmq.transport import Documents
@@ -18,7 +19,7 @@ from .template import Template
 
 __all__ = ["Entry", "Journal", "Run", "ScheduleRecord", "ScheduleStore"]
 
-SCHEDULES = "schedule"
+SCHEDULES = SCHEDULE_KIND
 JOURNALS = "schedule-journal"
 FORMAT = 1
 """The format version of both kinds of document. A document without one has version 1."""
@@ -84,6 +85,8 @@ class ScheduleRecord(msgspec.Struct, kw_only=True):
     revision: str
     entry: Entry | None
     broken: str = ""
+    is_encrypted: bool = False
+    """Whether it is unreadable because this process lacks its key."""
 
 
 class _Header(msgspec.Struct):
@@ -149,6 +152,14 @@ def _check_format(document: Document) -> None:
 
 
 def _record(document: Document) -> ScheduleRecord:
+    if document.data.startswith(CIPHERTEXT):
+        return ScheduleRecord(
+            name=document.name,
+            revision=document.revision,
+            entry=None,
+            broken=str(DecryptionError()),
+            is_encrypted=True,
+        )
     _check_format(document)
     try:
         entry = msgspec.json.decode(document.data, type=Entry)

@@ -6,13 +6,17 @@ import logging
 import os
 import threading
 from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING
 
 from taskmq.envelope import Sealed
 from taskmq.errors import StoreFull, TransportError, TransportUnavailable, UnknownDependency
 from taskmq.transport import Enqueued
 
-from .file import SpoolFile
+from .file import Batch, SpoolFile
 from .forwarder import Forwarded, Forwarder
+
+if TYPE_CHECKING:
+    from taskmq.encryption.backlog import BacklogCipher
 
 __all__ = ["Forwarded", "Spool"]
 
@@ -31,12 +35,21 @@ class Spool:
     their order, and only the first waits for a timeout.
     """
 
-    def __init__(self, path: str, send: Callable[[Sequence[Sealed]], object]) -> None:
+    def __init__(
+        self,
+        path: str,
+        send: Callable[[Sequence[Sealed]], object],
+        cipher: BacklogCipher | None = None,
+    ) -> None:
         self.file = SpoolFile(path)
-        self._forwarder = Forwarder(
-            "spool", self.file, lambda batches: send([job for one in batches for job in one.jobs])
-        )
+        self._cipher = cipher
+        self._send = send
+        self._forwarder = Forwarder("spool", self.file, self._send_batches)
         self._begin()
+
+    def _send_batches(self, batches: Sequence[Batch]) -> None:
+        jobs = [job for batch in batches for job in batch.jobs]
+        self._send(jobs if self._cipher is None else self._cipher.decrypt(jobs))
 
     def _begin(self) -> None:
         self._pid = os.getpid()
@@ -115,7 +128,7 @@ class Spool:
 
     def _spool_jobs(self, jobs: Sequence[Sealed], why: TransportError | None) -> None:
         try:
-            self.file.put(jobs)
+            self.file.put(jobs if self._cipher is None else self._cipher.encrypt(jobs))
         except TransportError as error:
             if why is None:
                 raise

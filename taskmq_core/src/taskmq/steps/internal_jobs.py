@@ -13,13 +13,14 @@ from taskmq.codec import JSON
 from taskmq.envelope import Dependency
 from taskmq.errors import (
     DecodeError,
+    DecryptionError,
     PayloadUnavailable,
     ReleaseJob,
     StoreFull,
     TransportUnavailable,
 )
 from taskmq.model import step_records as records
-from taskmq.model.deliveries import DEDUP_PREFIX
+from taskmq.model.deliveries import DEDUP_PREFIX, ParkWithoutKey
 from taskmq.model.failures import describe
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.records import Loss
@@ -79,6 +80,8 @@ def run_internal_job(context: TaskContext, job_id: str, *args: str) -> None:
             revoke_children(context.app, job_id)  # a dead letter may be replayed, and need them
             for key in args:
                 context.app.transport.surrender(DEDUP_PREFIX + key, job_id)
+    except DecryptionError as error:
+        raise ParkWithoutKey(str(error), delay=OUTAGE_DELAY) from error
     except (PayloadUnavailable, StoreFull, TransportUnavailable) as error:
         raise ReleaseJob(str(error), delay=OUTAGE_DELAY) from error
 
@@ -106,6 +109,8 @@ def _deliver_outcome(context: TaskContext, parent: str) -> None:
             # The child's payload is deleted with the child, so the parent needs its own.
             try:
                 result = app.offload.send_result(parent, app.offload.fetch_result(result))
+            except DecryptionError:
+                raise
             except DecodeError as error:
                 result, loss = None, Loss(state=JobState.FAILED, failure=describe(error))
         outcomes.append(records.ChildOutcome(result, loss))

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from taskmq.codec import Payload
 from taskmq.errors import (
     ControlSignal,
+    DecryptionError,
     JobCancelled,
     JobSuspended,
     MessageError,
@@ -29,7 +30,7 @@ from taskmq.errors import (
 )
 from taskmq.model import step_records as records
 from taskmq.model.argument_conversion import result_type
-from taskmq.model.deliveries import INDEFINITELY, ReleaseInPlace
+from taskmq.model.deliveries import INDEFINITELY, ParkWithoutKey, ReleaseInPlace
 from taskmq.model.step_records import ChildOutcome, Kind, Records, SentSignal, Step
 from taskmq.states import JobState
 from taskmq.support.active_job import without_retries
@@ -402,6 +403,11 @@ class Journal:
             try:
                 with without_retries():
                     return call()
+            except DecryptionError as error:
+                if self.context.delivery.parked_at is None:
+                    logger.warning("job %s cannot resume: %s", self.context.id, error)
+                self._exit = ParkWithoutKey(str(error), delay=OUTAGE_DELAY)
+                raise self._exit from error
             except (TransportUnavailable, StoreFull) as error:
                 context = self.context
                 if context.lease_lost or context.is_stopping or time.monotonic() > deadline:

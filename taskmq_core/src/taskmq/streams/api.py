@@ -13,6 +13,7 @@ from taskmq.model.stream_stats import StreamStats
 from taskmq.support.active_job import call_in_job
 from taskmq.support.to_thread import in_thread
 from taskmq.support.validation import boolean, identifier, optional
+from taskmq.support.warn_once import warn_once
 from taskmq.tasks import FunctionTask
 from taskmq.transport import Transport
 
@@ -150,6 +151,9 @@ class Streams:
     ) -> list[str]:
         """Like `publish`, for several entries. They are added atomically and in order."""
         identifier("stream", stream)
+        if self._app.config.encryption_keys:
+            message = "encryption_keys does not cover stream entries, which other programs read"
+            warn_once("unencrypted_stream", "", f"{message}: encrypt secrets before you publish")
         encode = EntryEncoder(self._app.codecs.adapters).command
         trace = current_trace() if trace is None else trace
         commands = [encode(stream, payload, field, trace) for payload in payloads]

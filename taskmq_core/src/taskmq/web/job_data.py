@@ -12,7 +12,7 @@ from taskmq.admin.progress import report_of
 from taskmq.admin.schedule_masking import masked_schedules
 from taskmq.admin.schedules import ExternalSchedule, ExternalSchedules
 from taskmq.app import App
-from taskmq.codec import SKIPPED, Payload
+from taskmq.codec import ENCRYPTED, SKIPPED, Payload
 from taskmq.envelope import SHORTENED, load
 from taskmq.errors import TaskmqError, TransportUnavailable
 from taskmq.masking.redaction import JSON_CODECS, Redact, Redaction
@@ -131,6 +131,8 @@ def _value(redaction: Redaction, field: str, payload: Payload) -> Value:
 
 
 def _unmasked_value(payload: Payload) -> Value:
+    if payload.codec == ENCRYPTED:
+        return Value(note="The value is encrypted with a key that the dashboard lacks.")
     if payload.codec not in JSON_CODECS:
         return Value(note=f"Encoded with {payload.codec}. The dashboard decodes only JSON.")
     try:

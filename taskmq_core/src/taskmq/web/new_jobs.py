@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from taskmq.admin.encrypted_stores import refuse_plaintext
 from taskmq.app import App
+from taskmq.codec import ENCRYPTED
 from taskmq.envelope import has_arguments, load
 from taskmq.errors import ConfigError, MessageError
 from taskmq.masking.redaction import JSON_CODECS
@@ -49,6 +51,7 @@ def _submit_native(app: App, job: NewJob) -> Submitted:
             hard_timeout=original.hard_timeout,
             headers=original.headers,
         )
+    refuse_plaintext(app)
     result = call.submit()
     return Submitted(result.id, result.created)
 
@@ -65,6 +68,8 @@ def why_not_run_again(job: JobRecord) -> str:
         return "its arguments were not kept whole"
     if any(each.into is not None for each in envelope.after):
         return "it takes arguments from other jobs of its workflow"
+    if envelope.codec == ENCRYPTED:
+        return "its arguments are encrypted with a key that the dashboard lacks"
     if OBSERVED in envelope.headers:
         return "its arguments are known only as a worker printed them"
     if envelope.codec not in (*JSON_CODECS, OFFLOADED):

@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 
 from taskmq.app import App
+from taskmq.client.optional_stores import make_cipher
 from taskmq.errors import TransportError
 from taskmq.transport import Delivery, Exchange, Release
 
@@ -48,7 +49,7 @@ class Intake:
         self._hook_deliveries = hook_deliveries
         self._on_deliveries = on_deliveries
 
-        self.journal = OutcomeJournal(app.transport)
+        self.journal = OutcomeJournal(app.transport, make_cipher(app.config))
         self.reconnection = Reconnection(app.transport, parts.lease_grace)
         self.should_poll = True
         """Whether the store may have jobs that this worker has not seen."""

@@ -67,6 +67,8 @@ class Worker:
         self._start_retries = start_retries
         self.app = app
         self.config = config or app.config
+        if self.config.encryption_keys not in ((), app.config.encryption_keys):
+            raise ConfigError("a worker uses its app's encryption_keys: set them in App(Config())")
         self.name = name or f"{socket.gethostname()}-{os.getpid()}-{secrets.token_hex(2)}"
         self.queues = tuple(
             dict.fromkeys(app.default_worker_queues() if queues is None else queues)

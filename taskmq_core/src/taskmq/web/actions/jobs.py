@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 
+from taskmq.admin.encrypted_stores import refuse_plaintext
 from taskmq.admin.steps import run_delayed
 from taskmq.errors import ConfigError, TaskmqError, TransportError
 from taskmq.masking.edits import refuse_masks
@@ -62,6 +63,7 @@ def signal(context: Context, fields: Fields, user: str) -> Outcome:
     job_id, name = fields.required("id"), fields.required("name")
     has_text = fields.text("value_json").strip()
     value = fields.parsed("value_json", "the value") if has_text else fields.values.get("value")
+    refuse_plaintext(context.app)
     context.app.result(job_id).signal(name, value, key=fields.text("key") or None)
     return Outcome(f"Sent the signal {name}.", 1)
 

@@ -16,6 +16,7 @@ from collections.abc import Sequence
 
 import msgspec
 
+from taskmq.model.deliveries import as_stored
 from taskmq.plugins import reopen
 from taskmq.support.bounded_waits import call_or_abandon
 from taskmq.transport import Delivery, reopen_specs
@@ -45,7 +46,7 @@ def release_after_exec(transport: object, deliveries: Sequence[Delivery], exit_c
     logger.info("ending the threads of %d jobs with a concurrency key first", len(deliveries))
     try:
         with tempfile.TemporaryFile() as file:  # passwords stay off the command line
-            file.write(msgspec.json.encode([stores[0], deliveries]))
+            file.write(msgspec.json.encode([stores[0], list(map(as_stored, deliveries))]))
             file.seek(0)
             os.dup2(file.fileno(), 0)
             command = [sys.executable, "-c", PROGRAM, str(exit_code), *map(str, sys.path)]

@@ -115,7 +115,8 @@ class JobLogWriter:
         for job_id, part in batch.items():
             log = job_logs.decode(stored.get(job_id))
             log.extend(part, self._limit)
-            changes.append(job_logs.change(job_logs.KIND, job_id, log.encode(), stored.get(job_id)))
+            data = stored[job_id].data if log.is_encrypted else log.encode()
+            changes.append(job_logs.change(job_logs.KIND, job_id, data, stored.get(job_id)))
         written = self._store.write(changes)[-len(batch) :]
         return {each: batch[each] for each, done in zip(batch, written, strict=True) if not done}
 

@@ -13,13 +13,16 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
-from typing import get_args
+from typing import TYPE_CHECKING, get_args
 
 import msgspec
 
-from taskmq.errors import StoreFull, TransportUnavailable
+from taskmq.errors import DecryptionError, StoreFull, TransportUnavailable
 from taskmq.support.private_folder import list_private, write_private
 from taskmq.transport import Reserver, Settlement, reopen_specs
+
+if TYPE_CHECKING:
+    from taskmq.encryption.cipher import Cipher
 
 __all__ = ["OutcomeJournal"]
 
@@ -28,15 +31,18 @@ logger = logging.getLogger("taskmq.worker")
 KINDS = {kind.__name__: kind for kind in get_args(Settlement)}
 SUFFIX = ".outcomes1"
 """The digit is the version of the file format."""
+ENCRYPTED_SUFFIX = f"{SUFFIX}-encrypted"
+"""Earlier versions would delete such a file as damaged if it had `SUFFIX`."""
 
 
 class OutcomeJournal:
     """Writes this worker's file and replays those of others. File errors are never raised."""
 
-    def __init__(self, transport: Reserver) -> None:
+    def __init__(self, transport: Reserver, cipher: Cipher | None = None) -> None:
         self.path: Path | None = None
         """This worker's file, while there is one."""
         self._transport = transport
+        self._cipher = cipher
         self._run = secrets.token_hex(8)
         self._saved: list[Settlement] = []
         self._has_warned = False
@@ -58,7 +64,10 @@ class OutcomeJournal:
         try:
             if settlements and self._store is not None:
                 data = msgspec.json.encode([(type(each).__name__, each) for each in settlements])
-                self.path = write_private(f"{self._store}-{self._run}{SUFFIX}", data)
+                suffix = SUFFIX
+                if self._cipher is not None:
+                    data, suffix = self._cipher.encrypt(data), ENCRYPTED_SUFFIX
+                self.path = write_private(f"{self._store}-{self._run}{suffix}", data)
             elif self.path is not None:
                 self.path.unlink(missing_ok=True)
                 self.path = None
@@ -69,15 +78,15 @@ class OutcomeJournal:
 
     def replay(self) -> None:
         """Send the settlements that other workers left in files. Raises `TransportUnavailable`."""
-        for path in list_private(f"{self._store}-*{SUFFIX}") if self._store else ():
-            if self._run in path.name:
+        for path in list_private(f"{self._store}-*{SUFFIX}*") if self._store else ():
+            if self._run in path.name or path.suffix not in (SUFFIX, ENCRYPTED_SUFFIX):
                 continue
             try:
-                self._transport.exchange(_read(path))
+                self._transport.exchange(_read(path, self._cipher))
             except TransportUnavailable:
                 raise
-            except (FileNotFoundError, StoreFull):  # another worker has sent it, or will
-                continue
+            except (DecryptionError, FileNotFoundError, StoreFull):
+                continue  # another worker has sent it, or will
             except Exception as error:  # a damaged file or a refusal must not block the worker
                 logger.warning("cannot store the outcomes in %s; dropping them: %s", path, error)
             else:
@@ -86,6 +95,11 @@ class OutcomeJournal:
                 path.unlink()
 
 
-def _read(path: Path) -> list[Settlement]:
-    entries = msgspec.json.decode(path.read_bytes(), type=list[tuple[str, msgspec.Raw]])
+def _read(path: Path, cipher: Cipher | None) -> list[Settlement]:
+    content = path.read_bytes()
+    if path.suffix == ENCRYPTED_SUFFIX:
+        if cipher is None or (plain := cipher.decrypt(content)) is None:
+            raise DecryptionError
+        content = plain
+    entries = msgspec.json.decode(content, type=list[tuple[str, msgspec.Raw]])
     return [msgspec.json.decode(data, type=KINDS[kind]) for kind, data in entries]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from taskmq import App
+from taskmq.errors import ConfigError
 from taskmq.integrations.django import extension
 
 __all__ = ["TaskResultsConfig"]
@@ -19,6 +20,11 @@ class TaskResultsConfig(extension.ExtensionConfig):
         # Models cannot be imported before Django's setup.
         from .recorder import ResultExpiry, ResultRecorder
 
+        if app.config.encryption_keys:
+            raise ConfigError(
+                f"{self.name} copies results and errors to tables that encryption_keys does not "
+                "cover: remove it from INSTALLED_APPS"
+            )
         recorder = ResultRecorder(app)
         app.add_middleware(recorder)
         app.add_hook(recorder)
