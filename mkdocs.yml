@@ -69,6 +69,7 @@ nav:
       - howto/control.md
       - howto/dashboard.md
       - howto/secrets.md
+      - howto/encryption.md
       - howto/history.md
       - howto/deploy.md
       - howto/backup.md
@@ -177,3 +178,4 @@ nav:
       - adr/0055-outcomes-before-hooks.md
       - adr/0056-local-version-of-the-engine.md
       - adr/0057-io-on-the-callers-loop.md
+      - adr/0059-encrypt-at-the-transport.md
