@@ -68,6 +68,8 @@ def _declaration_of(app: App, task: Task[..., Any], queues: dict[str, QueueRules
     if (codec := route.codec or policy.codec) and codec not in BUILT_IN:
         raise ConfigError(f"its arguments need the codec {codec}")
     keys = {name: template for name in TEMPLATES if (template := getattr(policy, name))}
+    if app.config.encryption_keys and (keys or any(getattr(route, name) for name in TEMPLATES)):
+        raise ConfigError("its keys have to be hashed with encryption_keys")
     envelope = app.seal(call.options(queue=WITHOUT_RULES, **keys), 0.0).envelope
     queue = route.queue or policy.queue or (routed and app.config.default_queue)
     unique = envelope.unique and msgspec.structs.replace(envelope.unique, key="")
@@ -76,6 +78,7 @@ def _declaration_of(app: App, task: Task[..., Any], queues: dict[str, QueueRules
         templates={template: list(_parts_of(task, template)) for template in keys.values()},
         unique_prefix=entry_name(task.name, unique) if unique else "",
         queues=queues,
+        hashes_keys=bool(app.config.encryption_keys),
         max_bytes=app.config.max_message_bytes,
         id_format=app.config.id_format,
     )

@@ -40,5 +40,6 @@ class Declaration(msgspec.Struct, frozen=True, omit_defaults=True):
     unique_prefix: str = ""
     """Precedes a unique key in its stored name."""
     queues: Mapping[str, QueueRules] = {}
+    hashes_keys: bool = False
     max_bytes: int = 0
     id_format: str = "ulid"

@@ -226,3 +226,16 @@ def test_another_schema_and_uuids(postgres_url, connection):
         job = submit(connection, "t", schema="shop")
         drain(app)
         assert (uuid.UUID(job).version, app.result(job).get(0)) == (7, "ran")
+
+
+def test_keys_that_encryption_would_hash_are_refused(postgres_url, connection):
+    with App(Config(transport=postgres_url, encryption_keys=["A" * 43 + "="])) as app:
+        app.task(name="plain", concurrency_limit=2)(lambda user: user)
+        app.task(name="keyed", concurrency_key="{user}")(lambda user: user)
+        drain(app)
+        for task, key in (("plain", "k"), ("keyed", None)):
+            with pytest.raises(REFUSED, match="hashed with encryption_keys"):
+                submit(connection, task, args=[1], key=key)
+        job = submit(connection, "plain", args=[1])
+        drain(app)
+        assert app.result(job).get(0) == 1

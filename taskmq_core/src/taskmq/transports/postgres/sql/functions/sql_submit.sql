@@ -77,6 +77,8 @@ DECLARE
 BEGIN
     IF p_declared->>'refusal' IS NOT NULL THEN
         PERFORM taskmq.refuse_call(p_call, (p_declared->>'refusal') || '. Submit it from Python or over HTTP');
+    ELSIF p_declared ? 'hashes_keys' AND p_call ? 'key' THEN
+        PERFORM taskmq.refuse_call(p_call, 'key has to be hashed with encryption_keys. Leave it out, or submit over HTTP');
     ELSIF v_queue IS NULL THEN
         PERFORM taskmq.refuse_call(p_call, 'a Python function chooses its queue. Pass queue => ...');
     END IF;
