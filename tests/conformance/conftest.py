@@ -28,6 +28,7 @@ def conform() -> Conform:
         if outcome.error is not None:
             raise outcome.error
         if outcome.status is Status.SKIPPED:
+            assert outcome.detail.startswith("not "), "our stores have every optional operation"
             pytest.skip(outcome.detail)
 
     return check

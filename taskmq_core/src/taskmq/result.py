@@ -28,6 +28,7 @@ from .errors import (
 from .model import progress
 from .model.argument_conversion import convert
 from .model.ids import timestamp_of
+from .model.options import Options, When, instant
 from .model.progress import Progress
 from .records import JobRecord
 from .states import TERMINAL, JobState
@@ -37,6 +38,7 @@ from .support.celery_words import explain_attributes, explain_keywords
 from .support.to_thread import in_thread, submit_in_thread
 from .support.units import to_seconds
 from .support.validation import positive
+from .transport import queue_position, reschedule
 
 if TYPE_CHECKING:
     from .admin.steps import JobSteps
@@ -258,6 +260,37 @@ class Result(Generic[R]):
         from .admin.steps import run_now
 
         return run_now(self.app.job_store, self._job_id())
+
+    def reschedule(self, eta: When) -> bool:
+        """Move a job that has not started, or its next retry, to an earlier or a later time.
+
+        ``eta`` is a duration from now or an aware datetime. The move is atomic: after ``True``, no
+        worker starts the job before that time. ``False`` means that nothing has changed: a worker
+        has the job, or it waits in a step, has finished, is unknown, or would expire by then.
+        Raises `ConfigError` for an invalid time, and if the store cannot move jobs.
+
+        >>> reminder.reschedule("2h")
+        """
+        Options(eta=eta)  # the checks of a submit
+        now = self.app.clock.now()
+        due_at = max(now, instant("eta", eta, now))
+        return reschedule(self.app.job_store, self._job_id(), due_at)
+
+    async def areschedule(self, eta: When) -> bool:
+        """`reschedule` for asyncio callers."""
+        return await in_thread(self.reschedule, eta)
+
+    def position(self) -> int | None:
+        """The number of ready jobs ahead of this one in its queue; ``None`` if it is not ready.
+
+        Counting stops at 100,000, which bounds the cost. Raises `ConfigError` if the store cannot
+        tell.
+        """
+        return queue_position(self.app.job_store, self._job_id())
+
+    async def aposition(self) -> int | None:
+        """`position` for asyncio callers."""
+        return await in_thread(self.position)
 
     def forget(self) -> bool:
         """Delete the finished job and its value from the store; false if there was none."""

@@ -145,6 +145,7 @@ from .records import (
 
 __all__ = [
     "MAX_BATCH_BYTES",
+    "MAX_POSITION",
     "MAX_TEXT",
     "MAX_YIELDS",
     "MOST_READIED",
@@ -173,10 +174,12 @@ __all__ = [
     "Prefetching",
     "Producer",
     "QueueControl",
+    "QueuePositions",
     "Release",
     "ReopenSpec",
     "Reopenable",
     "Rerouting",
+    "Rescheduling",
     "Reservation",
     "Reserver",
     "RetryLater",
@@ -198,9 +201,11 @@ __all__ = [
     "known_capabilities",
     "memory_limit",
     "prefetched",
+    "queue_position",
     "reopen_specs",
     "require_steps",
     "reroute",
+    "reschedule",
     "unique_holders",
 ]
 
@@ -209,6 +214,8 @@ WITHOUT_LUA = (
     "pauses"
 )
 """The limitation of a Redis store without scripts. Refusals name it as their cause."""
+MAX_POSITION = 100_000
+"""`QueuePositions.queue_position` stops counting here."""
 
 
 class Capabilities(msgspec.Struct, frozen=True, kw_only=True):
@@ -628,6 +635,29 @@ class Rerouting(Protocol):
 
 
 @runtime_checkable
+class Rescheduling(Protocol):
+    """A store that can change when a job is due."""
+
+    def reschedule(self, job_id: str, eta: float) -> bool:
+        """Make a job due at the later of now and ``eta``, and wake the listeners of its queue.
+
+        The job keeps its place, its counters and its dependencies. It is no longer parked, its
+        limits are checked again when it is due, and its envelope gets the new ``eta``. A queued job
+        that is due already, and stays so, is left as it is. Returns false, and changes nothing, if
+        the job is unknown or `taskmq.model.rescheduling.why_not_movable` gives a reason.
+        """
+
+
+@runtime_checkable
+class QueuePositions(Protocol):
+    """A store that can tell how far a job is from the head of its queue."""
+
+    def queue_position(self, job_id: str) -> int | None:
+        """The number of ready jobs that its queue delivers first, up to `MAX_POSITION`. ``None``
+        unless the job is queued or retrying, due, and not held. A pause makes no difference."""
+
+
+@runtime_checkable
 class UniqueLookup(Protocol):
     """A store that can tell which job a unique key names."""
 
@@ -691,3 +721,22 @@ def reroute(transport: object, sealed: Sequence[Sealed]) -> None:
     if not isinstance(transport, Rerouting):
         raise ConfigError("this store cannot move a waiting job to another queue")
     transport.reroute(sealed)
+
+
+def reschedule(transport: object, job_id: str, eta: float) -> bool:
+    """`Rescheduling.reschedule`. Raises `ConfigError` if the transport lacks it."""
+    if not isinstance(transport, Rescheduling):
+        raise ConfigError(
+            f"{type(transport).__name__} cannot reschedule a job: revoke it and submit a new one"
+        )
+    return transport.reschedule(job_id, eta)
+
+
+def queue_position(transport: object, job_id: str) -> int | None:
+    """`QueuePositions.queue_position`. Raises `ConfigError` if the transport lacks it."""
+    if not isinstance(transport, QueuePositions):
+        raise ConfigError(
+            f"{type(transport).__name__} cannot tell a job's position: app.queue_length() counts "
+            "its whole queue"
+        )
+    return transport.queue_position(job_id)

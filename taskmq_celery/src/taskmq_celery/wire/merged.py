@@ -38,8 +38,10 @@ from taskmq.transport import (
     checkpoints_of,
     known_capabilities,
     prefetched,
+    queue_position,
     reopen_specs,
     reroute,
+    reschedule,
     unique_holders,
 )
 
@@ -278,6 +280,17 @@ class MergedTransport(ForwardingTransport):
     def unique_holders(self, names: Sequence[str]) -> list[str]:
         stores = (self.inner, *(other.transport for other in self._others))
         return [job_id for store in stores for job_id in unique_holders(store, names)]
+
+    def reschedule(self, job_id: str, eta: float) -> bool:
+        return reschedule(self._store_of(job_id), job_id, eta)
+
+    def queue_position(self, job_id: str) -> int | None:
+        return queue_position(self._store_of(job_id), job_id)
+
+    def _store_of(self, job_id: str) -> Transport:
+        """The store that has a job, or else the primary."""
+        stores = (self.inner, *(other.transport for other in self._others))
+        return next((store for store in stores if store.get([job_id])[0]), self.inner)
 
     def reroute(self, sealed: Sequence[Sealed]) -> None:
         for store in (self.inner, *(other.transport for other in self._others)):

@@ -46,3 +46,5 @@ class StoreWithRetries(ForwardingTransport):
     require_steps = _retried(ForwardingTransport.require_steps)
     wake = _retried(ForwardingTransport.wake)
     scan = _retried(ForwardingTransport.scan)
+    reschedule = _retried(ForwardingTransport.reschedule)
+    queue_position = _retried(ForwardingTransport.queue_position)

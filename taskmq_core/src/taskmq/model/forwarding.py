@@ -47,9 +47,11 @@ from taskmq.transport import (
     known_capabilities,
     memory_limit,
     prefetched,
+    queue_position,
     reopen_specs,
     require_steps,
     reroute,
+    reschedule,
     unique_holders,
 )
 
@@ -200,6 +202,12 @@ class ForwardingTransport:
 
     def unique_holders(self, names: Sequence[str]) -> list[str]:
         return unique_holders(self.inner, names)
+
+    def reschedule(self, job_id: str, eta: float) -> bool:
+        return reschedule(self.inner, job_id, eta)
+
+    def queue_position(self, job_id: str) -> int | None:
+        return queue_position(self.inner, job_id)
 
     def reroute(self, sealed: Sequence[Sealed]) -> None:
         reroute(self.inner, sealed)

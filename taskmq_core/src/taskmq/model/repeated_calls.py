@@ -108,10 +108,12 @@ def may_reuse_id(job: JobRecord, call: Envelope) -> bool:
 
 def is_same_call(job: JobRecord, call: Envelope) -> bool:
     """Whether the job was stored by this very call."""
+    from .rescheduling import submitted_eta  # most submits repeat nothing
+
     stored = try_load(job.envelope)
     if stored is None:
         return call.enqueued_at <= job.enqueued_at
-    return (stored.enqueued_at, stored.eta) == (call.enqueued_at, call.eta)
+    return (stored.enqueued_at, submitted_eta(job.envelope)) == (call.enqueued_at, call.eta)
 
 
 def _holders(

@@ -7,12 +7,12 @@ from functools import partial
 from typing import Any
 
 from taskmq.envelope import try_load
-from taskmq.errors import TransportUnavailable
+from taskmq.errors import TransportBusy, TransportUnavailable
 from taskmq.model.forwarding import ForwardingTransport
 from taskmq.model.outbox_table import Row
 from taskmq.model.repeated_calls import is_same_call, may_reuse_id
 from taskmq.records import JobFilter, JobRecord
-from taskmq.states import JobState
+from taskmq.states import TERMINAL, JobState
 from taskmq.transport import Listener, Transport
 
 from .backlog import record_of
@@ -25,7 +25,7 @@ MAX_WAIT = 0.5
 
 
 class StoreWithOutbox(ForwardingTransport):
-    """A `taskmq.transport.Transport` whose `get`, `revoke` and workflow queries see the outbox."""
+    """A transport whose `get`, `revoke`, `reschedule` and workflow queries see the outbox."""
 
     def __init__(self, store: Transport, outbox: Outbox) -> None:
         super().__init__(store)
@@ -67,6 +67,22 @@ class StoreWithOutbox(ForwardingTransport):
             owners = {row.id: row.stored_as for row in self._outbox.table.with_ids(others)}
             done |= zip(others, revoke([owners.get(each) or each for each in others]), strict=True)
         return [done[job_id] for job_id in job_ids]
+
+    def reschedule(self, job_id: str, eta: float) -> bool:
+        """A job in the outbox is relayed first, in its turn. Raises `TransportBusy` if it stays."""
+        if self._awaits_relay(job_id):
+            self._outbox.flush(lambda: not self._awaits_relay(job_id))
+            if self._awaits_relay(job_id):
+                raise TransportBusy(
+                    f"job {job_id} is still in the outbox, and was not rescheduled: try again "
+                    "when its queue has room"
+                )
+        (job,) = self.get([job_id])  # the relay may have merged it into another job
+        return job is not None and super().reschedule(job.id, eta)
+
+    def _awaits_relay(self, job_id: str) -> bool:
+        rows = self._outbox.table.with_ids([job_id])
+        return any(row.stored_as is None and record_of(row).state not in TERMINAL for row in rows)
 
     def listen(
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()

@@ -31,6 +31,8 @@ from taskmq.transport import (
     Transport,
     checkpoints_of,
     known_capabilities,
+    queue_position,
+    reschedule,
 )
 
 __all__ = ["TransportWrapper"]
@@ -179,6 +181,12 @@ class TransportWrapper:
     def unique_holders(self, names: Sequence[str]) -> list[str]:
         store = ForwardingTransport(self.inner)
         return self.around("unique_holders", lambda: store.unique_holders(names))
+
+    def reschedule(self, job_id: str, eta: float) -> bool:
+        return self.around("reschedule", lambda: reschedule(self.inner, job_id, eta))
+
+    def queue_position(self, job_id: str) -> int | None:
+        return self.around("queue_position", lambda: queue_position(self.inner, job_id))
 
     def reroute(self, sealed: Sequence[Sealed]) -> None:
         self.around("reroute", lambda: ForwardingTransport(self.inner).reroute(sealed))

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from taskmq import JobState
+from taskmq.errors import ConfigError
 from taskmq.model.forwarding import ForwardingTransport
 from taskmq.records import JobFilter
 from taskmq.transport import Exchange, Reservation, Settlement, Transport
@@ -77,6 +78,13 @@ class AnnouncedJobs(ForwardingTransport):
             self._has_warned = True
             logger.warning(UNANNOUNCED, foreign[0])
         return [] if foreign else [job.id for job in overdue if job.reclaims]
+
+    def reschedule(self, job_id: str, eta: float) -> bool:
+        """Refused: no notice would announce the job at its new time."""
+        raise ConfigError(
+            f"job {job_id} was sent by an earlier release, and cannot be rescheduled: revoke it "
+            "and send it again"
+        )
 
     def purge(self, queue: str) -> int:
         """Deletes nothing: the jobs may be another deployment's."""

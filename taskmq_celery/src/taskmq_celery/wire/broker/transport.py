@@ -91,6 +91,12 @@ class QueueTransport(ForwardingTransport):
     def pause(self, queue: str, *, by: str, reason: str = "") -> bool:
         raise ConfigError(f"pausing a queue {NEEDS_STORE}, or use `celery control cancel_consumer`")
 
+    def reschedule(self, job_id: str, eta: float) -> bool:
+        raise ConfigError(f"rescheduling a job {NEEDS_STORE}")
+
+    def queue_position(self, job_id: str) -> int | None:
+        raise ConfigError(f"a job's position {NEEDS_STORE}")
+
     # -- workers
 
     def consume(self, worker: str, link: WorkerLink) -> QueueConsumer:

@@ -183,6 +183,15 @@ class RedisWire(ForwardingTransport):
     ) -> list[bool]:
         return revocations.revoke(self.inner, self.store, job_ids, terminate=terminate, by=by)
 
+    def reschedule(self, job_id: str, eta: float) -> bool:
+        from taskmq.transports.redis.queue_order import celery_message_error  # rarely needed
+
+        if super().reschedule(job_id, eta):
+            return True
+        if self.inner.get([job_id])[0] is None and self.find(JobFilter(ids=(job_id,), limit=1)):
+            raise celery_message_error(job_id)
+        return False
+
     def close(self) -> None:
         self.result_writer.close()
         self.inner.close()

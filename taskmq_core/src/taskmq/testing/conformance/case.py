@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
-from taskmq.transport import Capabilities
+from taskmq.errors import ConfigError
+from taskmq.transport import Capabilities, Transport
 
 from .subject import Subject
 
-__all__ = ["Case", "case"]
+__all__ = ["Case", "case", "optional_case"]
 
 
 @dataclass(frozen=True)
@@ -23,6 +24,17 @@ class Case:
     name: str
     needs: tuple[str, ...]
     body: Callable[[Subject], None]
+    probe: Callable[[Transport], object] | None = None
+    """Calls the optional operation that the case requires."""
+
+    def refusal(self, transport: Transport) -> str:
+        """Why the transport refuses that operation; empty if it does not."""
+        try:
+            if self.probe is not None:
+                self.probe(transport)
+        except ConfigError as error:
+            return str(error)
+        return ""
 
     def missing(self, capabilities: Capabilities) -> list[str]:
         """The required capabilities that the transport lacks."""
@@ -45,3 +57,10 @@ def case(*needs: str) -> Callable[[Callable[[Subject], None]], Case]:
         return Case(body.__module__.rpartition(".")[2], body.__name__, needs, body)
 
     return wrap
+
+
+def optional_case(
+    probe: Callable[[Transport], object],
+) -> Callable[..., Callable[[Callable[[Subject], None]], Case]]:
+    """A `case` decorator whose cases are skipped if ``probe`` raises `ConfigError`."""
+    return lambda *needs: lambda body: replace(case(*needs)(body), probe=probe)

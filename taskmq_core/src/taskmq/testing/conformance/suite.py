@@ -37,8 +37,10 @@ from . import (
     maintenance,
     named,
     park,
+    position,
     priority,
     query,
+    reschedule,
     reserve,
     retry,
     revoke,
@@ -75,6 +77,8 @@ FACETS: tuple[ModuleType, ...] = (
     workflows,
     workflow_pauses,
     revoke,
+    reschedule,
+    position,
     leader,
     documents,
     checkpoints,
@@ -173,6 +177,8 @@ def run_case(case: Case, target: str | OpenStore) -> Outcome:
             missing = case.missing(subject.transport.capabilities)
             if missing:
                 return Outcome(case, Status.SKIPPED, _skip_reason(subject, missing))
+            if refusal := case.refusal(subject.transport):
+                return Outcome(case, Status.SKIPPED, refusal)
             case.body(subject)
         finally:
             subject.close()

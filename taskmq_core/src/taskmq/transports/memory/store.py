@@ -147,6 +147,14 @@ class Store:
         job.visible_at = visible_at
         self._index_job(job, now)
 
+    def postpone(self, job: Job, now: float, *, visible_at: float) -> None:
+        """Take a job out of its lane and `reschedule` it. Its limits apply when it is due."""
+        self._unindex(job)
+        if job.limits and job.state in CAN_DEPART:
+            self.departures.append(Departure(job.limits, job.queue, job.priority))
+        job.held, job.gate, job.visible_at = False, None, visible_at
+        self._index_job(job, now)
+
     def hold(self, job: Job, gate: str, now: float) -> None:
         """Hold a ready job at a gate."""
         self._unindex(job)

@@ -232,6 +232,18 @@ class MemoryTransport:
         return answers
 
     @_atomic
+    def reschedule(self, job_id: str, eta: float) -> bool:
+        from .queue_order import reschedule  # imported lazily: few programs need it
+
+        return reschedule(self._store, job_id, eta, self._clock.now())
+
+    @_atomic
+    def queue_position(self, job_id: str) -> int | None:
+        from .queue_order import position  # imported lazily: few programs need it
+
+        return position(self._store, job_id, self._clock.now())
+
+    @_atomic
     def forget(self, job_ids: Sequence[str]) -> int:
         return self._delete(job_ids, TERMINAL - {JobState.FAILED})
 

@@ -32,6 +32,7 @@ FUNCTIONS = (
     "workflows", "keys", "unique", "deferred", "wakeups", "capacity", "edges", "insert", "enqueue",
     "settle", "sweep", "claim", "exchange", "reserve", "checkpoints", "upkeep", "admin",
     "sql_submit",
+    "reschedule",
 )  # fmt: skip
 FUNCTION_FILES = tuple(f"functions/{name}.sql" for name in FUNCTIONS)
 OLDEST_USER = 1

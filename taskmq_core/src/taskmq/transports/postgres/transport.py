@@ -251,6 +251,16 @@ class PostgresTransport(HasLoopIO):
     def unique_holders(self, names: Sequence[str]) -> list[str]:
         return [job_id for (job_id,) in self.database.call(KEY_HOLDERS, (texts(names),))]
 
+    def reschedule(self, job_id: str, eta: float) -> bool:
+        from .queue_order import reschedule  # imported lazily: few programs need it
+
+        return reschedule(self.database, job_id, eta, self._now)
+
+    def queue_position(self, job_id: str) -> int | None:
+        from .queue_order import position  # imported lazily: few programs need it
+
+        return position(self.database, job_id, self._now)
+
     def reroute(self, sealed: Sequence[Sealed]) -> None:
         rerouting.reroute(self.database, sealed)
 

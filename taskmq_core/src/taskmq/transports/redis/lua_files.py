@@ -11,8 +11,8 @@ __all__ = ["PATHS"]
 FOLDERS = {
     "commands/enqueue": "apply_slice enqueue enqueue_one enqueue_plain stage",
     "commands/deliveries": "checkpoint exchange exchange_message exchange_one extend wake",
-    "commands/queries": "find get lookup scan stats",
-    "commands/admin": "delete purge replay reroute revoke unpark",
+    "commands/queries": "find get lookup position scan stats",
+    "commands/admin": "delete purge replay reroute reschedule revoke unpark",
     "commands/pauses": "pause pause_workflow resume resume_workflow",
     "commands/maintenance": "maintain reclaim retire_leases",
     "commands/coordination": "acquire deregister register surrender workers write",

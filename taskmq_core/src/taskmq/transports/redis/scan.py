@@ -46,7 +46,14 @@ def _candidates(server: Server, wanted: JobScan) -> list[str] | None:
     ids = None
     if wanted.status in ("ready", "suspended"):
         ids = ids_in(server, wanted.queue, [*own, "delayed"])
+    if ids is None and wanted.status == "ready" and _has_due_jobs(server, wanted):
+        return None
     return ids_in(server, wanted.queue, own) if ids is None else ids
+
+
+def _has_due_jobs(server: Server, wanted: JobScan) -> bool:
+    queues = queue_names(server) if wanted.queue is None else [wanted.queue]
+    return any(server.ask("ZCOUNT", f"delayed:{name}", "-inf", repr(wanted.now)) for name in queues)
 
 
 def _scan_among(server: Server, wanted: JobScan, ids: list[str]) -> ScanPage:

@@ -347,6 +347,16 @@ class RedisTransport(HasLoopIO):
         ids = (msgspec.msgpack.decode(entry, type=list[msgspec.Raw])[0] for entry in entries)
         return [msgspec.msgpack.decode(each, type=str) for each in ids]
 
+    def reschedule(self, job_id: str, eta: float) -> bool:
+        from .queue_order import reschedule  # imported lazily: few programs need it
+
+        return reschedule(self._server, job_id, eta, self._now())
+
+    def queue_position(self, job_id: str) -> int | None:
+        from .queue_order import position  # imported lazily: few programs need it
+
+        return position(self._server, job_id, self._now())
+
     def reroute(self, sealed: Sequence[Sealed]) -> None:
         self._count("reroute", jobs=[(each.envelope.id, *replacement_of(each)) for each in sealed])
 
@@ -589,6 +599,8 @@ class DualModeTransport(RedisTransport):
     stats = _in_selected_mode("stats")
     purge = _in_selected_mode("purge")
     reroute = _in_selected_mode("reroute")
+    reschedule = _in_selected_mode("reschedule")
+    queue_position = _in_selected_mode("queue_position")
     unique_holders = _in_selected_mode("unique_holders")
     replay = _in_selected_mode("replay")
     bury = _in_selected_mode("bury")

@@ -259,6 +259,16 @@ class SqliteTransport:
     def unique_holders(self, names: Sequence[str]) -> list[str]:
         return self._database.read(holder_ids, names)
 
+    def reschedule(self, job_id: str, eta: float) -> bool:
+        from .queue_order import reschedule  # imported lazily: few programs need it
+
+        return self._database.write(lambda db: reschedule(db, job_id, eta, self._clock.now()))
+
+    def queue_position(self, job_id: str) -> int | None:
+        from .queue_order import position  # imported lazily: few programs need it
+
+        return self._database.read(position, job_id, self._clock.now())
+
     def reroute(self, sealed: Sequence[Sealed]) -> None:
         self._database.write(maintenance.reroute, sealed)
 

@@ -190,6 +190,16 @@ class WatchTransport:
         (entries,) = self._database.read([("MGET", *map(self._keys.idempotency, names))])
         return [decode_key(entry).job_id for entry in entries if entry]
 
+    def reschedule(self, job_id: str, eta: float) -> bool:
+        from taskmq.transports.memory.queue_order import reschedule  # few programs need it
+
+        return self._change([job_id], lambda store, now: reschedule(store, job_id, eta, now))
+
+    def queue_position(self, job_id: str) -> int | None:
+        from .queue_order import position  # imported lazily: few programs need it
+
+        return position(self._database, self._change, job_id)
+
     def reroute(self, sealed: Sequence[Sealed]) -> None:
         ids = [each.envelope.id for each in sealed]
         self._change(ids, lambda store, now: dependencies.reroute(store, sealed, now))

@@ -220,3 +220,27 @@ phase <= {DEAD} AND phase = {HELD};
 -- name: scan_all
 -- The source of any other scan.
 jobs NOT INDEXED WHERE true;
+
+-- name: position
+-- Count the jobs ahead of a ready one, up to a limit. A due job may still have the phase of a delayed
+-- one. There is no row if the job is not ready.
+SELECT (
+    SELECT count(*) FROM (
+        SELECT 1 FROM jobs WHERE phase = {READY} AND queue = own.queue AND priority > own.priority
+        UNION ALL
+        SELECT 1 FROM jobs WHERE phase = {READY} AND queue = own.queue AND priority = own.priority AND rank < own.rank
+        UNION ALL
+        SELECT 1 FROM jobs
+        WHERE phase = {READY} AND queue = own.queue AND priority = own.priority AND rank = own.rank AND seq < own.seq
+        UNION ALL
+        SELECT 1 FROM (
+            SELECT priority, rank, seq FROM jobs
+            WHERE phase = {DELAYED} AND queue = own.queue AND due_at <= :now
+            ORDER BY due_at LIMIT :most
+        ) AS due
+        WHERE (-due.priority, due.rank, due.seq) < (-own.priority, own.rank, own.seq)
+        LIMIT :most
+    ) AS ahead
+)
+FROM jobs AS own
+WHERE own.id = :id AND (own.phase = {READY} OR own.phase = {DELAYED} AND own.due_at <= :now);

@@ -1,0 +1,31 @@
+"""Reschedule a job, and find its position in its queue."""
+
+from __future__ import annotations
+
+from taskmq.model.rescheduling import with_eta
+from taskmq.transport import MAX_POSITION
+from taskmq.transports._files import load_blocks
+
+from .database import Database
+from .query import get
+
+__all__ = ["position", "reschedule"]
+
+SQL = load_blocks(__package__, "sql/position.sql")
+RESCHEDULE = "SELECT taskmq.reschedule(%s::float8, %s::text, %s::float8, %s::bytea, %s::bytea)"
+
+
+def reschedule(database: Database, job_id: str, eta: float, now: float | None) -> bool:
+    """See `taskmq.transport.Rescheduling`."""
+    database.require_version(6, "rescheduling")
+    (job,) = get(database, [job_id])
+    if job is None:
+        return False
+    values = (now, job_id, eta, job.envelope, with_eta(job.envelope, eta))
+    return bool(database.call(RESCHEDULE, values)[0][0])
+
+
+def position(database: Database, job_id: str, now: float | None) -> int | None:
+    """See `taskmq.transport.QueuePositions`. Without a stored function, it needs no migration."""
+    rows = database.call(SQL["position"], (job_id, now, MAX_POSITION))
+    return int(rows[0][0]) if rows else None

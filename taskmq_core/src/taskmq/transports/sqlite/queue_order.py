@@ -1,0 +1,43 @@
+"""Reschedule a job, and find its position in its queue."""
+
+from __future__ import annotations
+
+from sqlite3 import Connection
+
+from taskmq.model.rescheduling import stays_due, why_not_movable, with_eta
+from taskmq.states import JobState
+from taskmq.transport import MAX_POSITION
+
+from .gates import refill
+from .query import get
+from .rows import load, replace_envelope, save
+from .statements import QUERY as SQL
+from .terminal_states import departures_of, places_of
+
+__all__ = ["position", "reschedule"]
+
+
+def reschedule(connection: Connection, job_id: str, eta: float, now: float) -> bool:
+    """See `taskmq.transport.Rescheduling`."""
+    (job,), due_at = get(connection, [job_id]), max(now, eta)
+    if job is None or why_not_movable(job, due_at):
+        return False
+    if stays_due(job, due_at, now):
+        return True
+    (row,) = load(connection, [places_of(connection, [job_id])[job_id].seq]).values()
+    if job.state is JobState.WAITING:
+        row.visible_at = due_at
+    else:
+        row.unpark()
+        row.reschedule(due_at, now)
+    replace_envelope(connection, row.seq, with_eta(job.envelope, due_at))
+    save(connection, [row])
+    refill(connection, departures_of([row]), now)
+    return True
+
+
+def position(connection: Connection, job_id: str, now: float) -> int | None:
+    """See `taskmq.transport.QueuePositions`."""
+    values = {"id": job_id, "now": now, "most": MAX_POSITION}
+    rows = connection.execute(SQL["position"], values).fetchall()
+    return int(rows[0][0]) if rows else None
