@@ -6,7 +6,15 @@ import logging
 import pkgutil
 import sys
 import threading
-from collections.abc import Callable, Coroutine, Iterable, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Callable,
+    Coroutine,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from functools import cached_property, partial
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
@@ -75,6 +83,7 @@ if TYPE_CHECKING:
     from .schedule import Schedule
     from .schedule.source import ScheduleSource
     from .spool import Spool
+    from .states import JobState
 
 __all__ = ["App", "task"]
 
@@ -529,6 +538,41 @@ class App(QueueOperations, PoolSettings, StepHooks):
     def result(self, job_id: str) -> Result[Any]:
         """Return the handle of a job, given its id."""
         return Result(self, job_id)
+
+    def jobs(
+        self,
+        *,
+        task: str | Task[..., Any] | None = None,
+        queue: str | None = None,
+        state: str | JobState | None = None,
+        arguments: Mapping[str, object] | None = None,
+    ) -> Iterator[Result[Any]]:
+        """Yield the handles of the jobs that match every filter, newest first, a page at a time.
+
+        ``state`` takes what ``taskmq jobs --state`` does. ``arguments`` matches exactly, by
+        parameter name. The loop may revoke, reschedule or forget its jobs. Raises `ConfigError` at
+        once for an invalid filter, and after the last match if it could not compare the arguments
+        of an unfinished job of ``task``.
+
+        >>> for job in app.jobs(task=remind, state="delayed", arguments={"customer": 42}):
+        ...     job.revoke()
+        """
+        from .client.job_query import JobQuery  # most programs never search
+
+        return iter(JobQuery(self, task, queue, state, arguments))
+
+    def ajobs(
+        self,
+        *,
+        task: str | Task[..., Any] | None = None,
+        queue: str | None = None,
+        state: str | JobState | None = None,
+        arguments: Mapping[str, object] | None = None,
+    ) -> AsyncIterator[Result[Any]]:
+        """`jobs` for ``async for``. Pages are read and compared in a thread."""
+        from .client.job_query import JobQuery  # most programs never search
+
+        return aiter(JobQuery(self, task, queue, state, arguments))
 
     def prepared(self, call: Call[R]) -> Call[R]:
         """Precompute the shared envelope fields of a call that serves as a template.

@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from msgspec.structs import replace
 
 from taskmq.envelope import load
-from taskmq.errors import ConfigError, MessageError
+from taskmq.errors import ConfigError, MessageError, UnknownJob
 from taskmq.model.event_source import UNKNOWN
+from taskmq.model.rescheduling import why_not_movable
 from taskmq.model.scans import JobScan, scan_of
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.states import TERMINAL, JobState
@@ -28,7 +29,9 @@ __all__ = [
     "listed_jobs",
     "look_up",
     "search",
+    "search_pages",
     "situation_of",
+    "why_not_moved",
 ]
 
 MAX_POSITION_DIGITS = 18
@@ -92,6 +95,33 @@ def search(
     found = _find(store, wanted, position or None, wanted.limit)
     following = f"after:{found[-1].id}" if len(found) == wanted.limit else None
     return SearchPage(list(filter(matches, found)), following, newest_first=False)
+
+
+def search_pages(
+    store: Transport, wanted: JobScan, accept: Accept | None = None
+) -> Iterator[SearchPage]:
+    """Every page of a `search`. The caller may change or delete the jobs that it has received."""
+    page = search(store, wanted, "", accept)
+    # An index into at most `MAX_REVERSED` jobs shifts when older ones stop matching.
+    may_repeat, seen = str(page.cursor).startswith("index:"), set[str]()
+    while True:
+        if may_repeat:
+            page = SearchPage([job for job in page.jobs if job.id not in seen], page.cursor)
+            seen.update(job.id for job in page.jobs)
+        if page.cursor is None:
+            break
+        # Oldest first, the cursor names a job of this page, so it is used while that job exists.
+        following = None if page.newest_first else search(store, wanted, page.cursor, accept)
+        yield page
+        page = following or search(store, wanted, page.cursor, accept)
+    yield page
+
+
+def why_not_moved(job_id: str, job: JobRecord | None, due_at: float) -> str:
+    """Explain a refused ``reschedule``, given the job's record after it. Raises `UnknownJob`."""
+    if job is None:
+        raise UnknownJob(f"job {job_id} is unknown, or no worker has taken its message yet")
+    return why_not_movable(job, due_at) or "was with a worker at that moment"
 
 
 def is_task_name(store: Transport, text: str) -> bool:

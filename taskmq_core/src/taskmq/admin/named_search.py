@@ -16,7 +16,7 @@ from taskmq.masking.redaction import ENCODED_BODY, Redaction
 from taskmq.masking.secrets import MASK
 from taskmq.model.event_source import TEXT
 
-__all__ = ["has_values", "named_values"]
+__all__ = ["by_name", "has_values", "is_same_value", "named_values"]
 
 NAMED = re.compile(r"([^\W\d]\w*)\s*=(?!=)\s*(.+)", re.DOTALL)
 NOT_A_LITERAL = (SyntaxError, ValueError, TypeError, MemoryError, RecursionError)
@@ -51,7 +51,7 @@ def has_values(
         args, kwargs = (_literal(text or "") for text in texts)
     else:
         args, kwargs = map(parsed, payloads.values())
-    stored = _by_name(parameters.positional, args, kwargs)
+    stored = by_name(parameters.positional, args, kwargs)
     if not wanted.keys() <= stored.keys():  # decided by names alone, so it reveals no value
         is_read = isinstance(args, (list, tuple)) and isinstance(kwargs, dict)
         is_named = is_read and (parameters.names or not args)
@@ -60,11 +60,28 @@ def has_values(
         return False
     if envelope.codec == TEXT:
         return not any(MASK in repr(stored[name]) for name in wanted)
-    shown = _by_name(parameters.positional, *map(redaction.argument, ARGUMENTS))
+    shown = by_name(parameters.positional, *map(redaction.argument, ARGUMENTS))
     return all(name in shown and shown[name] == stored[name] for name in wanted)
 
 
-def _by_name(positional: tuple[str, ...], args: Any, kwargs: Any) -> dict[str, Any]:
+def is_same_value(stored: Any, wanted: Any) -> bool:
+    """Equality, except that a bool equals no number, at any depth."""
+    if isinstance(stored, dict) and isinstance(wanted, dict):
+        has_same_keys = stored.keys() == wanted.keys()
+        return has_same_keys and all(is_same_value(stored[key], wanted[key]) for key in wanted)
+    if isinstance(stored, (list, tuple)) and isinstance(wanted, (list, tuple)):
+        return len(stored) == len(wanted) and all(map(is_same_value, stored, wanted))
+    if isinstance(stored, list) and isinstance(wanted, (set, frozenset)):  # JSON has no sets
+        is_present = (any(is_same_value(item, each) for item in stored) for each in wanted)
+        return len(stored) == len(wanted) and all(is_present)
+    try:
+        return isinstance(stored, bool) == isinstance(wanted, bool) and bool(stored == wanted)
+    except ValueError:  # the comparison of arrays has no truth value
+        return False
+
+
+def by_name(positional: tuple[str, ...], args: Any, kwargs: Any) -> dict[str, Any]:
+    """The arguments that a call has passed, by the names of their parameters."""
     named = zip(positional, args if isinstance(args, (list, tuple)) else (), strict=False)
     return {**dict(named), **(kwargs if isinstance(kwargs, dict) else {})}
 
@@ -93,4 +110,4 @@ def _equals(stored: Any, wanted: Any) -> bool:
         stored = stored["__value__"]
         if isinstance(stored, dict) and stored.keys() == {"hex"} and isinstance(wanted, str):
             stored, wanted = stored["hex"], wanted.replace("-", "")  # a UUID in kombu's JSON
-    return isinstance(stored, bool) == isinstance(wanted, bool) and bool(stored == wanted)
+    return is_same_value(stored, wanted)

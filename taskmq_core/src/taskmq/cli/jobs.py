@@ -12,7 +12,7 @@ from taskmq import App
 from taskmq.admin.backend_results import backend_record_of
 from taskmq.admin.diagnosis import format_duration
 from taskmq.admin.job_rows import ArgumentFilter, JobRows
-from taskmq.admin.jobs import SearchPage, is_task_name, listed_jobs, look_up, search
+from taskmq.admin.jobs import SearchPage, is_task_name, listed_jobs, look_up, search_pages
 from taskmq.masking.redaction import load_hook
 from taskmq.model.scans import JobScan, queue_status_of
 from taskmq.records import JobRecord
@@ -82,11 +82,12 @@ def _search(app: App, rows: JobRows, wanted: JobScan, arguments: argparse.Namesp
     """Search until there is one match more than the limit, or the store has no more jobs."""
     accept = ArgumentFilter(rows, arguments.argument) if arguments.argument else None
     found: dict[str, JobRecord] = {}  # a page may repeat a job that has moved
-    page, note = SearchPage([], cursor=""), ""
-    while page.cursor is not None and len(found) <= arguments.limit:
-        page = search(app.transport, wanted, page.cursor, accept)
+    note = ""
+    for page in search_pages(app.transport, wanted, accept):
         found |= {job.id: job for job in listed_jobs(page.jobs, wanted, STEP_TASKS)}
         note = note or page.note
+        if len(found) > arguments.limit:
+            break
     if accept and accept.warning:
         sys.stderr.write(f"taskmq: warning: {accept.warning}\n")
     return SearchPage(list(found.values()), newest_first=page.newest_first, note=note)

@@ -9,7 +9,14 @@ from typing import Any, Protocol, runtime_checkable
 
 from _taskmq_signatures import signature_of
 
-__all__ = ["DeclaredFunctions", "Parameters", "TaskOwner", "all_parameter_names", "parameters_of"]
+__all__ = [
+    "DeclaredFunctions",
+    "Parameters",
+    "TaskOwner",
+    "all_parameter_names",
+    "parameters_of",
+    "signature_of_task",
+]
 
 Kind = inspect.Parameter
 POSITIONAL = (Kind.POSITIONAL_ONLY, Kind.POSITIONAL_OR_KEYWORD)
@@ -62,10 +69,8 @@ class Parameters:
 
 
 def parameters_of(app: TaskOwner, task: str) -> Parameters:
-    try:
-        found = list(_signature(app, task).parameters.values())
-    except (TypeError, ValueError):  # a function that cannot be inspected
-        return Parameters()
+    signature = signature_of_task(app, task)
+    found = [] if signature is None else list(signature.parameters.values())
     return Parameters(
         tuple(each.name for each in found if each.kind in POSITIONAL),
         next((each.name for each in found if each.kind is Kind.VAR_POSITIONAL), ""),
@@ -78,12 +83,20 @@ def all_parameter_names(app: TaskOwner) -> set[str]:
     return {name for task in tasks for name in parameters_of(app, task).names}
 
 
-def _signature(app: TaskOwner, name: str) -> inspect.Signature:
+def signature_of_task(app: TaskOwner, name: str) -> inspect.Signature | None:
+    """``None`` if the task is unknown, or its function cannot be inspected."""
+    try:
+        return _signature(app, name)
+    except (TypeError, ValueError):
+        return None
+
+
+def _signature(app: TaskOwner, name: str) -> inspect.Signature | None:
     if isinstance(app, DeclaredFunctions) and (function := app.declared_function(name)):
         return signature_of(function)
     task = app.tasks.find(name)
     if task is None:
-        return inspect.Signature()
+        return None
     if all(each.kind in VARIADIC for each in task.call_signature.parameters.values()):
         return signature_of(task.function)  # looks through decorators
     return task.call_signature
