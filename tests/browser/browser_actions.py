@@ -39,7 +39,7 @@ def test_submit_run_again_act_on_all_matches_and_empty_a_queue(shop, visit):
     press(page, "Submit", "do not fit send")
     page.get_by_label(re.compile("^args")).fill('["new@example.org"]')
     page.get_by_role("button", name="Submit").click()
-    expect(badge(page)).to_have_text("Queued")
+    expect(badge(page)).to_have_text("Ready")
     press(page, "Revoke", "Revoked 1 job")
     revoked = page.url
     page.get_by_role("button", name="Run again").click()

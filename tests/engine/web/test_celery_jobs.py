@@ -52,10 +52,14 @@ def start(tmp_path, stack):
     return started
 
 
-def test_run_now_overrides_the_eta_of_a_celery_message(redis_url, start, tmp_path):
+def test_run_now_overrides_the_eta_of_a_celery_message(redis_url, start, tmp_path, capsys):
     app = start(redis_url, redis_url, "solo")
     (tmp_path / "finish").touch()
     result = app.tasks["export"].apply_async(["1234"], countdown=3600)
+    stored = app.__taskmq_app__().result(result.id)
+    wait_until(lambda: stored.state == "QUEUED", "the worker has stored the message", 60)
+    assert main(["--transport", redis_url, "reschedule", result.id, "--eta", "1m"]) != 0
+    assert "Celery message, which cannot be rescheduled" in capsys.readouterr().err
     run_now = ["--transport", redis_url, "run-now", result.id]
     wait_until(lambda: main(run_now) == 0, "the worker has deferred the message", 60)
     assert result.get(timeout=60) == "1234"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any, Protocol
 
 from taskmq.clock import Clock
@@ -21,7 +21,7 @@ from taskmq.support.text import counted
 
 from .named_search import has_values, named_values
 
-__all__ = ["ArgumentFilter", "JobRows", "error_kind", "short_arguments", "start_of"]
+__all__ = ["ArgumentFilter", "JobRows", "error_kind", "start_of"]
 
 MAX_MESSAGE = 300
 MAX_ARGUMENTS = 120
@@ -50,11 +50,10 @@ def start_of(job: JobRecord) -> float | None:
     return None if is_put_aside else job.started_at
 
 
-def short_arguments(redaction: Redaction) -> str:
+def _short_arguments(args: Any, kwargs: Any, names: Sequence[str] = ()) -> str:
     """Masked arguments on one line of at most `MAX_ARGUMENTS` characters: ``42, user='ada'``."""
-    args, kwargs = (redaction.argument(name) for name in ARGUMENTS)
     text = ""
-    for prefix, value in _call_parts(args, kwargs):
+    for prefix, value in _call_parts(args, kwargs, names):
         text += f"{', ' if text else ''}{prefix}{_shortened(value, MAX_ARGUMENT)}"
         if len(text) > MAX_ARGUMENTS:
             break
@@ -72,19 +71,26 @@ class JobRows:
 
     def row(self, job: JobRecord) -> dict[str, Any]:
         """The fields of a job in a list. ``arguments`` is empty if the job has none, or if they
-        are no longer stored."""
+        are no longer stored. ``named_arguments`` also names the positional ones."""
         redaction = self.redaction(job)
         message = "" if job.failure is None else redaction.text("error", job.failure.message)
         names = ("id", "task", "queue", "state", "priority", "attempt", "worker", "workflow")
         fields = {name: getattr(job, name) for name in names}
+        now = self._app.clock.now()
+        status = queue_status_of(job, now)
+        is_timed = status == "delayed" or (job.state is JobState.WAITING and job.visible_at > now)
+        arguments, named_arguments = _arguments_in_row(job, redaction)
         return {
             **fields,
             "enqueued_at": job.enqueued_at or None,
             "started_at": start_of(job),
             "finished_at": job.finished_at,
-            "suspended": job.has_suspended and job.visible_at > self._app.clock.now(),
-            "parked": queue_status_of(job, self._app.clock.now()) == "parked",
-            "arguments": _arguments_in_row(job, redaction),
+            "suspended": job.has_suspended and job.visible_at > now,
+            "parked": status == "parked",
+            "status": status,
+            "due_at": job.visible_at if is_timed else None,
+            "arguments": arguments,
+            "named_arguments": named_arguments,
             "error": error_kind(job),
             "message": message.partition("\n")[0][:MAX_MESSAGE],
         }
@@ -143,7 +149,17 @@ def _envelope(job: JobRecord) -> Envelope | None:
     return envelope if has_arguments(envelope) or envelope.codec == SHORTENED else None
 
 
-def _arguments_in_row(job: JobRecord, redaction: Redaction) -> str:
+def _arguments_in_row(job: JobRecord, redaction: Redaction) -> tuple[str, str]:
+    """As they were passed, and with the names of positional parameters."""
+    if (text := _in_place_of_values(job, redaction)) is not None:
+        return text, text
+    args, kwargs = (redaction.argument(name) for name in ARGUMENTS)
+    names = redaction.parameters.positional
+    return _short_arguments(args, kwargs), _short_arguments(args, kwargs, names)
+
+
+def _in_place_of_values(job: JobRecord, redaction: Redaction) -> str | None:
+    """The text for arguments that a row cannot list one by one."""
     envelope = _envelope(job)
     if envelope is None:
         return ""
@@ -156,7 +172,7 @@ def _arguments_in_row(job: JobRecord, redaction: Redaction) -> str:
     if envelope.codec not in JSON_CODECS or ENCODED_BODY in envelope.headers:
         return "(not JSON)"
     data = bytes(envelope.args) + bytes(envelope.kwargs)
-    return f"({len(data):,} bytes)" if data.count(b",") > MAX_ITEMS else short_arguments(redaction)
+    return f"({len(data):,} bytes)" if data.count(b",") > MAX_ITEMS else None
 
 
 def _printed(envelope: Envelope, redaction: Redaction) -> str:
@@ -168,10 +184,11 @@ def _printed(envelope: Envelope, redaction: Redaction) -> str:
     return ", ".join(text for text in (args, kwargs) if text and text not in ("[]", "{}"))
 
 
-def _call_parts(args: Any, kwargs: Any) -> Iterator[tuple[str, str]]:
+def _call_parts(args: Any, kwargs: Any, names: Sequence[str] = ()) -> Iterator[tuple[str, str]]:
     """``name=`` and the text of each argument. A hook may have replaced either with a note."""
     if isinstance(args, list):
-        yield from (("", _text(value)) for value in args)
+        for position, value in enumerate(args):
+            yield f"{names[position]}=" if position < len(names) else "", _text(value)
     else:
         yield "", str(args)
     if isinstance(kwargs, dict):

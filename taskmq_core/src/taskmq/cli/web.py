@@ -34,6 +34,7 @@ def serve(arguments: argparse.Namespace) -> int:
     from taskmq.web import create_app
     from taskmq.web.access import is_loopback
     from taskmq.web.demo import running_demo
+    from taskmq.web.demo_history import sample_points
     from taskmq.web.standalone import Standalone
 
     settings = web_settings(arguments)
@@ -57,6 +58,8 @@ def serve(arguments: argparse.Namespace) -> int:
             allow_submit=arguments.allow_submit or arguments.demo,
             redact=_function(arguments.redact) if arguments.redact else None,
         )
+        if arguments.demo:
+            dashboard.state.sampler.add_history(sample_points(app.clock.now()))
         logs.configure("info", stream=sys.stderr)
         host = f"[{settings.host}]" if ":" in settings.host else settings.host
         address = f"{host}:{listener.getsockname()[1]}{settings.url_prefix}"

@@ -23,6 +23,7 @@ __all__ = [
     "parse_duration",
     "parse_past_instant",
     "parse_size",
+    "parse_when",
     "to_seconds",
     "zone_of",
 ]
@@ -125,14 +126,24 @@ def parse_past_instant(
     text = (text or "").strip()
     if not text:
         return None
+    when = parse_when(name, text, zone, "an age")
+    return when.timestamp() if isinstance(when, datetime.datetime) else now - when
+
+
+def parse_when(
+    name: str, text: str, zone: datetime.tzinfo, duration: str = "a delay"
+) -> float | datetime.datetime:
+    """Seconds, or an ISO 8601 time (in ``zone`` unless it has an offset). Raises `ConfigError`,
+    which calls the seconds ``duration``."""
     try:
-        return now - parse_duration(text)
+        return parse_duration(text)
     except ValueError:
         pass
     try:
         moment = datetime.datetime.fromisoformat(text.replace("Z", "+00:00"))
     except ValueError:
         raise ConfigError(
-            f"{name} must be a time such as 2030-01-31T09:00 or an age such as 15m, got {text!r}"
+            f"{name} must be a time such as 2030-01-31T09:00 or {duration} such as 15m, "
+            f"got {text!r}"
         ) from None
-    return moment.replace(tzinfo=moment.tzinfo or zone).timestamp()
+    return moment.replace(tzinfo=moment.tzinfo or zone)

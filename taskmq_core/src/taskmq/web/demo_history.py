@@ -11,7 +11,9 @@ from taskmq.history.figures import ErrorGroup, Figures, Histogram
 from taskmq.history.periods import DAY, HOUR, MINUTE
 from taskmq.history.writer import HistoryWriter
 
-__all__ = ["write_sample_history"]
+from .sampler import MIN_INTERVAL, Point
+
+__all__ = ["sample_points", "write_sample_history"]
 
 SAMPLES = 8
 """Times that are drawn for one task and minute. Each stands for several attempts."""
@@ -47,6 +49,16 @@ def write_sample_history(app: App) -> None:
         if at % HOUR.seconds == 0:
             writer.flush(now)
     writer.flush(now)
+
+
+def sample_points(now: float) -> list[Point]:
+    """The last 15 minutes of the live charts, in waves like those of the shop's traffic."""
+    points = []
+    for age in range(15 * MINUTE.seconds, 0, -int(MIN_INTERVAL)):
+        load = 1 + 0.25 * math.sin(age / 5) + 0.15 * math.sin(age / 23) + random.uniform(-0.1, 0.1)
+        depth = round(max(0.0, 300 * (load - 0.8)))
+        points.append(Point(now - age, 30 * load, 36 * random.uniform(0.3, 1.7), depth, depth / 30))
+    return points
 
 
 def _minute(traffic: _Traffic, load: float, at: int) -> Figures:

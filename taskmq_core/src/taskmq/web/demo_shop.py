@@ -27,6 +27,10 @@ def send_receipt(order: int, to: str) -> str:
     return f"receipt for order {order} sent"
 
 
+def ask_for_review(order: int) -> str:
+    return f"review of order {order} requested"
+
+
 def charge_card(order: int, cents: int) -> int:
     logger.info("Charging %d cents for order %d", cents, order)
     time.sleep(random.uniform(0.1, 0.4))
@@ -75,7 +79,7 @@ def sales_report() -> str:
 def make_app(url: str) -> App:
     app = App(Config(transport=url, heartbeat_interval=2.0, result_ttl=600.0, job_logs=True))
     queues: tuple[tuple[str, int, list[Callable[..., object]]], ...] = (
-        ("email", 1, [send_receipt]),
+        ("email", 1, [send_receipt, ask_for_review]),
         ("payments", 2, [charge_card]),
         ("media", 1, [fetch_catalog, resize_image, build_index, publish]),
         ("orders", 1, [fulfil_order]),
@@ -99,6 +103,7 @@ def send_traffic(app: App, stopped: threading.Event) -> None:
     for tick in itertools.count():
         if tick % 40 == 0:
             _import_catalog(app)
+            app.tasks["shop.ask_for_review"].submit(next(orders), eta="15m")
         for order in itertools.islice(orders, round(7 + 5 * math.sin(tick / 10))):
             to = f"order-{order}" + ("" if random.random() < 0.02 else "@example.org")
             app.tasks["shop.charge_card"].delay(order, cents=random.randrange(500, 20_000))

@@ -103,6 +103,10 @@ class Sampler:
     def points(self, since: float) -> list[Point]:
         return [point for point in self._points.copy() if point.at >= since]
 
+    def add_history(self, points: Sequence[Point]) -> None:
+        """Begin the charts with earlier points, oldest first. Call it before the first sample."""
+        self._points.extend(points)
+
     def invalidate(self) -> None:
         """Note that an action has changed the depths."""
         self._is_outdated = True

@@ -97,3 +97,14 @@ def _add_step_commands(commands: Any, add: AddCommand) -> None:
         "taskmq run-now 01HF7YAT00P1RHENHKJCXP1W2M",
     )
     run_now.add_argument("job", metavar="JOB", help="the job's id")
+    reschedule = add(
+        commands,
+        "reschedule",
+        "reschedule.reschedule",
+        "move a job that has not started to another time",
+        "taskmq reschedule 01HF7YAT00P1RHENHKJCXP1W2M --eta 2h",
+    )
+    reschedule.add_argument("job", metavar="JOB", help="the job's id")
+    reschedule.add_argument(
+        "--eta", metavar="WHEN", required=True, help="a duration from now, or an ISO 8601 time"
+    )

@@ -11,7 +11,7 @@ from taskmq.support.validation import nearest
 from taskmq.web.context import Context, Fields
 from taskmq.web.job_search import FILTERS
 
-from . import dead_letters, jobs, queues, revocation, schedules, workers, workflows
+from . import dead_letters, jobs, queues, rescheduling, revocation, schedules, workers, workflows
 from .outcome import Outcome
 
 __all__ = ["ACTIONS", "BASIC_ACTIONS", "SUBMIT", "Outcome", "enabled_actions", "perform"]
@@ -53,6 +53,7 @@ BASIC_ACTIONS = {
 ACTIONS = {
     **BASIC_ACTIONS,
     "queues/purge": Action(queues.purge, ("queue",)),
+    "jobs/reschedule": Action(rescheduling.reschedule, ("id", "eta")),
     "jobs/terminate": Action(revocation.terminate, ("ids",)),
     "jobs/run-again": Action(jobs.run_again, ("ids",)),
     SUBMIT: Action(jobs.submit, ("task", "args", "kwargs", "queue")),

@@ -39,6 +39,8 @@ function show(page) {
   const offsets = [...content.querySelectorAll(".scroll, pre")].map((e) => [e.scrollLeft, e.scrollTop]);
   content.replaceChildren(...page.getElementById("content").childNodes);
   content.querySelectorAll(".scroll, pre").forEach((e, n) => offsets[n] && e.scrollTo(...offsets[n]));
+  const states = document.getElementById("states");
+  if (states && !states.querySelector(":focus-visible")) states.replaceWith(page.getElementById("states"));
   isEdited = false;
   updateButtons();
 }

@@ -6,12 +6,14 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import Any
 
+from taskmq.admin.control import paused_workflows
 from taskmq.admin.diagnosis import Situation, diagnose
 from taskmq.admin.jobs import MAX_TESTED, SearchPage, search, situation_of
 from taskmq.admin.step_display import shown_steps
 from taskmq.admin.steps import why_not_run_now
 from taskmq.errors import TransportUnavailable, UnknownJob
 from taskmq.model import job_logs
+from taskmq.model.rescheduling import why_not_movable
 from taskmq.model.scans import JobScan
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL, JobState
@@ -20,6 +22,7 @@ from taskmq.web.job_data import error_kind
 from taskmq.web.job_lookup import find_job
 from taskmq.web.job_search import page_of_jobs
 from taskmq.web.new_jobs import why_not_run_again
+from taskmq.web.state_tabs import state_tabs
 
 from .observed import failed_jobs, findings_of
 
@@ -41,10 +44,11 @@ def jobs(context: Context, fields: Fields) -> dict[str, Any]:
         page = page_of_jobs(context, fields, PAGE)
     tasks = {task for worker in snapshot.workers for task in worker.tasks}
     return {
-        "jobs": [_row(context, each) for each in page.jobs],
+        "jobs": _with_pauses(context, [_row(context, each) for each in page.jobs]),
         "cursor": page.cursor,
         "newest_first": page.newest_first,
         "note": page.note,
+        "states": state_tabs(context, fields),
         "argument_bound": MAX_TESTED,
         "known_queues": [queue.queue for queue in snapshot.queues],
         "known_tasks": sorted({*tasks, *(each.task for each in page.jobs)}),
@@ -57,6 +61,16 @@ def _row(context: Context, job: JobRecord) -> dict[str, Any]:
     if monitor is not None and context.job_monitor is None and monitor.state.is_first_sighting(job):
         row["enqueued_at"] = None
     return row
+
+
+def _with_pauses(context: Context, rows: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """A job's record does not say that its paused workflow holds it."""
+    members = [row for row in rows if row["status"] == "ready" and row["workflow"]]
+    paused = {each.workflow for each in paused_workflows(context.app.transport)} if members else ()
+    for row in members:
+        if row["workflow"] in paused:
+            row["status"] = "held"
+    return rows
 
 
 def job(context: Context, fields: Fields) -> dict[str, Any]:
@@ -82,7 +96,7 @@ def job(context: Context, fields: Fields) -> dict[str, Any]:
     details = ("deliveries", "reclaims", "visible_at", "expires_at", "dead_reason", "revoked_by")
     return {
         "job": {
-            **data.row(found),
+            **_with_pauses(context, [data.row(found)])[0],
             **{name: getattr(shown, name) for name in (*details, "failure", "history")},
             **data.arguments(found),
             "result": data.result(found),
@@ -98,6 +112,7 @@ def job(context: Context, fields: Fields) -> dict[str, Any]:
         "findings": findings,
         "can_signal": can_wake,
         "can_run_now": can_wake and not why_not_run_now(found, steps, now),
+        "can_reschedule": is_stored and not why_not_movable(found, now),
         "not_run_again": why_not_run_again(found),
         "can_keep_logs": job_logs.can_keep(store),
         "keeps_logs": context.app.config.job_logs
