@@ -66,6 +66,7 @@ nav:
       - howto/streams.md
       - howto/other-languages.md
       - howto/async.md
+      - howto/find-and-move-jobs.md
       - howto/control.md
       - howto/dashboard.md
       - howto/secrets.md
