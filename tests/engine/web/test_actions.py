@@ -73,6 +73,23 @@ def test_submitting_is_off_by_default_and_checks_its_input(local, dashboard):
     assert local.app.result(job).get(0) == "a@b"
 
 
+def test_a_submit_takes_a_due_time_and_a_key(local, dashboard):
+    client = dashboard(local.app, allow_submit=True)
+
+    def submit(status=200, to="a@b", **fields):
+        return act(client, "jobs/submit", status, task="send", args=[to], **fields)
+
+    for eta in ("15m", 900):
+        job = local.app.result(submit(eta=eta)["job"]).record
+        assert job.visible_at - job.enqueued_at == pytest.approx(900, abs=5)
+    first, again = (submit(eta="2100-01-01T00:00:00Z", key="k") for _ in range(2))
+    assert (again["job"], first["count"], again["count"]) == (first["job"], 1, 0)
+    assert local.app.result(first["job"]).record.visible_at == 4_102_444_800
+    assert first["job"] in submit(409, "other@b", key="k")["error"]
+    for eta in ("soon", True, [1]):
+        assert "eta must be" in submit(400, eta=eta)["error"]
+
+
 def test_a_job_runs_again_as_a_new_job_with_its_own_arguments(shop, dashboard):
     client = dashboard(shop.app)
     revoked = shop.send.call("c@example.org").options(priority=3, headers={"tenant": 7}).submit()

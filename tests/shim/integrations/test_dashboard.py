@@ -37,18 +37,24 @@ def test_rows_are_listed_in_their_own_zone_and_can_be_run(program):
 
 SUBMIT = """
 import json, proj
+from celery.signals import before_task_publish
 from starlette.testclient import TestClient
 from taskmq.web import create_app
 
 web = create_app(proj.app, allow_submit=True)
 client = TestClient(web, "http://localhost", client=("127.0.0.1", 1))
 calls = [{"task": "late.mail", "args": args} for args in ([], ["ada"])]
-print(json.dumps([client.post("/api/jobs/submit", json=each).json() for each in calls]))
+calls += [{**calls[1], "eta": "2100-01-01T00:00:00Z"}, {**calls[1], "key": "k"}]
+etas = []
+before_task_publish.connect(lambda headers, **_: etas.append(headers["eta"]), weak=False)
+print(json.dumps([*(client.post("/api/jobs/submit", json=each).json() for each in calls), etas]))
 """
 
 
 def test_a_task_that_only_workers_import_can_be_submitted(program):
     program.write("from proj import app\n@app.task\ndef mail(to): ...\n", "late.py")
     program.add_to_tasks("app.conf.include = ['late']")
-    refused, accepted = program.ask(SUBMIT)
+    refused, accepted, _, keyed, etas = program.ask(SUBMIT)
+    assert etas == [None, "2100-01-01T00:00:00+00:00"]
+    assert "cannot have an idempotency key" in keyed["error"]
     assert ("do not fit late.mail" in refused["error"], accepted["count"]) == (True, 1)

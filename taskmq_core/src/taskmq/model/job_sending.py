@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any, Protocol, runtime_checkable
 
 from taskmq.envelope import Envelope
@@ -19,6 +20,8 @@ class NewJob:
     kwargs: dict[str, Any]
     queue: str | None = None
     original: Envelope | None = None
+    eta: float | datetime | None = None
+    key: str | None = None
 
 
 @runtime_checkable

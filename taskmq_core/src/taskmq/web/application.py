@@ -62,6 +62,7 @@ VIEWS: dict[str, View] = {
 API_VIEWS: dict[str, View] = {"/tasks": tasks.tasks_with_series}
 """The views whose JSON has more than their page."""
 STATIC = Path(__file__).parent / "static"
+CONFLICTS = (errors.IdempotencyConflict, errors.JobFinished)
 NOT_FOUND = (errors.UnknownJob, errors.UnknownSchedule, errors.UnknownWorkflow)
 TITLES = {403: "Not allowed", 404: "Not found", 503: "The store is unavailable"}
 NO_SUBMIT = "Submitting is off: start with --allow-submit, or pass allow_submit=True."
@@ -171,7 +172,7 @@ class Endpoints:
             message = str(error)
             code = 503 if isinstance(error, errors.TransportError) else 400
             code = 404 if isinstance(error, NOT_FOUND) else code
-            code = 409 if isinstance(error, errors.JobFinished) else code
+            code = 409 if isinstance(error, CONFLICTS) else code
         if _wants_json(request):
             return _json({"error": message}, code)
         title = TITLES.get(code, "The request was not accepted")

@@ -5,14 +5,14 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import timezone, tzinfo
+from datetime import datetime, timezone, tzinfo
 from typing import Any
 
 from taskmq.app import App
 from taskmq.errors import ConfigError
 from taskmq.model.remote_control import HasRemoteControl, RemoteControl
 from taskmq.records import WorkerRecord
-from taskmq.support.units import parse_past_instant
+from taskmq.support.units import parse_past_instant, parse_when
 from taskmq.transport import Documents, Transport, keeps_jobs
 
 from .job_data import JobData
@@ -117,6 +117,14 @@ class Fields:
         if not isinstance(ids, list) or not ids:
             raise ConfigError("no jobs selected: ids must be a list of at least one job id")
         return list(dict.fromkeys(_checked("each of ids", each) for each in ids))
+
+    def when(self, name: str) -> float | datetime | None:
+        """Seconds from now, also as a number, or an instant; ``None`` if the field is absent."""
+        value = self.values.get(name)
+        if value is None or isinstance(value, (int, float)):
+            return value
+        text = self.text(name).strip()
+        return parse_when(name, text, self.zone) if text else None
 
     def instant(self, name: str, now: float) -> float | None:
         """See `parse_past_instant`."""

@@ -42,7 +42,8 @@ def _submit_native(app: App, job: NewJob) -> Submitted:
     is_celery = job.task not in app.tasks and event_source_of(app.transport) is not None
     if is_celery or not keeps_jobs(app.transport):
         raise ConfigError("sending a Celery task needs its app: start the dashboard with --app")
-    call = app.call(job.task, *job.args, **job.kwargs).options(queue=job.queue)
+    call = app.call(job.task, *job.args, **job.kwargs)
+    call = call.options(queue=job.queue, eta=job.eta, key=job.key)
     call.task.check(tuple(job.args), job.kwargs)
     if (original := job.original) is not None:
         call = call.options(

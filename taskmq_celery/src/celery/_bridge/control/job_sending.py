@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 from kombu.exceptions import EncodeError, OperationalError
@@ -26,6 +27,10 @@ def send_job(app: Celery, job: NewJob) -> str:
     options = {} if job.original is None else _options_of(job.original)
     if job.queue:
         options["queue"] = job.queue
+    if job.eta is not None:
+        options["eta" if isinstance(job.eta, datetime) else "countdown"] = job.eta
+    if job.key is not None:
+        raise errors.ConfigError("a Celery message cannot have an idempotency key: leave key out")
     try:
         return str(app.signature(job.task, job.args, job.kwargs).apply_async(**options).id)
     except OperationalError as error:

@@ -56,7 +56,7 @@ ACTIONS = {
     "jobs/reschedule": Action(rescheduling.reschedule, ("id", "eta")),
     "jobs/terminate": Action(revocation.terminate, ("ids",)),
     "jobs/run-again": Action(jobs.run_again, ("ids",)),
-    SUBMIT: Action(jobs.submit, ("task", "args", "kwargs", "queue")),
+    SUBMIT: Action(jobs.submit, ("task", "args", "kwargs", "queue", "eta", "key")),
     "matches/revoke": Action(revocation.revoke_matches, MATCHES),
     "matches/terminate": Action(revocation.terminate_matches, MATCHES),
     "matches/run-again": Action(jobs.run_matches_again, MATCHES),

@@ -12,6 +12,7 @@ from taskmq.masking.edits import refuse_masks
 from taskmq.masking.names import SecretNames
 from taskmq.model.event_source import JobEvent
 from taskmq.model.job_sending import NewJob
+from taskmq.model.options import Options
 from taskmq.records import JobRecord
 from taskmq.support.text import counted
 from taskmq.support.validation import nearest
@@ -52,7 +53,9 @@ def submit(context: Context, fields: Fields, user: str) -> Outcome:
         )
     args, kwargs = fields.arguments("args"), fields.arguments("kwargs")
     refuse_masks("the arguments", [args, kwargs], SecretNames(context.app.config.secret_names))
-    job = _submit(context, NewJob(task, args, kwargs, queue or None))
+    eta, key = fields.when("eta"), fields.text("key") or None
+    Options(eta=eta)  # the checks of a native submit, also for a Celery task
+    job = _submit(context, NewJob(task, args, kwargs, queue or None, eta=eta, key=key))
     if not job.created:
         return Outcome(f"Nothing was submitted: job {job.id} has the same key.", 0, job.id)
     return Outcome(f"Submitted job {job.id}.", 1, job.id)
