@@ -29,6 +29,7 @@ from taskmq.testing.wrapper import TransportWrapper
 from taskmq.transports.postgres import PostgresTransport
 from taskmq.transports.redis import receipts
 from taskmq.worker import Worker
+from taskmq.worker.leases.solo_watchdog import Watchdog
 from taskmq.worker.periodic import PeriodicRunner
 from taskmq.workflow import Workflow
 
@@ -74,6 +75,7 @@ def _no_unanswered_writes(monkeypatch: pytest.MonkeyPatch) -> None:
 def _no_periodic_checks(monkeypatch: pytest.MonkeyPatch) -> None:
     """They run by the wall clock, so a slow machine would count more of their store calls."""
     monkeypatch.setattr(PeriodicRunner, "start", lambda runner: None)
+    monkeypatch.setattr(Watchdog, "start", lambda watchdog: None)
 
 
 @pytest.fixture
