@@ -27,13 +27,13 @@ DELETE FROM patterns WHERE seq NOT IN (SELECT pattern FROM jobs WHERE pattern IS
 -- name: clear_partial_envelopes
 -- Clear partial envelopes whose shared pattern is lost.
 UPDATE jobs SET envelope = NULL, pattern = NULL
-WHERE pattern NOT IN (SELECT seq FROM patterns);
+WHERE pattern IS NOT NULL AND pattern NOT IN (SELECT seq FROM patterns);
 
 -- name: dead_letter_empty
 -- Dead-letter unfinished jobs whose envelope is lost.
 UPDATE jobs SET
     phase = {DEAD}, state = 'FAILED', due_at = NULL, finished_at = ?, dead_reason = 'salvaged',
-    parked_reason = NULL, parked_at = NULL, park_until = NULL
+    gate = NULL, parked_reason = NULL, parked_at = NULL, park_until = NULL
 WHERE phase IN ({HELD}, {WAITING}, {READY}, {DELAYED}, {RUNNING}) AND envelope IS NULL AND seq NOT IN (SELECT seq FROM envelopes);
 
 -- name: fill_empty
