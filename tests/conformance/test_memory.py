@@ -22,6 +22,7 @@ def test_only_processes_and_durability_are_left_out() -> None:
     assert {need for case in left_out for need in case.needs} <= {"durable", "shared"} | {
         "dependencies",
         "fair_turns",
+        "ordered",
         "fifo",
         "limits",
         "wakeups",

@@ -78,6 +78,7 @@ CAPABILITIES = (
     "workflow_pauses",
     "wakeups",
     "limits",
+    "ordered",
     "capacity",
     "fair_turns",
     "unique",

@@ -86,6 +86,8 @@ class Held(msgspec.Struct, frozen=True, kw_only=True):
     """The limit that is reached."""
     running: int = 0
     """How many jobs run under a concurrency limit with its key."""
+    waits_for: str | None = None
+    """The id of the first job of its ordered key, if that holds it. ``running`` is 0 then."""
 
 
 class JobRecord(msgspec.Struct, frozen=True, kw_only=True):

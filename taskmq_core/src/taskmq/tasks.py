@@ -127,6 +127,8 @@ class Task(Generic[P, R]):
     rate_key: ClassVar[str | None] = None
     concurrency_key: ClassVar[str | None] = None
     concurrency_limit: ClassVar[int | None] = None
+    ordered: ClassVar[bool] = False
+    hold_on_dead_letter: ClassVar[bool] = False
     fair_key: ClassVar[str | None] = None
     unique: ClassVar[str | None] = None
     unique_until: ClassVar[UniqueUntil] = "started"

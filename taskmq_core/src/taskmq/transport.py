@@ -84,6 +84,11 @@ Rules that all stores follow:
   counts leases; a rate limit counts reservations minus releases. The step that frees capacity also
   unblocks the next job (by priority, turn and place) in every queue where jobs are held.
   `Envelope.limits` are checked in order; a job that one limit blocks uses none of the others.
+* *Ordered keys.* Of the jobs with one `Limit.order_gate`, only the first can be reserved, whatever
+  their queues and priorities. Unfinished jobs count, and dead letters with `Limit.hold`. Those with
+  a delivery come first, and then the others, each in the order in which they were stored; neither
+  a retry nor a replay changes that position. A `Limit.child` does not count while it waits for
+  dependencies, and the earliest child goes first while the earliest other job waits for them.
 * *Pauses.* A paused queue acts as if its quota were 0: none of its jobs is reserved or reported as
   waiting. Its jobs are still stored, settled, extended, revoked, reclaimed and expired.
 * *Pausing workflows.* Once a workflow is paused, none of its jobs is reserved, including jobs
@@ -238,6 +243,8 @@ class Capabilities(msgspec.Struct, frozen=True, kw_only=True):
     """A listener wakes without polling at a fixed interval."""
     limits: bool = True
     """Holds jobs behind rate and concurrency limits (`Envelope.limits`)."""
+    ordered: bool = False
+    """Runs the jobs of a key in order (`Limit.ordered`)."""
     capacity: bool = True
     """Enforces `Sealed.capacity`."""
     fair_turns: bool = True

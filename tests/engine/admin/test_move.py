@@ -20,7 +20,7 @@ from taskmq.plugins import open_transport
 from taskmq.records import JobFilter, WorkerRecord
 from taskmq.states import JobState
 from taskmq.testing import FakeClock
-from taskmq.transport import Ack, DeadLetter
+from taskmq.transport import Ack, DeadLetter, RetryLater
 from taskmq.transports import _staged_batches
 from taskmq.transports.sqlite import cascades, exporter
 
@@ -567,3 +567,16 @@ def test_an_upload_that_was_never_committed_does_not_move(source, target, clock,
     assert source.documents("staged")
     move(source, target, clock)
     assert target.documents("staged") == []
+
+
+@with_limits
+def test_ordered_jobs_keep_their_positions(source, target, clock):
+    limits = (Limit("concurrency", "account", ordered=True, hold=True),)
+    target.enqueue([job("own", limits=limits)])
+    source.enqueue([job(name, limits=limits, priority=n) for n, name in enumerate("abc")])
+    source.settle([RetryLater(reserve(source, 1)[0], 0.0, FAILURE)])  # now the last in the store
+    source.settle([DeadLetter(reserve(source, 1)[0], "error", FAILURE)])
+    move(source, target, clock)
+    assert ran(target) == []
+    target.replay(["a"], {})
+    assert ran(target) == ["a", "b", "c", "own"]

@@ -264,3 +264,11 @@ def test_a_worker_whose_jobs_are_all_held_is_live_and_ready(app, export, run_wor
     wait_for(lambda: held.record.held)
     health = worker.health()
     assert (health.live, health.ready) == (True, True)
+
+
+@pytest.mark.cell("ordered", "health")
+def test_a_worker_whose_only_key_is_blocked_is_live_and_ready(app, run_worker):
+    post = app.task(name="post", concurrency_limit=1, ordered=True)(lambda: None)
+    first, held = post.call().options(eta=3600).submit(), post.delay()
+    health = run_worker(app).worker.health()
+    assert (held.record.held.waits_for, health.live, health.ready) == (first.id, True, True)

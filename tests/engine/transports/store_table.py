@@ -54,6 +54,7 @@ WORDS = {
     "workflow_pauses": "workflows can be paused",
     "wakeups": "idle workers are notified instead of polling",
     "limits": "rate and concurrency limits over all workers",
+    "ordered": "ordered keys (`ordered=True`)",
     "capacity": "queues of a limited length",
     "fair_turns": "fair queuing (`fair_key`)",
     "unique": "unique and debounced jobs",

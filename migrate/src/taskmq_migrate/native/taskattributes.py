@@ -29,6 +29,6 @@ OF_NATIVE = frozenset(
     rate_scope redeliver_on_crash request result_check result_ttl result_type retry router run
     runs_coroutine shares_context signature store_result submit submit_call submit_many throws
     applies_middleware retry_name timeout type_check unbind unique unique_until declared_options
-    plain_converter
+    plain_converter ordered hold_on_dead_letter
     """.split()  # noqa: SIM905  # one name a line would be hard to scan
 )

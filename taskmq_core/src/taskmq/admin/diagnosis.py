@@ -124,7 +124,12 @@ def _workflow_paused(pause: PausedWorkflow, now: float) -> Finding:
 
 def _held(held: Held) -> Finding:
     limit = held.limit
-    if limit.kind == "concurrency":
+    if held.waits_for is not None:
+        text = (
+            f"held: it waits for job {held.waits_for}, the first of the ordered key {limit.key}; "
+            f"see: taskmq inspect {held.waits_for}"
+        )
+    elif limit.kind == "concurrency":
         text = f"held: {held.running} of {limit.amount} running for key {limit.key}"
     else:
         every = format_duration(limit.interval)

@@ -35,6 +35,7 @@ CONSEQUENCES = {
     "workflow_pauses": "it cannot pause workflows",
     "wakeups": "it has to be polled",
     "limits": "it does not enforce rate or concurrency limits",
+    "ordered": "it does not keep the jobs of a key in order",
     "capacity": "it does not enforce queue capacity",
     "fair_turns": "it does not support fair queueing",
     "unique": "it does not support unique keys",
@@ -43,7 +44,7 @@ CONSEQUENCES = {
 }
 """What the lack of a capability means, in words."""
 
-NEED_LUA = ("limits", "capacity", "fair_turns", "workflow_pauses")
+NEED_LUA = ("limits", "ordered", "capacity", "fair_turns", "workflow_pauses")
 
 Requirement = tuple[str, str]
 """A description of what needs a capability, and the capability's name."""
@@ -78,7 +79,7 @@ def check_tasks_and_queues(
 
 def check_jobs(batch: Sequence[Sealed], store: str, has: Capabilities) -> None:
     """Raises `ConfigError` for the first job that needs what the store lacks."""
-    has_flow_control = has.limits and has.capacity and has.fair_turns
+    has_flow_control = has.limits and has.ordered and has.capacity and has.fair_turns
     if has_flow_control and has.unique and has.dependencies and has.workflows:
         return
     _require(_of_jobs(batch), store, has)
@@ -98,6 +99,8 @@ def _of_tasks(tasks: Iterable[LimitedTask]) -> Iterator[Requirement]:
     for task in tasks:
         if task.policy.unique is not None:
             yield f"task {task.name!r} has a unique key", "unique"
+        if task.policy.ordered:
+            yield f"task {task.name!r} has ordered=True", "ordered"
         rules = task.flow
         if rules is None:
             continue
@@ -125,6 +128,8 @@ def _of_jobs(batch: Sequence[Sealed]) -> Iterator[Requirement]:
     for sealed in batch:
         job = f"a job of {sealed.envelope.task!r}"
         if sealed.envelope.limits:
+            if sealed.envelope.limits[0].ordered:
+                yield f"{job} has ordered=True", "ordered"
             yield f"{job} has a {sealed.envelope.limits[0].kind} limit", "limits"
         if sealed.envelope.fair is not None:
             yield f"{job} has a fair_key", "fair_turns"

@@ -11,7 +11,7 @@ from taskmq.call import NO_OPTIONS, Call
 from taskmq.codec import ENCRYPTED
 from taskmq.config import QueueConfig
 from taskmq.errors import ConfigError, DecodeError
-from taskmq.model.limits import Fair, Limit, rate_of, render
+from taskmq.model.limits import Fair, Limit, ordered_limit, rate_of, render
 
 if TYPE_CHECKING:
     from taskmq.app import App
@@ -55,7 +55,8 @@ def _own_limits(call: Call[Any]) -> Iterator[Limit]:
     concurrency = rules.concurrency if rules else None
     if concurrency is not None or options.concurrency_key is not None:
         key = _key("concurrency_key", call) or f"task:{task.name}"
-        yield Limit("concurrency", key, concurrency or 1)
+        ordered, hold = task.policy.ordered, task.policy.hold_on_dead_letter
+        yield Limit("concurrency", key, concurrency or 1, ordered=ordered, hold=hold)
     if rules is not None and rules.rate is not None:
         yield rules.rate.limit(_key("rate_key", call) or f"task:{task.name}")
     elif options.rate_key is not None:
@@ -108,7 +109,12 @@ def _stored_limits(app: App, task: Task[..., Any], envelope: Envelope) -> tuple[
     if task.flow is not None and task.converter is not None and not envelope.after:
         args, kwargs = task.converter(args, kwargs)  # a template may name an attribute
     call = Call(task, tuple(args), kwargs, after=envelope.after)
-    return limits_of_call(call, envelope.queue, app.config.queues.get(envelope.queue))[0]
+    limits = limits_of_call(call, envelope.queue, app.config.queues.get(envelope.queue))[0]
+    old, new = ordered_limit(envelope.limits), ordered_limit(limits)
+    if old is None or new is None:
+        return limits
+    parent = old.parent if old.key == new.key else ""
+    return replace(new, child=old.child, parent=parent), *limits[1:]
 
 
 class _PendingResult:

@@ -66,11 +66,17 @@ class StepHooks:
         error."""
         return None
 
-    def prepare_children(self, calls: Sequence[Call[Any]]) -> Callable[[], object]:
+    def prepare_children(
+        self, calls: Sequence[Call[Any]], parent: TaskContext
+    ) -> Callable[[], object]:
         """Encode the jobs of `TaskContext.run`, and return the function that stores them."""
+        from taskmq.model.ordered_children import as_children
+
         from .prepared_submit import PreparedSubmit
 
-        return PreparedSubmit(self._app, calls).store
+        submit = PreparedSubmit(self._app, calls)
+        submit.sealed = as_children(parent.envelope, submit.sealed, is_awaited=True)
+        return submit.store
 
     def add_signal(self, job_id: str, document: str, data: bytes) -> bool:
         """Store an encoded signal and wake its job. False if the job is finished or unknown."""

@@ -110,11 +110,11 @@ class OutcomeResolver:
             if type(result) in LAZY_TYPES:
                 refuse_unstarted(result, task.function)
             if type(result) is Replacement:
-                jobs = self._seal(result)
+                jobs = self._seal(result, envelope)
                 return Delegate(delivery, jobs, result.to, result.is_retry, result.error_type)
             spawn: Sequence[Sealed] = ()
             if type(result) is Extension:
-                spawn, result = self._seal(result), result.result
+                spawn, result = self._seal(result, envelope), result.result
             payload = None
             if envelope.store_result or envelope.feeds:
                 payload = self._payload(envelope, task, result)
@@ -288,10 +288,12 @@ class OutcomeResolver:
 
         return without_other_secrets(failure, context)
 
-    def _seal(self, added: Replacement | Extension) -> list[Sealed]:
+    def _seal(self, added: Replacement | Extension, parent: Envelope) -> list[Sealed]:
         """Seal the jobs that a task adds to its workflow. Raises `EncodeError` and
         `PayloadUnavailable`. Queue capacity is ignored: a worker that waited for room could
         deadlock."""
+        from taskmq.model.ordered_children import as_children  # most jobs add none
+
         app = self._app
         pending = added.pending or app.middleware.pending(app.before_submit(added.calls))
         try:
@@ -300,7 +302,7 @@ class OutcomeResolver:
             pending.refuse(error)
             raise
         pending.accept(each.envelope.id for each in sealed)
-        return sealed
+        return as_children(parent, sealed, is_awaited=isinstance(added, Replacement))
 
     @without_retries()
     def _seal_accepted(self, calls: Sequence[Call[Any]]) -> list[Sealed]:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 import string
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Literal
 
@@ -35,6 +35,7 @@ __all__ = [
     "entry_name",
     "following",
     "opens_at",
+    "ordered_limit",
     "rate_of",
     "render",
     "room",
@@ -62,15 +63,31 @@ class Limit(msgspec.Struct, frozen=True, omit_defaults=True):
     amount: int = 1
     per: float = 0.0
     burst: int = 1
+    ordered: bool = False
+    """The key's ordered jobs run in the order of their submits. It needs a concurrency limit of 1
+    that is the first of its job's limits."""
+    hold: bool = False
+    """As a dead letter, the ordered job keeps its place."""
+    child: bool = False
+    """A running job has added the ordered job, so an earlier job of the key may depend on it."""
+    parent: str = ""
+    """The id of that job, if it or an ancestor has the key. Its children have their own order."""
 
     def __post_init__(self) -> None:
         if self.amount < 1 or self.burst < 1 or (self.kind == "rate" and not self.per > 0):
             raise ValueError(f"invalid limit: {self.amount} per {self.per} s, burst {self.burst}")
+        if self.ordered and (self.kind, self.amount) != ("concurrency", 1):
+            raise ValueError("invalid limit: only a concurrency limit of 1 can be ordered")
 
     @property
     def gate(self) -> str:
         """The name shared by all jobs under this limit."""
         return f"{self.kind}:{self.key}"
+
+    @property
+    def order_gate(self) -> str:
+        """The gate that holds an ordered job until it is the first of its key."""
+        return f"order:{self.parent}:{self.key}"
 
     @property
     def interval(self) -> float:
@@ -110,6 +127,11 @@ class Unique(msgspec.Struct, frozen=True, omit_defaults=True):
 def concurrency_gate(limits: Iterable[Limit]) -> str | None:
     """The gate of the concurrency limit among ``limits``, if any."""
     return next((limit.gate for limit in limits if limit.kind == "concurrency"), None)
+
+
+def ordered_limit(limits: Sequence[Limit]) -> Limit | None:
+    """The ordered limit among a job's ``limits``, if any."""
+    return limits[0] if limits and limits[0].ordered else None
 
 
 # -- the arithmetic of a rate --------------------------------------------------------------------

@@ -60,6 +60,10 @@ class TaskPolicy:
     shared fairly between ``fair_key`` values. Of jobs with the same ``dedup`` key one runs, and the
     others are skipped until ``dedup_ttl`` seconds after it succeeds.
 
+    With ``ordered``, the jobs of a concurrency key run in the order of their submits, and a job
+    keeps the key while it retries or sleeps. A dead letter lets the next job go; with
+    ``hold_on_dead_letter`` it keeps the key until it is replayed or deleted.
+
     ``unique`` is such a template too: while a job with its key waits to start, or with
     ``unique_until="finished"`` until it ends, a call stores nothing and returns that job. With
     ``debounce`` (seconds), each call replaces the waiting job's arguments and restarts its delay,
@@ -88,6 +92,8 @@ class TaskPolicy:
     rate_key: str | None = None
     concurrency_key: str | None = None
     concurrency_limit: int | None = None
+    ordered: bool = False
+    hold_on_dead_letter: bool = False
     fair_key: str | None = None
     unique: str | None = None
     unique_until: UniqueUntil = "started"
@@ -114,6 +120,27 @@ class TaskPolicy:
         if self.rate_key is not None and self.rate_scope == "worker":
             raise ConfigError("rate_key needs rate_scope='fleet': a worker limits only whole tasks")
         self._check_uniqueness()
+        if self.ordered:
+            self._check_order()
+        elif self.hold_on_dead_letter:
+            raise ConfigError("hold_on_dead_letter needs ordered=True")
+
+    def _check_order(self) -> None:
+        if self.concurrency_key is None and self.concurrency_limit is None:
+            raise ConfigError(
+                "ordered=True needs a key, such as concurrency_key='{account}', or "
+                "concurrency_limit=1 to order all jobs of the task"
+            )
+        if self.concurrency_limit not in (None, 1):
+            raise ConfigError(
+                "ordered=True runs one job of a key at a time; remove "
+                f"concurrency_limit={self.concurrency_limit}"
+            )
+        if self.debounce is not None:
+            raise ConfigError(
+                "ordered=True cannot be combined with debounce: a later call would take the place "
+                "of an earlier one. Remove one of the two"
+            )
 
     def _check_uniqueness(self) -> None:
         if self.unique is None and (self.debounce is not None or self.unique_until != "started"):
@@ -163,6 +190,8 @@ _CHECKS: dict[str, Check] = {
     "rate_key": optional(check_template),
     "concurrency_key": optional(check_template),
     "concurrency_limit": optional(count),
+    "ordered": boolean,
+    "hold_on_dead_letter": boolean,
     "fair_key": optional(check_template),
     "unique": optional(check_template),
     "unique_until": one_of(*get_args(UniqueUntil)),

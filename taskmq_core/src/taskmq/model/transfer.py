@@ -60,7 +60,7 @@ class TurnSnapshot(msgspec.Struct, frozen=True):
     present: int
 
 
-class JobSnapshot(msgspec.Struct, frozen=True, kw_only=True):
+class JobSnapshot(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """Everything that a store keeps for one job, except the limit that holds it at the moment."""
 
     position: int
@@ -83,6 +83,8 @@ class JobSnapshot(msgspec.Struct, frozen=True, kw_only=True):
     """The jobs with an edge to this one. Empty once it has succeeded."""
     documents: dict[str, bytes]
     """Its steps and signals, by name."""
+    order_position: int | None = None
+    """Its position in the order of its key. It is negative, and so before the target's own jobs."""
 
 
 class Deadlines(msgspec.Struct, frozen=True, kw_only=True):

@@ -69,18 +69,21 @@ class Forwarder:
         """Forward until only jobs for full queues remain. Raises `TransportError` in an outage."""
         stored = refused = after = 0
         full: set[str] = set()  # full queues; their later jobs must wait too
+        waiting_keys: set[str] = set()  # the same for the ordered keys of the jobs that wait
         # Reading restarts at the first batch until one has to stay: in the outbox, a batch with a
         # lower number appears when its transaction commits.
         while not should_stop() and (batches := self._backlog.batches(after, CHUNK)):
-            if not any(batch.queues & full for batch in batches) and self._store(batches):
+            is_blocked = any(_must_wait(batch, full, waiting_keys) for batch in batches)
+            if not is_blocked and self._store(batches):
                 stored += sum(len(batch.jobs) for batch in batches)
                 continue
             for batch in batches:
-                outcome = self._forward(batch, full)
+                outcome = self._forward(batch, full, waiting_keys)
                 stored += outcome.stored
                 refused += outcome.refused
                 if outcome.waiting:
                     after = batch.number
+                    waiting_keys |= _ordered_keys(batch)
         return Forwarded(stored, refused, self._backlog.waiting())
 
     def _store(self, batches: Sequence[Batch]) -> bool:
@@ -92,9 +95,10 @@ class Forwarder:
         self._backlog.remove(batches)
         return True
 
-    def _forward(self, batch: Batch, full: set[str]) -> Forwarded:
+    def _forward(self, batch: Batch, full: set[str], waiting_keys: set[str]) -> Forwarded:
         if batch.queues & full:
             full |= batch.queues
+        if _must_wait(batch, full, waiting_keys):
             return Forwarded(waiting=len(batch.jobs))
         try:
             self._send([batch])
@@ -124,6 +128,14 @@ class Forwarder:
             error,
         )
         return Forwarded(refused=len(batch.jobs))
+
+
+def _must_wait(batch: Batch, full: set[str], waiting_keys: set[str]) -> bool:
+    return bool(batch.queues & full or (waiting_keys and waiting_keys & _ordered_keys(batch)))
+
+
+def _ordered_keys(batch: Batch) -> set[str]:
+    return {limit.key for job in batch.jobs for limit in job.envelope.limits if limit.ordered}
 
 
 def _never_fits(batch: Batch, full: QueueFull) -> bool:

@@ -127,7 +127,7 @@ class Children:
         tasks = tasks[:1] if len(set(tasks)) == 1 else tasks
         step = replace(step, children=ids, tasks=tasks, outcome=new_id())
         store = journal.through_outage(
-            lambda: journal.app.prepare_children(self._jobs(step, calls))
+            lambda: journal.app.prepare_children(self._jobs(step, calls), journal.context)
         )
         commits = journal.commits
         written = [each for each in commits.watch.open_transactions() if each.may_have_written()]

@@ -15,6 +15,10 @@ is refunded, its delayed representatives become due earlier.
 
 A job is examined once when it is enqueued, once when its turn comes, and once more for each limit
 that refuses it then. So 100,000 held jobs do not slow down other jobs.
+
+An ordered concurrency key has a further gate, which admits only the key's first job and has no
+representatives. A store indexes the key's jobs by *stage* (started, submitted, child) and position,
+and releases the first one after every change. `taskmq.transport` says which job is the first.
 """
 
 from __future__ import annotations

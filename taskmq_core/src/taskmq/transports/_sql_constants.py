@@ -50,6 +50,10 @@ CONSTANTS = {
     "DELAYED": DELAYED,
     "RUNNING": RUNNING,
     "FINISHED": FINISHED,
+    # ordered_jobs.stage
+    "STAGE_STARTED": 0,
+    "STAGE_SUBMITTED": 1,
+    "STAGE_CHILD": 2,
     # edges.met
     "EDGE_UNMET": 0,
     "EDGE_MET": 1,
@@ -76,6 +80,7 @@ CONSTANTS = {
     "DOCUMENT_WRITERS_LOCK": 5,
     "NOTIFIER_LOCK": 6,  # held by one of the callers' transactions that will notify workers
     "CALLERS_KEYS_LOCK": 7,  # shared by the callers' transactions that hold unique keys
+    "CALLERS_ORDER_LOCK": 8,  # shared by the callers' transactions that have stored ordered jobs
     "FIRST_SILENT_LOCK": 32,
     "FIRST_OUTBOX_LOCK": 1024,
     # PostgreSQL: rows of general tables
@@ -102,6 +107,7 @@ CONSTANTS = {
     "SLICE": SLICE,
     "SLOW_SCAN": 5000,  # dead index entries that a look-up of a queue may step over
     "SLOW_GATE_SCAN": 100,  # the same for a gate, of which each job needs several
+    "SLOW_ORDER_SCAN": 20,  # index pages that finding the first job of an ordered key may read
     "STANDBY_SLOTS": 8,  # at most 15
     "SILENT_LOCKS": 32,  # a power of two
     "MAX_STANDBY_QUEUES": MAX_STANDBY_QUEUES,

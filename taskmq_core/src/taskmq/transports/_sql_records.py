@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 import msgspec
@@ -11,16 +12,23 @@ from taskmq.model.limits import Limit
 from taskmq.records import Failure, Held, HistoryEntry, JobRecord
 from taskmq.states import JobState
 
-__all__ = ["job_record"]
+__all__ = ["held_in_order", "job_record"]
 
 STATES = {state.value: state for state in JobState}
+ID, GATE = 0, 28
+"""Positions in a row."""
 
 _decode_failure = msgspec.json.Decoder(Failure).decode
 _decode_history = msgspec.json.Decoder(tuple[HistoryEntry, ...]).decode
 _decode_limits = msgspec.json.Decoder(tuple[Limit, ...]).decode
 
 
-def job_record(row: tuple[Any, ...]) -> JobRecord:
+def held_in_order(rows: Iterable[tuple[Any, ...]]) -> list[str]:
+    """The ids of the jobs that wait for another job of their ordered key."""
+    return [row[ID] for row in rows if row[GATE] is not None and row[GATE].startswith("order:")]
+
+
+def job_record(row: tuple[Any, ...], waits_for: str | None = None) -> JobRecord:
     """Decode a row whose columns are in this order."""
     (
         job_id,
@@ -84,14 +92,16 @@ def job_record(row: tuple[Any, ...]) -> JobRecord:
         pending=pending,
         workflow=workflow,
         history=() if history is None else _decode_history(history),
-        held=None if running is None else _held(limits, gate, running),
+        held=None if running is None else _held(limits, gate, running, waits_for),
         revoked_by=revoked_by,
         revoked_at=revoked_at,
         delegated_to=delegated_to,
     )
 
 
-def _held(limits: str | None, gate: str, running: int) -> Held | None:
+def _held(limits: str | None, gate: str, running: int, waits_for: str | None) -> Held | None:
     """``None`` for a job that is held because its workflow is paused."""
     own = () if limits is None else _decode_limits(limits)
+    if own and own[0].order_gate == gate:
+        return Held(limit=own[0], waits_for=waits_for)
     return next((Held(limit=each, running=running) for each in own if each.gate == gate), None)

@@ -111,7 +111,9 @@ class EagerJob(App):
     def handle_from(self, state: list[Any]) -> object:
         return self._handles[state[0]]
 
-    def prepare_children(self, calls: Sequence[Call[Any]]) -> Callable[[], object]:
+    def prepare_children(
+        self, calls: Sequence[Call[Any]], parent: TaskContext
+    ) -> Callable[[], object]:
         return partial(self._apply_all, calls)
 
     def _apply_all(self, calls: Sequence[Call[Any]]) -> None:

@@ -84,6 +84,7 @@ def check_capabilities(job: JobSnapshot, target: Capabilities) -> None:
         return
     is_conditional = job.run_if != "succeeded" or job.fail_fast or record.delegated_to
     for is_needed, name, is_supported in (
+        (job.order_position, "ordered", target.ordered),
         (job.limits, "limits", target.limits),
         (job.turn and job.turn.key, "fair_turns", target.fair_turns),
         (job.edges, "dependencies", target.dependencies),

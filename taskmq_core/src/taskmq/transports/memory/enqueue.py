@@ -97,6 +97,11 @@ def _add(store: Store, batch: Iterable[Sealed], now: float) -> list[Job]:
         if not limits or envelope.after or (eta is not None and eta > now):
             added.append(store.add(sealed, now, turn=turn))
             continue
+        if limits[0].ordered:
+            added.append(job := store.add(sealed, now, turn=turn))
+            if (order_gate := store.key_order.blocking_gate(job, store.jobs)) is not None:
+                store.hold(job, order_gate, now)
+            continue
         holder = gates.place(limits, envelope.queue, envelope.priority)
         gate = holder or limits[-1].gate
         added.append(store.add(sealed, now, turn=turn, held=holder is not None, gate=gate))

@@ -128,6 +128,8 @@ def open_gates(store: Store, now: float) -> Gates:
 
 def refill(store: Store, now: float) -> None:
     """Promote held jobs to replace the departed ones."""
+    if store.key_order.changed:
+        store.release_first_jobs(now)
     departures, store.departures = store.departures, []
     if departures:
         gates = open_gates(store, now)

@@ -87,6 +87,9 @@ def stats_of(store: Store, queue: str) -> QueueStats:
 
 def record_of(store: Store, job: Job) -> JobRecord:
     """A job's public record, with the limit that holds it."""
+    if job.limits and job.gate == (gate := job.limits[0].order_gate):
+        first = store.key_order.first(gate, store.jobs)
+        return job.record(Held(limit=job.limits[0], waits_for=first))
     limit = job.holder
     if limit is None:
         return job.record()

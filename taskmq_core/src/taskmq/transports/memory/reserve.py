@@ -193,6 +193,9 @@ def _blocking_gate(store: Store, gates: Gates, job: Job) -> str | None:
     if job.workflow in store.paused_workflows:
         gates.withdraw(job.limits, job.queue, job.priority)
         return pause_gate(job.workflow or "")
+    if job.limits and (gate := store.key_order.blocking_gate(job, store.jobs)) is not None:
+        gates.withdraw(job.limits, job.queue, job.priority)
+        return gate
     return gates.admit(job.limits, job.queue, job.priority) if job.limits else None
 
 

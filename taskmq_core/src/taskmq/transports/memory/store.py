@@ -19,6 +19,7 @@ from taskmq.transports._gates import Lane
 from .fair import FairIndex, MemoryFairState
 from .gates import Departure, GateIndex
 from .job import Job
+from .key_order import KeyOrder
 from .lanes import Lanes
 from .listener import Signals
 from .ordered import Ordered
@@ -62,6 +63,7 @@ class Store:
         self.paused_workflows: dict[str, PausedWorkflow] = {}
         self.documents: dict[str, dict[str, Document]] = {}
         self.gates = GateIndex()
+        self.key_order = KeyOrder()
         self.fair = FairIndex()
         self.departures: list[Departure] = []
         self.readied: list[Job] = []  # since the last exchange
@@ -173,9 +175,20 @@ class Store:
         """Release all jobs held at a gate."""
         for lane in list(self.gates.lanes.get(gate, ())):
             for job in [self.jobs[job_id] for job_id in self.gates.held[lane]]:
-                self._unindex(job)
-                job.held, job.gate = False, None
-                self._index_job(job, now)
+                self._release(job, now)
+
+    def release_first_jobs(self, now: float) -> None:
+        """Release the first job of each ordered key that has changed."""
+        for gate in list(self.key_order.changed):
+            first = self.key_order.first(gate, self.jobs)
+            if first is not None and self.jobs[first].gate == gate:
+                self._release(self.jobs[first], now)
+        self.key_order.changed.clear()
+
+    def _release(self, job: Job, now: float) -> None:
+        self._unindex(job)
+        job.held, job.gate = False, None
+        self._index_job(job, now)
 
     def extend(self, job: Job, lease_until: float) -> None:
         """Change the lease deadline of a running job."""
@@ -186,6 +199,8 @@ class Store:
         """Delete a job."""
         self._unindex(job)
         del self.jobs[job.id]
+        if job.limits:
+            self.key_order.remove(job.id)
         self.dependents.pop(job.id, None)
         self.documents.pop(JOB_KIND_PREFIX + job.id, None)
         if job.workflow is not None:
@@ -237,6 +252,8 @@ class Store:
 
     def _index_job(self, job: Job, now: float) -> None:
         self.lanes[job.queue].place(job, now)
+        if job.limits or job.id in self.key_order.positions:
+            self.key_order.update(job)
         if job.gate is not None:
             self.gates.place(job)
         if job.state is JobState.QUEUED and job.parked_at is not None:

@@ -72,6 +72,7 @@ CAPABILITIES = Capabilities(
     unique=True,
     steps=True,
     workflow_pauses=True,
+    ordered=True,
     limitations=("jobs live in this process and are lost with it",),
 )
 
@@ -92,7 +93,7 @@ def _atomic(
     def locked(self: MemoryTransport, /, *args: P.args, **kwargs: P.kwargs) -> R:
         with self._lock:
             answer = method(self, *args, **kwargs)
-            if self._store.departures:
+            if self._store.departures or self._store.key_order.changed:
                 refill(self._store, self._clock.now())
             return answer
 

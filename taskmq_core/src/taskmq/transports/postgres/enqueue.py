@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 import msgspec
 
 from taskmq.envelope import Sealed
 from taskmq.errors import IdempotencyConflict, QueueFull, TransportError, UnknownDependency
+from taskmq.model.limits import ordered_limit
 from taskmq.support.deadlines import anew, left
 from taskmq.transport import Enqueued
 from taskmq.transports._shared_fields import all_plain
@@ -17,7 +18,16 @@ from taskmq.transports._sql_constants import SLICE
 from .database import Database, Rows
 from .wire import Batch, is_plain, links_of
 
-__all__ = ["REFUSALS", "enqueue", "enqueue_within", "plain_answers", "plain_statement", "refusal"]
+__all__ = [
+    "ORDERED_JOBS",
+    "REFUSALS",
+    "check_order",
+    "enqueue",
+    "enqueue_within",
+    "plain_answers",
+    "plain_statement",
+    "refusal",
+]
 
 KEY_CONFLICT, UNKNOWN_DEPENDENCY, QUEUE_FULL = REFUSALS = ("TQ001", "TQ002", "TQ003")
 """SQLSTATEs from ``sql/functions/enqueue.sql``."""
@@ -37,6 +47,8 @@ OLD_LINKED = f"SELECT taskmq.enqueue_linked({BATCH}, {LINKS})"
 OLD_UNIQUE = f"SELECT taskmq.enqueue_unique({BATCH}, {LINKS})"
 SUBMIT_WITHIN = f"SELECT taskmq.submit({BATCH}, {LINKS}, NULL)"
 TURNS_NEEDED = "linked"
+ORDERED_JOBS = 6, "ordered jobs"
+"""The arguments of `Database.require_version`."""
 
 _decode = msgspec.json.Decoder().decode
 
@@ -60,6 +72,7 @@ def _enqueue(
         rows = database.call(*plain_statement(sealed, now), call_timeout=timeout)
         if (answers := plain_answers(sealed, rows)) is not None:
             return answers
+    check_order(database, sealed)
     values = (now, *Batch(sealed).values, *links_of(sealed))
     exclusive = _needs_exclusive_lock(sealed)
     rows = database.call_with_lock(
@@ -96,9 +109,16 @@ def enqueue_within(
     is_one_plain = len(sealed) == 1 and all_plain(sealed, is_plain)
     if is_one_plain and execute(ONE_WITHIN if is_current else ONE, _one(sealed[0], now))[0][0]:
         return [Enqueued(sealed[0].envelope.id, True)]
+    check_order(database, sealed)
     statement = SUBMIT_WITHIN if is_current else _old_statement(database, sealed)
     rows = execute(statement, (now, *Batch(sealed).values, *links_of(sealed), None))
     return _answers(sealed, rows[0][0])
+
+
+def check_order(database: Database, sealed: Iterable[Sealed]) -> None:
+    """Raises `SchemaMismatch` for an ordered job, if the schema would ignore its order."""
+    if any(ordered_limit(one.envelope.limits) for one in sealed):
+        database.require_version(*ORDERED_JOBS)
 
 
 def _old_statement(database: Database, sealed: Sequence[Sealed]) -> str:

@@ -35,7 +35,7 @@ from taskmq.transports._suspension import SUSPENDED
 
 from .bulk import finish_deferred_work
 from .database import Database, Rows
-from .enqueue import REFUSALS, refusal
+from .enqueue import REFUSALS, check_order, refusal
 from .wire import batch_of, encode, numbers, replacement, texts
 
 __all__ = ["Exchanger"]
@@ -81,6 +81,8 @@ class Exchanger:
             *self._reservation(reservation),
         )
         added = [one for each in others for one in _jobs_of(each)]
+        if added:
+            check_order(self._database, added)
         try:
             rows = self._database.call_with_lock(
                 CALL, lambda again: (now, again or bool(added), *values)

@@ -21,7 +21,8 @@ from taskmq.transports._unique import KEY_PREFIX
 
 from .connection import Rows, Values
 from .database import Database
-from .wire import encode
+from .enqueue import ORDERED_JOBS
+from .wire import encode, numbers, texts
 
 __all__ = ["PostgresImporter"]
 
@@ -37,7 +38,7 @@ PHASES = {
 
 
 class PostgresImporter:
-    """A `taskmq.model.transfer.Importer`. Each call is one statement."""
+    """A `taskmq.model.transfer.Importer`."""
 
     allows_nul = False
 
@@ -48,7 +49,12 @@ class PostgresImporter:
     def add_jobs(self, jobs: Sequence[JobSnapshot]) -> None:
         if any(job.documents or job.is_suspended for job in jobs):
             self._database.require("steps")
+        ordered = {job.record.id: job.order_position for job in jobs if job.order_position}
+        if ordered:
+            self._database.require_version(*ORDERED_JOBS)
         self._call("add_jobs", [_json([_job_row(job) for job in jobs])])
+        if ordered:  # the jobs are on hold, and an interrupted move repeats both statements
+            self._call("add_order", [texts(list(ordered)), numbers(list(ordered.values()))])
 
     def release_jobs(self, jobs: Sequence[Deadlines]) -> None:
         now = None if self._clock is None else self._clock.now()

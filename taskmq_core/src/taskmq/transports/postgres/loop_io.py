@@ -11,6 +11,7 @@ from taskmq.model.loop_io import LoopIO, OnChange
 from taskmq.records import JobRecord
 from taskmq.transport import Enqueued
 from taskmq.transports._shared_fields import all_plain
+from taskmq.transports._sql_records import held_in_order
 
 from . import query
 from .database import Database
@@ -58,7 +59,10 @@ class Reader(LoopStatements):
 
     async def send(self, requests: Sequence[str]) -> Sequence[JobRecord | None]:
         if (rows := await self.call(query.GET, (texts(requests),))) is not None:
-            return query.records_in(rows, requests)
+            held = held_in_order(rows)
+            firsts = await self.call(query.WAITS_FOR, (texts(held),)) if held else []
+            if firsts is not None:
+                return query.records_in(rows, requests, dict(firsts))
         records = await self.call_in_thread(lambda: query.get(self._database, requests))
         return records or [None] * len(requests)
 

@@ -7,12 +7,12 @@ from collections.abc import Iterator, Sequence
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.transport import Delivery, LeaseStatus
 from taskmq.transports._sql_constants import DEAD, substitute
-from taskmq.transports._sql_records import job_record
+from taskmq.transports._sql_records import held_in_order, job_record
 
 from .database import Database, Rows
 from .wire import numbers, texts
 
-__all__ = ["GET", "check", "extend", "find", "get", "records_in", "stats"]
+__all__ = ["GET", "WAITS_FOR", "check", "extend", "find", "get", "records_in", "stats"]
 
 LEASE_STATUSES = (LeaseStatus.HELD, LeaseStatus.CANCEL_REQUESTED, LeaseStatus.TERMINATE_REQUESTED)
 """The column ``cancel_requested`` is an index into this."""
@@ -33,6 +33,7 @@ SELECT
 FROM taskmq.jobs AS job
 """)
 GET = f"{RECORD} WHERE id = ANY (%s::text[])"
+WAITS_FOR = "SELECT * FROM taskmq.waits_for(%s::text[])"
 
 STATS = substitute("""
 SELECT queue, 'ready', priority::int, count(*), min(visible_at), 0, 0 FROM taskmq.jobs
@@ -80,12 +81,21 @@ EXTEND = "SELECT * FROM taskmq.extend(%s::float8, %s::float8, %s::text[], %s::bi
 
 def get(database: Database, job_ids: Sequence[str]) -> list[JobRecord | None]:
     """See `taskmq.transport.JobStore.get`."""
-    return records_in(database.call(GET, (texts(job_ids),)), job_ids)
+    rows = database.call(GET, (texts(job_ids),))
+    return records_in(rows, job_ids, _first_jobs(database, rows))
 
 
-def records_in(rows: Rows, job_ids: Sequence[str]) -> list[JobRecord | None]:
-    """The rows of `GET`, in the order of the ids."""
-    found = {row[0]: job_record(row) for row in rows}
+def _first_jobs(database: Database, rows: Rows) -> dict[str, str]:
+    """The job that each one waits for in the order of its key. Older schemas have no such jobs."""
+    held = held_in_order(rows)
+    return dict(database.call(WAITS_FOR, (texts(held),))) if held else {}
+
+
+def records_in(
+    rows: Rows, job_ids: Sequence[str], firsts: dict[str, str]
+) -> list[JobRecord | None]:
+    """The rows of `GET`, in the order of the ids. ``firsts`` is the answer to `WAITS_FOR`."""
+    found = {row[0]: job_record(row, firsts.get(row[0])) for row in rows}
     return [found.get(job_id) for job_id in job_ids]
 
 
@@ -99,7 +109,9 @@ def find(database: Database, wanted: JobFilter) -> list[JobRecord]:
         where = f"seq = ANY (ARRAY({MEMBERS.format(where=where)}))"
     order = "seq + 0" if wanted.ids else "seq"  # see sql/functions/base.sql
     query = f"{RECORD} WHERE {where} ORDER BY {order} LIMIT %s"
-    return [job_record(row) for row in database.call(query, (*values, wanted.limit))]
+    rows = database.call(query, (*values, wanted.limit))
+    firsts = _first_jobs(database, rows)
+    return [job_record(row, firsts.get(row[0])) for row in rows]
 
 
 def _conditions(wanted: JobFilter) -> Iterator[tuple[str, Sequence[object]]]:

@@ -28,7 +28,8 @@ __all__ = ["VERSION", "check", "for_schema", "migrate", "migrate_schema"]
 
 PACKAGE = __package__
 FUNCTIONS = (
-    "base", "locks", "rows", "queue_head", "gates", "fair", "placement", "dependencies", "losses",
+    "base", "locks", "rows", "queue_head", "key_order",
+    "gates", "fair", "placement", "dependencies", "losses",
     "workflows", "keys", "unique", "deferred", "wakeups", "capacity", "edges", "insert", "enqueue",
     "settle", "sweep", "claim", "exchange", "reserve", "checkpoints", "upkeep", "admin",
     "sql_submit",
@@ -45,8 +46,10 @@ LOCK_SCHEMA = substitute("SELECT pg_advisory_xact_lock(hashtext(%s), {SCHEMA_LOC
 LACKS_IDENTITY = "SELECT 1 FROM pg_class WHERE oid = 'taskmq.meta'::regclass AND relreplident = 'd'"
 """A published table can only be updated if it has a replica identity. The others have keys."""
 
-MIGRATIONS = {1: "0001_tables.sql"}
+MIGRATIONS = {1: "0001_tables.sql", 6: "0006_ordered_jobs.sql"}
 """The files, by the schema version that they produce."""
+OLDEST_SCHEMA = 1
+"""This program cannot use an older schema. Later tables serve only the features that added them."""
 VERSION = 6
 """Rises with every change to the tables or the functions."""
 
@@ -54,8 +57,7 @@ VERSION = 6
 def check(connection: psycopg.Connection[tuple[int, int]], options: Options) -> int:
     """Create a missing schema if that is allowed, and check that an existing one is compatible.
 
-    Returns its version. Older functions are compatible, older tables are not. Raises
-    `SchemaMismatch`.
+    Returns its version. Raises `SchemaMismatch`.
     """
     found = _found(connection, options.schema)
     if found is None:
@@ -67,7 +69,7 @@ def check(connection: psycopg.Connection[tuple[int, int]], options: Options) -> 
         migrate(connection, options)
         return VERSION
     version, oldest_user = found
-    if version < max(MIGRATIONS):
+    if version < OLDEST_SCHEMA:
         raise SchemaMismatch(
             f"{options.where}: schema {options.schema!r} has version {version}, this taskmq needs "
             f"{VERSION}; run: taskmq migrate-schema"

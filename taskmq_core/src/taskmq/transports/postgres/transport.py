@@ -61,6 +61,7 @@ CAPABILITIES = Capabilities(
     transactional=True,
     workflows=True,
     workflow_pauses=True,
+    ordered=True,
     unique=True,
     steps=True,
 )
@@ -72,6 +73,7 @@ BEHIND_A_POOLER = Capabilities(
     unique=True,
     steps=True,
     workflow_pauses=True,
+    ordered=True,
     wakeups=False,
     limitations=(
         "pooler=transaction: no LISTEN; waiting clients poll at growing intervals, up to a second",

@@ -31,6 +31,7 @@ class ImportedJob(Stored, omit_defaults=True, gc=False, kw_only=True):
     """A record with the fields that otherwise only the scripts write."""
 
     yields: int = 0
+    position: int | None = None
     settled_as: str | None = None
     rank: int = 0
     turn_key: str | None = None
@@ -145,6 +146,7 @@ def _record(job: JobSnapshot) -> ImportedJob:
         pending=record.pending,
         delegated_to=record.delegated_to,
         yields=job.yields,
+        position=job.order_position,
         settled_as=SUSPENDED if job.is_suspended else None,
         rank=0 if turn is None else turn.rank,
         turn_key=None if turn is None else turn.key,

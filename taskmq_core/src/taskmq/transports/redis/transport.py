@@ -83,6 +83,7 @@ CAPABILITIES = Capabilities(
     unique=True,
     steps=True,
     workflow_pauses=True,
+    ordered=True,
     limitations=("jobs cannot be stored within the caller's transaction",),
 )
 STATUSES = (

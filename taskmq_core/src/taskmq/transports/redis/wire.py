@@ -175,11 +175,11 @@ def payload_of(data: bytes) -> Payload:
 def records_of(columns: Sequence[Any]) -> list[JobRecord | None]:
     """The records in the answer of a script."""
     ids, jobs, envelopes, results, failures, histories, held = columns
-    running: Mapping[int, int] = dict(zip(held[::2], held[1::2], strict=True))
+    holders: Mapping[int, int | bytes] = dict(zip(held[::2], held[1::2], strict=True))
     return [
         None
         if job is None
-        else _record(id.decode(), job, envelope, result, failure, history, running.get(place, 0))
+        else _record(id.decode(), job, envelope, result, failure, history, holders.get(place, 0))
         for place, (id, job, envelope, result, failure, history) in enumerate(
             zip(ids, jobs, envelopes, results, failures, histories, strict=True), 1
         )
@@ -193,7 +193,7 @@ def _record(
     result: bytes | None,
     failure: bytes | None,
     history: bytes | None,
-    running: int,
+    holder: int | bytes,
 ) -> JobRecord:
     job = decode_stored(data)
     return JobRecord(
@@ -225,17 +225,20 @@ def _record(
         pending=job.pending,
         workflow=job.workflow,
         delegated_to=job.delegated_to,
-        held=_held(job, running),
+        held=_held(job, holder),
         history=() if history is None else _decode_history(history),
     )
 
 
-def _held(job: Stored, running: int) -> Held | None:
-    if not job.held:
+def _held(job: Stored, holder: int | bytes) -> Held | None:
+    """``holder`` is a number of running jobs, or the id of the first job of an ordered key."""
+    if not job.held or not job.limits:
         return None
+    if isinstance(holder, bytes):
+        return Held(limit=job.limits[0], waits_for=holder.decode() or None)
     # If none of its limits matches, it is held because its workflow is paused.
-    own = (each for each in job.limits or () if each.gate == job.gate)
-    return next((Held(limit=limit, running=running) for limit in own), None)
+    own = (each for each in job.limits if each.gate == job.gate)
+    return next((Held(limit=limit, running=holder) for limit in own), None)
 
 
 def record_from_reply(job_id: str, word: bytes) -> JobRecord | None:

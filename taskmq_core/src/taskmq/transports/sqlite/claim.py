@@ -14,7 +14,7 @@ from taskmq.transport import MAX_BATCH_BYTES, Delivery, Reservation
 from taskmq.transports._gates import Gates, pause_gate
 
 from . import dependencies, fair, patterns
-from .gates import limits_of, open_gates, pass_gates
+from .gates import limits_of, open_gates, order_gate_of, pass_gates
 from .rows import json_of, json_of_numbers, update_many
 from .statements import CONTROL, GATES
 from .statements import RESERVE as SQL
@@ -226,7 +226,7 @@ class Claim:
             if taken == count:
                 break
             limits, _ = controls.get(row[SEQ], FREE)
-            gate = None if limits is None else gates.admit(limits_of(limits), queue, row[PRIORITY])
+            gate = None if limits is None else self._admit(gates, queue, row, limits)
             if gate is None:
                 passed.append(row)
                 taken += 1
@@ -239,6 +239,14 @@ class Claim:
                     return taken, True
         self._write(queue, passed, held, controls)
         return taken, False
+
+    def _admit(self, gates: Gates, queue: str, row: Claimed, stored_limits: str) -> str | None:
+        """Admit a job, or return the gate that must hold it."""
+        limits = limits_of(stored_limits)
+        if (gate := order_gate_of(self._connection, row[ID], limits)) is None:
+            return gates.admit(limits, queue, row[PRIORITY])
+        gates.withdraw(limits, queue, row[PRIORITY])
+        return gate
 
     def _write(
         self,

@@ -10,6 +10,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from taskmq.model.documents import Document, job_kind
+from taskmq.model.limits import ordered_limit
 from taskmq.model.transfer import (
     EdgeSnapshot,
     JobSnapshot,
@@ -22,7 +23,7 @@ from taskmq.records import JobRecord
 from taskmq.transports._files import load_blocks
 from taskmq.transports._staged_batches import BATCHES, SLICES, is_committed
 
-from . import documents, query
+from . import documents, key_order, query
 from .database import Database
 from .dependencies import inputs_of, losses_of
 from .gates import limits_of
@@ -128,6 +129,8 @@ def _snapshot(
     if row["has_dependents"]:
         dependents = connection.execute(SQL["dependents"], (record.id,)).fetchall()
     own = documents.read(connection, job_kind(record.id), None) if row["has_documents"] else []
+    limits = () if row["limits"] is None else limits_of(row["limits"])
+    position = key_order.exported_position(connection, record.id) if ordered_limit(limits) else None
     return JobSnapshot(
         position=row["seq"],
         record=record if record.held is None else replace(record, held=None),
@@ -139,7 +142,8 @@ def _snapshot(
         store_result=bool(row["keep_result"]),
         on_receipt=bool(row["on_receipt"]),
         key=row["key"],
-        limits=() if row["limits"] is None else limits_of(row["limits"]),
+        limits=limits,
+        order_position=position,
         run_if=row["run_if"],
         fail_fast=bool(row["fail_fast"]),
         turn=turn,

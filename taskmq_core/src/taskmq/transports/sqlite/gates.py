@@ -18,7 +18,17 @@ from taskmq.transports._gates import Gates, Lane
 
 from .statements import GATES as SQL
 
-__all__ = ["Departure", "limits_of", "limits_text", "open_gates", "pass_gates", "place", "refill"]
+__all__ = [
+    "Departure",
+    "limits_of",
+    "limits_text",
+    "open_gates",
+    "order_gate_of",
+    "pass_gates",
+    "place",
+    "prepare_order",
+    "refill",
+]
 
 BELOW_EVERY_QUEUE = ""
 
@@ -106,19 +116,51 @@ def place(
     gates = open_gates(connection, now)
     limited: list[tuple[str | None, int]] = []
     moved: dict[str, list[tuple[str, int]]] = {"hold": [], "next": []}
+    ordered: list[tuple[int, Envelope]] = []
     for seq, envelope in batch:
-        limits, eta = envelope.limits, envelope.eta
+        limits = envelope.limits
         if not limits:
             continue
         limited.append((limits_text(limits), seq))
-        if not envelope.after and (eta is None or eta <= now):
+        if limits[0].ordered:
+            ordered.append((seq, envelope))
+        elif _is_due(envelope, now):
             holder = gates.place(limits, envelope.queue, envelope.priority)
             moved["hold" if holder else "next"].append((holder or limits[-1].gate, seq))
+    if ordered:
+        prepare_order(connection)
     connection.executemany(SQL["limit"], limited)
+    for seq, envelope in ordered:
+        if _is_due(envelope, now) and (
+            gate := order_gate_of(connection, envelope.id, envelope.limits)
+        ):
+            moved["hold"].append((gate, seq))
     for statement, rows in moved.items():
         connection.executemany(SQL[statement], rows)
     if in_turns:
         gates.refill()
+
+
+def _is_due(envelope: Envelope, now: float) -> bool:
+    return not envelope.after and (envelope.eta is None or envelope.eta <= now)
+
+
+def prepare_order(connection: sqlite3.Connection) -> None:
+    """Call this before an ordered limit is written."""
+    from .key_order import prepare  # most programs have no ordered tasks
+
+    prepare(connection)
+
+
+def order_gate_of(
+    connection: sqlite3.Connection, job_id: str, limits: Sequence[Limit]
+) -> str | None:
+    """The order gate of a job that is not the first of its key."""
+    if not limits[0].ordered:
+        return None
+    from .key_order import waits_for
+
+    return None if waits_for(connection, job_id) is None else limits[0].order_gate
 
 
 def pass_gates(connection: sqlite3.Connection, passed: Iterable[tuple[int, str]]) -> None:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import sqlite3
 from collections.abc import Iterator, Sequence
+from typing import Any
 
 from taskmq.model.scans import WINDOW
 from taskmq.records import JobFilter, JobRecord, QueueStats
-from taskmq.transports._sql_records import job_record
+from taskmq.transports._sql_records import held_in_order, job_record
 
 from .rows import DEAD, HELD, WAITING, json_of
 from .statements import QUERY as SQL
@@ -18,7 +19,7 @@ __all__ = ["find", "get", "stats"]
 def get(connection: sqlite3.Connection, job_ids: Sequence[str]) -> list[JobRecord | None]:
     """See `taskmq.transport.JobStore.get`."""
     rows = connection.execute(f"{SQL['record']} WHERE {SQL['by_id']}", (json_of(job_ids),))
-    found = {row[0]: job_record(row) for row in rows.fetchall()}
+    found = {record.id: record for record in _records(connection, rows.fetchall())}
     return [found.get(job_id) for job_id in job_ids]
 
 
@@ -28,7 +29,16 @@ def find(connection: sqlite3.Connection, wanted: JobFilter) -> list[JobRecord]:
     where = " AND ".join(["true", *(SQL[name] for name, _ in given)])
     values = [value for _, of_one in given for value in of_one]
     sql = f"{SQL['record']} WHERE {where} ORDER BY jobs.seq LIMIT ?"
-    return [job_record(row) for row in connection.execute(sql, (*values, wanted.limit)).fetchall()]
+    return _records(connection, connection.execute(sql, (*values, wanted.limit)).fetchall())
+
+
+def _records(connection: sqlite3.Connection, rows: list[tuple[Any, ...]]) -> list[JobRecord]:
+    if not (held := held_in_order(rows)):
+        return list(map(job_record, rows))
+    from .key_order import waits_for  # most programs have no ordered tasks
+
+    firsts = {job_id: waits_for(connection, job_id) for job_id in held}
+    return [job_record(row, firsts.get(row[0])) for row in rows]
 
 
 def _conditions(wanted: JobFilter) -> Iterator[tuple[str, tuple[object, ...]]]:

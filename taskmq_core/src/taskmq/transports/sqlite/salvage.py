@@ -25,6 +25,7 @@ from taskmq.clock import Clock, SystemClock
 from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError, StoreCorrupt, TaskmqError
 
+from . import key_order
 from .database import Database
 from .enqueue import row_of
 from .options import Options
@@ -109,6 +110,7 @@ def _salvage(
     connection.execute(SQL["fill_empty"])
     connection.execute(SQL["count_pending"])
     connection.execute(SQL["release_held"])
+    key_order.rebuild(connection, _other(source, "ordered_jobs", "position, id"))
     counts["envelopes"] = envelopes
     counts["salvaged"] = connection.execute(SQL["count_salvaged"]).fetchone()[0]
     return counts

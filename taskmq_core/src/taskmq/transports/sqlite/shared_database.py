@@ -36,7 +36,7 @@ TABLES = (
 NAMES = re.compile(
     r"--[^\n]*|'[^']*'|:\w+"  # comments, strings and parameters stay as they are
     rf"|(CREATE (?:INDEX|TRIGGER) (?:IF NOT EXISTS )?|INDEXED BY "
-    rf"|\b(?=(?:{'|'.join(TABLES)})\b))"
+    rf"|\b(?=(?:{'|'.join(TABLES)}|ordered_jobs)\b))"
 )
 
 

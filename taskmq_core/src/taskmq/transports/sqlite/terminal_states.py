@@ -7,12 +7,13 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from taskmq.envelope import Sealed
+from taskmq.model.limits import ordered_limit
 from taskmq.records import Failure, Readied
 from taskmq.states import TERMINAL, Event
 from taskmq.transport import LeaseStatus
 
 from . import dependencies, fair
-from .gates import Departure, limits_text, refill
+from .gates import Departure, limits_text, prepare_order, refill
 from .rows import (
     DEAD,
     FINISHED,
@@ -102,6 +103,8 @@ def replace(connection: sqlite3.Connection, row: Row, sealed: Sealed) -> None:
     row.max_deliveries = envelope.max_deliveries
     row.keep_result, row.result_ttl = envelope.store_result, envelope.result_ttl
     row.limits = limits_text(envelope.limits)
+    if ordered_limit(envelope.limits):
+        prepare_order(connection)
     replace_envelope(connection, row.seq, sealed.data)
 
 

@@ -72,6 +72,7 @@ CAPABILITIES = Capabilities(
     unique=True,
     steps=True,
     workflow_pauses=True,
+    ordered=True,
     limitations=("one machine: every process needs the file on a local disk",),
 )
 PURGED_AT_ONCE = 2000

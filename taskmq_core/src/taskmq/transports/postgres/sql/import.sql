@@ -73,6 +73,10 @@ SELECT '{JOB_KIND_PREFIX}' || added.id, document.name, document.data, '{JOB_REVI
 FROM added, json_to_recordset(added.documents) AS document (name text, data bytea)
 ON CONFLICT DO NOTHING;
 
+-- name: add_order
+-- Give ordered jobs their positions.
+SELECT taskmq.import_order(%s::text[], %s::bigint[]);
+
 -- name: release_jobs
 -- Set the deadlines of imported jobs. A token of 0 means that no worker has reserved the job here.
 WITH released AS (

@@ -115,6 +115,7 @@ DECLARE
     r taskmq.jobs;
     v_new json;
     v_replayed text[] := '{}';
+    v_order_gates text[] := '{}';
     v_queues text[] := '{}';
 BEGIN
     PERFORM taskmq.lock_store(true);
@@ -125,6 +126,9 @@ BEGIN
     FOR r IN
         SELECT * FROM taskmq.jobs WHERE id = ANY (p_ids) AND phase + 0 = {DEAD} ORDER BY seq + 0 FOR NO KEY UPDATE
     LOOP
+        IF taskmq.is_ordered(r.limits) THEN
+            v_order_gates := v_order_gates || taskmq.order_gate(r.limits);
+        END IF;
         v_new := p_new->r.id;
         IF v_new IS NOT NULL THEN
             r := taskmq.replace_envelope(r, v_new, substring(
@@ -150,6 +154,7 @@ BEGIN
     END LOOP;
     IF cardinality(v_replayed) > 0 THEN
         PERFORM taskmq.restore_dependents(v_replayed);
+        PERFORM taskmq.release_and_announce(v_order_gates);
         PERFORM taskmq.announce('w', v_queues, NULL);
     END IF;
     RETURN v_replayed;

@@ -188,7 +188,10 @@ BEGIN
     IF p_workflow = ANY (p_stopped) THEN
         v_gate := 'workflow:' || p_workflow;
     ELSIF p_limits IS NOT NULL THEN
-        v_gate := taskmq.admit(p_limits, p_now);
+        IF taskmq.is_ordered(p_limits) THEN
+            v_gate := taskmq.admit_in_order(p_seq, p_limits, p_now);
+        END IF;
+        v_gate := coalesce(v_gate, taskmq.admit(p_limits, p_now));
         PERFORM taskmq.lower_gate_floor(taskmq.gate_of(value), p_seq) FROM json_array_elements(p_limits::json);
     END IF;
     IF v_gate IS NOT NULL THEN

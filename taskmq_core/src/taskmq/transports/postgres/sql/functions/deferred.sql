@@ -77,6 +77,7 @@ BEGIN
         END IF;
     EXCEPTION WHEN SQLSTATE 'TQ001' THEN
         PERFORM taskmq.save(taskmq.dead_letter(r, 'key_conflict', p_now, NULL, '"key_conflict"'));
+        PERFORM taskmq.reorder(ARRAY[r.seq]);
         SELECT * INTO queues, ended FROM taskmq.propagate_failure(ARRAY[p_id], p_now, queues, ended || p_id);
         RETURN;
     END;
@@ -109,6 +110,7 @@ BEGIN
     PERFORM taskmq.refund_turns(ARRAY[r.seq]);
     UPDATE taskmq.jobs SET expires_at = NULL WHERE seq = r.seq;
     SELECT * INTO queues, ended FROM taskmq.follow_job(r.seq, v_target, p_now, queues, ended);
+    PERFORM taskmq.reorder(ARRAY[r.seq]);
 END $$;
 
 -- The other transactions that have written or locked keys or jobs.

@@ -59,6 +59,7 @@ CREATE OR REPLACE FUNCTION taskmq.count_down(
 ) LANGUAGE plpgsql AS $$
 DECLARE
     v_queues text[];
+    v_ordered bigint[];
 BEGIN
     PERFORM 1 FROM taskmq.jobs WHERE seq = ANY (p_children) ORDER BY seq FOR NO KEY UPDATE;
     WITH moved AS (
@@ -76,10 +77,14 @@ BEGIN
             SELECT child, count(*)::integer AS number FROM unnest(p_children) AS c (child) GROUP BY child
         ) AS fed
         WHERE seq = ANY (ARRAY[fed.child]) AND state IN ('WAITING', 'SKIPPED')
-        RETURNING jobs.seq, jobs.queue, jobs.phase, jobs.pending
+        RETURNING jobs.seq, jobs.queue, jobs.phase, jobs.pending, jobs.limits
     )
-    SELECT array_agg(DISTINCT queue) FILTER (WHERE phase <> {WAITING}), array_agg(seq) FILTER (WHERE phase = {WAITING})
-    INTO v_queues, undecided FROM moved WHERE pending = 0;
+    SELECT array_agg(DISTINCT queue) FILTER (WHERE phase <> {WAITING}), array_agg(seq) FILTER (WHERE phase = {WAITING}),
+        array_agg(seq) FILTER (WHERE taskmq.is_ordered(limits))
+    INTO v_queues, undecided, v_ordered FROM moved WHERE pending = 0;
+    IF v_ordered IS NOT NULL THEN
+        PERFORM taskmq.reorder(v_ordered);
+    END IF;
     queues := queues || v_queues;
 END $$;
 
@@ -126,6 +131,7 @@ BEGIN
                 result_codec = CASE WHEN keep_result THEN (taskmq.result_of(delegated_to)).codec END,
                 result = CASE WHEN keep_result THEN (taskmq.result_of(delegated_to)).data END
             WHERE seq = ANY (v_forwarded);
+            PERFORM taskmq.reorder(v_forwarded);
             INSERT INTO taskmq.inputs (parent, codec, data)
             SELECT jobs.id, input.codec, input.data
             FROM taskmq.jobs, LATERAL taskmq.result_of(jobs.delegated_to) AS input
@@ -149,9 +155,15 @@ BEGIN
 END $$;
 
 -- Queue the given jobs that are still waiting, have no pending dependencies and have not delegated.
--- Returns their queues.
+-- Returns their queues. It reorders all given jobs, since the caller may have skipped the others.
 CREATE OR REPLACE FUNCTION taskmq.queue_met(p_children bigint[], p_now double precision)
-RETURNS text[] LANGUAGE sql AS $$
+RETURNS text[] LANGUAGE plpgsql AS $$
+DECLARE
+    v_queues text[];
+BEGIN
+    IF p_children IS NULL THEN
+        RETURN NULL;
+    END IF;
     WITH moved AS (
         UPDATE taskmq.jobs SET
             state = 'QUEUED',
@@ -160,8 +172,10 @@ RETURNS text[] LANGUAGE sql AS $$
         WHERE seq = ANY (p_children) AND phase + 0 = {WAITING} AND pending = 0 AND delegated_to IS NULL
         RETURNING queue
     )
-    SELECT array_agg(DISTINCT queue) FROM moved
-$$;
+    SELECT array_agg(DISTINCT queue) INTO v_queues FROM moved;
+    PERFORM taskmq.reorder(p_children);
+    RETURN v_queues;
+END $$;
 
 -- The jobs that became queued because these jobs ended in this transaction; at most 1000.
 CREATE OR REPLACE FUNCTION taskmq.readied(p_ended text[], p_now double precision)

@@ -141,6 +141,7 @@ DECLARE
     v_any_debounce CONSTANT boolean := coalesce(strpos(p_links::text, '"after_id":') > 0, false);
     v_any_capacity CONSTANT boolean := coalesce(strpos(p_links::text, '"capacity":') > 0, false);
     v_any_limit CONSTANT boolean := strpos(p_shapes::text, '"limits":"') > 0;
+    v_any_order CONSTANT boolean := v_any_limit AND strpos(p_shapes::text, E'"ordered\\":true') > 0;
     v_any_turn CONSTANT boolean := coalesce(strpos(p_links::text, '"fair_key":') > 0, false)
         OR taskmq.has_fair_line(p_shapes);
     v_new text[] := p_ids;  -- by position: the id of a job to store, or NULL
@@ -212,6 +213,10 @@ BEGIN
         FROM taskmq.enforce_capacities(p_now, v_new, p_shape, p_shapes, v_links, p_children, v_in_transaction);
     END IF;
 
+    IF v_any_order AND v_in_transaction THEN
+        PERFORM pg_advisory_xact_lock_shared(hashtext('taskmq'), {CALLERS_ORDER_LOCK});  -- see `raise_order_floor`
+    END IF;
+
     -- The jobs. A caller's transaction may be storing one of the ids.
     v_timeout := taskmq.swap_lock_timeout(CASE WHEN p_has_lock AND NOT v_is_large THEN '{BRIEF_WAIT}' END);
     v_created := taskmq.insert_jobs(p_now, v_new, p_shape, p_shapes, p_ends, p_data);
@@ -232,6 +237,9 @@ BEGIN
     END IF;
 
     -- Fair turns and limits. A large batch does most of this work before it takes the lock.
+    IF v_any_order THEN
+        PERFORM taskmq.join_order(v_seqs, v_in_transaction);
+    END IF;
     IF (v_any_turn OR v_any_limit) AND NOT v_in_transaction AND NOT v_is_large THEN
         PERFORM taskmq.lock_exclusively(p_has_lock);
     END IF;
@@ -247,6 +255,9 @@ BEGIN
     END IF;
     IF (v_any_turn OR v_any_limit) AND NOT v_in_transaction THEN
         PERFORM taskmq.finish_placing(v_seqs, p_now, v_any_turn, v_is_large, p_has_lock);
+    END IF;
+    IF v_any_order AND NOT v_in_transaction THEN
+        v_queues := v_queues || taskmq.finish_joining(v_seqs);
     END IF;
 
     IF v_any_debounce AND v_targets IS NOT NULL THEN

@@ -153,6 +153,9 @@ BEGIN
             );
         END IF;
     END LOOP;
+    IF taskmq.is_ordered(p_limits) THEN
+        v_lanes := v_lanes || ROW (taskmq.order_gate(p_limits), '', 0)::taskmq.lane;
+    END IF;
     RETURN v_lanes;
 END $$;
 
@@ -211,6 +214,10 @@ BEGIN
     ready := '{}';
     later := '{}';
     FOR v_lane IN SELECT DISTINCT gate, queue, priority FROM unnest(p_lanes) LOOP
+        IF starts_with(v_lane.gate, 'order:') THEN
+            ready := ready || taskmq.release_first(v_lane.gate);
+            CONTINUE;
+        END IF;
         v_floor := taskmq.gate_floor(v_lane.gate);
         v_reads := taskmq.gate_reads();
         SELECT limits, rank, seq INTO v_held, v_rank, v_seq FROM taskmq.jobs

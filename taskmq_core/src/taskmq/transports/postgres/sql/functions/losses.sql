@@ -12,6 +12,7 @@ BEGIN
         RETURNING id
     )
     SELECT array_agg(id) INTO v_ids FROM skipped;
+    PERFORM taskmq.reorder(p_seqs);
     RETURN v_ids;
 END $$;
 
@@ -178,6 +179,7 @@ BEGIN
             revoked_at = coalesce(revoked_at, p_now)
         WHERE seq = ANY (v_others);
         PERFORM taskmq.refund_turns(v_others);
+        PERFORM taskmq.reorder(v_others);
         SELECT * INTO queues, ended FROM taskmq.propagate_failure(v_ids, p_now, queues, ended || v_ids);
     END IF;
 END $$;
@@ -187,6 +189,7 @@ END $$;
 CREATE OR REPLACE FUNCTION taskmq.restore_dependents(p_replayed text[]) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
     v_level text[] := p_replayed;
+    v_seqs bigint[];
 BEGIN
     WHILE v_level IS NOT NULL LOOP
         WITH awaited AS (
@@ -212,8 +215,9 @@ BEGIN
                 AND (parent.id IS NULL OR parent.state IN ('FAILED', 'EXPIRED', 'REVOKED', 'SKIPPED'))
                 OFFSET 0
             )
-            RETURNING id
+            RETURNING id, seq
         )
-        SELECT array_agg(id) INTO v_level FROM restored;
+        SELECT array_agg(id), array_agg(seq) INTO v_level, v_seqs FROM restored;
+        PERFORM taskmq.reorder(v_seqs);
     END LOOP;
 END $$;

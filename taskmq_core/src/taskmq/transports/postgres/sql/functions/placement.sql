@@ -91,7 +91,8 @@ DECLARE
 BEGIN
     SELECT array_agg(lane), array_agg(first_seq) INTO v_lanes, v_first_seqs FROM (
         SELECT ROW (substr(gate, 6), queue, priority)::taskmq.lane AS lane, min(seq) AS first_seq
-        FROM taskmq.jobs WHERE seq = ANY (p_seqs) AND phase + 0 = {HELD} GROUP BY substr(gate, 6), queue, priority
+        FROM taskmq.jobs WHERE seq = ANY (p_seqs) AND phase + 0 = {HELD} AND NOT taskmq.is_ordered(limits)
+        GROUP BY substr(gate, 6), queue, priority
     ) AS held;
     IF p_has_turns THEN
         v_turns := ARRAY(SELECT min(seq) FROM taskmq.turns WHERE seq = ANY (p_seqs) GROUP BY queue, priority);

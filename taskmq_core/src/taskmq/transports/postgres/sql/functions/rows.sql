@@ -87,6 +87,9 @@ BEGIN
     r.max_deliveries := p_new->>'max_deliveries';
     r.keep_result := p_new->>'keep_result';
     r.result_ttl := p_new->>'result_ttl';
+    IF taskmq.is_ordered(r.limits) AND taskmq.is_ordered(p_new->>'limits') IS NOT TRUE THEN
+        DELETE FROM taskmq.ordered_jobs WHERE id = r.id;
+    END IF;
     r.limits := p_new->>'limits';
     r.envelope := p_envelope;
     RETURN r;
@@ -109,6 +112,9 @@ BEGIN
         rank = r.rank, envelope = r.envelope, revoked_by = r.revoked_by,
         revoked_at = r.revoked_at
     WHERE seq = r.seq;
+    IF taskmq.is_ordered(r.limits) THEN
+        PERFORM taskmq.update_order(r);
+    END IF;
 END $$;
 
 -- Decrement each reservation batch's count, and delete empty batches. `p_handouts` has one batch id
@@ -138,6 +144,7 @@ END $$;
 CREATE OR REPLACE FUNCTION taskmq.remove(p_seqs bigint[]) RETURNS integer LANGUAGE plpgsql AS $$
 DECLARE
     v_count integer;
+    v_ordered text[];
 BEGIN
     IF EXISTS (SELECT 1 FROM taskmq.edges) THEN
         INSERT INTO taskmq.inputs (parent, codec, data)
@@ -153,12 +160,15 @@ BEGIN
             SELECT '{JOB_KIND_PREFIX}' || id FROM taskmq.jobs WHERE seq = ANY (p_seqs)));
     END IF;
     WITH gone AS (
-        DELETE FROM taskmq.jobs WHERE seq = ANY (p_seqs) RETURNING workflow, seq
+        DELETE FROM taskmq.jobs WHERE seq = ANY (p_seqs) RETURNING workflow, seq, id, limits
     ), deleted_members AS (
         DELETE FROM taskmq.members USING gone
         WHERE members.workflow = ANY (ARRAY[gone.workflow]) AND members.seq = gone.seq
     )
-    SELECT count(*) INTO v_count FROM gone;
+    SELECT count(*), array_agg(id) FILTER (WHERE taskmq.is_ordered(limits)) INTO v_count, v_ordered FROM gone;
+    IF v_ordered IS NOT NULL THEN
+        PERFORM taskmq.leave_order(v_ordered);
+    END IF;
     PERFORM taskmq.delete_inputs(p_seqs);
     IF EXISTS (SELECT 1 FROM taskmq.turns) THEN
         DELETE FROM taskmq.turns WHERE seq = ANY (p_seqs);

@@ -65,6 +65,9 @@ BEGIN
     v_names := CASE WHEN outcomes IS NULL THEN p_ids
                ELSE ARRAY(SELECT p_ids[n] FROM unnest(v_done) AS n) END;
     ended := ended || v_names;
+    IF v_limited IS NOT NULL THEN
+        DELETE FROM taskmq.ordered_jobs WHERE id = ANY (v_names);
+    END IF;
     IF v_dependent IS NOT NULL THEN
         PERFORM taskmq.delete_inputs(v_dependent);
     END IF;

@@ -142,6 +142,7 @@ BEGIN
             gate = NULL, parked_reason = NULL, parked_at = NULL, park_until = NULL
         WHERE seq = ANY (v_seqs);
         PERFORM taskmq.refund_turns(v_seqs);
+        PERFORM taskmq.reorder(v_seqs);
         SELECT * INTO queues, ended, lanes
         FROM taskmq.handle_losses(v_ids, p_now, queues, ended || v_ids, lanes);
     END IF;

@@ -127,7 +127,8 @@ BEGIN
     IF EXISTS (
         SELECT 1 FROM unnest(v_targets, p_links) AS merged (target, link)
         WHERE (
-            SELECT gate IS NOT NULL AND (link->>'after_id' IS NOT NULL OR taskmq.outlasts(jobs, link))
+            SELECT (gate IS NOT NULL OR taskmq.is_ordered(limits))
+                AND (link->>'after_id' IS NOT NULL OR taskmq.outlasts(jobs, link))
             FROM taskmq.jobs WHERE id = target)
     ) THEN
         RAISE EXCEPTION 'taskmq: other jobs may wait behind this one' USING ERRCODE = 'lock_not_available';
@@ -177,7 +178,7 @@ DECLARE
     v_lanes taskmq.lane[];
 BEGIN
     SELECT * INTO r FROM taskmq.jobs WHERE id = p_id;
-    IF r.gate IS NOT NULL THEN
+    IF r.gate IS NOT NULL OR taskmq.is_ordered(r.limits) THEN
         v_lanes := taskmq.lanes_to_refill(r.limits, r.queue, r.priority);
     END IF;
     r := taskmq.replace_envelope(r, p_link->'replacement',

@@ -21,6 +21,7 @@ local function insert(job, id)
   job.has_history, job.has_failure, job.lost, job.losses = nil, nil, nil, nil
   job.rank, job.turn_key, job.turn_length, job.unacked = nil, nil, nil, nil
   job.seq = Store.call('HINCRBY', 'meta', 'seq', 1)
+  job.position = nil  -- the lost "seq" may be higher than those of later jobs
   job.enqueued_at = job.enqueued_at or NOW
   Store.write('HSET', 'meta', 'version', 1)
   Store.write('ZADD', 'order', job.seq, id)

@@ -11,6 +11,7 @@ local function insert(dump, entry)
   job.queue, job.seq = entry.queue, Store.call('HINCRBY', 'meta', 'seq', 1)
   job.held, job.gate, job.behind = nil, nil, nil  -- limits are checked again when it is reserved
   job.rank, job.turn_key, job.turn_length, job.unacked = nil, nil, nil, nil
+  if job.position and job.position > 0 then job.position = job.position - 2 ^ 48 end  -- before this store's jobs
   dump.values.envelopes = entry.envelope or dump.values.envelopes
   if job.list then Inbound.adopt(job, dump.values.envelopes or '') end
   for hash, value in pairs(dump.values) do Store.write('HSET', hash, id, value) end

@@ -82,7 +82,11 @@ function Intake.store(entries, seq)
       Fair.assign_turn(job, entry.fair)
       has_turns = has_turns or entry.fair ~= nil
     end
-    if job.limits and not entry.after and job.visible_at <= NOW then
+    local is_limited_now = job.limits and not entry.after and job.visible_at <= NOW
+    if is_limited_now and job.limits[1].ordered then
+      job.gate = KeyOrder.blocking_gate(job)
+      job.held = job.gate and true
+    elseif is_limited_now then
       pass = pass or Admission.open()
       local holder = pass:place(job.limits, queue, job.priority)
       local limit = job.limits[#job.limits]

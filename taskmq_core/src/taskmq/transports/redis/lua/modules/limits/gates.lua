@@ -104,18 +104,21 @@ function Gates.of_workflow(workflow)
   return 'workflow:' .. workflow
 end
 
--- Release up to "limit" jobs held by a workflow's gate. Returns how many are left.
+-- Make a held job ready. Its limits are checked when it is reserved.
+function Gates.release(job)
+  Indexes.remove(job)
+  job.held, job.gate = nil, nil
+  Jobs.save(job)
+  Indexes.add(job)
+end
+
+-- Release up to "limit" jobs held by a gate. Returns how many are left.
 function Gates.release_held(gate, limit)
   local left = 0
   for _, name in ipairs(Store.call('SMEMBERS', 'lanes:' .. gate)) do
     local members = {}
     if limit > 0 then members = Store.call('ZRANGE', 'lane:' .. name, 0, limit - 1) end
-    for _, job in ipairs(Jobs.all(Indexes.ids(members))) do
-      Indexes.remove(job)
-      job.held, job.gate = nil, nil
-      Jobs.save(job)
-      Indexes.add(job)
-    end
+    for _, job in ipairs(Jobs.all(Indexes.ids(members))) do Gates.release(job) end
     limit = limit - #members
     left = left + Store.call('ZCARD', 'lane:' .. name)
   end
@@ -134,6 +137,7 @@ end
 
 -- Promote held jobs to replace those recorded by Gates.departed.
 function Gates.refill()
+  if is_loaded(KeyOrder) then KeyOrder.release_first_jobs() end
   if #departures == 0 then return end
   local gone, pass = departures, Admission.open()
   departures = {}

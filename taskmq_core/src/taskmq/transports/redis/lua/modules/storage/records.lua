@@ -1,5 +1,5 @@
 -- Build job records for queries, as columns parallel to the ids. For each held job, "held" has its
--- position and the number of jobs running under its gate.
+-- position and the number of jobs running under its gate, or the first job of its ordered key.
 
 local function records_of(ids, jobs)
   local held = {}
@@ -8,7 +8,8 @@ local function records_of(ids, jobs)
       local job = cmsgpack.unpack(data)
       if job.held and job.gate then  -- a retry behind a list has no gate
         held[#held + 1] = index
-        held[#held + 1] = tonumber(call('HGET', PREFIX .. 'running', job.gate) or 0)
+        held[#held + 1] = job.gate == job.order_gate and (call('HGET', PREFIX .. 'first_jobs', job.gate) or '')
+          or tonumber(call('HGET', PREFIX .. 'running', job.gate) or 0)
       end
     end
   end
