@@ -190,6 +190,8 @@ class ModelChecker:
         limit = self.model.flow.blocking_limit(job, now)
         if limit is not None:
             return "limit", f"beyond its {limit.kind} limit {limit.key}"
+        if (first := self.model.flow.waits_for(job)) is not None:
+            return "order", f"before {first.id}, the first job of its key, which is {first.state}"
         return None
 
     def _order_violation(self, job: Job, queues: Collection[str]) -> tuple[Rule, str] | None:

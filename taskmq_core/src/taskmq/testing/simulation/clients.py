@@ -48,6 +48,17 @@ class Clients:
             if world.chance(RETRY_AFTER_ERROR_CHANCE):  # it may or may not have been committed
                 self._store.enqueue(batch)
 
+    def enqueue_ordered(self) -> None:
+        """From now on, many new jobs have ordered keys, if the store supports them."""
+        self._workload.has_ordered_keys = self._store.capabilities.ordered
+        self.enqueue()
+
+    def bury_holding_letters(self) -> None:
+        """Delete the dead letters that keep their ordered keys."""
+        jobs = self._world.checker.model.jobs.values()
+        if holding := [job.id for job in jobs if job.is_holding_letter]:
+            self._store.bury(holding)
+
     def revoke(self) -> None:
         world = self._world
         running = world.random_job(JobState.RUNNING) if world.chance(REVOKE_RUNNING_CHANCE) else []

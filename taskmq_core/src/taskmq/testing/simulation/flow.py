@@ -10,6 +10,7 @@ import math
 from collections.abc import Collection, Mapping
 
 from taskmq.model.limits import Fair, Limit
+from taskmq.states import TERMINAL, JobState
 
 from .job import Job, Turn
 
@@ -48,7 +49,18 @@ class Flow:
 
     def all_admit_at(self, job: Job) -> float:
         """When all of the job's limits admit it."""
+        if self.waits_for(job) is not None:
+            return math.inf
         return max(map(self.admits_at, job.envelope.limits), default=-math.inf)
+
+    def waits_for(self, job: Job) -> Job | None:
+        """The first job of an unfinished job's ordered key, unless that is the job itself."""
+        if (key := job.ordered_key) is None:
+            return None
+        jobs = [each for each in self._jobs.values() if each.ordered_key == key]
+        jobs = [each for each in jobs if each.state not in TERMINAL or each.is_holding_letter]
+        first = _first_in_order(sorted(jobs, key=lambda each: each.submitted))
+        return None if first is job else first
 
     def _running(self, limit: Limit) -> int:
         running = (job for job in self._jobs.values() if job.is_running)
@@ -103,6 +115,20 @@ class Flow:
             if turn.key is not None:
                 key = subqueue, turn.key
                 self._served[key] = max(turn.end, self._served.get(key, 0))
+
+
+def _first_in_order(jobs: list[Job]) -> Job | None:
+    """A job that has started goes on. Only children pass a job that waits for dependencies."""
+    if started := [job for job in jobs if job.deliveries > 0]:
+        return started[0]
+    waiting = None
+    for job in jobs:
+        is_child = job.envelope.limits[0].child
+        if job.state is not JobState.WAITING and (is_child or waiting is None):
+            return job
+        if waiting is None and not is_child:
+            waiting = job
+    return waiting
 
 
 def _earliest_with_burst(limit: Limit, until: float) -> float:

@@ -58,6 +58,8 @@ class Job:
     visible_at: float
     eta: float | None
     edges: dict[str, Edge]
+    submitted: int = 0
+    """Its first ``sequence``."""
     run_if: RunIf = "succeeded"
     delegated_to: str | None = None
     attempt: int = 1
@@ -110,6 +112,18 @@ class Job:
     @property
     def is_running(self) -> bool:
         return self.state is JobState.RUNNING
+
+    @property
+    def ordered_key(self) -> tuple[str, str] | None:
+        """The key and the parent of its ordered limit."""
+        return next(
+            ((each.key, each.parent) for each in self.envelope.limits if each.ordered), None
+        )
+
+    @property
+    def is_holding_letter(self) -> bool:
+        """Whether it is a dead letter that keeps its ordered key."""
+        return self.state is JobState.FAILED and any(each.hold for each in self.envelope.limits)
 
     @property
     def token(self) -> int | None:

@@ -62,6 +62,7 @@ class Lifecycle:
         self._sequence += 1
         return Job(
             sequence=self._sequence,
+            submitted=self._sequence,
             id=envelope.id,
             sealed=sealed,
             state=JobState.WAITING if envelope.after else JobState.QUEUED,

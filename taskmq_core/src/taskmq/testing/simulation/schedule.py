@@ -20,6 +20,9 @@ __all__ = ["Move", "Schedule"]
 
 MOVE = re.compile(r"([a-z_]+):(\d+)(!?)")
 MOVE_SEED_BITS = 24
+ORDERED_EVERY = 4
+"""The last of so many seeds enqueues ordered jobs. That is an action of its own, so that saved
+schedules keep their meaning."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +43,7 @@ class Move:
     def parse(cls, text: str) -> Move:
         """The inverse of ``str``. Raises `ConfigError`."""
         match = MOVE.fullmatch(text)
-        if match is None or match[1] not in ACTIONS:
+        if match is None or match[1] not in (*ACTIONS, "enqueue_ordered"):
             raise ConfigError(f"{text!r} is not a valid simulation move")
         return cls(match[1], int(match[2]), bool(match[3]))
 
@@ -59,6 +62,8 @@ class Schedule:
         rng = random.Random(seed)
         actions = Profile.of(rng).actions
         names = rng.choices(list(actions), list(actions.values()), k=steps)
+        if (seed + 1) % ORDERED_EVERY == 0:
+            names = ["enqueue_ordered" if name == "enqueue" else name for name in names]
         return cls(seed, transport, [Move(name, rng.getrandbits(MOVE_SEED_BITS)) for name in names])
 
     @property

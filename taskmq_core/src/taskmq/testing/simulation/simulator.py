@@ -124,6 +124,7 @@ class Simulation:
         self.fleet.finish_slots()
         if world.journal.step % MAINTAIN_EVERY == 0:
             self._clients.maintain()
+            self._clients.bury_holding_letters()
         if not world.has_violation:
             self._audit.verify_changed(world.store)
         # Advance in steps short enough for leases to be renewed, so that a job that its worker has
@@ -181,6 +182,7 @@ class Simulation:
         clients, fleet = self._clients, self.fleet
         return {
             "enqueue": clients.enqueue,
+            "enqueue_ordered": clients.enqueue_ordered,
             "step": fleet.step,
             "slots": fleet.slots,
             "wait": self._wait,

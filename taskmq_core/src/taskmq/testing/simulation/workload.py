@@ -29,6 +29,10 @@ LIMITS: Sequence[tuple[Limit, ...]] = (
     (Limit("concurrency", "one"), Limit("rate", "slow", 1, 8.0)),
     (Limit("concurrency", "two", 2), Limit("rate", "bursts", 2, 10.0, 3)),
 )
+ORDERED_KEYS = ("one", "account")
+"""Unordered jobs share the first. Spawned jobs have only that one, because two jobs that each wait
+for a child with the other's key would deadlock."""
+ORDERED_RATES = ((), (), (), LIMITS[3])
 TENANTS = (Fair("big", 2.0), Fair("big", 2.0), Fair("small"), Fair("other", 0.5), None)
 CONDITIONS: tuple[RunIf, ...] = ("failed", "finished")
 WORKFLOW = "one"
@@ -57,6 +61,8 @@ MALFORMED_CHANCE = 0.02
 NO_WORKFLOW_CHANCE = 0.6
 FAIL_FAST_CHANCE = 0.3
 LIMIT_CHANCE = 0.7
+ORDERED_CHANCE = 0.6
+HOLD_CHANCE = 0.15
 NO_DEPENDENCY_CHANCE = 0.7
 MISSING_DEPENDENCY_CHANCE = 0.015
 RESULT_AS_ARGUMENT_CHANCE = 0.5
@@ -72,6 +78,7 @@ class Workload:
         self._batches = batches
         self._queues = queues
         self._count = 0
+        self.has_ordered_keys = False
         self._drops = any(kind.drops for kind in queues.values())
         """Whether a queue uses ``drop_oldest``, which rules out ``run_if`` conditions: each store
         may decide whether a job that a drop makes ready is dropped in the same step.
@@ -84,15 +91,15 @@ class Workload:
             # A job with a key may be deduplicated to another id, so no job of the batch can depend
             # on it.
             keyless = [sealed.envelope.id for sealed in batch if sealed.envelope.key is None]
-            batch.append(self._job([*known[-RECENT_JOBS:], *keyless], now))
+            batch.append(self._job([*known[-RECENT_JOBS:], *keyless], now, ORDERED_KEYS))
         return batch
 
     def edited(self, envelope: Envelope) -> Sealed:
         """The same job with all editable fields changed, and without an expiry."""
         rng = self._rng
-        possible = [
-            queue for queue in QUEUES if not (envelope.fail_fast and self._queues[queue].drops)
-        ]
+        is_ordered = any(limit.ordered for limit in envelope.limits)
+        avoids_drops = envelope.fail_fast or is_ordered
+        possible = [queue for queue in QUEUES if not (avoids_drops and self._queues[queue].drops)]
         queue = rng.choice(possible or [envelope.queue])
         changes = {
             "queue": queue,
@@ -104,9 +111,11 @@ class Workload:
             "store_result": rng.random() < EDITED_STORE_RESULT_CHANCE,
             "result_ttl": rng.choice(RETENTIONS),
         }
+        if is_ordered:
+            changes["limits"] = envelope.limits
         return seal(msgspec.structs.replace(envelope, **changes), limit=MAX_ENVELOPE_BYTES)
 
-    def _job(self, candidates: Collection[str], now: float) -> Sealed:
+    def _job(self, candidates: Collection[str], now: float, ordered_keys: Sequence[str]) -> Sealed:
         rng = self._rng
         self._count += 1
         # Mostly 0, so that jobs with the same key rarely conflict.
@@ -128,6 +137,14 @@ class Workload:
             "enqueued_at": now,
             **self._workflow_fields(queue),
         }
+        if (
+            self.has_ordered_keys
+            and not self._queues[queue].drops
+            and rng.random() < ORDERED_CHANCE
+        ):
+            hold = rng.random() < HOLD_CHANCE
+            ordered = Limit("concurrency", rng.choice(ordered_keys), ordered=True, hold=hold)
+            fields["limits"] = (ordered, *rng.choice(ORDERED_RATES))
         if fields["after"] and not self._drops and rng.random() < RUN_IF_CHANCE:
             fields["run_if"] = rng.choice(CONDITIONS)
         if rng.random() < TIMEOUT_CHANCE:
@@ -149,7 +166,7 @@ class Workload:
         """
         jobs: list[Sealed] = []
         for _ in range(self._rng.randint(1, 3)):
-            sealed = self._job([each.envelope.id for each in jobs], now)
+            sealed = self._job([each.envelope.id for each in jobs], now, ORDERED_KEYS[:1])
             after = tuple(each for each in sealed.envelope.after if each.job != MISSING_JOB)
             changes = {"key": None, "after": after}
             jobs.append(
