@@ -179,5 +179,6 @@ nav:
       - adr/0055-outcomes-before-hooks.md
       - adr/0056-local-version-of-the-engine.md
       - adr/0057-io-on-the-callers-loop.md
+      - adr/0058-ordered-keys.md
       - adr/0059-encrypt-at-the-transport.md
       - adr/0060-sql-reads-task-declarations.md
