@@ -120,6 +120,8 @@ def jobs_of(user, now, capabilities):
     yield job(headers={"large": "x" * 20_000})
     if capabilities.limits:
         yield from (job(limits=(Limit("concurrency", user),)) for _ in range(2))
+        ordered = (Limit("concurrency", f"{user}:ordered", ordered=True),)
+        yield from (job(task="fails", limits=ordered), job(limits=ordered))
         yield job(limits=(Limit("rate", user, 1, 60.0),))
         yield job("fair", fair=Fair(user))
 
@@ -193,7 +195,7 @@ def test_the_memory_store_keeps_nothing_that_grows(store, clock):
     for _ in use_every_feature(store, clock):
         pass
     tables = store._store
-    parts = {**vars(tables), **vars(tables.gates), **vars(tables.fair)}
+    parts = {**vars(tables), **vars(tables.gates), **vars(tables.fair), **vars(tables.key_order)}
     parts.update(tables.fair.served, **tables.documents)
     sizes = {name: len(part) for name, part in parts.items() if hasattr(part, "__len__")}
     assert {name: size for name, size in sizes.items() if size > 3} == {}

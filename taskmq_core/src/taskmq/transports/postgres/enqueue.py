@@ -117,7 +117,7 @@ def enqueue_within(
 
 def check_order(database: Database, sealed: Iterable[Sealed]) -> None:
     """Raises `SchemaMismatch` for an ordered job, if the schema would ignore its order."""
-    if any(ordered_limit(one.envelope.limits) for one in sealed):
+    if any(ordered_limit(one.envelope.limits) for one in sealed if one.envelope.limits):
         database.require_version(*ORDERED_JOBS)
 
 

@@ -21,7 +21,7 @@ FOLDERS = {
     "commands/transfer": "export_jobs import_jobs move_in remove_jobs",
     "modules/storage": "indexes jobs leases modules plain_records records signals store",
     "modules/lifecycle": "endings failures grace intake plain reserve settle sweep transitions",
-    "modules/limits": "admission capacity fair gates key_order unique",
+    "modules/limits": "admission capacity fair gates ordering unique",
     "modules/workflows": "dependencies dependencies_cascade dependencies_repair",
     "modules/inbound": (
         "inbound inbound_format inbound_lease inbound_return inbound_room inbound_take unacked"

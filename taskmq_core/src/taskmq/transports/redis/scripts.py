@@ -23,16 +23,7 @@ __all__ = ["COMMANDS", "Script", "script", "script_with_receipt"]
 
 READING = ("modules", "store")
 RECORDS = (*READING, "jobs", "unacked")
-INDEXING = (
-    *RECORDS,
-    "signals",
-    "gates",
-    "key_order",
-    "admission",
-    "fair",
-    "indexes",
-    "transitions",
-)
+INDEXING = (*RECORDS, "signals", "gates", "ordering", "admission", "fair", "indexes", "transitions")
 ALL = (*INDEXING, "dependencies", "endings", "grace", "sweep")
 COMMANDS: dict[str, tuple[str, ...]] = {
     "enqueue": (*ALL, "capacity", "unique", "intake", "inbound"),
@@ -185,7 +176,7 @@ def _part(name: str) -> str:
         return text
     if constants := MODULES[name]:
         text = f"{constants()}\n{text}"
-    return f"lazily({name.title().replace('_', '')}, function()\n{text}\nend)"
+    return f"lazily({name.capitalize()}, function()\n{text}\nend)"
 
 
 @functools.cache
@@ -220,7 +211,7 @@ MODULES: dict[str, Callable[[], str] | None] = {
     "unacked": None,
     "signals": None,
     "gates": None,
-    "key_order": None,
+    "ordering": None,
     "admission": None,
     "fair": None,
     "indexes": _terminal,

@@ -5,7 +5,8 @@
 -- `p_data` is the concatenated envelopes, and `p_ends` has their end offsets. A job whose id is NULL is
 -- left out.
 
--- The numbered shapes of a batch, with the initial phase of their jobs.
+-- The numbered shapes of a batch, with the initial phase of their jobs. Ordered jobs begin as held, so that
+-- a long key leaves no dead entries in the index of ready jobs. `join_order` must follow for them.
 CREATE OR REPLACE FUNCTION taskmq.shapes(p_shapes json, p_now double precision) RETURNS TABLE (
     number bigint, phase smallint, visible_at double precision, queue text,
     priority smallint, task text, expires_at double precision, result_ttl double precision,
@@ -13,7 +14,8 @@ CREATE OR REPLACE FUNCTION taskmq.shapes(p_shapes json, p_now double precision) 
     limits text, fail_fast boolean, run_if text
 ) LANGUAGE sql STABLE AS $$
     SELECT
-        ordinality, CASE WHEN s.eta > p_now THEN {DELAYED}::smallint ELSE {READY}::smallint END,
+        ordinality,
+        CASE WHEN s.eta > p_now THEN {DELAYED} WHEN taskmq.is_ordered(s.limits) THEN {HELD} ELSE {READY} END::smallint,
         greatest(p_now, s.eta), s.queue, s.priority, s.task,
         s.expires_at, s.result_ttl, s.keep_result, s.on_receipt, s.max_deliveries, s.workflow, s.key,
         s.limits, s.fail_fast, s.run_if

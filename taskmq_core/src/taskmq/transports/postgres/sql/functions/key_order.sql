@@ -155,7 +155,7 @@ BEGIN
     PERFORM taskmq.release_and_announce(v_gates);
 END $$;
 
--- Insert the rows of a batch's ordered jobs. The store's own transaction also holds the ready ones, and
+-- Insert the rows of a batch's ordered jobs. The store's own transaction holds the due ones, and
 -- calls `finish_joining` afterwards. This writes only the batch's rows, so it needs no lock.
 CREATE OR REPLACE FUNCTION taskmq.join_order(p_seqs bigint[], p_in_transaction boolean) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
@@ -163,10 +163,10 @@ BEGIN
     SELECT seq, taskmq.order_stage(jobs), id, taskmq.order_gate(limits) FROM taskmq.jobs
     WHERE seq = ANY (p_seqs) AND taskmq.is_ordered(limits)
     ON CONFLICT (id) DO NOTHING;
-    IF NOT p_in_transaction THEN
-        UPDATE taskmq.jobs SET phase = {HELD}, gate = 'held ' || taskmq.order_gate(limits)
-        WHERE seq = ANY (p_seqs) AND taskmq.is_ordered(limits) AND phase + 0 = {READY};
-    END IF;
+    UPDATE taskmq.jobs SET
+        phase = CASE WHEN p_in_transaction THEN {READY} ELSE {HELD} END,
+        gate = CASE WHEN NOT p_in_transaction THEN 'held ' || taskmq.order_gate(limits) END
+    WHERE seq = ANY (p_seqs) AND taskmq.is_ordered(limits) AND phase + 0 IN ({HELD}, {READY});
 END $$;
 
 -- Release the first job of each gate of a batch, under the exclusive lock. Returns their queues.

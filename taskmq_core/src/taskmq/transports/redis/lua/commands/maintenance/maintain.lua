@@ -94,7 +94,7 @@ for _, workflow in ipairs(absent.resuming and {} or Store.call('SMEMBERS', 'resu
   local left = Gates.release_held(Gates.of_workflow(workflow), limit)
   if left == 0 then Store.call('SREM', 'resuming', workflow) end
 end
-for _, gate in ipairs(due('order_checks')) do KeyOrder.check(gate) end
+for _, gate in ipairs(due('order_checks')) do Ordering.check(gate) end
 local has_ended_leases = Leases.retire(limit)
 if ARGS.unacked then Unacked.remove_stale(ARGS.unacked, limit) end
 if is_loaded(Gates) then Gates.refill() end

@@ -137,7 +137,7 @@ end
 -- Remove a job and all its index entries.
 function Endings.remove(job)
   Indexes.remove(job)
-  if job.order_gate then KeyOrder.remove(job) end
+  if job.order_gate then Ordering.remove(job) end
   if job.turn_key then Fair.remove_turn(job) end
   Jobs.delete(job)
 end

@@ -84,7 +84,7 @@ function Intake.store(entries, seq)
     end
     local is_limited_now = job.limits and not entry.after and job.visible_at <= NOW
     if is_limited_now and job.limits[1].ordered then
-      job.gate = KeyOrder.blocking_gate(job)
+      job.gate = Ordering.blocking_gate(job)
       job.held = job.gate and true
     elseif is_limited_now then
       pass = pass or Admission.open()

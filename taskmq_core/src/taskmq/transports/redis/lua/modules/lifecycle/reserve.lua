@@ -53,7 +53,7 @@ local function try_lease(job)
     gate = Gates.of_workflow(job.workflow)
     if job.limits then pass:withdraw(job.limits, job.queue, job.priority) end
   elseif job.limits then
-    gate = job.limits[1].ordered and KeyOrder.blocking_gate(job)
+    gate = job.limits[1].ordered and Ordering.blocking_gate(job)
     if gate then pass:withdraw(job.limits, job.queue, job.priority) end
     gate = gate or pass:admit(job.limits, job.queue, job.priority)
   end
@@ -243,7 +243,7 @@ function Reserve.run(reservation, gone)
   for _, queue in ipairs(wanted.queues) do Signals.watch(queue.name) end
   repeat
     if wanted.jobs then take_named(wanted.jobs) else take_ready() end
-    local has_released = is_loaded(KeyOrder) and KeyOrder.release_first_jobs()
+    local has_released = is_loaded(Ordering) and Ordering.release_first_jobs()
   until not (pass and pass:refill() or has_released) or left() < 1 or is_unfinished()
   return leased, lines, is_unfinished()
 end

@@ -145,7 +145,7 @@ function Pass:_refill(lane)
   for _, each in ipairs(Jobs.get(Indexes.id(first)).limits) do
     if Gates.of_limit(each) == lane.gate then limit = limit or each end
   end
-  if limit.is_order then return false end  -- see key_order.lua
+  if limit.is_order then return false end  -- see ordering.lua
   local free, visible_at = self:_room(limit), nil
   if free == 0 and limit.kind == 'rate' then
     free, visible_at = 1, opens_at(limit, self._until[lane.gate])

@@ -137,7 +137,7 @@ end
 
 -- Promote held jobs to replace those recorded by Gates.departed.
 function Gates.refill()
-  if is_loaded(KeyOrder) then KeyOrder.release_first_jobs() end
+  if is_loaded(Ordering) then Ordering.release_first_jobs() end
   if #departures == 0 then return end
   local gone, pass = departures, Admission.open()
   departures = {}

@@ -121,7 +121,7 @@ function Indexes.add(job, is_quiet)
     Store.write('ZADD', 'expiring:' .. queue, job.expires_at, id)
   end
   if job.gate then Gates.enter(job) end
-  if job.position or job.limits and job.limits[1].ordered then KeyOrder.update(job) end
+  if job.position or job.limits and job.limits[1].ordered then Ordering.update(job) end
   if job.parked_at and state == 'QUEUED' then
     Store.write('ZADD', 'parked:' .. queue, job.visible_at, id)
     Store.write('ZADD', 'forsaken', job.parked_at + (job.park_ttl or 0), id)

@@ -120,7 +120,7 @@ end
 -- Finish the call: refill gates, flush all writes, and publish wake-ups. Unused modules are not
 -- loaded.
 local function commit()
-  if is_loaded(KeyOrder) then KeyOrder.release_first_jobs() end
+  if is_loaded(Ordering) then Ordering.release_first_jobs() end
   if is_loaded(Gates) then
     Gates.refill()
     Gates.save()

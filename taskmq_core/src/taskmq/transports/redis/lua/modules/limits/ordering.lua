@@ -34,17 +34,17 @@ local function stage_of(job)
   if job.state ~= 'WAITING' then return CHILD end
 end
 
-function KeyOrder.remove(job)
+function Ordering.remove(job)
   Store.write('ZREM', 'ordered:' .. job.order_gate, job.id)
   changed[job.order_gate], job.order_gate = true, nil
 end
 
 -- Index a job that is new or has changed. The caller saves it.
-function KeyOrder.update(job)
+function Ordering.update(job)
   local gate = gate_of(job)
   local stage = gate and stage_of(job)
   job.position = gate and (job.position or job.seq)
-  if job.order_gate and (job.order_gate ~= gate or not stage) then KeyOrder.remove(job) end
+  if job.order_gate and (job.order_gate ~= gate or not stage) then Ordering.remove(job) end
   if not stage then return end
   Store.write('ZADD', 'ordered:' .. gate, stage + job.position, job.id)
   changed[gate], job.order_gate = true, gate
@@ -71,8 +71,8 @@ local function first_of(gate)
 end
 
 -- The order gate of an ordered job that is not the first of its key, or nil.
-function KeyOrder.blocking_gate(job)
-  KeyOrder.update(job)
+function Ordering.blocking_gate(job)
+  Ordering.update(job)
   if first_of(job.order_gate) ~= job then return job.order_gate end
 end
 
@@ -97,7 +97,7 @@ local function release_first(gate)
 end
 
 -- Release the first job of each gate that has changed. Returns whether a job became ready.
-function KeyOrder.release_first_jobs()
+function Ordering.release_first_jobs()
   local has_released = false
   for gate in pairs(changed) do has_released = release_first(gate) or has_released end
   changed = {}
@@ -105,6 +105,6 @@ function KeyOrder.release_first_jobs()
 end
 
 -- Look at a gate in this call, in case an older program has changed its jobs.
-function KeyOrder.check(gate)
+function Ordering.check(gate)
   changed[gate] = true
 end
