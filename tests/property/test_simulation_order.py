@@ -8,18 +8,19 @@ from taskmq.transports.memory import key_order, reserve
 from taskmq.transports.memory.store import Store
 
 STEPS = 150
+BATCH_DIFFERENCES = {159, 407, 427, 583}
+"""Seeds where the SQL stores handle a batch together and the model job by job, which has nothing to
+do with keys: lost leases with a fail-fast job among them, or a replacement beside a deferral."""
 
 
 def is_suitable(seed):
     """Workers crash, and do not listen: a server's wake-ups come later than the model expects."""
     schedule = Schedule.draw(seed, STEPS, "memory")
-    return not schedule.profile.listens and schedule.dump().count("crash:") > 3
+    has_crashes = schedule.dump().count("crash:") > 3
+    return has_crashes and not schedule.profile.listens and seed not in BATCH_DIFFERENCES
 
 
 SEEDS = list(filter(is_suitable, range(ORDERED_EVERY - 1, 600, ORDERED_EVERY)))
-# It loses a fail-fast job and another one in one sweep. SQL stores then skip a job of the workflow
-# that depends on the other, and the model revokes it, with or without ordered keys.
-SEEDS.remove(159)
 
 
 @pytest.mark.parametrize("store", ["memory", "sqlite", "redis", "postgres"])
