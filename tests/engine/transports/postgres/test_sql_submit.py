@@ -79,6 +79,7 @@ POLICIES = [
     {"queue": "mail", "fair_key": "{user}", "dedup": "d{user}"},
     {"unique": "{user}", "unique_until": "finished"},
     {"unique": "{user}", "debounce": 30, "debounce_max_wait": 60},
+    {"concurrency_key": "{user}", "ordered": True, "hold_on_dead_letter": True},
     {"router": {"*": {"queue": "routed", "priority": -3}}},
 ]
 
@@ -160,6 +161,18 @@ def test_early_calls_keep_their_order_and_are_not_overtaken(app, connection):
     submit(connection, "t", args=[70])
     drain(app)
     assert ran == list(range(71))
+
+
+def test_an_ordered_key_is_shared_with_python(app, connection, run_worker):
+    ran = []
+    task = app.task(name="t", concurrency_key="{key}", ordered=True)(lambda key, n: ran.append(n))
+    submit(connection, "t", args=[7, 0], priority=0)
+    submit(connection, "t", args=[7, 1], priority=1)
+    declare(app, run_worker)
+    task.call(7, 2).options(priority=2).submit()
+    submit(connection, "t", kwargs={"key": 7, "n": 3}, priority=3)
+    drain(app)
+    assert ran == [0, 1, 2, 3]
 
 
 def test_a_task_that_is_declared_before_the_commit(app, connection, run_worker):

@@ -195,3 +195,16 @@ def a_job_is_either_moved_or_reserved(subject: Subject) -> None:
         moved = thread.submit(lambda: [each for each in ids if reschedule(other, each, eta)])
         taken = [delivery.job_id for _ in ids for delivery in subject.reserve()]
         equal(sorted([*moved.result(), *taken]), sorted(ids), "moved and reserved jobs")
+
+
+@case("ordered")
+def a_moved_job_keeps_its_turn_in_an_ordered_key(subject: Subject) -> None:
+    """It overtakes no earlier job of its key, and no later one overtakes it."""
+    first, second, third = subject.add_many(3, limits=(Limit("concurrency", "k", 1, ordered=True),))
+    _move(subject, first, 10)
+    _move(subject, second, 20)
+    _move(subject, third, 5)
+    _move(subject, third, 0)
+    _runs_after(subject, first, 10)
+    _runs_after(subject, second, 10)
+    subject.take(third)

@@ -28,12 +28,10 @@ __all__ = ["VERSION", "check", "for_schema", "migrate", "migrate_schema"]
 
 PACKAGE = __package__
 FUNCTIONS = (
-    "base", "locks", "rows", "queue_head", "key_order",
-    "gates", "fair", "placement", "dependencies", "losses",
-    "workflows", "keys", "unique", "deferred", "wakeups", "capacity", "edges", "insert", "enqueue",
-    "settle", "sweep", "claim", "exchange", "reserve", "checkpoints", "upkeep", "admin",
-    "sql_submit",
-    "reschedule",
+    "base", "locks", "rows", "queue_head", "key_order", "gates", "fair", "placement",
+    "dependencies", "losses", "workflows", "keys", "unique", "deferred", "wakeups", "capacity",
+    "edges", "insert", "enqueue", "settle", "sweep", "claim", "exchange", "reserve", "checkpoints",
+    "upkeep", "admin", "sql_submit", "reschedule",
 )  # fmt: skip
 FUNCTION_FILES = tuple(f"functions/{name}.sql" for name in FUNCTIONS)
 OLDEST_USER = 1
