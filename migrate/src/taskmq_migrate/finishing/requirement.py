@@ -38,8 +38,9 @@ ENGINE_VERSIONS = f"=={RELEASE}+taskmq"
 ENGINE_WHEEL = f"taskmq_py-{RELEASE}+taskmq-py3-none-any.whl"
 SUBDIRECTORY = "taskmq_core"
 EXTRAS = frozenset(
-    {"amqp", "django", "fastapi", "flask", "fsspec", "graph", "litestar", "otel", "postgres"}
-    | {"prometheus", "pydantic", "redis", "reload", "sqlalchemy", "uvloop", "watch", "web"}
+    {"amqp", "django", "encryption", "fastapi", "flask", "fsspec", "graph", "litestar", "otel"}
+    | {"postgres", "prometheus", "pydantic", "redis", "reload", "sqlalchemy", "uvloop", "watch"}
+    | {"web"}
 )
 REQUIREMENT = re.compile(
     r"""(?ix)(?<![\w.-])celery(?:[ ]*\[(?P<extras>[^\]\n]*)\])?[ ]*

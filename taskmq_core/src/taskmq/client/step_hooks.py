@@ -67,7 +67,7 @@ class StepHooks:
         return None
 
     def prepare_children(
-        self, calls: Sequence[Call[Any]], parent: TaskContext
+        self, calls: Sequence[Call[Any]], parent: TaskContext | None = None
     ) -> Callable[[], object]:
         """Encode the jobs of `TaskContext.run`, and return the function that stores them."""
         from taskmq.model.ordered_children import as_children
@@ -75,7 +75,8 @@ class StepHooks:
         from .prepared_submit import PreparedSubmit
 
         submit = PreparedSubmit(self._app, calls)
-        submit.sealed = as_children(parent.envelope, submit.sealed, is_awaited=True)
+        if parent is not None:
+            submit.sealed = as_children(parent.envelope, submit.sealed, is_awaited=True)
         return submit.store
 
     def add_signal(self, job_id: str, document: str, data: bytes) -> bool:

@@ -112,7 +112,7 @@ class EagerJob(App):
         return self._handles[state[0]]
 
     def prepare_children(
-        self, calls: Sequence[Call[Any]], parent: TaskContext
+        self, calls: Sequence[Call[Any]], parent: TaskContext | None = None
     ) -> Callable[[], object]:
         return partial(self._apply_all, calls)
 
