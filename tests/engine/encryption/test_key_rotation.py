@@ -167,3 +167,14 @@ def test_schedules_get_the_new_key(app_with):
         app.schedule(every("echo", seconds=60, args=[2], name="in code"))
         Scheduler(app).run_once()
     assert [each.entry.schedule.args[0] for each in Schedules(app_with(NEW)).all()] == [1, 2]
+
+
+@pytest.mark.parametrize("store", ["redis"])
+@pytest.mark.parametrize("order", [1, -1])
+def test_keys_match_after_redis_has_lost_a_rotated_secret(app_with, redis_server, order):
+    for keys in ([OLD], [NEW, OLD], [NEW]):
+        survivor = app_with(*keys)
+        survivor.call("echo", 1).submit()
+    redis_server.cli("FLUSHALL")
+    apps = [survivor, app_with(NEW)][::order]
+    assert len({app.call("echo", 1).options(key="pay").submit().id for app in apps}) == 1

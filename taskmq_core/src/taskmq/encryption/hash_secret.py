@@ -67,6 +67,10 @@ class StoredSecret:
         """Whether encryption was on at that time, as far as is known without a request."""
         return self._secret is not None and self._secret.created_at < at
 
+    def expire(self) -> None:
+        """Have the next `get` read the store."""
+        self._read_at = -math.inf
+
     def get(self, write: Write | None = None, connection: object = None) -> Secret:
         """The secret. ``write`` stores the missing copies, in the transaction of ``connection``
         if there is one. They are missing until that has committed. Raises `TransportError`."""

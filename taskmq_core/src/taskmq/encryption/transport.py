@@ -27,6 +27,7 @@ from taskmq.transport import (
     Reservation,
     Settlement,
     Transport,
+    known_capabilities,
 )
 
 from .cipher import Cipher
@@ -75,8 +76,17 @@ class EncryptedTransport(ForwardingTransport):
             write = partial(super().create_within, connection=connection)
         plain = (job.envelope for job in jobs if job.envelope.codec != ENCRYPTED)
         keyed = list(filter(has_keys, plain))
+        if keyed:
+            self._confirm_secret()
         hasher = self._plain_keys.hasher_for_jobs(self._secret.get(write, connection), keyed, write)
         return [encrypt_job(self._cipher, hasher, job) for job in jobs]
+
+    def _confirm_secret(self) -> None:
+        """Redis can come back empty, and a new process then derives a secret from its current key.
+        So the secret is read, and stored again if it is gone, before a key is written."""
+        if not known_capabilities(self.inner).transactional:
+            self._secret.expire()
+            self._secret.get(self.inner.write)
 
     # -- deliveries --------------------------------------------------------------------------
 
@@ -141,6 +151,7 @@ class EncryptedTransport(ForwardingTransport):
     def acquire(self, name: str, owner: str, ttl: float) -> bool:
         if not name.startswith(DEDUP_PREFIX):
             return self.inner.acquire(name, owner, ttl)
+        self._confirm_secret()
         hashed = self._claim_name(name)
         if not self.inner.acquire(hashed, owner, ttl):
             return False
