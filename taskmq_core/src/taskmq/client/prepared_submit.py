@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
+from weakref import WeakValueDictionary
 
 from taskmq.call import Call
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportUnavailable
+from taskmq.model.earlier_jobs import check_known
 from taskmq.model.late_calls import with_newest_arguments
 from taskmq.support.deadlines import within
 from taskmq.transport import Enqueued, known_capabilities
@@ -21,6 +23,9 @@ if TYPE_CHECKING:
 
 __all__ = ["PreparedSubmit"]
 
+_prepared: WeakValueDictionary[str, PreparedSubmit] = WeakValueDictionary()
+"""By job id. A transaction keeps its submits alive until it ends."""
+
 
 class PreparedSubmit:
     """A bad call fails here, inside the transaction, and later changes to its arguments have no
@@ -32,10 +37,19 @@ class PreparedSubmit:
         try:
             self.sealed = app.seal_many(calls, app.clock.now())
             check_jobs(self.sealed, app.store_name, known_capabilities(app.transport))
+            if any(call.with_.after for call in calls):
+                with suppress(TransportUnavailable), within(app.config.publish_timeout):
+                    check_known(self.sealed, self._pending, app.job_store)
         except BaseException as error:
             app.middleware.on_submit_error(calls, error)
             raise
-        app.middleware.after_submit(calls, [job.envelope.id for job in self.sealed])
+        ids = [job.envelope.id for job in self.sealed]
+        _prepared.update(dict.fromkeys(ids, self))
+        app.middleware.after_submit(calls, ids)
+
+    def _pending(self, ids: Sequence[str]) -> list[str]:
+        spool = self._app.spool
+        return [one for one in ids if one in _prepared or (spool and spool.file.holds_any([one]))]
 
     def store(self) -> Sequence[Enqueued]:
         """Store the jobs, outside of any transaction."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -13,7 +13,7 @@ from taskmq.transport import Transport
 
 from . import aliases
 
-__all__ = ["check_known", "outside_ids", "with_stored_ids"]
+__all__ = ["check_known", "names_earlier_jobs", "outside_ids", "with_stored_ids"]
 
 
 def outside_ids(batch: Sequence[Sealed]) -> list[str]:
@@ -35,16 +35,21 @@ def with_stored_ids(batch: Sequence[Sealed], stored_as: Mapping[str, str]) -> li
     return changed
 
 
+def names_earlier_jobs(batch: Sequence[Sealed]) -> bool:
+    """Whether a job may have the option. A pattern has no other dependencies."""
+    return any((job.pattern or job.envelope).after for job in batch)
+
+
 def check_known(
-    batch: Sequence[Sealed], in_outbox: Callable[[Sequence[str]], set[str]], store: Transport
+    batch: Sequence[Sealed], pending: Callable[[Sequence[str]], Iterable[str]], store: Transport
 ) -> None:
-    """Raise `UnknownDependency` for an id that neither the outbox nor the store has. Jobs move
-    from the outbox to the store, so they are looked for in that order."""
+    """For a batch that is stored later: raise `UnknownDependency` now. ``pending`` selects the ids
+    that are on their way to the store, and so is asked first."""
     ids = outside_ids(batch)
-    ids = sorted(set(ids) - in_outbox(ids))
-    ids = [job_id for job_id, job in zip(ids, ids and store.get(ids), strict=True) if job is None]
+    if not (ids := sorted(set(ids).difference(pending(ids)))):
+        return
+    ids = [job_id for job_id, job in zip(ids, store.get(ids), strict=True) if job is None]
     if unknown := set(ids) - aliases.jobs_of(store, ids).keys():
         raise UnknownDependency(
-            f"after= names job {min(unknown)}, which is neither in the outbox nor in the store; "
-            "nothing was stored"
+            f"after= names job {min(unknown)}, which is unknown or was deleted; nothing was stored"
         )

@@ -15,7 +15,7 @@ from taskmq.config import Config
 from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError, MessageError, TransportError, TransportUnavailable
 from taskmq.model.documents import DocumentChange
-from taskmq.model.earlier_jobs import check_known, outside_ids, with_stored_ids
+from taskmq.model.earlier_jobs import check_known, names_earlier_jobs, outside_ids, with_stored_ids
 from taskmq.model.late_calls import enqueue_late
 from taskmq.spool import Batch, BatchRefused, Forwarded, Forwarder
 from taskmq.support.deadlines import within
@@ -76,7 +76,7 @@ class Outbox:
 
         Also raises `ConfigError` for a connection that cannot be used.
         """
-        if any((job.pattern or job.envelope).after for job in jobs):
+        if names_earlier_jobs(jobs):
             # During an outage of the store, the relay finds an unknown id and refuses the batch.
             with suppress(TransportUnavailable), within(self._timeout):
                 check_known(jobs, partial(self.table.ids_within, connection), self._store())

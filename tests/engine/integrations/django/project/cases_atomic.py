@@ -10,7 +10,7 @@ from shop.models import Order
 from shop.tasks import echo, ship
 
 from taskmq import Config
-from taskmq.errors import EncodeError, TransportUnavailable
+from taskmq.errors import EncodeError, TransportUnavailable, UnknownDependency
 from taskmq.integrations.django import DjangoApp, app
 from taskmq.records import JobFilter
 from taskmq.testing import eager, isolated, worker_for
@@ -64,6 +64,19 @@ def test_a_commit_succeeds_although_an_alias_cannot_be_stored(monkeypatch, caplo
             second = echo.call(1).options(unique="one").submit()
     assert second.id == first.id
     assert "will not lead to their jobs: the store is down" in caplog.text
+
+
+def test_an_unknown_earlier_job_is_refused_at_the_call():
+    stored = echo.delay(0)
+    with transaction.atomic():
+        first = echo.delay(1)
+        with rolled_back():
+            discarded = echo.delay(2)
+        for unknown in ("nobody", discarded):
+            with pytest.raises(UnknownDependency):
+                echo.call(3).options(after=[unknown]).submit()
+        second = echo.call(4).options(after=[stored, first]).submit()
+    assert states(first, second) == ["SUCCEEDED"] * 2
 
 
 def test_a_savepoint_discards_only_its_own_jobs():
