@@ -217,3 +217,16 @@ def test_an_eager_job_runs_before_those_that_it_submits(ran):
 
         first.delay("a")
     assert ran == [1, 2, 3]
+
+
+def test_a_job_that_holds_its_key_cannot_be_replaced(app, ran):
+    post = define_post(app, ran)
+
+    @app.task(**BY_ACCOUNT, hold_on_dead_letter=True)
+    def parent(account):
+        return current_task().replace(post.call(account, "bad"))
+
+    job = parent.delay("a")
+    post.delay("a", 2)
+    work(app)
+    assert ("use ctx.run()" in job.record.failure.message, ran) == (True, [])

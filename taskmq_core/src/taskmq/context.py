@@ -14,7 +14,7 @@ from .call import Call, Expandable, Extension, Partial, Replacement
 from .clock import Clock
 from .durations import Duration
 from .envelope import Dependency, Envelope
-from .errors import JobCancelled, MessageTooLarge, RetryJob, TaskmqError
+from .errors import ConfigError, JobCancelled, MessageTooLarge, RetryJob, TaskmqError
 from .model.dependency_inputs import inject
 from .model.ids import child_id, new_id
 from .model.progress import Report, copy_for_masking
@@ -303,6 +303,11 @@ class TaskContext(StepMethods):
         The new jobs are stored atomically with this job's settlement. Their result becomes this
         job's result, and its dependents wait for it. If the replacement fails, this job is SKIPPED.
         """
+        if any(limit.hold for limit in self.envelope.limits):
+            raise ConfigError(
+                f"{self.task} has hold_on_dead_letter=True, and a replacement that fails could not "
+                "hold its key: use ctx.run() in place of ctx.replace()"
+            )
         workflow = self.envelope.workflow or self.id
         if isinstance(work, Partial):
             work = work.complete()
