@@ -2,7 +2,7 @@
 
 import pytest
 
-from taskmq import App, Config, JobState
+from taskmq import App, Config, JobState, current_task
 from taskmq.testing import worker_for
 from taskmq.workflow import Workflow, chain, chord
 
@@ -32,5 +32,14 @@ def test_revoke_stops_every_step(step, caplog):
 def test_revoking_only_the_last_step_warns(step, caplog):
     handle = chain(step.call(), step.call()).submit()
     assert step.app.result(handle.id).revoke()
-    assert f"app.revoke(workflow={handle.run.id!r})" in caplog.text
+    assert f"app.revoke(workflow={handle.workflow!r})" in caplog.text
     assert run_all(step.app) == 1
+
+
+def test_a_handle_from_a_recorded_step_stops_every_step(step):
+    @step.app.task
+    def parent():
+        return current_task().step("start", chain(step.call(), step.call()).submit).revoke()
+
+    job = parent.delay()
+    assert (run_all(step.app), job.get(0)) == (1, True)

@@ -45,12 +45,20 @@ class StepHooks:
     def handle_state(self, value: object) -> list[Any] | None:
         """Plain data for `handle_from`, if a step's value is the handle of a job in this store."""
         if isinstance(value, Result) and value.app.config.transport == self._app.config.transport:
-            return ["job", value.id, value.created]
+            from .chain_result import ChainResult  # most workers store no handles
+
+            workflow = [value.workflow] if isinstance(value, ChainResult) else []
+            return ["job", value.id, value.created, *workflow]
         return None
 
     def handle_from(self, state: list[Any]) -> object:
         """The reverse of `handle_state`."""
-        return Result(self._app, state[1], created=state[2])
+        from .chain_result import ChainResult
+
+        _, job_id, created, *workflow = state
+        if workflow:
+            return ChainResult(self._app, job_id, workflow[0])
+        return Result(self._app, job_id, created=created)
 
     def child_call(self, given: object) -> Call[Any] | None:
         """The call that an argument of `TaskContext.run` stands for, if it is one."""

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, TypeAlias, cast
 
 from taskmq.call import Call, Partial
+from taskmq.client.chain_result import ChainResult
 from taskmq.context import current_app
 from taskmq.errors import ConfigError
 from taskmq.execution.builtin_tasks import COLLECT
@@ -14,7 +15,6 @@ from taskmq.result import Result
 from taskmq.support.to_thread import submit_in_thread
 
 from .builder import Workflow
-from .chain_result import ChainResult
 from .group_result import GroupResult
 from .mapping import collect_call
 from .node import Node, NodeResult
@@ -52,7 +52,7 @@ class Composition:
             return GroupResult([], None)
         run = flow.submit(app, connection=connection)
         if isinstance(value, Node):
-            return ChainResult(run, value.call.task)
+            return ChainResult(run.app, run.plan.result, run.id, value.call.task)
         handles = {
             node: Result(run.app, planned.id, node.call.task)
             for node, planned in zip(flow.nodes, run.plan.nodes, strict=True)
