@@ -31,8 +31,10 @@ __all__ = ["declarations_of"]
 
 FIELD = re.compile(r"(\w+)((?:\[[^\]]+\])*)")
 """An argument and its items. An attribute may be a property, which only Python can read."""
-PRINTED_AS_IN_JSON = (uuid.UUID, datetime.date, type(None))
+KEY_TYPES = (uuid.UUID, datetime.date, type(None))
+"""Besides those of JSON, the types that SQL can format as Python does."""
 WITHOUT_RULES = "taskmq.queue_without_rules"
+"""SQL adds the rules of the real queue, which its caller can choose."""
 
 
 def declarations_of(app: App) -> dict[str, bytes]:
@@ -97,22 +99,24 @@ def _parts_of(task: Task[..., Any], template: str) -> Iterator[str | Argument]:
         if field is None:
             continue
         match = FIELD.fullmatch(field)
-        if spec or conversion or match is None or not _is_printed_as_in_json(task, match[1]):
+        kinds = _converted_types(task, match[1]) if match else ()
+        if spec or conversion or not match or any(each not in KEY_TYPES for each in kinds):
             raise ConfigError(f"only Python can format {field} in its key {template}")
-        yield _argument(task.call_signature, match[1], tuple(re.findall(r"\[(.+?)\]", match[2])))
+        path = tuple(re.findall(r"\[(.+?)\]", match[2]))
+        position, default = _position_and_default(task.call_signature, match[1])
+        yield Argument(match[1], path, position, default, is_uuid=uuid.UUID in kinds)
 
 
-def _is_printed_as_in_json(task: Task[..., Any], parameter: str) -> bool:
-    """Only parameters of types that JSON lacks have a hint."""
+def _converted_types(task: Task[..., Any], parameter: str) -> tuple[object, ...]:
+    """The members of a parameter's annotation, if it names a type that JSON lacks."""
     hint = task._parameters().hints.get(parameter) if task.policy.convert else None
-    return hint is None or all(kind in PRINTED_AS_IN_JSON for kind in get_args(hint) or [hint])
+    return () if hint is None else get_args(hint) or (hint,)
 
 
-def _argument(signature: inspect.Signature, name: str, path: tuple[str, ...]) -> Argument:
+def _position_and_default(signature: inspect.Signature, name: str) -> tuple[int | None, str | None]:
     parameter = signature.parameters.get(name)
     if parameter is None:  # one of ``**kwargs``
-        return Argument(name, path)
+        return None, None
     is_positional = parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD)
     position = list(signature.parameters).index(name) if is_positional else None
-    default = None if parameter.default is parameter.empty else format(parameter.default)
-    return Argument(name, path, position, default)
+    return position, None if parameter.default is parameter.empty else format(parameter.default)

@@ -18,6 +18,7 @@ class Argument(msgspec.Struct, frozen=True, omit_defaults=True):
     path: tuple[str, ...] = ()
     position: int | None = None
     default: str | None = None
+    is_uuid: bool = False
 
 
 class QueueRules(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -87,4 +87,6 @@ def copy_of(app: App, job: JobRecord) -> NewJob:
     if envelope.codec not in JSON_CODECS:
         raise ConfigError("the dashboard decodes only JSON arguments")
     args, kwargs = app.arguments_of(envelope)
+    if job.dead_reason == "submit_refused":  # it has never had its task's queue and options
+        return NewJob(job.task, args, kwargs)
     return NewJob(job.task, args, kwargs, job.queue, envelope)

@@ -16,6 +16,7 @@ from taskmq.envelope import load
 from taskmq.errors import RemoteError
 from taskmq.model.ids import timestamp_of
 from taskmq.testing import worker_for
+from taskmq.web import new_jobs
 
 QUEUES = {
     "mail": QueueConfig(rate_limit="1000/s", fair_weights={"7": 3.0}),
@@ -205,9 +206,25 @@ def test_what_sql_cannot_know_is_refused(app, connection):
             submit(connection, f"t{number}", args=arguments)
         with pytest.raises(RemoteError, match=reason):
             app.result(early[number]).get(0)
-    for task in ("t4", "by_token"):
-        job = submit(connection, task, args=[*arguments, str(uuid.uuid4())], queue="q")
-        assert app.result(job).state is JobState.QUEUED
+    assert app.result(submit(connection, "t4", args=arguments, queue="q")).state is JobState.QUEUED
+    token = str(uuid.uuid4())
+    for given, key in (([token.upper()], token), ([None], "None"), ([], "None")):
+        job = app.result(submit(connection, "by_token", args=[*arguments, *given]))
+        assert load(job.record.envelope).limits[0].key == key
+    again = new_jobs.submit(app, new_jobs.copy_of(app, app.result(early[4]).record))
+    assert app.result(again.id).record.queue == "q"
+
+
+def test_early_calls_can_be_rescheduled_and_other_jobs_are_kept(app, connection, run_worker):
+    ran = []
+    task = app.task(name="t", concurrency_limit=1, ordered=True)(lambda n: ran.append(n))
+    stray = task.submit(-1, queue="undeclared.t")
+    jobs = [app.result(submit(connection, "t", args=[n], eta="2100-01-01")) for n in range(9)]
+    assert all(job.reschedule("1d" if job is jobs[-1] else 0) for job in jobs)
+    declare(app, run_worker)
+    drain(app)
+    assert (ran, stray.record.dead_reason) == (list(range(8)), "submit_refused")
+    assert jobs[-1].record.visible_at == pytest.approx(app.clock.now() + 86_400, abs=3600)
 
 
 def test_bad_input_is_refused(app, connection):

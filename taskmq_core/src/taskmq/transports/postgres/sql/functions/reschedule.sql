@@ -24,7 +24,9 @@ BEGIN
     IF r.envelope = p_old THEN
         r.envelope := p_new;
     END IF;
-    IF r.state = 'WAITING' THEN
+    IF starts_with(r.queue, '{UNDECLARED_PREFIX}') THEN  -- `apply_declaration` reads the envelope
+        PERFORM taskmq.save(r);
+    ELSIF r.state = 'WAITING' THEN
         r.visible_at := p_eta;
         PERFORM taskmq.save(r);
     ELSIF greatest(r.visible_at, p_eta) > p_now THEN

@@ -48,6 +48,7 @@ BEGIN
             p_call->'kwargs'->(v_part->>'name'), p_call->'args'->(v_part->>'position')::integer, v_part->'default'
         ) #> ARRAY(SELECT jsonb_array_elements_text(v_part->'path')) END;
         v_key := v_key || CASE
+            WHEN v_part->'is_uuid' = 'true' AND v_value #>> '{}' <> 'None' THEN (v_value #>> '{}')::uuid::text
             WHEN jsonb_typeof(v_value) = 'string' OR v_value::text ~ '^-?[0-9]+$' THEN v_value #>> '{}'
             WHEN v_value = 'null' THEN 'None' WHEN v_value = 'true' THEN 'True' WHEN v_value = 'false' THEN 'False'
         END;
@@ -164,15 +165,12 @@ BEGIN
     RETURN coalesce(v_answer->0->>0, v_id);
 END $$;
 
--- The oldest jobs that wait for a task's declaration. A delayed one was rescheduled.
+-- The oldest jobs that wait for a task's declaration.
 CREATE OR REPLACE FUNCTION taskmq.undeclared_jobs(p_task text, p_limit integer) RETURNS bigint[] LANGUAGE plpgsql AS $$
 BEGIN
     RETURN ARRAY(
         SELECT seq FROM taskmq.jobs WHERE phase = {READY} AND queue = '{UNDECLARED_PREFIX}' || p_task
-        ORDER BY priority DESC, rank, seq LIMIT p_limit
-    ) || ARRAY(
-        SELECT seq FROM taskmq.jobs WHERE phase = {DELAYED} AND queue = '{UNDECLARED_PREFIX}' || p_task
-        ORDER BY visible_at LIMIT p_limit);
+        ORDER BY priority DESC, rank, seq LIMIT p_limit);
 END $$;
 
 -- Deferred work: store some waiting calls of a task anew, as it is now declared. They keep their ids.
@@ -182,6 +180,7 @@ CREATE OR REPLACE FUNCTION taskmq.apply_declaration(
 DECLARE
     v_seqs bigint[];
     r taskmq.jobs;
+    v_envelope jsonb;
     v_call jsonb;
     v_declared jsonb;
     v_id text;
@@ -189,17 +188,21 @@ BEGIN
     IF NOT EXISTS (SELECT 1 FROM taskmq.documents WHERE kind = '{DECLARATION_KIND}' AND name = p_task) THEN
         RETURN;
     END IF;
-    v_seqs := taskmq.undeclared_jobs(p_task, {SLICE} / 100);
+    v_seqs := taskmq.undeclared_jobs(p_task, {SLICE} / 400);  -- a slice has 50 such items
     IF cardinality(v_seqs) = 0 THEN
         RETURN;
     END IF;
     FOR r IN SELECT * FROM taskmq.jobs WHERE seq = ANY (v_seqs) ORDER BY seq + 0 FOR UPDATE NOWAIT LOOP
         BEGIN
             v_declared := coalesce(v_declared, taskmq.declaration_of(p_task));
-            v_call := convert_from(r.envelope, 'UTF8')::jsonb;
-            v_call := (v_call#>'{headers,call}') || jsonb_build_object(
-                'args', coalesce(v_call->'args', '[]'), 'kwargs', coalesce(v_call->'kwargs', '{}')
-            ) || CASE WHEN r.phase = {DELAYED} THEN jsonb_build_object('eta', r.visible_at) ELSE '{}' END;
+            v_envelope := convert_from(r.envelope, 'UTF8')::jsonb;
+            v_call := v_envelope#>'{headers,call}';
+            IF v_call->>'id' IS DISTINCT FROM r.id OR v_envelope ? 'codec' OR r.limits IS NOT NULL THEN
+                PERFORM taskmq.refuse_call(v_envelope, 'Python has written this job. Replay it in another queue');
+            END IF;
+            v_call := v_call || jsonb_build_object(
+                'args', coalesce(v_envelope->'args', '[]'), 'kwargs', coalesce(v_envelope->'kwargs', '{}'),
+                'eta', coalesce(v_envelope->'eta', v_call->'eta'));  -- it may have been rescheduled
             DELETE FROM taskmq.jobs WHERE seq = r.seq;
             v_id := taskmq.store_call(p_now, v_call, v_declared, true);
             UPDATE taskmq.keys
@@ -214,6 +217,7 @@ BEGIN
         EXCEPTION WHEN data_exception OR integrity_constraint_violation OR program_limit_exceeded THEN
             PERFORM taskmq.save(taskmq.dead_letter(r, 'submit_refused', p_now, json_build_object(
                 'type', 'ConfigError', 'message', SQLERRM)::text, '"submit_refused"'));
+            PERFORM taskmq.reorder(ARRAY[r.seq]);
             SELECT * INTO queues, ended FROM taskmq.propagate_failure(ARRAY[r.id], p_now, queues, ended || r.id);
         END;
     END LOOP;
