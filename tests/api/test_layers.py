@@ -112,6 +112,7 @@ def test_the_engine_imports_only_msgspec_outside_its_adapters_and_edges() -> Non
         "taskmq.cli.web",
         "taskmq.encryption.cipher",
         "taskmq.integrations",
+        "taskmq.model.progress_schema",
         "taskmq.observability",
         "taskmq.steps.queries.django",
         "taskmq.steps.queries.sqlalchemy",

@@ -41,21 +41,9 @@ class Progress(msgspec.Struct, frozen=True):
 
     @classmethod
     def __get_pydantic_core_schema__(cls, source: object, handler: object) -> object:
-        from pydantic_core import core_schema as schema  # only pydantic calls this
+        from .progress_schema import progress_schema
 
-        fields = schema.typed_dict_schema(
-            {
-                "state": schema.typed_dict_field(schema.str_schema()),
-                "meta": schema.typed_dict_field(schema.any_schema()),
-                "attempt": schema.typed_dict_field(schema.int_schema()),
-                "at": schema.typed_dict_field(schema.float_schema()),
-            }
-        )
-        return schema.no_info_wrap_validator_function(
-            lambda value, check: value if isinstance(value, cls) else cls(**check(value)),
-            fields,
-            serialization=schema.plain_serializer_function_ser_schema(dict, return_schema=fields),
-        )
+        return progress_schema(cls)
 
 
 class Report(msgspec.Struct, frozen=True):
