@@ -36,7 +36,7 @@ MESSAGES = {
 
 LOCK_HINT = (
     "a long transaction of another program (an sqlite3 shell, a backup, a database browser) may "
-    "hold it: end that, or wait longer with ?busy_timeout=SECONDS"
+    "hold it, or the caller's own transaction: end that, or wait longer with ?busy_timeout=SECONDS"
 )
 EXPLANATIONS: dict[int, tuple[type[TransportError], str]] = {
     BUSY: (TransportBusy, f"is locked by another process; {LOCK_HINT}"),
