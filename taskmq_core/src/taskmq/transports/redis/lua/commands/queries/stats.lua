@@ -16,12 +16,13 @@ end
 -- The earliest visible_at in a line. Without fair scheduling, no job after the first undelayed one
 -- can be earlier.
 local function earliest(key, score)
-  local first
+  local last = Store.call('ZREVRANGEBYSCORE', key, score, score, 'LIMIT', 0, 1)[1]
+  local is_fair, first = struct.unpack('>I7', last) > 0, nil
   for start = 0, MAX_EXAMINED - 1, PAGE do
     local line = Store.call('ZRANGEBYSCORE', key, score, score, 'LIMIT', start, PAGE)
     for _, job in ipairs(Jobs.all(Indexes.ids(line))) do
       if not first or job.visible_at < first then first = job.visible_at end
-      if job.rank == 0 and job.visible_at == job.enqueued_at then return first end
+      if not is_fair and job.visible_at == job.enqueued_at then return first end
     end
     if #line < PAGE then break end
   end
