@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from taskmq.codec import ENCRYPTED
 from taskmq.envelope import Envelope, Sealed, has_keys
+from taskmq.model.rescheduling import submitted_eta, with_eta
 
 from .cipher import Cipher
 from .key_hashes import KeyHasher
@@ -79,4 +80,8 @@ def decrypt_envelope(cipher: Cipher, data: bytes) -> bytes:
         limits=inner.limits,
         fair=inner.fair,
     )
-    return plain if merged == inner else _encode(merged)
+    if merged == inner:
+        return plain
+    if outer.eta is not None and submitted_eta(data) != outer.eta:  # it was rescheduled
+        return with_eta(_encode(replace(merged, eta=inner.eta)), outer.eta)
+    return _encode(merged)
