@@ -269,3 +269,12 @@ def test_keys_that_encryption_would_hash_are_refused(postgres_url, connection):
         job = submit(connection, "plain", args=[1])
         drain(app)
         assert app.result(job).get(0) == 1
+
+
+def test_a_worker_runs_although_it_cannot_declare_its_tasks(app, connection, caplog):
+    job = app.task(name="t")(lambda: "ran").delay()
+    connection.execute("ALTER TABLE taskmq.documents ADD CHECK (kind <> 'taskmq:task')")
+    drain(app)
+    assert job.get(0) == "ran"
+    assert "cannot declare the tasks" in caplog.text
+    assert app.result(submit(connection, "t")).record.queue == "undeclared.t"
