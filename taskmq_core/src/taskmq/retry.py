@@ -6,7 +6,7 @@ import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import wraps
-from typing import TYPE_CHECKING, Literal
+from typing import TYPE_CHECKING, Literal, cast
 
 from .durations import Duration
 from .errors import ConfigError
@@ -76,7 +76,7 @@ class Retry:
         if self.delays is None:
             delay = min(self.max_delay, self._backoff(attempt))
         else:
-            delay = _seconds_of(self.delays)[:attempt][-1]
+            delay = cast("float", self.delays[:attempt][-1])
         if self.jitter == "full":
             return delay * draw()
         return delay * (0.5 + draw()) if self.jitter else delay

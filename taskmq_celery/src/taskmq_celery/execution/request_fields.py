@@ -8,7 +8,7 @@ from typing import Any
 from kombu.utils.json import loads
 
 from taskmq.envelope import Envelope
-from taskmq.records import JobRecord
+from taskmq.model.deliveries import delivery_of
 from taskmq.transport import Delivery
 from taskmq_celery.codec import JsonCodec
 from taskmq_celery.message import (
@@ -83,22 +83,6 @@ def request_dict(conf: Any, envelope: Envelope, delivery: Delivery, worker: str)
         body = decode_body(conf, envelope)
         request.update(body.embed, args=body.args, kwargs=body.kwargs)
     return request
-
-
-def delivery_of(record: JobRecord) -> Delivery:
-    """A stand-in delivery for a job that no worker holds."""
-    return Delivery(
-        job_id=record.id,
-        queue=record.queue,
-        priority=record.priority,
-        envelope=record.envelope,
-        token=0,
-        attempt=record.attempt,
-        deliveries=record.deliveries,
-        reclaims=record.reclaims,
-        yields=0,
-        lease_until=0.0,
-    )
 
 
 def is_given_as_list(envelope: Envelope, delivery: Delivery) -> bool:

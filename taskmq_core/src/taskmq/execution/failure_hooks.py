@@ -10,10 +10,13 @@ import logging
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from taskmq.context import TaskContext
 from taskmq.envelope import Envelope, Sealed, try_load
 from taskmq.errors import ReleaseJob, RemoteError, TaskmqError, TransportUnavailable, WorkerLost
 from taskmq.middleware import Run
+from taskmq.model.deliveries import delivery_of
 from taskmq.records import Dropped, JobRecord
 from taskmq.states import JobState
 from taskmq.steps.definitions import CALL_ON_FAILURE
@@ -71,19 +74,8 @@ def call_on_failure(own: TaskContext, job_id: str) -> None:
 def _last_delivery(store: Transport, job: JobRecord, envelope: Envelope) -> Delivery:
     """A stand-in without a lease. Its inputs are the dependencies' results that are stored."""
     ids = [each.job for each in envelope.after if each.into is not None]
-    return Delivery(
-        job_id=job.id,
-        queue=job.queue,
-        priority=job.priority,
-        envelope=job.envelope,
-        token=0,
-        attempt=job.attempt,
-        deliveries=job.deliveries,
-        reclaims=job.reclaims,
-        yields=0,
-        lease_until=0.0,
-        inputs={each.id: each.result for each in store.get(ids) if each and each.result},
-    )
+    inputs = {each.id: each.result for each in store.get(ids) if each and each.result}
+    return replace(delivery_of(job), inputs=inputs)
 
 
 def _error_of(job: JobRecord) -> Exception:

@@ -12,7 +12,7 @@ from taskmq.codec import Payload
 from taskmq.envelope import Sealed
 from taskmq.errors import ReleaseJob
 from taskmq.model.limits import Limit
-from taskmq.records import Dropped, Failure, Loss, Readied
+from taskmq.records import Dropped, Failure, JobRecord, Loss, Readied
 from taskmq.support.text import storable
 
 __all__ = [
@@ -46,6 +46,7 @@ __all__ = [
     "Settlement",
     "as_stored",
     "batch_of",
+    "delivery_of",
     "envelope_bytes",
     "goes_behind",
     "is_full",
@@ -134,6 +135,22 @@ class DecryptedDelivery(Delivery, frozen=True, kw_only=True, gc=False):
 def as_stored(delivery: Delivery) -> Delivery:
     """The delivery as its store has returned it."""
     return delivery.stored if isinstance(delivery, DecryptedDelivery) else delivery
+
+
+def delivery_of(record: JobRecord) -> Delivery:
+    """A stand-in delivery for a job that no worker holds."""
+    return Delivery(
+        job_id=record.id,
+        queue=record.queue,
+        priority=record.priority,
+        envelope=record.envelope,
+        token=0,
+        attempt=record.attempt,
+        deliveries=record.deliveries,
+        reclaims=record.reclaims,
+        yields=0,
+        lease_until=0.0,
+    )
 
 
 def batch_of(jobs: Sequence[Delivery]) -> Delivery:
