@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
@@ -10,9 +11,13 @@ from compat.places import CACHE
 from pytest_docker_tools.wrappers import container  # type: ignore[import-not-found]
 
 from . import fixtures
+from .environments import Environments
+from .errors import NoSuchImageError
 
 RELEASED = "TASKMQ_COMPAT_RELEASED"
 MIXED_CLUSTERS = ("stamping/test_hybrid_cluster.py", "stamping/test_revoke.py")
+OLD_CELERY = "4.4.7"
+"""The oldest worker in those clusters."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -46,6 +51,13 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """In the same order in every process: pytest-celery makes parameters of sets of strings."""
     items.sort(key=lambda item: item.nodeid)
+
+
+def pytest_collection_finish(session: pytest.Session) -> None:
+    """Install the old Celery now, because that can take longer than a test's time limit."""
+    if any(item.path.as_posix().endswith(MIXED_CLUSTERS) for item in session.items):
+        with suppress(NoSuchImageError):  # the tests that need it report this
+            Environments(None, session.config.getoption("standins_cache")).released(OLD_CELERY)
 
 
 @pytest.fixture(autouse=True)
