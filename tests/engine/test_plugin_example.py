@@ -8,6 +8,9 @@ from pathlib import Path
 import pytest
 from tests.launcher import run_command
 
+from taskmq import App, Config, ConfigError
+from taskmq.transport import reroute, reschedule
+
 # What pytest itself uses on 3.10.
 tomllib = importlib.import_module("tomllib" if sys.version_info >= (3, 11) else "tomli")
 
@@ -53,6 +56,7 @@ def python(site: Path, *arguments: str, cwd: Path | None = None, **environ: str)
         # tests/conformance is measured.
         pytest.param("zip+memory://", "", marks=[pytest.mark.no_cover, pytest.mark.extended]),
         ("zip+sqlite:///check.db", "deadletter"),
+        ("zip+sqlite:///check.db", "dependencies"),
         ("zip+sqlite:///check.db", "durability"),
         ("zip+sqlite:///check.db", "retry"),
     ],
@@ -65,6 +69,18 @@ def test_the_example_passes_the_conformance_suite(
     said = python(site, *command, cwd=tmp_path)
     assert " 0 FAILED" in said
     assert int(said.splitlines()[-1].split(" passed")[0].split()[-1]) > (5 if only else 200)
+
+
+def test_envelopes_are_not_rewritten_behind_a_wrapper_that_predates_the_method() -> None:
+    class Wrapper:
+        def __getattr__(self, name):
+            return getattr(app.transport, name)
+
+    with App(Config(transport="memory://")) as app:
+        with pytest.raises(ConfigError, match="cannot move a waiting job"):
+            reroute(Wrapper(), [])
+        with pytest.raises(ConfigError, match="Wrapper cannot reschedule"):
+            reschedule(Wrapper(), "job", 0.0)
 
 
 APP = """
@@ -86,6 +102,8 @@ from taskmq.worker import Worker
 result = tasks.double.delay("taskmq " * 1000)
 record = tasks.app.transport.get([result.id])[0]
 assert record.envelope.startswith(b"{"), record
+found = tasks.app.jobs(task=tasks.double, arguments={"text": "taskmq " * 1000})
+assert [job.id for job in found] == [result.id]
 rows = sqlite3.connect("jobs.db").execute("SELECT * FROM jobs").fetchall()
 assert b"tasks.double" not in b"".join(x for x in rows[0] if isinstance(x, bytes)), rows
 Worker(tasks.app).run_until_idle(60)

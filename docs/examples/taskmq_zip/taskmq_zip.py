@@ -41,6 +41,8 @@ class ZipTransport:
         self._inner = inner
 
     def __getattr__(self, name):
+        if name in ("scan", "exporter", "importer"):  # optional, and would skip the compression
+            raise AttributeError(name)
         return getattr(self._inner, name)
 
     @property
@@ -62,6 +64,9 @@ class ZipTransport:
 
     def replay(self, job_ids, envelopes):
         return self._inner.replay(job_ids, {id: _zipped(one) for id, one in envelopes.items()})
+
+    def reroute(self, sealed):
+        self._inner.reroute([_zipped(one) for one in sealed])
 
     def settle(self, settlements):
         return self._inner.settle([_with_zipped(each) for each in settlements])

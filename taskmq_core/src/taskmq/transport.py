@@ -108,6 +108,7 @@ Rules that all stores follow:
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from inspect import getattr_static
 from typing import Any, Protocol, cast, runtime_checkable
 
 import msgspec
@@ -723,16 +724,22 @@ def prefetched(transport: object, worker: str) -> list[Delivery]:
     return transport.prefetched(worker) if isinstance(transport, Prefetching) else []
 
 
+def _defines(transport: object, method: str) -> bool:
+    """Before Python 3.12, `isinstance` also finds a method through ``__getattr__``. A plugin that
+    wraps a store that way may encode envelopes, so the store must not rewrite them behind it."""
+    return getattr_static(transport, method, None) is not None
+
+
 def reroute(transport: object, sealed: Sequence[Sealed]) -> None:
     """`Rerouting.reroute`. Raises `ConfigError` if the transport lacks it."""
-    if not isinstance(transport, Rerouting):
+    if not isinstance(transport, Rerouting) or not _defines(transport, "reroute"):
         raise ConfigError("this store cannot move a waiting job to another queue")
     transport.reroute(sealed)
 
 
 def reschedule(transport: object, job_id: str, eta: float) -> bool:
     """`Rescheduling.reschedule`. Raises `ConfigError` if the transport lacks it."""
-    if not isinstance(transport, Rescheduling):
+    if not isinstance(transport, Rescheduling) or not _defines(transport, "reschedule"):
         raise ConfigError(
             f"{type(transport).__name__} cannot reschedule a job: revoke it and submit a new one"
         )
