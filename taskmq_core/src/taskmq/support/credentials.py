@@ -8,11 +8,12 @@ import threading
 import time
 from collections.abc import Sequence
 from concurrent.futures import Future, wait
+from functools import cache
 from typing import NamedTuple, Protocol
 
 from taskmq.errors import ConfigError
 
-__all__ = ["Credentials"]
+__all__ = ["Credentials", "credentials_for"]
 
 ABANDON_AFTER = 60.0
 """Seconds after which connections stop waiting for a call that hangs, and make another."""
@@ -72,6 +73,12 @@ class Credentials:
             result.set_result(_login(self._provider.get_credentials()))
         except BaseException as error:  # the waiting connections report it
             result.set_exception(error)
+
+
+@cache
+def credentials_for(path: str, scheme: str, outage: type[Exception]) -> Credentials:
+    """One for the process, since a provider keeps its token and may start a thread."""
+    return Credentials(path, scheme, outage)
 
 
 def _provider_class(path: str, scheme: str) -> type[Provider]:

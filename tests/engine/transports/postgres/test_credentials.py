@@ -15,7 +15,7 @@ from tests.waiting import PATIENCE, wait_for
 from taskmq import App, Config
 from taskmq.errors import ConfigError, TransportUnavailable
 from taskmq.support import credentials
-from taskmq.transports.postgres.options import _credentials, parse
+from taskmq.transports.postgres.options import parse
 from taskmq.transports.postgres.schema import migrate_schema
 
 PROVIDER = f"credential_provider={__name__}.Tokens"
@@ -33,7 +33,7 @@ class Tokens:
 
 @pytest.fixture(autouse=True)
 def _no_call_across_tests():
-    _credentials.cache_clear()
+    credentials.credentials_for.cache_clear()
 
 
 @pytest.fixture(scope="module")

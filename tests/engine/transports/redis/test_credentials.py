@@ -13,9 +13,9 @@ from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config
 from taskmq.errors import ConfigError, TransportUnavailable
+from taskmq.support.credentials import credentials_for
 from taskmq.support.deadlines import within
 from taskmq.testing import worker_for
-from taskmq.transports.redis.connections import _credentials
 
 pytestmark = pytest.mark.integration
 ADMIN = "admin"
@@ -29,7 +29,7 @@ class Tokens:
 
 @pytest.fixture(autouse=True)
 def _no_call_across_tests():
-    _credentials.cache_clear()
+    credentials_for.cache_clear()
 
 
 @pytest.fixture

@@ -6,7 +6,6 @@ import math
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from functools import cache
 from urllib.parse import parse_qsl, quote, urlencode, urlsplit
 
 import psycopg
@@ -15,7 +14,7 @@ from psycopg.conninfo import conninfo_to_dict, make_conninfo
 
 from taskmq.durations import parse_duration
 from taskmq.errors import ConfigError
-from taskmq.support.credentials import Credentials
+from taskmq.support.credentials import Credentials, credentials_for
 from taskmq.support.urls import rename_prefix, without_passwords
 from taskmq.support.validation import nearest
 
@@ -64,9 +63,8 @@ class Options:
         return None if provider is None else _credentials(provider)
 
 
-@cache
 def _credentials(provider: str) -> Credentials:
-    return Credentials(provider, "postgresql", psycopg.OperationalError)
+    return credentials_for(provider, "postgresql", psycopg.OperationalError)
 
 
 def parse(url: str) -> Options:

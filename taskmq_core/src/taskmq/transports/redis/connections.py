@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import select
 from collections.abc import Callable, Sequence
-from functools import cache
 from typing import TYPE_CHECKING, Any, TypeAlias, cast
 
 import redis
@@ -27,7 +26,7 @@ from redis.sentinel import (
     SentinelManagedSSLConnection,
 )
 
-from taskmq.support.credentials import Credentials
+from taskmq.support.credentials import Credentials, credentials_for
 from taskmq.support.deadlines import left, within
 
 from .demotion import FollowsPrimary
@@ -188,10 +187,8 @@ class DeadlineConnection(FollowsPrimary, _Base):  # type: ignore[misc]  # see _B
         return super().read_response(*args, **kwargs)
 
 
-@cache
 def _credentials(provider: str) -> Credentials:
-    """One for the process, since a provider keeps its token and may start a thread."""
-    return Credentials(provider, "redis", redis.ConnectionError)
+    return credentials_for(provider, "redis", redis.ConnectionError)
 
 
 def _silence_pushes(parser: Any) -> None:
