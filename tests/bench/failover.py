@@ -1,11 +1,11 @@
 """How many accepted jobs Sentinel failovers lose, beside real Celery.
 
 python -m tests.bench.failover                  20 planned and 20 crash failovers, some 10 minutes
-python -m tests.bench.failover --failovers 3 --only native --kind crash
+python -m tests.bench.failover --failovers 3 --only native --kind crash --load sparse
 
-Each contestant has a primary, a replica, three sentinels, a worker with two slots and a producer
-that submits 20 jobs a second. A planned failover is ``SENTINEL FAILOVER``. A crash kills the
-primary, which is started again once the sentinels have replaced it.
+Each contestant has a primary, a replica, three sentinels, a worker with two slots and a producer.
+A planned failover is ``SENTINEL FAILOVER``. A crash kills the primary, which is started again once
+the sentinels have replaced it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,9 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from itertools import product
 from pathlib import Path
+from typing import NamedTuple
 
 from tests import services
 from tests.real_celery import celery_folder
@@ -35,22 +37,27 @@ def note(text):
 @app.task(name="mark")
 def mark(number: int) -> None:
     note(f"ran {{number}}")
+    time.sleep({load.runtime})
+@app.task(name="part")
+def part() -> None:
+    pass
 if __name__ == "__main__":
     number = 0
     while not os.path.exists("stop"):
         number += 1
         try:
-            mark.delay(number)
+            {load.submit}
         except Exception:
             note(f"raised {{number}}")
         else:
             note(f"accepted {{number}}")
-        time.sleep(0.05)
+        if number % {load.burst} == 0:
+            time.sleep({load.pause})
 """
 CELERY_APP = """
-from celery import Celery
-app = Celery("shop", broker={urls!r})
-app.conf.broker_transport_options = {options!r}
+from celery import Celery, chord
+app = Celery("shop", broker={urls!r}, backend={backend!r})
+app.conf.broker_transport_options = app.conf.result_backend_transport_options = {options!r}
 """
 NATIVE_APP = """
 from taskmq import App, Config
@@ -69,14 +76,36 @@ QUIET = 45.0
 """Seconds without a missing job running, after which the rest counts as lost."""
 
 
-def write_program(folder: Path, group: services.SentinelSet, api: str, replicas: int) -> None:
+class Load(NamedTuple):
+    """The producer submits a burst of jobs, and pauses. Times are in seconds."""
+
+    burst: int
+    pause: float
+    runtime: float
+    submit: str = "mark.delay(number)"
+
+
+CHORD = "chord([part.s(), part.s(), part.s()], mark.si(number)).delay()"
+LOADS = {
+    "steady": Load(burst=1, pause=0.05, runtime=0),
+    "sparse": Load(burst=1, pause=2, runtime=0),
+    "bursts": Load(burst=6, pause=5, runtime=1.4),
+    "chords": Load(burst=1, pause=1, runtime=0, submit=CHORD),
+}
+
+
+def write_program(
+    folder: Path, group: services.SentinelSet, api: str, replicas: int, load: Load
+) -> None:
     if api == "native":
         app = NATIVE_APP.format(url=f"{group.url}?min_replicas={replicas}")
     else:
         urls = ";".join(f"sentinel://{host}:{port}/0" for host, port in group.addresses)
         options = {"master_name": group.service_name, "visibility_timeout": 10}
-        app = CELERY_APP.format(urls=urls, options=options | {"min_replicas": replicas})
-    (folder / "shop.py").write_text(COMMON.format(app=app))
+        options["min_replicas"] = replicas
+        backend = urls if load.submit == CHORD else None
+        app = CELERY_APP.format(urls=urls, backend=backend, options=options)
+    (folder / "shop.py").write_text(COMMON.format(app=app, load=load))
 
 
 def start(folder: Path, api: str, *words: str) -> subprocess.Popen:
@@ -129,17 +158,20 @@ def ask(server: services.Redis, *command: str | int) -> str:
     return ""
 
 
-def measure(name: str, kind: str, failovers: int, folder: Path) -> str:
+def measure(name: str, kind: str, load_name: str, failovers: int, folder: Path) -> str:
+    load = LOADS[load_name]
     producer_api, worker_api, replicas = CONTESTANTS[name]
     folder.mkdir()
     with services.SentinelSet(down_after=60 if kind == "planned" else 3) as group:
-        write_program(folder, group, worker_api, replicas)
+        for each in group.sentinels:  # now and then a promotion hangs until this timeout
+            each.cli("SENTINEL", "SET", group.service_name, "failover-timeout", 30_000)
+        write_program(folder, group, worker_api, replicas, load)
         worker, producer = start_worker(folder, worker_api), start(folder, producer_api, "shop.py")
         restarts = stalls = 0
         try:
             for remaining in range(failovers, -1, -1):
                 ran, deadline = notes(folder, "ran").total(), time.monotonic() + QUIET
-                while notes(folder, "ran").total() < ran + 60:
+                while notes(folder, "ran").total() < ran + 3 * load.burst / load.pause:
                     if worker.poll() is not None or time.monotonic() > deadline:
                         stalls, restarts = stalls + (worker.poll() is None), restarts + 1
                         worker.terminate()
@@ -147,7 +179,7 @@ def measure(name: str, kind: str, failovers: int, folder: Path) -> str:
                         deadline = time.monotonic() + QUIET
                     time.sleep(0.5)
                 if remaining:
-                    time.sleep(random.random())
+                    time.sleep(random.random() * max(1, load.pause))
                     fail_over(group, kind)
             (folder / "stop").touch()
             producer.wait(60)
@@ -162,8 +194,9 @@ def measure(name: str, kind: str, failovers: int, folder: Path) -> str:
     repeated = sum(count > 1 for count in notes(folder, "ran").values())
     accepted, raised = len(notes(folder, "accepted")), len(notes(folder, "raised"))
     return (
-        f"{name}, {kind}: {lost} of {accepted} accepted jobs lost, {repeated} ran twice, "
-        f"{raised} submits raised, {restarts} worker restarts ({stalls} after a stall)"
+        f"{name}, {kind}, {load_name}: {lost} of {accepted} accepted jobs lost, "
+        f"{repeated} ran twice, {raised} submits raised, "
+        f"{restarts} worker restarts ({stalls} after a stall)"
     )
 
 
@@ -173,11 +206,15 @@ def main() -> None:
     parser.add_argument("--failovers", type=int, default=20)
     parser.add_argument("--only", action="append", choices=CONTESTANTS)
     parser.add_argument("--kind", action="append", choices=["planned", "crash"])
+    parser.add_argument("--load", action="append", choices=LOADS, help="default: steady")
     options = parser.parse_args()
     top = Path(tempfile.mkdtemp(prefix="failover-"))
     print(f"logs are in {top}", flush=True)
     kinds = options.kind or ["planned", "crash"]
-    runs = [(name, kind) for name in options.only or CONTESTANTS for kind in kinds]
+    runs = list(product(options.only or CONTESTANTS, kinds, options.load or ["steady"]))
+    runs = [run for run in runs if run[2] != "chords" or CONTESTANTS[run[0]][0] != "native"]
+    if not runs:
+        parser.error("only the Celery contestants send chords")
     with ThreadPoolExecutor(len(runs)) as pool:
         results = [
             pool.submit(measure, *run, options.failovers, top / "-".join(run)) for run in runs
