@@ -211,7 +211,7 @@ def test_the_listed_keys_are_those_that_the_scripts_name():
     assert [name for name in named if not entry_for(re.sub(":$", ":x", name), entries)] == []
     stems = {re.sub("[A-Z]+", "", name) for name in entries}
     named_in_python = {"cancelled::", "receipt:", "claim:", "watcher:", "handover:", "revoked_at"}
-    named_in_python.add("replicated")
+    named_in_python |= {"replicated", "forwarder:"}
     assert {stem for stem in stems if f"'{stem}'" not in source} == named_in_python
 
 

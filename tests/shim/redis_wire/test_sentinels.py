@@ -1,6 +1,8 @@
 """A Celery deployment follows the sentinels, and honours ``min_replicas``."""
 
 from concurrent.futures import ThreadPoolExecutor
+from secrets import token_hex
+from types import SimpleNamespace
 
 import pytest
 from kombu.exceptions import OperationalError
@@ -8,9 +10,11 @@ from tests import services
 from tests.switched_redis import SwitchedRedis, calls, follow
 from tests.waiting import PATIENCE, wait_for
 
+from celery import chord
 from celery import group as celery_group
 from celery.exceptions import ImproperlyConfigured
 from taskmq.transports.redis import replication, sentinels
+from taskmq_celery.wire.redis import sentinel_pools
 
 pytestmark = pytest.mark.integration
 both_modes = pytest.mark.parametrize("lua", ["on", "off"])
@@ -78,6 +82,46 @@ def test_a_delayed_task_that_reached_only_the_old_primary_runs(site, group, lua)
     site.notes(1)
     group.switch()
     assert set(site.notes(2)) == {"delayed", "plain"}
+
+
+@both_modes
+def test_tasks_and_chords_run_although_their_producer_stays_on_the_old_primary(site, group, lua):
+    app = app_with_worker(site, settings_for(group, lua=lua))
+    old = site.app(broker_url=group.old.url, result_backend=group.old.url, taskmq_wire="celery")
+    new = site.app(broker_url=group.new.url, result_backend=group.new.url, taskmq_wire="celery")
+    app.send_task("mark", ["before"]).get(PATIENCE)
+    parts = [old.signature("mark", [number]) for number in range(3)]
+    group.switch()
+    new.send_task("mark", ["moved"]).get(PATIENCE)
+    late = old.send_task("mark", ["late"], priority=6)
+    joined = chord(parts, old.signature("mark"), app=old).delay()
+    assert [new.AsyncResult(each.id).get(PATIENCE) for each in (late, joined)] == [
+        "late",
+        [0, 1, 2],
+    ]
+    assert sorted(site.notes(7)) == ["0", "1", "2", "[0, 1, 2]", "before", "late", "moved"]
+
+
+@pytest.mark.parametrize("fault", [None, "kill", "pause"])
+def test_a_chord_part_is_counted_whether_or_not_the_old_primary_answers(
+    site, start_service, monkeypatch, fault
+):
+    monkeypatch.setattr(sentinels, "CHECK_INTERVAL", 0)
+    monkeypatch.setattr(sentinels, "CHECK_TIMEOUT", PATIENCE)
+    monkeypatch.setattr(sentinel_pools, "OLD_PRIMARY_TIMEOUT", 0.1 if fault else PATIENCE)
+    group = SwitchedRedis(start_service, password=token_hex())
+    app = site.app(**settings_for(group))
+    nested = app.GroupResult("inner", [app.AsyncResult("second")])
+    app.backend.apply_chord(("g", [app.AsyncResult("first"), nested]), None)
+    app.backend.set_chord_size("g", 2)
+    group.switch()
+    if fault:
+        getattr(group.old, fault)()
+    request = SimpleNamespace(id="first", group="g", group_index=0)
+    app.backend.on_chord_part_return(request, "SUCCESS", 1)
+    key = "celery-taskset-meta-g"
+    assert group.new.cli("ZCARD", f"{key}.j") == "1"
+    assert group.new.cli("EXISTS", key, f"{key}.s") == ("0" if fault else "2")
 
 
 @both_modes

@@ -423,6 +423,8 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
             [*arguments, chord_ttl, group_ttl, claim_ttl, token],
         )
         ready, added, size, is_claimed = count()
+        if size is None and self._restore_chord(keys[""], keys[".s"]):
+            ready, added, size, is_claimed = count()
         while can_requeue() and not is_claimed and size and ready == int(size) + int(added or 0):
             # Another worker has claimed the body. If it died, its claim will expire.
             self._sleep(CLAIM_POLL)
@@ -441,6 +443,10 @@ class RedisBackend(BaseKeyValueStoreBackend, AsyncBackendMixin):
             [keys[name] for name in (".c", ".j", ".t", ".s", ".d")],
             [token, self._chord_done_expires],
         )
+
+    def _restore_chord(self, header_key: bytes, size_key: bytes) -> bool:
+        """Look elsewhere for what the sender of a chord has stored. Returns whether it is found."""
+        return False
 
     @property
     def _chord_done_expires(self) -> int:
@@ -578,6 +584,16 @@ class SentinelBackend(RedisBackend):
             if hosts[0].get(name) is not None:
                 params[name] = hosts[0][name]
         return {**params, "hosts": hosts}
+
+    def _restore_chord(self, header_key: bytes, size_key: bytes) -> bool:
+        """Celery's producers write to the old primary until its demotion."""
+        from taskmq_celery.wire.redis.sentinel_pools import read_from_old_primary  # needs redis-py
+
+        settings = {k: v for k, v in self.connparams.items() if k != "hosts" and v is not None}
+        found = read_from_old_primary(self.client.connection_pool, settings, [header_key, size_key])
+        for key, value in found.items():  # the size comes last, since it lets the chord finish
+            self._set_chord_key(key, value)
+        return size_key in found
 
     def _get_sentinel_instance(self, **params: Any) -> Any:
         options = self._transport_options

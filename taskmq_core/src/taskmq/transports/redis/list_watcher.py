@@ -13,6 +13,7 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from msgspec.structs import replace
@@ -84,6 +85,12 @@ class ListWatcher:
                 connection.disconnect()
             raise
         self.clear = self._listener.clear
+        if watch.keys and server.sentinels is not None:
+            from .list_forwarder import start_forwarding  # imported lazily: only Sentinel needs it
+
+            forward = partial(start_forwarding, server.options, server.sentinels, watch)
+            server.sentinels.on_failover.add(forward)
+            self.on_close.append(partial(server.sentinels.on_failover.discard, forward))
         if connection is not None:
             threading.Thread(
                 target=self._run, args=(connection,), name="taskmq-lists", daemon=True

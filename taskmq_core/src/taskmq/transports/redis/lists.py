@@ -23,6 +23,7 @@ class Watch(NamedTuple):
     poll_interval: float | None = None
     """Seconds between two polls without tracking; ``None`` for the defaults."""
     has_several_queues: bool = False
+    placeholder_tag: bytes | None = None
 
 
 class Lists(msgspec.Struct, kw_only=True):
@@ -62,4 +63,5 @@ class Lists(msgspec.Struct, kw_only=True):
         """The lists of these queues, and the channels that announce their stored jobs."""
         keys = [key for queue in queues for key in self.of(queue).values()]
         channels = [server.name(f"queue:{queue}") for queue in queues]
-        return Watch(keys, channels, check_interval, poll_interval, len(queues) > 1)
+        tag = self.placeholder_tag.encode()
+        return Watch(keys, channels, check_interval, poll_interval, len(queues) > 1, tag)

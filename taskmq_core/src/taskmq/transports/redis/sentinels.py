@@ -12,9 +12,9 @@ import math
 import os
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing, suppress
-from typing import Any
+from typing import Any, NamedTuple
 
 from redis import Redis, ResponseError
 from redis.backoff import NoBackoff
@@ -43,6 +43,12 @@ MAX_ANSWER_AGE = 5.0
 log = logging.getLogger("taskmq.redis")
 
 
+class _Answer(NamedTuple):
+    primary: Address
+    epoch: int
+    """It rises with each failover, so a sentinel that has missed one reports a lower value."""
+
+
 class Sentinels:
     """The sentinels of one service. All connections of a process share one instance.
 
@@ -57,13 +63,15 @@ class Sentinels:
         self._primary: Address | None = None
         self._previous: Address | None = None
         self._asked_at = self._check_at = self._changed_at = self._drain_until = -math.inf
-        self._failures = 0
+        self._failures = self._epoch = 0
         self._was_empty = False
         self.reset_after_fork()
 
     def reset_after_fork(self) -> None:
         self._lock = threading.Lock()
         self._client: tuple[Address, Redis] | None = None
+        self.on_failover: set[Callable[[Address], None]] = set()
+        """Each gets the old primary. It must neither block nor raise."""
 
     def discover(self, timeout: float) -> Address:
         """The primary. Without a recent answer, ask the sentinels in turn, each for its share of
@@ -76,14 +84,14 @@ class Sentinels:
             client = self._connect(address, timeout / len(addresses))
             try:
                 with closing(client):
-                    primary = self._ask(client)
+                    answer = self._ask(client)
             except FAILURES as error:
                 reason = f" (last error: {error})"
                 continue
-            if primary is not None:
+            if answer is not None:
                 self._addresses = sorted(addresses, key=lambda each: each != address)
-                self._record(primary, asked_at)
-                return primary
+                self._record(answer, asked_at)
+                return answer.primary
         raise MasterNotFoundError(f"no reachable sentinel reports a master{reason}")
 
     def has_replaced(self, server: Address, *, is_consumer: bool) -> bool:
@@ -100,11 +108,16 @@ class Sentinels:
         """The old primary, for as long as consumers stay on it."""
         return self._previous if time.monotonic() < self._drain_until else None
 
+    @property
+    def replaced(self) -> Address | None:
+        """The old primary, for as long as it may not have been demoted."""
+        return self._previous if time.monotonic() < self._changed_at + MAX_DRAIN_TIME else None
+
     def note_fetch(self, count: int, limit: int) -> None:
         """A consumer has asked for ``limit`` jobs, and has got ``count``.
 
-        Jobs in a queue that was empty show that a producer still uses the old primary, as Celery's
-        do until its demotion. A backlog is no reason to stay: the new primary has it too.
+        Jobs in a queue that was empty show that a producer still uses the old primary, as those of
+        taskmq 0.4 do until its demotion. A backlog is no reason to stay: the new primary has it.
         """
         if count and self._was_empty and self.draining is not None:
             until = time.monotonic() + DRAIN_TIME
@@ -138,9 +151,11 @@ class Sentinels:
             self._client = address, self._connect(address, CHECK_TIMEOUT)
         client = self._client[1]
         with suppress(*FAILURES):
-            is_unchanged = self._primary is not None and self._named_by(client) == self._primary
-            if primary := self._primary if is_unchanged else self._ask(client):
-                self._record(primary, asked_at)
+            answer = None if self._primary is None else _Answer(self._primary, self._epoch)
+            if answer is None or self._named_by(client) != answer.primary:
+                answer = self._ask(client)
+            if answer is not None:
+                self._record(answer, asked_at)
                 return
         self._close_client()
         self._addresses = sorted(self._addresses, key=lambda each: each == address)
@@ -148,19 +163,24 @@ class Sentinels:
         if self._failures >= len(self._addresses):
             self._check_at = time.monotonic() + CHECK_BACKOFF
 
-    def _record(self, primary: Address, asked_at: float) -> None:
+    def _record(self, answer: _Answer, asked_at: float) -> None:
         if asked_at < self._asked_at:  # another thread has a newer answer
             return
-        now, previous = time.monotonic(), self._primary
-        if previous not in (None, primary):
+        now, previous, primary = time.monotonic(), self._primary, answer.primary
+        is_stale, self._epoch = answer.epoch < self._epoch, answer.epoch
+        is_recent = asked_at - self._asked_at < MAX_ANSWER_AGE
+        replaced = None if previous == primary else previous
+        if replaced is not None:
             log.info("the sentinels name %s:%d as the primary of %r", *primary, self.service)
-            is_recent = asked_at - self._asked_at < MAX_ANSWER_AGE
-            self._previous, self._changed_at = previous, now
+            self._previous, self._changed_at = replaced, now
             self._drain_until = now + DRAIN_TIME if is_recent else -math.inf
         self._primary, self._asked_at, self._failures = primary, asked_at, 0
         self._check_at = now + CHECK_INTERVAL
+        if replaced is not None and is_recent and not is_stale:
+            for callback in self.on_failover.copy():  # other threads change it
+                callback(replaced)
 
-    def _ask(self, client: Redis) -> Address | None:
+    def _ask(self, client: Redis) -> _Answer | None:
         """The primary, unless this sentinel says that it is down, or knows too few peers."""
         masters: Any = client.sentinel_masters()
         state = masters.get(self.service)
@@ -170,7 +190,9 @@ class Sentinels:
         # The sentinel that leads a failover lists the old primary until all replicas have moved.
         named = self._named_by(client) or listed
         is_down = not state["is_master"] or state["is_sdown"] or state["is_odown"]
-        return None if is_down and named == listed else named
+        if is_down and named == listed:
+            return None
+        return _Answer(named, int(state.get("config-epoch", 0)))
 
     def _named_by(self, client: Redis) -> Address | None:
         command = "SENTINEL", "GET-MASTER-ADDR-BY-NAME", self.service

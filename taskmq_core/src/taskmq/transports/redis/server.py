@@ -88,7 +88,7 @@ class Server:
     """The transport's only access to Redis."""
 
     def __init__(self, options: Options) -> None:
-        self.where = options.where
+        self.options, self.where = options, options.where
         self.namespace = options.namespace
         self.max_batch = options.max_batch
         self.uses_tls = any(each.tls for each in (options, *options.alternates))
