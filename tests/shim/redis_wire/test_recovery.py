@@ -126,6 +126,33 @@ def test_a_lease_checked_during_a_restore_is_kept(site, monkeypatch, method, arg
     assert [each.result() for each in checks] == [[LeaseStatus.HELD]]
 
 
+@pytest.mark.parametrize("is_reply_lost", [False, True])
+@pytest.mark.parametrize(("method", "arguments"), [("check", ()), ("extend", (60,))])
+def test_a_retry_whose_lease_is_checked_during_its_settlement_is_restored(
+    site, monkeypatch, method, arguments, is_reply_lost
+):
+    app = site.app()
+    step(app, "a").delay()
+    first, store, send = take(site, app, "a"), site.store(app), Server.send
+    retry = RetryLater(first, 0, FAILURE)
+
+    def check_before_the_reply(*args):
+        monkeypatch.setattr(Server, "send", send)
+        reply = send(*args)
+        assert getattr(store, method)([first], *arguments) == [LeaseStatus.LOST]
+        if is_reply_lost:
+            raise TransportUnavailable("no reply")
+        return reply
+
+    monkeypatch.setattr(Server, "send", check_before_the_reply)
+    if is_reply_lost:
+        with pytest.raises(TransportUnavailable):
+            store.settle([retry])
+    assert store.settle([retry]) == [Settled.REPEATED if is_reply_lost else Settled.DONE]
+    site.redis.flushdb()
+    assert [(each.job_id, each.attempt) for each in site.reserve(app)] == [("a", 2)]
+
+
 def test_a_delayed_task_runs(site, lose):
     app = site.app()
     step(app, "a").delay()

@@ -37,6 +37,8 @@ class Delivered:
     dependents: Sequence[str] = ()
     due_at: float | None = None
     """When it is visible again; ``None`` while it is leased."""
+    is_settling: bool = False
+    """Whether its settlement has been sent, which may end its lease before the reply arrives."""
 
 
 @dataclass(slots=True, eq=False)
@@ -85,13 +87,14 @@ class Copies:
             self.drop_successor(job_id)
         self.leased[job_id] = copy
 
-    def take_leased(self, delivery: Delivery) -> Delivered | None:
-        """Remove the copy of a delivery that has ended, unless the job was delivered again."""
+    def copy_of(self, delivery: Delivery) -> Delivered | None:
+        """The copy of a leased job, unless the job was delivered again."""
         copy = self.leased.get(delivery.job_id)
-        if copy is None or copy.delivery.token != delivery.token:
-            return None
-        del self.leased[delivery.job_id]
-        return copy
+        return copy if copy is not None and copy.delivery.token == delivery.token else None
+
+    def take_leased(self, delivery: Delivery) -> Delivered | None:
+        """Remove the copy of a delivery that has ended."""
+        return self.copy_of(delivery) and self.leased.pop(delivery.job_id)
 
     def settle(self, copy: Delivered, settlement: Settlement, step: int, now: float) -> None:
         """Update the copies after an accepted settlement."""

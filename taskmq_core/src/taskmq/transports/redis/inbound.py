@@ -149,7 +149,7 @@ class InboundStore(RedisTransport):
             arguments["failure_bytes"] = budgeted.max_bytes
             arguments["budgeted"] = {name: data is None or raw_bytes(data) for name, data in kept}
         recovery = self._recovery
-        arguments["feeding"] = recovery.feeding(settlements) or None
+        arguments["feeding"] = recovery.begin_settling(settlements) or None
         watched = self._watchers.begin(reservation)
         arguments["watch_lock"] = watched.lock
         is_lone = may_use_fast_path(settlements, reservation) and not arguments["feeding"]

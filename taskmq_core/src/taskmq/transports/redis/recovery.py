@@ -90,13 +90,16 @@ class Recovery:
             expected = self._stored_step if self._copies else 0
             return {"name": self._name, "expected": expected, "next": self._step}
 
-    def feeding(self, settlements: Sequence[Settlement]) -> list[str]:
-        """The ids of the settled jobs that have successors."""
+    def begin_settling(self, settlements: Sequence[Settlement]) -> list[str]:
+        """Keep these jobs' copies until `record`. Returns the ids of those that have successors."""
+        feeding = []
         with self._lock:
-            if not self._copies.successors:
-                return []
-            found = [self._copies.leased.get(each.delivery.job_id) for each in settlements]
-            return [copy.delivery.job_id for copy in found if copy and copy.dependents]
+            for settlement in settlements:
+                if copy := self._copies.copy_of(settlement.delivery):
+                    copy.is_settling = True
+                    if copy.dependents and self._copies.successors:
+                        feeding.append(copy.delivery.job_id)
+        return feeding
 
     def record(
         self,
@@ -213,7 +216,8 @@ class Recovery:
             if self._restorations != before:
                 statuses = ask()
             for delivery, status in zip(deliveries, statuses, strict=True):
-                if status is LeaseStatus.LOST:
+                copy = self._copies.copy_of(delivery)
+                if status is LeaseStatus.LOST and copy and not copy.is_settling:
                     self._copies.take_leased(delivery)
         return statuses
 
