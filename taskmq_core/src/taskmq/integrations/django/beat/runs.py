@@ -98,9 +98,8 @@ def next_run(row: PeriodicTask, app: App) -> datetime.datetime | None:
     if row.clocked:
         instant: datetime.datetime = row.clocked.clocked_time
         if instant.tzinfo is None and isinstance(app, ConvertedApp):
-            instant = instant.replace(
-                tzinfo=datetime.timezone.utc
-            )  # as django-celery-beat reads it
+            # django-celery-beat reads it as UTC.
+            instant = instant.replace(tzinfo=datetime.timezone.utc)
         instant = in_utc(instant)
         return max(instant, start or instant)
     raise ConfigError(NO_SOLAR if row.solar else "it has no interval, crontab or clock time")
