@@ -29,15 +29,10 @@ from .client import decorators
 from .client.adoption import INCLUDED, set_adopter
 from .client.async_submit import runs_blocking_code, submit_on_loop
 from .client.capability_checks import check_required, check_tasks_and_queues
-from .client.decorators import (
-    BoundTaskDecorator,
-    TaskBase,
-    TaskDecorator,
-    apply_default_base,
-    task_of,
-)
+from .client.decorators import BoundTaskDecorator, TaskDecorator
 from .client.enqueue import store_jobs
 from .client.envelope_builder import EnvelopeBuilder
+from .client.function_tasks import TaskBase, apply_default_base, task_of
 from .client.job_limits import with_current_limits
 from .client.optional_stores import (
     make_cipher,

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 from _taskmq_first_use import SetupLock
 
 from .app import App
-from .client.decorators import TaskBase
+from .client.function_tasks import TaskBase
 from .client.routing import Router, Routing
 from .config import Config
 

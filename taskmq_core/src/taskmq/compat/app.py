@@ -12,7 +12,7 @@ from typing import Any, TypeVar, cast
 from _taskmq_first_use import cached_property
 from taskmq.call import Call
 from taskmq.client.adoption import adopter, set_adopter
-from taskmq.client.decorators import TaskBase, apply_default_base
+from taskmq.client.function_tasks import TaskBase, apply_default_base
 from taskmq.context import TaskContext
 from taskmq.errors import ConfigError
 from taskmq.execution.foreign_jobs import ForeignJobs, celery_jobs

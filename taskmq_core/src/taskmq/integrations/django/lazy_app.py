@@ -17,7 +17,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from taskmq import Config
 from taskmq.call import Call
-from taskmq.client.decorators import TaskBase
+from taskmq.client.function_tasks import TaskBase
 from taskmq.client.prepared_submit import PreparedSubmit
 from taskmq.client.routing import Router
 from taskmq.client.step_hooks import AfterCommit

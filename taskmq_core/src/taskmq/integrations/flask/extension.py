@@ -12,7 +12,7 @@ from flask import Flask, current_app, has_app_context
 from werkzeug.local import LocalProxy
 
 from taskmq import App, Config, ConfigError, Middleware
-from taskmq.client.decorators import TaskBase
+from taskmq.client.function_tasks import TaskBase
 from taskmq.client.routing import Routing
 from taskmq.codec import Codec
 from taskmq.hooks import WorkerHook
