@@ -2,9 +2,9 @@
 
 Seconds depend on the machine, and on who else uses it. How often the store is called, how many
 statements or commands that is, and how many Python functions are called on the way, does not: the
-clock stands still, and one thread does all the work. The ceilings are a few per cent above what was
-counted when they were set, on Python 3.11. Lower a ceiling when its cost falls, and give a reason
-when you raise one.
+clock stands still, and one thread does all the work. The ceilings on store calls and statements are
+tight. Those on Python calls are a quarter above the count on Python 3.11: they catch a large
+regression, and are no reason to inline a function. Give a reason when you raise a ceiling.
 """
 
 from __future__ import annotations
@@ -207,32 +207,32 @@ def measured(store: Store) -> dict[str, Cost]:
 
 CEILINGS = {
     "memory": {
-        "submit": Cost(62, 1, 1),
-        "run": Cost(85, 0.018, 0.018),
-        "submit_many": Cost(14.4, 0.001, 0.001),
-        "submit_workflow": Cost(36, 0.002, 0.002),
-        "run_workflow": Cost(90, 0.018, 0.018),
+        "submit": Cost(77, 1, 1),
+        "run": Cost(103, 0.018, 0.018),
+        "submit_many": Cost(18, 0.001, 0.001),
+        "submit_workflow": Cost(44, 0.002, 0.002),
+        "run_workflow": Cost(110, 0.018, 0.018),
     },
     "sqlite": {
-        "submit": Cost(40, 1, 1.1),
-        "run": Cost(30, 0.018, 0.3),
-        "submit_many": Cost(1.2, 0.001, 0.01),
-        "submit_workflow": Cost(32, 0.002, 1.1),
-        "run_workflow": Cost(33, 0.018, 3.6),
+        "submit": Cost(49, 1, 1.1),
+        "run": Cost(37, 0.018, 0.3),
+        "submit_many": Cost(1.4, 0.001, 0.01),
+        "submit_workflow": Cost(39, 0.002, 1.1),
+        "run_workflow": Cost(42, 0.018, 3.6),
     },
     "redis": {
-        "submit": Cost(78, 1, 11),  # two of the commands are for the receipt
-        "run": Cost(31, 0.018, 2.3),  # one is HSTRLEN, which bounds a batch in bytes
+        "submit": Cost(97, 1, 11),  # two of the commands are for the receipt
+        "run": Cost(38, 0.018, 2.3),  # one is HSTRLEN, which bounds a batch in bytes
         "submit_many": Cost(1.4, 0.001, 0.02),
-        "submit_workflow": Cost(26, 0.002, 0.03),
-        "run_workflow": Cost(35, 0.018, 3.4),
+        "submit_workflow": Cost(31, 0.002, 0.03),
+        "run_workflow": Cost(44, 0.018, 3.4),
     },
     "postgres": {
-        "submit": Cost(93, 1, 1),  # one call asks whether a pooler was found
-        "run": Cost(30, 0.018, 0.018),
-        "submit_many": Cost(1.4, 0.001, 0.001),
-        "submit_workflow": Cost(25, 0.002, 0.002),
-        "run_workflow": Cost(35, 0.018, 0.018),
+        "submit": Cost(116, 1, 1),
+        "run": Cost(37, 0.018, 0.018),
+        "submit_many": Cost(1.5, 0.001, 0.001),
+        "submit_workflow": Cost(30, 0.002, 0.002),
+        "run_workflow": Cost(42, 0.018, 0.018),
     },
 }
 
@@ -251,11 +251,9 @@ def test_job_cost_stays_within_its_budget(store: Store, request: pytest.FixtureR
 
 def test_celery_task_cost_stays_within_its_budget(redis_url: str) -> None:
     """Functions of Python for each ``delay``, of the shim, the engine and the driver; then for each
-    run. A quarter of ``delay`` goes to the receipt, the connection limit and the check for a
-    connection that was cut while idle. Three calls are to helpers shared with RabbitMQ, and
-    three follow a failover."""
+    run."""
     sent, ran = measured_apart(redis_url, JOBS)
-    assert (sent <= 113, ran <= 127) == (True, True), (sent, ran)
+    assert (sent <= 128, ran <= 158) == (True, True), (sent, ran)
 
 
 def test_celery_task_cost_with_a_stored_result_stays_within_its_budget(
@@ -265,7 +263,7 @@ def test_celery_task_cost_with_a_stored_result_stays_within_its_budget(
     redis_server.cli("CONFIG", "RESETSTAT")
     main, ran = measured_apart(redis_url, JOBS, "with_results")
     asked = calls_of(redis_server)
-    assert (main <= 35, ran <= 180) == (True, True), (main, ran, asked)
+    assert (main <= 44, ran <= 224) == (True, True), (main, ran, asked)
     assert asked["eval"] + asked["evalsha"] < JOBS + 20  # one for each publish
     # The publish: EVAL, with LPUSH and the receipt's GET and SET. Then RPOP, SET and two PUBLISH.
     assert sum(asked.values()) / JOBS < 8.6

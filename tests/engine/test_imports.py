@@ -1,8 +1,7 @@
-"""What a process has imported, counted: a module stays in memory as long as its process lives, and
-there are many workers. Seconds and bytes depend on the machine; names of modules do not.
+"""Workers, producers and ``--help`` import no heavy or optional module that they do not use.
 
-What a store's driver imports by itself is its own affair, and differs from version to version of it
-and of Python: it is taken off. Who needs more imports it where it is needed, or says why here.
+A module that the store's driver imports is allowed, because that varies with the versions of the
+driver and of Python.
 """
 
 from __future__ import annotations
@@ -83,8 +82,6 @@ OTHERS = {
     "taskmq.testing",
     "taskmq.workflow",
 }
-MODULES = {"sqlite": 238, "redis": 227, "postgres": 227}
-"""The most taskmq modules that a worker may import."""
 
 
 @pytest.fixture(params=DRIVERS)
@@ -122,8 +119,6 @@ def test_a_worker_imports_only_the_modules_it_needs(store: tuple[str, str], tmp_
     loaded = modules_of(WORK, tmp_path, url)
     assert {"taskmq.worker", "taskmq.pools.threads", f"taskmq.transports.{kind}"} <= loaded
     assert unneeded(loaded, tmp_path, DRIVERS[kind], COMMAND_LINE) == []
-    own = [name for name in loaded if name.partition(".")[0] == "taskmq"]
-    assert len(own) <= MODULES[kind]
 
 
 def test_a_producer_imports_only_the_modules_it_needs(

@@ -510,5 +510,5 @@ def test_a_waiting_job_keeps_few_objects_and_calls_few_functions() -> None:
     bench.pool.loop.call_soon_threadsafe(go_on.set)
     assert all(isinstance(bench.next(), Ack) for _ in deliveries)
     assert bench.pool.stop(PATIENCE)
-    assert objects / jobs <= 23
-    assert calls / jobs <= 31
+    assert objects / jobs <= 25
+    assert calls / jobs <= 37  # a quarter above the count

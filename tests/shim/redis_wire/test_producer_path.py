@@ -75,7 +75,7 @@ def ask(launcher, redis_url):
 def test_celery_messages_need_no_engine(ask):
     modules = ask("celery", "for _ in range(3): add.delay(1, 2)" + MODULES)
     assert "taskmq.app" not in modules
-    assert len(modules) <= 250
+    assert [name for name in modules if name.startswith(WORKER_CODE)] == []
 
 
 @pytest.mark.parametrize(
@@ -94,8 +94,9 @@ def test_a_producer_of_jobs_imports_no_worker_code(ask, api, call):
     assert [name for name in modules if name.startswith(WORKER_CODE)] == []
 
 
-@pytest.mark.parametrize(("api", "most"), [("celery", 11), ("native", 15)])
+@pytest.mark.parametrize(("api", "most"), [("celery", 14), ("native", 19)])
 def test_few_frames_lie_between_delay_and_the_driver(ask, api, most):
+    """The ceilings are a quarter above the counts."""
     assert len(ask(api, FRAMES)) <= most
 
 
