@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, Protocol, TypeVar
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Generic, NamedTuple, ParamSpec, Protocol, TypeVar
 
 import msgspec
 
 from .envelope import Dependency, Envelope, RunIf
-from .model.options import NO_OPTIONS, Options, When, instant
+from .model.options import NO_OPTIONS, OPTION_NAMES, CallOptions, Options, When, instant
 from .support.celery_words import explain_attributes
 
 if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
     from .middleware import PendingSubmit
     from .model.limits import Capacity
     from .model.policy import TaskPolicy
@@ -22,16 +24,19 @@ if TYPE_CHECKING:
 __all__ = [
     "NO_OPTIONS",
     "Call",
+    "CallOptions",
     "Expandable",
     "Extension",
     "Options",
     "Partial",
     "Pattern",
     "Replacement",
+    "TaskWithOptions",
     "When",
     "instant",
 ]
 
+P = ParamSpec("P")
 R = TypeVar("R")
 
 
@@ -97,12 +102,9 @@ class Call(msgspec.Struct, Generic[R], frozen=True):
     excluded: tuple[str, ...] = ()
     """The ids of jobs that a unique call must not be merged into."""
 
-    def options(self, **options: Any) -> Call[R]:
+    def options(self, **options: Unpack[CallOptions]) -> Call[R]:
         """A copy with these options changed. Raises `ConfigError` for an unknown one."""
-        checked = Options.of(options)
-        if "after" in options:  # it may be an iterator
-            options["after"] = checked.after
-        return msgspec.structs.replace(self, with_=replace(self.with_, **options))
+        return msgspec.structs.replace(self, with_=self.with_.changed(options))
 
     def with_arguments(self, /, *args: Any, **kwargs: Any) -> Call[R]:
         """A copy with these arguments instead of its own."""
@@ -128,7 +130,7 @@ class Partial(Generic[R]):
 
     call: Call[R]
 
-    def options(self, **options: Any) -> Partial[R]:
+    def options(self, **options: Unpack[CallOptions]) -> Partial[R]:
         """A copy with these options changed; see `Call.options`."""
         return Partial(self.call.options(**options))
 
@@ -145,3 +147,45 @@ class Partial(Generic[R]):
     async def asubmit(self, *, connection: object | None = None) -> Result[R]:
         """`submit` for asyncio callers."""
         return await self.complete().asubmit(connection=connection)
+
+
+@explain_attributes("call")
+class TaskWithOptions(Generic[P, R]):
+    """A task and options for its jobs. Made by `Task.options`; it can be kept and used again.
+
+    >>> send.options(queue="email", eta="5m").delay("a@b.com")
+
+    All arguments of `delay` go to the task. To join a transaction, write
+    ``.call(...).submit(connection=...)``.
+    """
+
+    __slots__ = ("_options", "_task")
+
+    def __init__(self, task: Task[P, R], options: Options) -> None:
+        self._task = task
+        self._options = options
+
+    def options(self, **options: Unpack[CallOptions]) -> TaskWithOptions[P, R]:
+        """A copy with these options changed. Raises `ConfigError` for an unknown one."""
+        return TaskWithOptions(self._task, self._options.changed(options))
+
+    def call(self, *args: P.args, **kwargs: P.kwargs) -> Call[R]:
+        """Build a `Call` with these options. Raises ``TypeError`` if the arguments do not match
+        the signature."""
+        call = self._task.call(*args, **kwargs)
+        options = self._options
+        if call.with_ is not NO_OPTIONS:  # The task's class overrides `call`, and sets some.
+            values = {name: getattr(options, name) for name in OPTION_NAMES}
+            options = call.with_.changed({k: v for k, v in values.items() if v is not None})
+        return msgspec.structs.replace(call, with_=options)
+
+    def delay(self, *args: P.args, **kwargs: P.kwargs) -> Result[R]:
+        """Store a job with these options; see `taskmq.Task.submit` for what it raises."""
+        return self.call(*args, **kwargs).submit()
+
+    async def adelay(self, *args: P.args, **kwargs: P.kwargs) -> Result[R]:
+        """`delay` for asyncio callers."""
+        return await self.call(*args, **kwargs).asubmit()
+
+    def __repr__(self) -> str:
+        return f"<task {self._task.name} with options>"

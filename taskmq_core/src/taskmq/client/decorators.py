@@ -3,23 +3,44 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Coroutine
-from typing import Any, Concatenate, Literal, ParamSpec, Protocol, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Protocol, TypeVar, overload
 
+from taskmq.context import TaskContext
+from taskmq.model.task_options import PolicyOptions
+from taskmq.states import JobState
 from taskmq.tasks import CoroutineTask, FunctionTask
 
 from .adoption import announce
 from .function_tasks import TaskBase, task_of
 
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
 __all__ = [
     "BoundTaskDecorator",
     "TaskBase",
     "TaskDecorator",
+    "TaskOptions",
     "task",
     "task_of",
 ]
 
 P = ParamSpec("P")
 R = TypeVar("R")
+
+
+class TaskOptions(PolicyOptions, total=False):
+    """The keywords of ``@app.task(...)`` and ``@task(...)``, besides ``bind``, ``name`` and
+    ``base``. A hook is a plain or ``async def`` function with the parameters of the `Task` method
+    of that name, including the task itself."""
+
+    serializer: str | None
+    before_start: Callable[[Any, TaskContext], object]
+    on_success: Callable[[Any, TaskContext, Any], object]
+    on_failure: Callable[[Any, TaskContext, Any], object]
+    on_retry: Callable[[Any, TaskContext, Any], object]
+    on_lost: Callable[[Any, TaskContext, Any], object]
+    after_return: Callable[[Any, TaskContext, JobState], object]
 
 
 class TaskDecorator(Protocol):
@@ -58,7 +79,7 @@ def task(
     bind: Literal[False] = False,
     name: str | None = None,
     base: TaskBase | None = None,
-    **policy: Any,
+    **policy: Unpack[TaskOptions],
 ) -> TaskDecorator: ...
 
 
@@ -68,7 +89,20 @@ def task(
     bind: Literal[True],
     name: str | None = None,
     base: TaskBase | None = None,
-    **policy: Any,
+    **policy: Unpack[TaskOptions],
+) -> BoundTaskDecorator: ...
+
+
+# A base class can declare options of its own, so any name is accepted with one.
+@overload
+def task(
+    *, bind: Literal[False] = False, name: str | None = None, base: TaskBase | None, **policy: Any
+) -> TaskDecorator: ...
+
+
+@overload
+def task(
+    *, bind: Literal[True], name: str | None = None, base: TaskBase | None, **policy: Any
 ) -> BoundTaskDecorator: ...
 
 

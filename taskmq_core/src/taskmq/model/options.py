@@ -5,10 +5,11 @@ from __future__ import annotations
 import datetime
 import time
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from operator import attrgetter
-from typing import Any, Literal, Protocol, Union, get_args, runtime_checkable
+from typing import Any, Literal, Protocol, TypeAlias, TypedDict, Union, get_args, runtime_checkable
 
+from taskmq.durations import Duration
 from taskmq.envelope import AckPolicy
 from taskmq.errors import ConfigError
 from taskmq.support.celery_words import suggestion
@@ -29,7 +30,16 @@ from taskmq.support.validation import (
 )
 from taskmq.support.warn_once import warn_once
 
-__all__ = ["DURATIONS", "FROM_READY", "NO_OPTIONS", "OPTION_NAMES", "Options", "When", "instant"]
+__all__ = [
+    "DURATIONS",
+    "FROM_READY",
+    "NO_OPTIONS",
+    "OPTION_NAMES",
+    "CallOptions",
+    "Options",
+    "When",
+    "instant",
+]
 
 When = Union[float, str, datetime.timedelta, datetime.datetime]  # noqa: UP007  # evaluated on 3.10
 """A duration from now, or an instant (a timezone-aware datetime)."""
@@ -89,6 +99,10 @@ class _Handle(Protocol):
     def _awaited_id(self) -> str: ...
 
 
+EarlierJobs: TypeAlias = "str | _Handle | Iterable[EarlierJobs]"
+"""The ids or handles of submitted jobs."""
+
+
 def _job_ids(given: object) -> tuple[str, ...]:
     """The ids in a value of ``after``: an id, a handle, or an iterable of them."""
     if isinstance(given, _Handle):
@@ -129,6 +143,35 @@ _CHECKS: tuple[tuple[str, Check], ...] = (
     ("dedup", text),
     ("dedup_ttl", positive),
 )
+
+
+class CallOptions(TypedDict, total=False):
+    """The keywords of ``.options()``. `Options` describes them, and a test keeps the two equal."""
+
+    queue: str | None
+    eta: When | None
+    expires: When | None
+    timeout: Duration | None
+    hard_timeout: Duration | None
+    priority: int | None
+    key: str | None
+    key_ttl: Duration | None
+    headers: Mapping[str, Any] | None
+    ack: AckPolicy | None
+    max_attempts: int | None
+    max_deliveries: int | None
+    store_result: bool | None
+    result_ttl: Duration | None
+    codec: str | None
+    id: str | None
+    trace: Mapping[str, str] | None
+    rate_key: str | None
+    concurrency_key: str | None
+    fair_key: str | None
+    unique: str | Literal[False] | None
+    dedup: str | None
+    dedup_ttl: Duration | None
+    after: EarlierJobs | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -192,10 +235,24 @@ class Options:
     def of(cls, options: Mapping[str, Any]) -> Options:
         """Build options from a mapping. Raises `ConfigError`, with a suggestion, for an unknown
         name."""
-        for name in options:
-            if name not in OPTION_NAMES:
-                raise ConfigError(f"no option {name!r}{suggestion('option', name, OPTION_NAMES)}")
+        _check_names(options)
         return cls(**options)
+
+    def changed(self, options: Mapping[str, Any]) -> Options:
+        """A copy with these options instead of its own. Raises `ConfigError` like `of`."""
+        _check_names(options)
+        return replace(self, **options)
+
+
+def _check_names(names: Iterable[str]) -> None:
+    for name in names:
+        if name == "connection":
+            raise ConfigError(
+                "no option 'connection'; give it when you submit: "
+                "task.call(...).options(...).submit(connection=...)"
+            )
+        if name not in OPTION_NAMES:
+            raise ConfigError(f"no option {name!r}{suggestion('option', name, OPTION_NAMES)}")
 
 
 _checked_values = attrgetter(*(name for name, _ in _CHECKS))
