@@ -26,6 +26,8 @@ MOVED = {
     "taskmq.aside": "taskmq.support.to_thread",
     "taskmq.builtin": "taskmq.execution.builtin_tasks",
     "taskmq.checks": "taskmq.support.validation",
+    "taskmq.client.pool_settings": "taskmq.client.released_hooks",
+    "taskmq.client.step_hooks": "taskmq.client.released_hooks",
     "taskmq.conversion": "taskmq.model.argument_conversion",
     "taskmq.deadletters": "taskmq.admin.dead_letters",
     "taskmq.demands": "taskmq.client.capability_checks",
@@ -74,6 +76,11 @@ MOVED = {
 """The new name of each module."""
 
 RENAMED = {
+    "taskmq.client.pool_settings": {"PoolSettings": "ReleasedHooks"},
+    "taskmq.client.step_hooks": {
+        "AfterCommit": "taskmq.client.front_end:AfterCommit",
+        "StepHooks": "ReleasedHooks",
+    },
     "taskmq.dedup": {"dedup_of": "taskmq.client.job_limits:dedup_of"},
     "taskmq.demands": {
         "refuse_jobs": "check_jobs",

@@ -19,7 +19,6 @@ from types import ModuleType
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
 from _taskmq_first_use import SetupLock, cached_property
-from _taskmq_releases import Conf
 
 from ._extension_points import LOAD_HOOKS, NAMED_SINKS, SENTRY_HOOKS
 from .admin.dead_letters import DeadLetterBox
@@ -42,21 +41,20 @@ from .client.optional_stores import (
     view_for_handles,
     with_encryption,
 )
-from .client.pool_settings import PoolSettings
 from .client.registry import Registry
+from .client.released_hooks import ReleasedHooks
 from .client.result_watcher import ResultWatcher
 from .client.retry_policies import resolve_retry
 from .client.routing import Router, Routing
-from .client.step_hooks import StepHooks
 from .clock import Clock, SystemClock
 from .codec import Codec, CodecRegistry
 from .config import DEFAULT_TRANSPORT, Config
-from .context import TaskContext, current_task
+from .context import TaskContext
 from .envelope import Envelope, Sealed, decode_arguments, has_arguments
 from .errors import ConfigError, TransportError
 from .events import AttachedSink, Emitter, EventSink, JsonLinesSink
 from .execution.builtin_tasks import builtin_tasks
-from .execution.foreign_jobs import ForeignJobs, celery_jobs
+from .execution.foreign_jobs import ForeignJobs
 from .hooks import WorkerHook
 from .middleware import Middleware, MiddlewareChain
 from .model import progress
@@ -74,6 +72,8 @@ from .tasks import CoroutineTask, FunctionTask, Task
 from .transport import Capabilities, Delivery, Transport
 
 if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
     from .client.default_store import DefaultStoreWatch
     from .client.loop_sessions import LoopSession, LoopSessions
     from .outbox import Outbox
@@ -94,7 +94,7 @@ AnyTask = TypeVar("AnyTask", bound=Task[..., Any])
 
 
 @explain_attributes("app")
-class App(QueueOperations, PoolSettings, StepHooks):
+class App(QueueOperations, ReleasedHooks):
     """A program's tasks and the store that holds their jobs. A process can have several apps.
 
     No connection is opened until the first job is submitted or read. Without ``config``, settings
@@ -114,6 +114,19 @@ class App(QueueOperations, PoolSettings, StepHooks):
     >>> @app.task(queue="email")
     ... def send(to: str) -> str: ...
     """
+
+    host_loop: AbstractEventLoop | None = None
+    """The event loop of the web application that is running in this process, if any. Eager mode and
+    the asyncio pool run ``async def`` tasks on it, so that they can share its connections."""
+
+    child_index: int | None = None
+    """In a child of the processes pool: its slot, counted from 0."""
+    send_to_worker: Callable[[bytes], None] | None = None
+    """In a child: passes a message about the running job to `WorkerHook.on_child_message`."""
+    keep_outcome: Callable[[TaskContext, object, bytes], None] | None = None
+    """In a child: takes the value or exception with which the running job is about to end. If the
+    child then dies or is killed, the job is settled with that, and `WorkerHook.on_child_message`
+    gets the bytes, unless they are empty. The task's hooks are called for this outcome too."""
 
     @explain_keywords
     def __init__(
@@ -276,16 +289,13 @@ class App(QueueOperations, PoolSettings, StepHooks):
         if not hasattr(made, "policy"):
             raise ConfigError(f"{type(made).__name__}.__init__ must call super().__init__()")
         if made.is_free_for(self):
-            resolve_retry(made, self._retry_policies, must_exist=not self.reads_settings_later)
+            has_settings = not self._front_end.reads_settings_later
+            resolve_retry(made, self._retry_policies, must_exist=has_settings)
             self.tasks.add(made)
             if self._adopts:
                 apply_default_base(made, self._base)
         made.bind(self)
         return made
-
-    def _request_of(self, task: Task[..., Any]) -> TaskContext:
-        """The value of `Task.request`."""
-        return current_task()
 
     def include(self, *modules: str | ModuleType) -> None:
         """Import modules and register every app-less ``@task`` in them.
@@ -327,39 +337,24 @@ class App(QueueOperations, PoolSettings, StepHooks):
             from .transactions.watch import track_sessions
 
             track_sessions()
-        policies = self.config.retry_policies if self.reads_settings_later else self._retry_policies
+        is_late = self._front_end.reads_settings_later
+        policies = self.config.retry_policies if is_late else self._retry_policies
         for task in self.tasks:
             resolve_retry(task, policies, must_exist=True)
             if task.policy.codec is not None:
                 self.codecs.want(task.policy.codec)
         if self._wants_foreign:
             self._wants_foreign = False
-            self.foreign = self._foreign_jobs()
+            self.foreign = self._front_end.foreign_jobs()
             if self.foreign is not None:
                 self.foreign.prepare()
             is_broker = self.config.transport.startswith(("amqp", "redis", "unix"))
             if self.foreign and is_broker and not self._given:
                 self.close()  # An open store does not read Celery's queues.
 
-    def _foreign_jobs(self) -> ForeignJobs[Task[..., Any]] | None:
-        return celery_jobs(self)
-
-    def foreign_task(self, name: str) -> Task[..., Any] | None:
-        """A stand-in through which schedules submit a task that no native worker runs. For
-        subclasses."""
-        return None
-
     def default_worker_queues(self) -> tuple[str, ...]:
         """The queues of a worker that is given none."""
         return self.queues()
-
-    def _celery_settings(self) -> Conf | None:
-        """The settings under Celery's names, if the app has them."""
-        return None
-
-    def _limits_left_to_workers(self) -> tuple[float | None, float | None] | None:
-        """The soft and the hard time limit, if workers apply them instead of the sender."""
-        return None
 
     def queues(self) -> tuple[str, ...]:
         """Return the default queue, the declared queues, and those named by tasks and router
@@ -407,8 +402,8 @@ class App(QueueOperations, PoolSettings, StepHooks):
     def detect_sentry(self) -> None:
         """Start to report to Sentry if the program has initialized it. That can happen at any
         time, so this is called before each submit and each run."""
-        if self.awaits_sentry and "sentry_sdk" in sys.modules:
-            self.awaits_sentry = not all(attach(self) for attach in SENTRY_HOOKS)
+        if "sentry_sdk" in sys.modules and self._front_end.awaits_sentry:
+            self._front_end.awaits_sentry = not all(attach(self) for attach in SENTRY_HOOKS)
 
     def load_plugins(self, *modules: str | ModuleType | Iterable[str | ModuleType]) -> None:
         """Load plugin modules that have no entry point. Each must define ``register(plugins)``.
@@ -469,14 +464,6 @@ class App(QueueOperations, PoolSettings, StepHooks):
             task = FunctionTask(lambda *args, **kwargs: None, name=name)
             task.bind(self)
         return Call(task, args, kwargs)
-
-    def _refresh_settings(self) -> None:
-        """Apply changed settings before a submit. For subclasses whose settings can change."""
-
-    def implicit_connection(self) -> object | None:
-        """The connection whose transaction a submit joins without ``connection=``. For subclasses
-        that know their framework's transactions."""
-        return None
 
     @loop_safe
     def submit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
@@ -679,7 +666,7 @@ class App(QueueOperations, PoolSettings, StepHooks):
         except ConfigError:
             transport.close()
             raise
-        if self.config.transport is DEFAULT_TRANSPORT and self.explains_mistakes:
+        if self.config.transport is DEFAULT_TRANSPORT and self._front_end.explains_mistakes:
             from .client.default_store import DefaultStoreWatch  # most apps name a store
 
             self.default_store = DefaultStoreWatch(transport)

@@ -32,7 +32,7 @@ from .values import encode_arguments
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
-    from taskmq.client.step_hooks import AfterCommit
+    from taskmq.client.front_end import AfterCommit
     from taskmq.records import JobRecord
 
 __all__ = ["EngineApp"]

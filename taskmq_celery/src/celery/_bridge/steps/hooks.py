@@ -15,7 +15,7 @@ from taskmq_celery.wire.mode import is_signed
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
-    from taskmq.client.step_hooks import AfterCommit
+    from taskmq.client.front_end import AfterCommit
     from taskmq.records import JobRecord, Loss
     from taskmq.steps.journal import Journal
 

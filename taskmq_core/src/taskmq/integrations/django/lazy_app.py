@@ -17,10 +17,10 @@ from django.utils.module_loading import autodiscover_modules
 
 from taskmq import Config
 from taskmq.call import Call
+from taskmq.client.front_end import AfterCommit
 from taskmq.client.function_tasks import TaskBase
 from taskmq.client.prepared_submit import PreparedSubmit
 from taskmq.client.routing import Router
-from taskmq.client.step_hooks import AfterCommit
 from taskmq.errors import TransportError
 from taskmq.lazy_app import LazyApp
 from taskmq.model import aliases

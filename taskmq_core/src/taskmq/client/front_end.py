@@ -1,0 +1,233 @@
+"""`FrontEnd`: the switches and hooks through which another API adapts the engine."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any, Literal
+
+from _taskmq_releases import Conf
+from taskmq.batching import batch_policy_of
+from taskmq.call import Call
+from taskmq.context import TaskContext, current_task
+from taskmq.envelope import Envelope
+from taskmq.errors import SoftTimeLimit, StepError
+from taskmq.execution.foreign_jobs import ForeignJobs, celery_jobs
+from taskmq.model.failures import describe
+from taskmq.model.ordered_children import as_children
+from taskmq.records import Dropped, Failure, JobRecord, Loss
+from taskmq.result import Result
+from taskmq.states import TERMINAL
+from taskmq.tasks import Task
+from taskmq.transport import Delivery, Settlement
+
+from .chain_result import ChainResult
+from .prepared_submit import PreparedSubmit
+
+if TYPE_CHECKING:
+    from taskmq.app import App
+    from taskmq.execution.outcome_publisher import OutcomePublisher
+    from taskmq.steps.journal import Journal
+
+__all__ = ["AfterCommit", "FrontEnd"]
+
+AfterCommit = Callable[[Callable[[], object]], None]
+"""Has its argument called once the caller's transaction has committed."""
+
+
+class FrontEnd:
+    """The behaviour of the native API. Celery's API and the integrations supply subclasses.
+
+    An app names its subclass in ``_front_end_class``, and the engine reads ``app._front_end``.
+    Assign there to change a switch of one app. Read there too, also in a subclass: only that view
+    includes assignments and the program's overrides.
+
+    >>> class Quiet(FrontEnd):
+    ...     explains_mistakes = False
+    >>> class QuietApp(App):
+    ...     _front_end_class = Quiet
+    """
+
+    def __init__(self, app: App) -> None:
+        self.app = app
+
+    # -- settings and tasks ------------------------------------------------------------------
+
+    reads_settings_later = False
+    """Whether tasks can be registered before the app has its real settings."""
+
+    explains_mistakes = True
+    """Whether the app warns of mistakes in the use of the native API, and says why a wait timed
+    out."""
+
+    has_native_tasks = True
+    """Whether SQL can submit the tasks, and ``on_failure`` is also called outside of attempts."""
+
+    converts_plain_arguments = True
+    """Whether ``"3"`` becomes 3 for an ``int`` parameter. Celery passes values unchanged."""
+
+    def refresh_settings(self) -> None:
+        """Apply changed settings before a submit."""
+
+    def celery_settings(self) -> Conf | None:
+        """The settings under Celery's names, if the app has them."""
+        return None
+
+    def request_of(self, task: Task[..., Any]) -> TaskContext:
+        """The value of `Task.request`."""
+        return current_task()
+
+    def foreign_jobs(self) -> ForeignJobs[Task[..., Any]] | None:
+        """The runner of leftover Celery jobs. `App.load` asks if ``config.drain_celery`` is on."""
+        return celery_jobs(self.app)
+
+    def foreign_task(self, name: str) -> Task[..., Any] | None:
+        """A stand-in through which schedules submit a task that no native worker runs."""
+        return None
+
+    # -- submitting --------------------------------------------------------------------------
+
+    reuses_revoked_ids = True
+    """Whether a call replaces a revoked job with its id."""
+
+    def implicit_connection(self) -> object | None:
+        """The connection whose transaction a submit joins without ``connection=``."""
+        return None
+
+    # -- running jobs ------------------------------------------------------------------------
+
+    soft_limit_error: Callable[[str], Exception] = SoftTimeLimit
+    """Builds the exception raised in a task that exceeds its ``timeout``."""
+
+    interrupts_coroutines = True
+    """Whether the asyncio pool cancels a task at its ``timeout``, on any revocation and when its
+    lease is lost. If not, tasks enforce their own limits. They are cancelled only by ``terminate``,
+    a shutdown and `kills_jobs_without_lease`, and the ``CancelledError`` holds the cause."""
+
+    masks_logs = True
+    """Whether the log records of jobs are masked."""
+
+    waits_out_outages = True
+    """Whether a job's store calls wait for an unreachable store."""
+
+    eager_result_codec: str | None = None
+    """In eager mode, the codec of every result, in place of the job's own."""
+
+    outcome_publisher: OutcomePublisher | None = None
+    """If it is set, handles show a job's outcome before the hooks that follow its run."""
+
+    awaits_sentry = True
+    """Whether `App.detect_sentry` still looks for Sentry. It is off if Sentry sees the jobs in
+    another way."""
+
+    report_endings: Callable[[Sequence[Settlement | Dropped]], None] | None = None
+    """Set by the Sentry integration. A worker calls it with the settlements that the store has
+    accepted, and with the jobs that the store has ended."""
+
+    def limits_left_to_workers(self) -> tuple[float | None, float | None] | None:
+        """The soft and the hard time limit, if workers apply them instead of the sender."""
+        return None
+
+    def failure_of(self, error: BaseException, envelope: Envelope) -> Failure:
+        """What the store keeps of an exception that a job has raised."""
+        return describe(error)
+
+    # -- the processes pool ------------------------------------------------------------------
+
+    survives_fork_server = True
+    """Whether the worker replaces a fork server that got SIGKILL. If not, it kills itself too."""
+
+    kills_jobs_without_lease = False
+    """Whether a job that has lost its lease, and so may run elsewhere, is killed."""
+
+    overlaps_children = True
+    """Whether a child's replacement may start, with the same index, before that child exits."""
+
+    hard_limit_grace = 0.0
+    """Seconds between SIGTERM and SIGKILL at a ``hard_timeout``. With 0 there is no SIGTERM."""
+
+    kills_after_sigterm = True
+    """Whether SIGKILL follows if `termination_signal` is SIGTERM and the job goes on."""
+
+    child_start_timeout: float | None = None
+    """Seconds in which a child that is added or replaced must be ready, or it is killed."""
+
+    child_factory: Callable[[], tuple[str, bytes | None]] | None = None
+    """For an app that no module holds: returns a ``module:function`` and the argument from which
+    that function rebuilds the app in a spawned child. With ``None``, the path names the app."""
+
+    default_start_method: Callable[[], Literal["fork", "spawn"]] | None = None
+    """Called when the processes pool starts, if ``Config.start_method`` is not set."""
+
+    def termination_signal(self, delivery: Delivery) -> int | None:
+        """The signal that a terminated job gets before its child is killed."""
+        return None
+
+    def recover_outcome(self, context: TaskContext, cause: BaseException, since: float) -> object:
+        """In the worker, after ``cause`` has ended a child's run that began at the epoch time
+        ``since``: a value or an exception to settle the job with, or ``None``."""
+        return None
+
+    # -- steps and signals -------------------------------------------------------------------
+
+    def open_journal(self, context: TaskContext) -> Journal:
+        """The steps of a running job, when its task first uses one. It must not block."""
+        from taskmq.steps.journal import Journal  # most tasks have no steps
+
+        task = self.app.tasks.find(context.task)
+        if task is not None and batch_policy_of(task) is not None:
+            raise StepError(
+                f"{task.name}: a batch task cannot use steps, since they belong to one job. "
+                "Submit a task without @batch for this work"
+            )
+        return Journal(context)
+
+    def handle_state(self, value: object) -> list[Any] | None:
+        """Plain data for `handle_from`, if a step's value is the handle of a job in this store."""
+        if isinstance(value, Result) and value.app.config.transport == self.app.config.transport:
+            workflow = [value.workflow] if isinstance(value, ChainResult) else []
+            return ["job", value.id, value.created, *workflow]
+        return None
+
+    def handle_from(self, state: list[Any]) -> object:
+        """The reverse of `handle_state`."""
+        _, job_id, created, *workflow = state
+        if workflow:
+            return ChainResult(self.app, job_id, workflow[0])
+        return Result(self.app, job_id, created=created)
+
+    def child_call(self, given: object) -> Call[Any] | None:
+        """The call that an argument of `TaskContext.run` stands for, if it is one."""
+        return given if isinstance(given, Call) else None
+
+    def child_result_type(self, task: str) -> object:
+        """The type that the result of a child with this task is converted to, if any."""
+        found = self.app.tasks.find(task)
+        return found and found.result_type
+
+    def child_error(self, child_id: str, loss: Loss) -> BaseException | None:
+        """What `TaskContext.run` raises for a child that did not succeed, unless it is the usual
+        error."""
+        return None
+
+    def prepare_children(
+        self, calls: Sequence[Call[Any]], parent: TaskContext | None = None
+    ) -> Callable[[], object]:
+        """Encode the jobs of `TaskContext.run`, and return the function that stores them."""
+        submit = PreparedSubmit(self.app, calls)
+        if parent is not None:
+            submit.sealed = as_children(parent.envelope, submit.sealed, is_awaited=True)
+        return submit.store
+
+    def add_signal(self, job_id: str, document: str, data: bytes) -> bool:
+        """Store an encoded signal and wake its job. False if the job is finished or unknown."""
+        from taskmq.steps.continuations import wake_continuation
+
+        return wake_continuation(self.app.job_store, job_id, {document: data})
+
+    def has_finished(self, job_id: str, job: JobRecord | None) -> bool:
+        """Whether it is too late for a signal. ``job`` is the record, if the store has one."""
+        return job is not None and job.state in TERMINAL
+
+    def signal_transaction(self) -> AfterCommit | None:
+        """The open transaction that a signal follows without ``connection=``, if any."""
+        return None
