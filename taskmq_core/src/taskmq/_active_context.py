@@ -15,4 +15,4 @@ class HasIntendedEnding(Protocol):
 
 
 running_job: ContextVar[HasIntendedEnding | None] = ContextVar("taskmq_context", default=None)
-"""Set by the executor. Higher layers use it as `taskmq.support.active_job.active_context`."""
+"""Set by the executor. Higher layers use it as `taskmq.context.active_context`."""

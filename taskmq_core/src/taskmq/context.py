@@ -6,7 +6,7 @@ import logging
 import threading
 from collections.abc import Callable, Iterable, Mapping
 from contextvars import ContextVar, Token, copy_context
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from msgspec.structs import replace
 
@@ -20,7 +20,7 @@ from .model.ids import child_id, new_id
 from .model.progress import Report, copy_for_masking
 from .retry import DEFAULT_RETRY, policy_of_job
 from .steps.methods import REPLACES, StepMethods
-from .support.active_job import active_context
+from .support import active_job
 from .support.celery_words import explain_attributes, explain_keywords
 from .support.to_thread import in_thread
 from .support.validation import name_of
@@ -43,10 +43,15 @@ __all__ = [
     "active_context",
     "current_app",
     "current_task",
+    "thread_owners",
 ]
 
 D = TypeVar("D")
 _creating_journal = threading.Lock()
+
+# The lower layer knows only a part of the context. Every job that it holds is a `TaskContext`.
+active_context = cast("ContextVar[TaskContext | None]", active_job.active_context)
+thread_owners = cast("Callable[[], list[TaskContext]]", active_job.thread_owners)
 
 
 @overload
@@ -174,8 +179,13 @@ class TaskContext(StepMethods):
     @property
     def _steps(self) -> Journal:
         with _creating_journal:
-            self.journal = self.journal or self.app.open_journal(self)
+            self.journal = self.journal or self.app._front_end.open_journal(self)
             return self.journal
+
+    def _submit_cleanup(self) -> None:
+        from .steps.internal_jobs import cleanup_call  # most tasks have no steps
+
+        self.app.submit_many([cleanup_call(self)])
 
     @property
     def is_stopping(self) -> bool:

@@ -10,12 +10,9 @@ from __future__ import annotations
 import logging
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
-from typing import IO, TYPE_CHECKING, Protocol
+from typing import IO, Generic, Protocol, TypeVar
 
 import msgspec
-
-if TYPE_CHECKING:
-    from .app import App
 
 __all__ = [
     "AttachedSink",
@@ -162,14 +159,17 @@ class EventSink(Protocol):
     def handle(self, events: Sequence[Event]) -> None: ...
 
 
-class AttachedSink:
-    """Base class of sinks that also add middleware or hooks to their app."""
+A = TypeVar("A")
 
-    def attach(self, app: App) -> None:
-        """Called by `App.add_sink`."""
 
-    def detach(self, app: App) -> None:
-        """Undo `attach`. Called when `App.write_events` replaces the sink."""
+class AttachedSink(Generic[A]):
+    """Base class of sinks that also add middleware or hooks to their app, of type ``A``."""
+
+    def attach(self, app: A) -> None:
+        """Called when the sink is added to an app."""
+
+    def detach(self, app: A) -> None:
+        """Undo `attach`. Called when another value of ``Config.events`` replaces the sink."""
 
 
 class CollectingSink:

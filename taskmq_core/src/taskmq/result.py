@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Generic, Literal, TypeVar, cast, overload
 from .admin.control import author, revoke_ids
 from .client.result_watcher import outage_pause, timed_out, unknown, unreachable
 from .codec import SKIPPED
+from .context import active_context
 from .durations import Duration
 from .envelope import try_load
 from .errors import (
@@ -32,7 +33,7 @@ from .model.options import Options, When, instant
 from .model.progress import Progress
 from .records import JobRecord
 from .states import TERMINAL, JobState
-from .support.active_job import active_context, note_failure, without_retries
+from .support.active_job import note_failure, without_retries
 from .support.bounded_waits import long_wait, wait_interruptibly
 from .support.celery_words import explain_attributes, explain_keywords
 from .support.to_thread import in_thread, submit_in_thread
@@ -213,7 +214,7 @@ class Result(Generic[R]):
         """
         store = self.app.job_store
         (is_revoked,) = revoke_ids(store, [self.id], terminate=terminate, by=author(by))
-        if is_revoked and self.app.explains_mistakes:
+        if is_revoked and self.app._front_end.explains_mistakes:
             from .admin.revoked_jobs import warn_if_workflow_goes_on  # most programs never revoke
 
             warn_if_workflow_goes_on(store, self.id)
@@ -308,7 +309,11 @@ class Result(Generic[R]):
     def _wait_for_hooks(self) -> bool:
         """If the job is shown as finished before its settlement, wait for that and return true."""
         own = active_context.get()
-        if self.app._outcome_publisher is None or (own and own.id == self.id) or not self.ready():
+        if (
+            self.app._front_end.outcome_publisher is None
+            or (own and own.id == self.id)
+            or not self.ready()
+        ):
             return False
         store, deadline = self.app.job_store, time.monotonic() + HOOKS_TIMEOUT
         with closing(store.listen(jobs=[self.id])) as listener:
@@ -484,15 +489,15 @@ class _Wait:
 
 def records_of(app: App, job_ids: Sequence[str]) -> list[JobRecord | None]:
     """The jobs as their handles show them."""
-    if app._outcome_publisher is None:
+    if app._front_end.outcome_publisher is None:
         return app.job_store.get(job_ids)
-    return app._outcome_publisher.read(job_ids)
+    return app._front_end.outcome_publisher.read(job_ids)
 
 
 def _may_get_stuck(app: App) -> bool:
     """Whether the caller holds a worker's slot, or waits on a store that no worker may have."""
     is_in_task = active_context.get() is not None
-    return app.explains_mistakes and (is_in_task or app.default_store is not None)
+    return app._front_end.explains_mistakes and (is_in_task or app.default_store is not None)
 
 
 def _warn_if_stuck(app: App, record: JobRecord) -> None:
@@ -504,7 +509,9 @@ def _warn_if_stuck(app: App, record: JobRecord) -> None:
 def _timeout_error(app: App, record: JobRecord, timeout: float | None) -> ResultTimeout:
     from .client.wait_diagnosis import why_unfinished  # most waits need no diagnosis
 
-    reasons = why_unfinished(app, record, timeout or 0.0) if app.explains_mistakes else ""
+    reasons = (
+        why_unfinished(app, record, timeout or 0.0) if app._front_end.explains_mistakes else ""
+    )
     return timed_out(record, timeout, reasons)
 
 

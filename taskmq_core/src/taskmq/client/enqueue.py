@@ -7,6 +7,7 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from taskmq.config import Config
+from taskmq.context import active_context
 from taskmq.envelope import Envelope, Sealed, is_debounced
 from taskmq.errors import (
     ConfigError,
@@ -18,7 +19,7 @@ from taskmq.errors import (
 from taskmq.events import Emitter, JobSubmitted
 from taskmq.model.documents import DocumentChange
 from taskmq.model.payload_references import OFFLOADED
-from taskmq.support.active_job import active_context, retry_in_job
+from taskmq.support.active_job import retry_in_job
 from taskmq.transport import (
     Enqueued,
     TransactionalDocuments,
@@ -40,6 +41,10 @@ if TYPE_CHECKING:
 __all__ = ["Destination", "WithDocuments", "store_jobs", "submitted_event"]
 
 
+class _IdRules(Protocol):
+    reuses_revoked_ids: bool
+
+
 class Destination(Protocol):
     """The parts of an app that decide where its jobs are written."""
 
@@ -48,8 +53,9 @@ class Destination(Protocol):
     offload: Offload | None
     spool: Spool | None
     default_store: DefaultStoreWatch | None
-    _reuses_revoked_ids: bool
 
+    @property
+    def _front_end(self) -> _IdRules: ...
     @property
     def outbox(self) -> Outbox | None: ...
     @property
@@ -100,7 +106,7 @@ def store_jobs(
             raise
         stored = enqueue(sealed := resolved)
     for answer in stored:
-        if not answer.created and to._reuses_revoked_ids and not has_new_ids:
+        if not answer.created and to._front_end.reuses_revoked_ids and not has_new_ids:
             from taskmq.model.repeated_calls import reuse_ids  # most calls make a new job
 
             stored = reuse_ids(to.job_store, enqueue, sealed, stored)

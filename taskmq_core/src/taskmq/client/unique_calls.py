@@ -6,9 +6,9 @@ from typing import Any
 
 from taskmq.call import Call
 from taskmq.config import Config
+from taskmq.context import active_context
 from taskmq.errors import ConfigError
 from taskmq.model.limits import Unique
-from taskmq.support.active_job import active_context
 from taskmq.support.validation import identifier
 
 from .job_limits import key_of

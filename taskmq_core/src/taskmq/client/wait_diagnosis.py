@@ -15,9 +15,10 @@ from taskmq.admin.control import paused_workflows
 from taskmq.admin.diagnosis import Finding, Situation, diagnose
 from taskmq.admin.jobs import dependencies_of
 from taskmq.admin.steps import steps_of
+from taskmq.context import active_context
 from taskmq.records import JobFilter, JobRecord
 from taskmq.states import TERMINAL, JobState
-from taskmq.support.active_job import active_context, without_retries
+from taskmq.support.active_job import without_retries
 from taskmq.support.deadlines import anew
 from taskmq.support.urls import normalized, sqlite_path, without_passwords
 from taskmq.support.warn_once import warn_once

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import AbstractContextManager, AsyncExitStack, ExitStack, contextmanager
 from typing import TYPE_CHECKING, Any
 
-from taskmq.support.active_job import active_context
+from taskmq.context import active_context
 
 if TYPE_CHECKING:
     from taskmq.context import CoroutineContext

@@ -13,8 +13,7 @@ from contextlib import suppress
 from contextvars import ContextVar
 
 from _taskmq_first_use import once
-from taskmq.context import TaskContext, active_context
-from taskmq.support.active_job import thread_owners
+from taskmq.context import TaskContext, active_context, thread_owners
 
 __all__ = ["intercept_records", "listeners"]
 

@@ -9,12 +9,12 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from taskmq.batching import active_batch
-from taskmq.context import TaskContext
+from taskmq.context import TaskContext, active_context, thread_owners
 from taskmq.errors import TransportError
 from taskmq.masking.output import MaskedEnvelope, MaskedGroup, MaskedJob, mask
 from taskmq.masking.redaction import Redaction, load_hook
 from taskmq.records import Failure
-from taskmq.support.active_job import active_context, thread_owners, without_retries
+from taskmq.support.active_job import without_retries
 
 if TYPE_CHECKING:
     from taskmq.app import App

@@ -20,7 +20,7 @@ __all__ = ["FlushSpans", "OtelEventSink"]
 FLUSH_TIMEOUT_MILLIS = 5000
 
 
-class OtelEventSink(AttachedSink):
+class OtelEventSink(AttachedSink["App"]):
     """Traces an app's jobs with ``tracer``, or with the global tracer provider.
 
     >>> app.add_sink(OtelEventSink())

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from msgspec.structs import replace
 
@@ -35,6 +35,9 @@ from .inputs import digests
 from .internal_jobs import DELIVER_OUTCOME, cleanup_call, internal_call
 from .journal import Journal
 
+if TYPE_CHECKING:
+    from taskmq.context import TaskContext
+
 __all__ = ["Children"]
 
 ROLLED_BACK = (
@@ -49,12 +52,14 @@ class Children:
 
     def __init__(self, journal: Journal, name: str, given: Sequence[object]) -> None:
         self._journal, self._name, self._given = journal, name, given
-        self._only = journal.app.child_call(given[0]) if len(given) == 1 else None
+        self._context = cast("TaskContext", journal.context)  # a journal names only a part of it
+        self._front_end = self._context.app._front_end
+        self._only = self._front_end.child_call(given[0]) if len(given) == 1 else None
         self.inputs = b""
         """A hash of a single call's arguments."""
         if self._only is not None:
             arguments = [*self._only.args, *self._only.kwargs.values()]
-            self.inputs = digests(journal.context.id, arguments, depth=5)
+            self.inputs = digests(self._context.id, arguments, depth=5)
 
     def results(self, key: str, invocation: Invocation) -> object:
         """The children's results once all have ended, or `Waiting`. Raises the error of the first
@@ -71,7 +76,7 @@ class Children:
             return Waiting(None)
         journal.mark_done(key, step)
         children = zip(step.children, outcomes, self._result_types(step), strict=True)
-        values = [_value(journal, *each) for each in children]
+        values = [self._value(*each) for each in children]
         return values[0] if self._only is not None and values else values
 
     def _calls(self) -> list[Call[Any]]:
@@ -79,7 +84,7 @@ class Children:
         if self._only is not None:
             return [self._only]
         items = list(given[0]) if len(given) == 1 and isinstance(given[0], Iterable) else given
-        calls = [call for call in map(self._journal.app.child_call, items) if call is not None]
+        calls = [call for call in map(self._front_end.child_call, items) if call is not None]
         if len(calls) < len(items) or not given:
             raise StepError(f"run {name!r} needs calls, as in run({name!r}, resize.call(path))")
         return calls
@@ -89,7 +94,7 @@ class Children:
         if self._only is not None or not step.tasks:  # version 0.2.0 recorded no tasks
             hints: list[object] = [call.task.result_type for call in self._calls()] if count else []
             return hints if len(hints) == count else [None] * count
-        hints = list(map(self._journal.app.child_result_type, step.tasks))
+        hints = list(map(self._front_end.child_result_type, step.tasks))
         return hints * count if len(hints) == 1 else hints
 
     def _is_abandoned(self, step: Step) -> bool:
@@ -121,13 +126,13 @@ class Children:
             )
         ids = step.children
         if len(ids) != len(calls):
-            now = journal.context.clock.now()
-            ids = tuple(call.with_.id or journal.app.new_id(now) for call in calls)
+            now = self._context.clock.now()
+            ids = tuple(call.with_.id or self._context.app.new_id(now) for call in calls)
         tasks = tuple(call.task.name for call in calls)
         tasks = tasks[:1] if len(set(tasks)) == 1 else tasks
         step = replace(step, children=ids, tasks=tasks, outcome=new_id())
         store = journal.through_outage(
-            lambda: journal.app.prepare_children(self._jobs(step, calls), journal.context)
+            lambda: self._front_end.prepare_children(self._jobs(step, calls), self._context)
         )
         commits = journal.commits
         written = [each for each in commits.watch.open_transactions() if each.may_have_written()]
@@ -144,7 +149,7 @@ class Children:
         return step
 
     def _jobs(self, step: Step, calls: Sequence[Call[Any]]) -> list[Call[Any]]:
-        context = self._journal.context
+        context = self._context
         children = [
             replace(context.with_trace(call), id=child_id, feeds=True)
             for call, child_id in zip(calls, step.children, strict=True)
@@ -169,12 +174,11 @@ class Children:
         self._journal.record(key, replace(step, children=(), error=error))
         self._journal.resume_by(0.0)
 
-
-def _value(journal: Journal, child_id: str, outcome: ChildOutcome, hint: object) -> Any:
-    if outcome.loss is not None:
-        note_failure(child_id, outcome.loss.failure)
-        raise journal.app.child_error(child_id, outcome.loss) or _error_of(child_id, outcome.loss)
-    return journal.decode(outcome.result, outcome.result and hint)
+    def _value(self, child_id: str, outcome: ChildOutcome, hint: object) -> Any:
+        if (loss := outcome.loss) is not None:
+            note_failure(child_id, loss.failure)
+            raise self._front_end.child_error(child_id, loss) or _error_of(child_id, loss)
+        return self._journal.decode(outcome.result, outcome.result and hint)
 
 
 def _error_of(child_id: str, loss: Loss) -> ResultError:

@@ -18,7 +18,7 @@ from taskmq.transactions.watch import TransactionWatch
 from taskmq.transport import TransactionalCheckpoints, known_capabilities
 
 if TYPE_CHECKING:
-    from taskmq.context import TaskContext
+    from .protocols import StepContext
 
 __all__ = ["Commits", "Held"]
 
@@ -41,7 +41,7 @@ class Commits:
     ``on_commit`` is called after a commit, where the application's library reports one.
     """
 
-    def __init__(self, context: TaskContext, on_commit: Callable[[], None]) -> None:
+    def __init__(self, context: StepContext, on_commit: Callable[[], None]) -> None:
         self.watch = TransactionWatch(context, injected_values.get())
         self.held: deque[Held] = deque()
         self.rolled_back: str | None = None

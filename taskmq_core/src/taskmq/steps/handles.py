@@ -5,29 +5,29 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from .protocols import StepApp
 
 __all__ = ["with_handles", "without_handles"]
 
 TAG = "$job"
 
 
-def without_handles(app: App, value: object) -> object:
+def without_handles(app: StepApp, value: object) -> object:
     """The value with plain data in place of the handles in it, or in its lists and dicts."""
     if type(value) in (list, tuple):
         return [without_handles(app, each) for each in value]  # type: ignore[attr-defined]  # checked
     if type(value) is dict:
         return {key: without_handles(app, each) for key, each in value.items()}
-    state = app.handle_state(value)
+    state = app._front_end.handle_state(value)
     return value if state is None else {TAG: state}
 
 
-def with_handles(app: App, value: object) -> object:
+def with_handles(app: StepApp, value: object) -> object:
     """The reverse of `without_handles`."""
     if isinstance(value, list):
         return [with_handles(app, each) for each in value]
     if not isinstance(value, dict):
         return value
     if value.keys() == {TAG}:
-        return app.handle_from(value[TAG])
+        return app._front_end.handle_from(value[TAG])
     return {key: with_handles(app, each) for key, each in value.items()}

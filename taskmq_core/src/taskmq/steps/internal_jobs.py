@@ -94,9 +94,9 @@ def revoke_children(app: App, job_id: str, *, terminate: bool = False) -> None:
 
 
 def _deliver_signal(app: App, job_id: str, document: str, data: str) -> None:
-    if not app.add_signal(job_id, document, base64.b64decode(data)):
+    if not app._front_end.add_signal(job_id, document, base64.b64decode(data)):
         job = latest_job(app.job_store, job_id)
-        if job is not None and not app.has_finished(job_id, job):
+        if job is not None and not app._front_end.has_finished(job_id, job):
             raise ReleaseJob("its job is still in the outbox", delay=RELAY_DELAY)
 
 

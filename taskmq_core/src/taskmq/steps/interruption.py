@@ -7,7 +7,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from taskmq.context import TaskContext
+    from .protocols import StepContext
 
 __all__ = ["Interruption", "warn_of_restart"]
 
@@ -15,7 +15,7 @@ logger = logging.getLogger("taskmq.steps")
 
 
 class Interruption:
-    def __init__(self, context: TaskContext) -> None:
+    def __init__(self, context: StepContext) -> None:
         self._context = context
         self._item_began_at: float | None = None
         self._item_seconds = 0.0

@@ -41,13 +41,13 @@ from .commits import Commits, Held
 from .continuations import inherited_signals
 from .definitions import Invocation
 from .identity import Keys, check_name
-from .internal_jobs import cleanup_call
 from .matching import Matcher
 from .values import decode_value, encode_value, within_limit
 
 if TYPE_CHECKING:
-    from taskmq.context import TaskContext
     from taskmq.transactions.base import Transaction
+
+    from .protocols import StepContext
 
 __all__ = ["MAX_STEPS", "Journal", "active_step"]
 
@@ -79,7 +79,7 @@ class Journal:
     """Methods that may reach the store block; `key` does not. Only the holder of the job's lease
     can write, so what is read at the start stays valid for the whole run."""
 
-    def __init__(self, context: TaskContext) -> None:
+    def __init__(self, context: StepContext) -> None:
         self.context = context
         self.is_stored = context.delivery.token != 0
         """False for a run without a job, as by ``taskmq call --local``. Nothing is then written."""
@@ -514,7 +514,7 @@ class Journal:
         """A suspended job keeps its dedup key, so a built-in job has to release it if this one is
         deleted meanwhile. If that cannot be stored, the job resumes soon and tries again."""
         try:
-            self.app.submit_many([cleanup_call(self.context)])
+            self.context._submit_cleanup()
         except TaskmqError as error:
             logger.warning("job %s resumes early: %s", self.context.id, error)
             suspension.delay = min(suspension.delay, OUTAGE_DELAY)

@@ -62,19 +62,19 @@ def send_signal(
     document = records.SIGNAL + (new_id() if key is None else f"key:{key}")
     data = records.encode(records.SentSignal(name, _order.next(), payload))
     checkpoints_of(app.job_store)  # refuses a store without steps
-    after_commit = app.signal_transaction() if connection is None else None
+    after_commit = app._front_end.signal_transaction() if connection is None else None
     is_transactional = connection is not None or after_commit is not None
-    if not is_transactional and app.add_signal(job_id, document, data):
+    if not is_transactional and app._front_end.add_signal(job_id, document, data):
         app.run_eagerly(job_id)
         return
     job = latest_job(app.job_store, job_id)
     # An unknown job may have been submitted in the same transaction.
-    if app.has_finished(job_id, job) or (job is None and not is_transactional):
+    if app._front_end.has_finished(job_id, job) or (job is None and not is_transactional):
         if key is None or not app.job_store.documents(job_kind(job_id), [document]):
             raise _refusal(job_id, name, job)
         return
     require_steps(app.job_store)
-    connection = app.implicit_connection() if connection is None else connection
+    connection = app._front_end.implicit_connection() if connection is None else connection
     if connection is not None or after_commit is None:  # the latter: the job is in the outbox
         queue = app.config.default_queue if job is None else job.queue
         _submit_delivery(app, queue, job_id, document, data, connection)
@@ -96,7 +96,7 @@ def _submit_delivery(
 def _deliver(app: App, job_id: str, name: str, document: str, data: bytes, has_job: bool) -> None:
     """After the commit. With ``has_job``, a worker delivers the signal if this process cannot."""
     try:
-        if app.add_signal(job_id, document, data):
+        if app._front_end.add_signal(job_id, document, data):
             app.run_eagerly(job_id)
         elif not has_job:
             logger.warning(

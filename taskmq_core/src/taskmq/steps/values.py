@@ -9,13 +9,13 @@ from taskmq.errors import EncodeError, MessageTooLarge
 from taskmq.model.argument_conversion import convert
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from .protocols import StepApp
 
 __all__ = ["decode_value", "encode_value", "within_limit"]
 
 
 def encode_value(
-    app: App, what: str, value: object, *, hint: object = None, codec: str | None = None
+    app: StepApp, what: str, value: object, *, hint: object = None, codec: str | None = None
 ) -> Payload:
     """Encode a value that `decode_value` converts to ``hint``. Raises `EncodeError`."""
     try:
@@ -24,7 +24,7 @@ def encode_value(
         raise EncodeError(f"cannot store {what}: {error}") from error
 
 
-def within_limit(app: App, job_id: str, what: str, payload: Payload) -> Payload:
+def within_limit(app: StepApp, job_id: str, what: str, payload: Payload) -> Payload:
     """The payload, or a reference to it if it is offloaded. Raises `MessageTooLarge`."""
     if app.offload is not None and app.offload.above is not None:
         return app.offload.send_result(job_id, payload)
@@ -38,7 +38,7 @@ def within_limit(app: App, job_id: str, what: str, payload: Payload) -> Payload:
     return payload
 
 
-def decode_value(app: App, payload: Payload | None, hint: object = None) -> Any:
+def decode_value(app: StepApp, payload: Payload | None, hint: object = None) -> Any:
     """A stored value. Raises `DecodeError` and `PayloadUnavailable`."""
     if payload is None:
         return None

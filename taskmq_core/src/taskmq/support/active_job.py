@@ -8,7 +8,7 @@ import time
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, TypeVar, cast
+from typing import TYPE_CHECKING, Protocol, TypeVar, cast
 
 from taskmq._active_context import running_job
 from taskmq.errors import TransportBusy, TransportUnavailable
@@ -16,12 +16,12 @@ from taskmq.errors import TransportBusy, TransportUnavailable
 from .bounded_waits import long_wait
 
 if TYPE_CHECKING:
-    from taskmq.context import TaskContext
     from taskmq.records import Failure
 
     from .job_threads import JobThreads
 
 __all__ = [
+    "RunningJob",
     "active_context",
     "call_in_job",
     "injected_values",
@@ -41,13 +41,55 @@ OUTAGE_TIMEOUT = 300.0
 """The same for an unreachable store. It is bounded because the address may be wrong."""
 FIRST_PAUSE, MAX_PAUSE = 0.05, 1.0
 
-active_context = cast("ContextVar[TaskContext | None]", running_job)
+
+class _FrontEnd(Protocol):
+    waits_out_outages: bool
+
+
+class _Config(Protocol):
+    @property
+    def publish_timeout(self) -> float: ...
+
+
+class _App(Protocol):
+    @property
+    def _front_end(self) -> _FrontEnd: ...
+    @property
+    def config(self) -> _Config: ...
+    @property
+    def host_loop(self) -> object: ...
+    @property
+    def is_eager(self) -> bool: ...
+
+
+class _Log(Protocol):
+    def warning(self, message: str, /, **fields: object) -> None: ...
+
+
+class RunningJob(Protocol):
+    """What decides how long a job's store call may wait. `taskmq.context` has this module's
+    variables with the type of the whole context."""
+
+    cancelled: bool
+    lease_lost: bool
+    has_ended: bool
+    failures_read: dict[str, Failure]
+
+    @property
+    def app(self) -> _App: ...
+    @property
+    def log(self) -> _Log: ...
+    def remaining(self) -> float | None: ...
+    def check_cancelled(self) -> None: ...
+
+
+active_context = cast("ContextVar[RunningJob | None]", running_job)
 injected_values: ContextVar[Collection[object]] = ContextVar("taskmq_injected", default=())
 """The injected arguments of the running job. Steps follow the connections among them."""
 job_threads: ContextVar[JobThreads | None] = ContextVar("taskmq_job_threads", default=None)
 """Those of the running job. An integration sets it if the job's calls can leave something open."""
 _may_retry: ContextVar[Callable[[], bool]] = ContextVar("taskmq_may_retry", default=lambda: True)
-process_jobs: dict[object, Mapping[str, TaskContext]] = {}
+process_jobs: dict[object, Mapping[str, RunningJob]] = {}
 """The running jobs of the worker that has this process to itself. A thread that a job starts has no
 `active_context`, so its calls wait for as long as any of these jobs may."""
 
@@ -92,7 +134,7 @@ def retry_in_job(call: Callable[[], R], error: TransportUnavailable) -> R:
     raise error
 
 
-def thread_owners() -> list[TaskContext]:
+def thread_owners() -> list[RunningJob]:
     """The jobs that may have started the calling thread."""
     thread = threading.current_thread()
     if not process_jobs or thread is threading.main_thread():
@@ -104,7 +146,7 @@ def thread_owners() -> list[TaskContext]:
     return [job for jobs in list(process_jobs.values()) for job in list(jobs.values())]
 
 
-def _possible_owners() -> list[TaskContext]:
+def _possible_owners() -> list[RunningJob]:
     return [job for job in thread_owners() if job.lease_lost or not job.cancelled]
 
 
@@ -114,11 +156,11 @@ def note_failure(job_id: str, failure: Failure | None) -> None:
         context.failures_read[job_id] = failure
 
 
-def _time_left(job: TaskContext, error: TransportUnavailable, waited: float) -> float:
+def _time_left(job: RunningJob, error: TransportUnavailable, waited: float) -> float:
     app = job.app
     if isinstance(error, TransportBusy):
         limit = BUSY_TIMEOUT
-    elif app._waits_out_outages and not app.is_eager:
+    elif app._front_end.waits_out_outages and not app.is_eager:
         limit = OUTAGE_TIMEOUT
     else:
         return 0.0
@@ -137,7 +179,7 @@ def _blocks_loop(loop: object) -> bool:
         return False
 
 
-def _log_wait(job: TaskContext | None, error: TransportUnavailable) -> None:
+def _log_wait(job: RunningJob | None, error: TransportUnavailable) -> None:
     if job is None:
         logging.getLogger("taskmq.worker").warning("a thread is waiting for the store: %s", error)
     else:

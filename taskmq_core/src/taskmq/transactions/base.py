@@ -9,19 +9,50 @@ import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from contextlib import AbstractContextManager, suppress
-from typing import Any, NamedTuple
+from contextvars import ContextVar
+from typing import Any, NamedTuple, Protocol, cast
 
-from taskmq.support.active_job import active_context
+from taskmq._active_context import running_job
 
 __all__ = [
     "Answer",
     "AtomicFunction",
     "CommitState",
+    "JobWithTransactions",
     "PendingCommit",
     "Transaction",
+    "active_context",
     "current_caller",
     "running_step",
 ]
+
+
+class _Watch(Protocol):
+    def note_write(self, connection: object) -> None: ...
+
+
+class _Commits(Protocol):
+    @property
+    def watch(self) -> _Watch: ...
+
+
+class _Journal(Protocol):
+    @property
+    def running_step(self) -> str | None: ...
+    @property
+    def commits(self) -> _Commits: ...
+
+
+class JobWithTransactions(Protocol):
+    """The part of `taskmq.TaskContext` that this package uses."""
+
+    transactions: dict[Transaction, None] | None
+
+    @property
+    def journal(self) -> _Journal | None: ...
+
+
+active_context = cast("ContextVar[JobWithTransactions | None]", running_job)
 
 
 def current_caller() -> object:

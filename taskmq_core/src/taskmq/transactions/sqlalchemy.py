@@ -19,9 +19,16 @@ from sqlalchemy.orm import Session, SessionTransaction
 
 from _taskmq_first_use import once
 from taskmq.model.standard_types import mapped_state
-from taskmq.support.active_job import active_context
 
-from .base import Answer, CommitState, PendingCommit, Transaction, current_caller, running_step
+from .base import (
+    Answer,
+    CommitState,
+    PendingCommit,
+    Transaction,
+    active_context,
+    current_caller,
+    running_step,
+)
 from .drivers import is_in_transaction, is_sqlite
 from .probes import ask_postgres, is_uncounted_write
 

@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Collection, Iterable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from taskmq.model.standard_types import is_mapped
 from taskmq.support.to_thread import in_thread
 
-from .base import AtomicFunction, CommitState, Transaction, current_caller
+from .base import AtomicFunction, CommitState, JobWithTransactions, Transaction, current_caller
 from .dbapi import DriverTransaction
 from .drivers import is_in_transaction
-
-if TYPE_CHECKING:
-    from taskmq.context import TaskContext
 
 __all__ = [
     "Snapshot",
@@ -83,7 +80,7 @@ class TransactionWatch:
     """Sees Django's transactions of the calling thread, SQLAlchemy's of the whole run, and those of
     the plain connections that it is shown."""
 
-    def __init__(self, context: TaskContext, injected: Iterable[object]) -> None:
+    def __init__(self, context: JobWithTransactions, injected: Iterable[object]) -> None:
         self._context = context
         self._drivers: dict[int, DriverTransaction] = {}
         self._kept: list[Transaction] = []

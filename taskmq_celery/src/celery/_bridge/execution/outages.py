@@ -18,7 +18,7 @@ from celery._bridge.publishing.republishing import resuming
 from celery._bridge.publishing.route import as_messages, as_steps, is_step, may_repeat
 from celery.exceptions import Reject
 from celery.utils.log import get_logger
-from taskmq.support.active_job import active_context
+from taskmq.context import active_context
 from taskmq_celery.execution.shutdown_deadline import ShutdownDeadline, is_overdue
 from taskmq_celery.wire.send_time import continuing
 

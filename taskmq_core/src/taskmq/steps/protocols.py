@@ -1,0 +1,61 @@
+"""The parts of the app and of the task's context that a journal uses."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Protocol
+
+from taskmq.clock import Clock
+from taskmq.codec import CodecRegistry
+from taskmq.config import Config
+from taskmq.envelope import Envelope
+from taskmq.transactions.base import JobWithTransactions
+from taskmq.transport import Delivery, Transport
+
+if TYPE_CHECKING:
+    from taskmq.payloads import Offload
+
+__all__ = ["HandleCodec", "StepApp", "StepContext"]
+
+
+class HandleCodec(Protocol):
+    """See `taskmq.client.front_end.FrontEnd`."""
+
+    def handle_state(self, value: object) -> list[Any] | None: ...
+    def handle_from(self, state: list[Any]) -> object: ...
+
+
+class StepApp(Protocol):
+    """See `taskmq.App`."""
+
+    config: Config
+    codecs: CodecRegistry
+    offload: Offload | None
+
+    @property
+    def transport(self) -> Transport: ...
+    @property
+    def _front_end(self) -> HandleCodec: ...
+
+
+class StepContext(JobWithTransactions, Protocol):
+    """See `taskmq.TaskContext`."""
+
+    delivery: Delivery
+    envelope: Envelope
+    clock: Clock
+    cancelled: bool
+    lease_lost: bool
+    loop_time_left: Callable[[], float]
+
+    @property
+    def app(self) -> StepApp: ...
+    @property
+    def id(self) -> str: ...
+    @property
+    def task(self) -> str: ...
+    @property
+    def is_stopping(self) -> bool: ...
+    def check_cancelled(self) -> None: ...
+    def _submit_cleanup(self) -> None:
+        """Store the job of `taskmq.steps.internal_jobs.cleanup_call`."""
