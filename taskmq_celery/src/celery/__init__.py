@@ -12,11 +12,14 @@ import importlib
 import os
 import sys
 
+from . import _providers
+
 TYPE_CHECKING = False  # importing typing would double this package's import time
 if TYPE_CHECKING:
     from collections.abc import Iterable
     from typing import Any
 
+    from click import Command
     from kombu.utils.uuid import uuid
 
     from celery._state import current_app, current_task
@@ -148,6 +151,23 @@ def __getattr__(name: str) -> Any:
 
 def __dir__() -> list[str]:
     return sorted({*globals(), *__all__})
+
+
+def _app_class() -> type[Celery]:
+    from celery.app.base import Celery
+
+    return Celery
+
+
+def _command_line() -> Command:
+    from celery.bin.celery import celery
+
+    command: Command = celery
+    return command
+
+
+_providers.app_class = _app_class
+_providers.command_line = _command_line
 
 
 def _find_option_with_arg(

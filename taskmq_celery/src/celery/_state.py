@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from _taskmq_first_use import SetupLock
 
+from . import _providers
 from .local import Proxy
 from .utils.task_stacks import TaskStack
 
@@ -53,6 +54,7 @@ _last_current: weakref.ReferenceType[Celery] | None = None
 
 _apps: weakref.WeakSet[Celery] = weakref.WeakSet()
 _on_app_finalizers: set[Callable[[Celery], Any]] = set()
+_on_native_task: list[Callable[[Any], None]] = []
 
 _task_join_will_block = threading.local()
 """A per-thread override for `task_join_will_block`."""
@@ -96,20 +98,18 @@ def _app_of_converted_project() -> Celery | None:
     """Libraries' tasks keep the project's broker after its own app has become a native one."""
     if "taskmq.compat.app" not in sys.modules:
         return None
-    from celery._bridge.native.converted import current_celery_app
+    from celery._bridge.native.project_app import current_celery_app  # loads the engine
 
     return current_celery_app()
 
 
 def _create_fallback_app() -> Celery:
     global _fallback_app  # process-wide state
-    # Imported here, because the app's module imports this one.
-    from .app.base import Celery
-
+    app_class = _providers.app_class()
     with _fallback_lock:
         if default_app is not None:  # another thread was first
             return default_app
-        _fallback_app = Celery(
+        _fallback_app = app_class(
             "default",
             fixups=[],
             set_as_current=False,
@@ -173,9 +173,12 @@ def _register_app(app: Celery) -> None:
 def adopt_native_task(task: Any) -> None:
     """Called by the engine for each app-less ``@taskmq.task``: it is shared by all Celery apps."""
     if _apps:
-        from celery._bridge.native.adoption import adopt
+        for callback in _on_native_task:
+            callback(task)
 
-        adopt(task)
+
+def _connect_on_native_task(callback: Callable[[Any], None]) -> None:
+    _on_native_task.append(callback)
 
 
 def _deregister_app(app: Celery) -> None:

@@ -8,7 +8,7 @@ application has registered with kombu, as Celery does. Other kombu serializers c
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any, NamedTuple
 
 import msgspec
@@ -29,6 +29,7 @@ __all__ = [
     "accepts_codec",
     "codec_name",
     "content_types",
+    "kombu_codecs",
 ]
 
 PREFIX = "kombu-"
@@ -177,3 +178,15 @@ class KombuCodec:
 
 IGNORED = Payload(codec_name("json"), b'{"__taskmq_ignored__":true}')
 """Stored where the producer expected a result and the worker's task ignores it."""
+
+
+def kombu_codecs(conf: Any, accept: Sequence[str] | None) -> dict[str, JsonCodec | KombuCodec]:
+    """A codec for each of kombu's serializers. Any can encode; only accepted ones decode."""
+    allowed = tuple(accept or ())
+    configured = (*allowed, conf.task_serializer, conf.result_serializer)
+    names = {
+        *registry.name_to_type,
+        *(registry.type_to_name.get(each, each) for each in configured),
+    }
+    codecs = {codec_name(name): KombuCodec(name, allowed) for name in names if name}
+    return {**codecs, JsonCodec.name: JsonCodec()}

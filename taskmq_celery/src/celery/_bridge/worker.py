@@ -160,7 +160,8 @@ class EngineWorker:
             history=is_on(celery_app.conf, "taskmq_history"),
             **plan.settings,
         )
-        self.engine._kills_after_sigterm = is_on(celery_app.conf, "taskmq_kill_after_terminate")
+        kills = is_on(celery_app.conf, "taskmq_kill_after_terminate")
+        self.engine._front_end.kills_after_sigterm = kills
         self.has_stopped = False
         self.must_finish_tasks = pool == "threads" and bool(at_most_once_tasks(celery_app))
         """Whether every stop waits for the running tasks, as with Celery's threads. Nothing would

@@ -24,12 +24,14 @@ from kombu.utils.uuid import uuid
 
 from _taskmq_first_use import SetupLock, cached_property
 from _taskmq_releases import Choice, follows_5_6
+from celery import _providers
 from celery._bridge.app.connections import Connected
 from celery._bridge.app.release_differences import warn_of_differences
 from celery._bridge.execution.coroutines import in_thread
 from celery._bridge.publishing.message_builder import INDEPENDENT
 from celery._bridge.publishing.reply_queues import reply_queue_name
 from celery._state import (
+    _connect_on_native_task,
     _deregister_app,
     _register_app,
     _set_current_app,
@@ -54,6 +56,7 @@ from .utils import DEPRECATED, Settings, appstr
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
 
+    from celery._bridge.engine import EngineBuilder
     from celery.backends.base import Backend
     from celery.canvas import Signature
     from celery.result import AsyncResult
@@ -303,10 +306,9 @@ class Celery(Configured, Connected, Declared, Subscriptable):
 
     def start(self, argv: list[str] | None = None) -> None:
         """Run the ``celery`` command with these arguments, or those of the process."""
-        from celery.bin.celery import celery
-
+        command = _providers.command_line()
         try:
-            celery.main(
+            command.main(
                 args=argv,
                 prog_name="celery",
                 standalone_mode=False,
@@ -530,6 +532,13 @@ class Celery(Configured, Connected, Declared, Subscriptable):
 
         return engine_for(self)
 
+    @staticmethod
+    def _taskmq_engine_builder() -> EngineBuilder:
+        """The function with which `engine_for` builds this app's engine."""
+        from celery._bridge.engine_app import build_engine  # loads the engine
+
+        return build_engine
+
     def signature(self, *args: Any, **kwargs: Any) -> Signature:
         """A signature bound to this app."""
         kwargs["app"] = self
@@ -707,6 +716,15 @@ class Celery(Configured, Connected, Declared, Subscriptable):
 
 App = Celery  # an old name
 PendingConfiguration = Settings  # Celery's class for `conf` before it is loaded
+
+
+def _adopt_native_task(task: Any) -> None:
+    from celery._bridge.native.adoption import adopt  # loads the engine
+
+    adopt(task)
+
+
+_connect_on_native_task(_adopt_native_task)
 
 
 def _shared_with(

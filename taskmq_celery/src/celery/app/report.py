@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from kombu.utils.imports import symbol_by_name
 
-from celery import VERSION_BANNER
+from celery.versions import VERSION_BANNER
 from taskmq_celery.version import ENGINE_VERSION
 
 from .utils import filter_hidden_settings

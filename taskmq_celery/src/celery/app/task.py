@@ -30,14 +30,13 @@ from celery._state import _task_stack, get_current_app
 from celery.exceptions import Ignore, MaxRetriesExceededError, Retry
 from celery.local import Subscriptable, class_property
 from celery.utils.functional import head_from_fun
-from celery.utils.imports import instantiate
+from celery.utils.imports import appstr, instantiate
 from celery.utils.task_stacks import TaskStack
 from celery.utils.threads import LocalStack
 from taskmq_celery.execution.request_state import PENDING_RETRY
 
 from .annotations import resolve_all as resolve_all_annotations
 from .registry import _unpickle_task_v2
-from .utils import appstr
 
 if TYPE_CHECKING:
     from celery.canvas import Signature

@@ -26,6 +26,7 @@ from _taskmq_releases.lookup import (
     namespace_prefix,
 )
 from celery._bridge.app.redact import MASK, sanitize_url
+from celery.utils.imports import appstr
 from taskmq_celery.configuration.catalog import NEW_NAMES, SETTINGS, WITHOUT_DEFAULT
 
 from .defaults import find, searchresult
@@ -570,8 +571,3 @@ def find_app(app: str, *args: Any, **kwargs: Any) -> Any:
     from .lookup import find_app
 
     return find_app(app, *args, **kwargs)
-
-
-def appstr(app: Celery) -> str:
-    """``main at 0x7f…``, as in the ``repr`` of apps and tasks."""
-    return f"{app.main or '__main__'} at {id(app):#x}"

@@ -6,8 +6,8 @@ import datetime
 import platform
 from typing import TYPE_CHECKING, Any
 
-from celery import VERSION_BANNER
 from celery.utils.imports import qualname
+from celery.versions import VERSION_BANNER
 from taskmq_celery.configuration.broker_urls import masked
 
 if TYPE_CHECKING:

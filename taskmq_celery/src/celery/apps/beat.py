@@ -8,7 +8,7 @@ import socket
 import sys
 from typing import TYPE_CHECKING, Any
 
-from celery import VERSION_BANNER, beat, platforms
+from celery import beat, platforms
 from celery._bridge.app.release_differences import warn_of_differences
 from celery._bridge.control.health import STARTING, Health
 from celery._state import get_current_app
@@ -17,6 +17,7 @@ from celery.platforms import signals as os_signals
 from celery.utils.imports import qualname
 from celery.utils.log import LOG_LEVELS, get_logger
 from celery.utils.time import humanize_seconds
+from celery.versions import VERSION_BANNER
 from taskmq_celery.configuration.broker_urls import masked
 
 if TYPE_CHECKING:

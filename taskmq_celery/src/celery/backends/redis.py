@@ -19,7 +19,7 @@ from kombu.utils.functional import retry_over_time
 from kombu.utils.imports import symbol_by_name
 from kombu.utils.url import maybe_sanitize_url
 
-from celery import __version__, states
+from celery import states
 from celery._bridge.execution.outages import can_requeue, reraise_outage
 from celery._bridge.results.retries import is_waiting, limited_pause
 from celery._state import task_join_will_block
@@ -27,6 +27,7 @@ from celery.canvas import maybe_signature
 from celery.exceptions import BackendStoreError, ChordError, ImproperlyConfigured
 from celery.utils.log import get_logger
 from celery.utils.time import humanize_seconds
+from celery.versions import __version__
 from taskmq.support.package_data import read_text
 
 from . import base, redis_transactions

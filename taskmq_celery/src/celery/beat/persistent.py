@@ -15,10 +15,11 @@ from typing import Any
 
 from kombu.exceptions import OperationalError
 
-from celery import __version__, beat
+from celery import beat
 from celery._bridge.control.beat_state import LastRuns, Run
 from celery.schedules import schedstate
 from celery.utils.time import maybe_make_aware
+from celery.versions import __version__
 from taskmq_celery.message import KEY
 
 from .entries import ScheduleEntry

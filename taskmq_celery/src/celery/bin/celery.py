@@ -15,7 +15,6 @@ from click.exceptions import NoSuchOption, UsageError
 from click_didyoumean import DYMGroup
 from click_plugins import with_plugins
 
-from celery import VERSION_BANNER
 from celery.app.base import Celery
 from celery.app.lookup import find_app
 from celery.bin import native_app
@@ -50,6 +49,7 @@ from celery.exceptions import CeleryCommandException, ImproperlyConfigured
 from celery.loaders import get_loader_cls
 from celery.platforms import EX_CANTCREAT, EX_CONFIG, LockFailed
 from celery.utils.imports import import_from_cwd
+from celery.versions import VERSION_BANNER
 
 __all__ = ["celery", "main"]
 

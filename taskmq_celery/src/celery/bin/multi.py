@@ -17,7 +17,6 @@ from typing import IO, Any
 import click
 from click.core import ParameterSource
 
-from celery import VERSION_BANNER
 from celery.apps.multi import Cluster, MultiParser, NamespacedOptionParser
 from celery.bin.base import CeleryCommand, handle_preload_options
 from celery.bin.daemons import require_unix
@@ -25,6 +24,7 @@ from celery.exceptions import CeleryCommandException
 from celery.platforms import EX_FAILURE, EX_OK, EX_USAGE
 from celery.utils import term
 from celery.utils.text import pluralize
+from celery.versions import VERSION_BANNER
 
 __all__ = ("MultiTool",)
 

@@ -25,7 +25,7 @@ from celery._bridge.control.migration import (
     job_migration,
     restore_placeholders,
 )
-from celery.app import app_or_default
+from celery._state import app_or_default
 from celery.utils.nodenames import worker_direct
 from celery.utils.text import str_to_list
 from taskmq_celery.wire.placeholder import PLACEHOLDER_TAG

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from kombu.exceptions import OperationalError
 
-from celery.app import app_or_default
+from celery._state import app_or_default
 from celery.utils.text import abbr, abbrtask
 
 if TYPE_CHECKING:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from kombu.messaging import Producer
 
 from _taskmq_releases import Choice, follows_5_6
-from celery.app import app_or_default
+from celery._state import app_or_default
 from celery.utils.nodenames import anon_nodename
 from celery.utils.time import utcoffset
 from taskmq_celery.configuration.broker_urls import carries_control

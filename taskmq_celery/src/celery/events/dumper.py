@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from kombu.utils.functional import LRUCache
 
-from celery.app import app_or_default
+from celery._state import app_or_default
 from celery.utils.time import humanize_seconds
 
 if TYPE_CHECKING:

@@ -13,7 +13,7 @@ from kombu.utils.uuid import uuid
 
 import _taskmq_late_binding as late_binding
 from _taskmq_releases import Choice, follows_5_6
-from celery.app import app_or_default
+from celery._state import app_or_default
 from celery.exceptions import ImproperlyConfigured
 from celery.utils.time import adjust_timestamp, utcoffset
 from taskmq_celery.configuration.switches import is_exclusive

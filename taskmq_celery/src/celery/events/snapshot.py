@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 from kombu.utils.limits import TokenBucket
 
 from celery import platforms
-from celery.app import app_or_default
+from celery._state import app_or_default
 from celery.utils.dispatch import Signal
 from celery.utils.imports import instantiate
 from celery.utils.log import get_logger

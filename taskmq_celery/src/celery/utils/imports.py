@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
 __all__ = (
     "NotAPackage",
+    "appstr",
     "cwd_in_path",
     "find_module",
     "gen_task_name",
@@ -167,3 +168,8 @@ def load_extension_classes(namespace: str) -> Iterator[tuple[str, Any]]:
             yield name, symbol_by_name(path)
         except (ImportError, SyntaxError) as error:
             warnings.warn(f"Cannot load {namespace} extension {path!r}: {error!r}", stacklevel=2)
+
+
+def appstr(app: Celery) -> str:
+    """``main at 0x7f…``, as in the ``repr`` of apps and tasks."""
+    return f"{app.main or '__main__'} at {id(app):#x}"

@@ -16,12 +16,12 @@ from typing import Any, TypeVar
 from kombu.serialization import pickle_protocol
 from kombu.utils.objects import cached_property
 
-from celery import __version__
 from celery._bridge.execution import tracer
 from celery._bridge.execution.tracer import successful_requests
 from celery.exceptions import ImproperlyConfigured, WorkerShutdown, WorkerTerminate
 from celery.utils.collections import LimitedSet
 from celery.utils.shutdown_requests import request_shutdown
+from celery.versions import __version__
 from taskmq_celery.message import stamp_values
 
 __all__ = (

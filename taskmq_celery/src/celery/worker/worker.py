@@ -308,14 +308,13 @@ class WorkController(StartupOptions):
             self._check_broker()
         self._engine_hook = worker_hook.ControllerHook(self, self._plan())
         self._engine = self._engine_hook.engine_worker
-        self._engine.engine.child_factory = self.children.factory
-        self._engine.engine._default_start_method = self._choose_start_method
-        self._engine.engine.kills_jobs_without_lease = bool(
+        front_end = self._engine.engine._front_end
+        front_end.child_factory = self.children.factory
+        front_end.default_start_method = self._choose_start_method
+        front_end.kills_jobs_without_lease = bool(
             self.app.conf.worker_cancel_long_running_tasks_on_connection_loss
         )
-        self._engine.engine.child_start_timeout = float(
-            self.app.conf.worker_proc_alive_timeout or 0
-        )
+        front_end.child_start_timeout = float(self.app.conf.worker_proc_alive_timeout or 0)
         self.app._on_rejected = partial(announce_rejected, self.consumer)
         self.app._is_green_worker = self.pool_cls.is_green
         self.app._pool_callers[self.hostname] = pool_caller(self.pool)

@@ -3,8 +3,14 @@
 from __future__ import annotations
 
 import re
+from typing import TYPE_CHECKING
 
-__all__ = ["worker_lost_message"]
+from billiard.exceptions import WorkerLostError
+
+if TYPE_CHECKING:
+    from taskmq import TaskContext
+
+__all__ = ["lost_error", "worker_lost_message"]
 
 EXIT_PATTERN = re.compile(r"(signal \d+(?: \(\w+\))?)|exit code (-?\d+)")
 """Matches the text of `taskmq.errors.WorkerLost`."""
@@ -22,3 +28,9 @@ def worker_lost_message(detail: object) -> str:
     if found is None:
         return f"Worker exited prematurely: {detail}"
     return f"Worker exited prematurely: {found[1] or f'exitcode {found[2]}'}"
+
+
+def lost_error(detail: object, ctx: TaskContext) -> Exception:
+    """Convert the engine's report of a dead child to Celery's ``WorkerLostError``."""
+    error: Exception = WorkerLostError(f"{worker_lost_message(detail)} Job: {ctx.id}.")
+    return error

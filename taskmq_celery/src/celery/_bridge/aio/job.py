@@ -10,8 +10,8 @@ from contextlib import suppress
 from functools import cached_property, partial, wraps
 from typing import TYPE_CHECKING, Any
 
-from celery._bridge.engine import CeleryJob
 from celery._bridge.execution.coroutines import Steps, current_run, run_body, run_steps
+from celery._bridge.execution.jobs import CeleryJob
 from celery._bridge.execution.run_job import new_tracer
 from celery.app import trace
 from taskmq import JobState, TaskContext, current_task, errors

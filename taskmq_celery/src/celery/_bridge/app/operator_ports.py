@@ -26,7 +26,7 @@ logger = logging.getLogger("taskmq.web")
 
 
 class OperatorPorts:
-    """A base class of `celery._bridge.engine.CeleryEngine`."""
+    """A base class of `celery._bridge.engine_app.CeleryEngine`."""
 
     _celery_app: Celery
     _has_imported_tasks = False

@@ -6,10 +6,11 @@ import os
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from functools import cache
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from celery._bridge.engine import OWN_TASKS, CeleryEngine, translated
+from celery._bridge.engine import translated
 from celery._bridge.steps.suspension import is_broker_message
 from taskmq import JobState
 from taskmq.admin.diagnosis import is_indefinite
@@ -18,10 +19,14 @@ from taskmq.errors import ConfigError, MessageError
 from taskmq.records import JobFilter, JobRecord
 from taskmq.transport import Delivery, prefetched
 from taskmq.worker import Health, Worker
+from taskmq_celery.execution.own_tasks import OWN_TASKS
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import delivery_of
 from taskmq_celery.wire.job_pages import pages
 from taskmq_celery.wire.worker_liveness import is_gone
+
+if TYPE_CHECKING:
+    from celery._bridge.engine_app import CeleryEngine
 
 __all__ = ["Active", "Inspection"]
 

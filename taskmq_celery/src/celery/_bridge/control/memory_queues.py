@@ -18,13 +18,14 @@ from weakref import WeakValueDictionary
 from kombu.transport.memory import Channel
 
 from _taskmq_first_use import once
-from celery._bridge.engine import OWN_TASKS, engine_for
+from celery._bridge.engine import engine_for
 from celery._bridge.publishing.stored_messages import store_message
 from celery.utils.saferepr import saferepr
 from taskmq import JobState, Transport
 from taskmq.envelope import load
 from taskmq.records import JobFilter, JobRecord
 from taskmq_celery.codec import PREFIX
+from taskmq_celery.execution.own_tasks import OWN_TASKS
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import delivery_of
 from taskmq_celery.kombu_private import can_show_memory_queues

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from kombu.exceptions import EncodeError
 
-from celery._bridge.engine import OWN_TASKS, engine_for
+from celery._bridge.engine import engine_for
 from celery._bridge.publishing.message_publishing import as_operational_error
 from taskmq import ConfigError, JobState, TaskmqError, Transport
 from taskmq.envelope import load
@@ -20,6 +20,7 @@ from taskmq.errors import MessageError
 from taskmq.model import step_records
 from taskmq.records import JobFilter, JobRecord
 from taskmq_celery.codec import PREFIX
+from taskmq_celery.execution.own_tasks import OWN_TASKS
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import delivery_of
 from taskmq_celery.wire.job_pages import pages

@@ -7,12 +7,13 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from celery._bridge.engine import OWN_TASKS, engine_for
+from celery._bridge.engine import engine_for
 from taskmq import JobState
 from taskmq.codec import Payload
 from taskmq.envelope import Envelope, load
 from taskmq.records import JobRecord
 from taskmq_celery.codec import PREFIX
+from taskmq_celery.execution.own_tasks import OWN_TASKS
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import delivery_of
 from taskmq_celery.graph.segments import Segment

@@ -104,7 +104,8 @@ class TakenJobs:
         except Exception as error:  # each backend has its own errors
             return Nack(received.delivery, detail=f"its result cannot be read: {error!r}")
         if meta.get("status") == "FAILURE" and isinstance(meta["result"], BaseException):
-            failure = self._engine.failure_of(meta["result"], load(received.delivery.envelope))
+            envelope = load(received.delivery.envelope)
+            failure = self._engine._front_end.failure_of(meta["result"], envelope)
             return DeadLetter(received.delivery, "error", failure)
         payload: Payload | None = None
         if meta.get("status") == "SUCCESS" and received.keeps_result:

@@ -6,7 +6,7 @@ import logging
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 
-from celery._bridge.engine import OWN_TASKS, engine_for
+from celery._bridge.engine import engine_for
 from celery._bridge.execution.context import Context
 from celery._bridge.results.meta import (
     FAILURE,
@@ -21,6 +21,7 @@ from celery._bridge.results.meta import (
 from celery._bridge.results.records import records_of
 from taskmq import JobState
 from taskmq.records import JobFilter, JobRecord
+from taskmq_celery.execution.own_tasks import OWN_TASKS
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import delivery_of
 from taskmq_celery.message import ERRBACKS, JOINS, LINKS, TOMBSTONE

@@ -12,7 +12,6 @@ from functools import partial
 from typing import Any
 
 from celery import signals, states
-from celery._bridge.engine import lost_error
 from celery._bridge.results.pickled_values import is_only_pickled
 from celery.app.trace import LOG_RETRY, get_task_name, info
 from celery.exceptions import Retry
@@ -25,6 +24,7 @@ from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_state import JOB
 from taskmq_celery.execution.result_encoding import ResultEncoder
 from taskmq_celery.execution.shutdown_deadline import call_bounded
+from taskmq_celery.execution.worker_lost import lost_error
 
 from .callbacks import follow_up
 from .context import Context, is_from_message
@@ -46,7 +46,7 @@ logger = logging.getLogger("celery.worker.request")
 
 
 def recover_outcome(task: Any, ctx: TaskContext, cause: BaseException, since: float) -> object:
-    """See `taskmq.App.recover_outcome`."""
+    """See `FrontEnd.recover_outcome`."""
     try:
         success = _stored_success(task, ctx, since)
     except Exception as error:

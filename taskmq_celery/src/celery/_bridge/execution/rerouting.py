@@ -10,12 +10,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec.structs import replace
 
-from celery._bridge.engine import OWN_TASKS, translated
+from celery._bridge.engine import translated
 from celery._bridge.publishing.destinations import destination
 from celery.exceptions import Reject
 from taskmq import JobState, TaskContext
 from taskmq.envelope import Envelope, load, seal
 from taskmq.transport import reroute
+from taskmq_celery.execution.own_tasks import OWN_TASKS
 from taskmq_celery.execution.request_state import JOB
 from taskmq_celery.graph.routes import AssumedRoute
 from taskmq_celery.message import JOINS, PRIORITY, PROPERTIES, ROUTES, job_priority

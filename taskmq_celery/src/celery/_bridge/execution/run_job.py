@@ -31,7 +31,6 @@ from billiard.einfo import ExceptionWithTraceback
 from billiard.exceptions import SoftTimeLimitExceeded
 from kombu.exceptions import EncodeError, OperationalError
 
-from celery._bridge.engine import job_named
 from celery._bridge.execution.coroutines import Steps, current_run, leave_loop, raisable
 from celery._bridge.execution.replacing import member_graph
 from celery._bridge.publishing.route import as_messages
@@ -78,6 +77,7 @@ from taskmq_celery.message import (
 )
 from taskmq_celery.wire.send_time import continuing
 
+from .jobs import job_named
 from .resuming import ignored_ending
 from .retry_events import announce_retried, send_retry
 from .successors import Successors

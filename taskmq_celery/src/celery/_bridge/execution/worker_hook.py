@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from celery import signals
-from celery._bridge.engine import OWN_TASKS
 from celery._bridge.worker import ChildHook, EngineWorker, WorkerPlan
 from celery.app.trace import trace_task_ret
 from celery.utils.shutdown_requests import shutdown_on_exit
@@ -23,6 +22,7 @@ from taskmq.hooks import MOST_HELD
 from taskmq.records import Dropped
 from taskmq.transport import Ack, DeadLetter, Delivery, Nack, Release, Settlement
 from taskmq.worker import Worker
+from taskmq_celery.execution.own_tasks import OWN_TASKS
 from taskmq_celery.execution.received_job import ANNOUNCED_HEADER, ReceivedJob
 from taskmq_celery.message import ID, MESSAGE, RETRIES, REVOKED_HEADER
 

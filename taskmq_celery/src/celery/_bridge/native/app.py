@@ -17,6 +17,7 @@ from celery._bridge.publishing.merged_calls import call_to_repeat
 from celery._state import connect_on_app_finalize
 from celery.local import PromiseProxy
 from taskmq import App, Call, Config, ConfigError, Result, Task, Transport
+from taskmq.client.front_end import AfterCommit, FrontEnd
 from taskmq.errors import TransportUnavailable
 from taskmq.events import EventSink
 from taskmq.schedule import Schedule
@@ -32,7 +33,6 @@ from .values import encode_arguments
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
-    from taskmq.client.front_end import AfterCommit
     from taskmq.records import JobRecord
 
 __all__ = ["EngineApp"]
@@ -44,6 +44,29 @@ class BrokerUnavailable(TransportUnavailable, OperationalError):
     """An outage error that both converted and unconverted callers catch."""
 
 
+class _NativeTasksFrontEnd(FrontEnd):
+    """Signals go through the Celery app's engine, which has the jobs."""
+
+    app: EngineApp
+
+    awaits_sentry = False  # Sentry's Celery integration reports these jobs
+    converts_plain_arguments = False
+    masks_logs = False
+
+    def celery_settings(self) -> Conf:
+        conf: Conf = self.app.celery_app.conf
+        return conf
+
+    def add_signal(self, job_id: str, document: str, data: bytes) -> bool:
+        return engine_for(self.app.celery_app)._front_end.add_signal(job_id, document, data)
+
+    def has_finished(self, job_id: str, job: JobRecord | None) -> bool:
+        return engine_for(self.app.celery_app)._front_end.has_finished(job_id, job)
+
+    def signal_transaction(self) -> AfterCommit | None:
+        return engine_for(self.app.celery_app)._front_end.signal_transaction()
+
+
 class EngineApp(App):
     """Declares and submits native tasks for a Celery app, whose settings it follows.
 
@@ -53,9 +76,7 @@ class EngineApp(App):
     """
 
     celery_app: Any = None
-    _converts_plain_arguments = False
-    awaits_sentry = False  # Sentry's Celery integration reports these jobs
-    _masks_logs = False
+    _front_end_class = _NativeTasksFrontEnd
 
     def __init__(self, celery_app: Celery) -> None:
         super().__init__(Config())
@@ -69,10 +90,6 @@ class EngineApp(App):
     @config.setter
     def config(self, config: Config) -> None:
         self._defaults = config
-
-    def _celery_settings(self) -> Conf:
-        conf: Conf = self.celery_app.conf
-        return conf
 
     @property
     def transport(self) -> Transport:
@@ -178,15 +195,6 @@ class EngineApp(App):
         if not is_wanted(self.celery_app.conf.result_backend):
             return Result(self, job_id)
         return CeleryResult(self, self.celery_app.AsyncResult(job_id))
-
-    def add_signal(self, job_id: str, document: str, data: bytes) -> bool:
-        return engine_for(self.celery_app).add_signal(job_id, document, data)
-
-    def has_finished(self, job_id: str, job: JobRecord | None) -> bool:
-        return engine_for(self.celery_app).has_finished(job_id, job)
-
-    def signal_transaction(self) -> AfterCommit | None:
-        return engine_for(self.celery_app).signal_transaction()
 
     def for_store(self, calls: Sequence[Call[R]]) -> list[Call[R]]:
         """Route calls and pass them through the middleware, for a caller that stores them."""

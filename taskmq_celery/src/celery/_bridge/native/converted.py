@@ -13,7 +13,6 @@ from celery import Celery, states
 from celery.app.task import Task as CeleryTask
 from celery.backends.base import DisabledBackend
 from taskmq import App, Call, ConfigError
-from taskmq.client.adoption import adopter
 from taskmq.compat import ConvertedApp, celery_schedules
 from taskmq.compat.broker import store_url
 from taskmq.compat.celery_messages import StoredOutcome
@@ -27,9 +26,10 @@ from taskmq_celery.wire.mode import broker_of
 from .drain import CeleryJobs, is_celery_job
 from .library_hooks import LibrarySignals, NativeTasksToo, within_default_base
 from .options import call_options
+from .project_app import ProvidesCurrentApp
 from .remote_revocations import RemoteRevocations
 
-__all__ = ["celery_jobs", "current_celery_app"]
+__all__ = ["celery_jobs"]
 
 INBOUND = "inbound"
 """The codec of a job that holds a message as the Redis store took it from Celery's list."""
@@ -43,14 +43,7 @@ def celery_jobs(app: App) -> CeleryJobs:
     return ConvertedMessages(app) if isinstance(app, ConvertedApp) else CeleryJobs.of(app)
 
 
-def current_celery_app() -> Celery | None:
-    """The Celery app of the process's `ConvertedApp`, if it has one."""
-    app = adopter()
-    messages = app.celery_messages if isinstance(app, ConvertedApp) else None
-    return messages.celery if isinstance(messages, ConvertedMessages) else None
-
-
-class ConvertedMessages(CeleryJobs):
+class ConvertedMessages(CeleryJobs, ProvidesCurrentApp):
     """The engine's `CeleryMessages`. It reads no setting before its first use."""
 
     def __init__(self, app: ConvertedApp) -> None:

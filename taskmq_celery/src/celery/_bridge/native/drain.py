@@ -72,7 +72,7 @@ class CeleryJobs:
         return last_runs(self._app, beat_file)
 
     def _register(self, task: Task[..., Any]) -> Any:
-        publisher = self._app._outcome_publisher
+        publisher = self._app._front_end.outcome_publisher
         is_observed = publisher is not None and publisher.has_observers(task)
         return register_counterpart(self.celery, task, is_observed=is_observed)
 

@@ -83,7 +83,7 @@ def publish_job(app: Celery, name: str, args: Any, kwargs: Any, options: dict[st
 def _store_independent(app: Celery, message: Message, options: Mapping[str, Any]) -> str | None:
     """Store a call that may be merged, and return as `submit_call` does."""
     engine, policy = engine_for(app), _policy_of(app, options)
-    call = call_for(app, engine, message)
+    call = call_for(engine, message)
     merged_into = submit_call(engine, call, policy)
     if merged_into is not None and (again := call_to_repeat(app, call, merged_into)):
         merged_into = submit_call(engine, again, policy)
@@ -97,7 +97,7 @@ def publish_repeatable_job(
 ) -> Sent:
     """Store a task without successors, and keep its job as the template for later calls."""
     engine, message = engine_for(app), job_message(app, name, args, kwargs, options)
-    template, policy = job_template(app, engine, message), _policy_of(app, options)
+    template, policy = job_template(engine, message), _policy_of(app, options)
     ignored, listed = message.ignore_result, are_listed(message.args)
 
     def send(args: Any, kwargs: Any, options: Mapping[str, Any]) -> Sent | None:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 from kombu.utils.uuid import uuid
 from msgspec.structs import replace
 
-from celery._bridge.engine import engine_for, job_named, translated
+from celery._bridge.engine import engine_for, translated
 from taskmq import Call, TaskContext
 from taskmq.client.job_limits import limits_of_call
 from taskmq.envelope import Envelope, Sealed, load
@@ -147,6 +147,6 @@ def _with_limits(app: Celery, envelope: Envelope) -> Envelope:
         args, kwargs, _ = decode_body(app.conf, envelope)
     else:
         args, kwargs = engine.arguments_of(envelope)
-    call = Call(job_named(app, engine, envelope.task), tuple(args), kwargs)
+    call = Call(engine.job_named(envelope.task), tuple(args), kwargs)
     limits, fair = limits_of_call(call, envelope.queue, None)
     return replace(envelope, limits=limits, fair=fair)

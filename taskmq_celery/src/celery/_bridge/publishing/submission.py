@@ -16,7 +16,7 @@ from kombu.utils.functional import retry_over_time
 from kombu.utils.uuid import uuid
 
 import taskmq
-from celery._bridge.engine import CeleryEngine, engine_for, job_named, translated
+from celery._bridge.engine import engine_for, translated
 from taskmq.errors import IdempotencyConflict, TransportTimeout, TransportUnavailable
 from taskmq.states import TERMINAL
 from taskmq_celery.graph.calls import ttl_of
@@ -25,6 +25,7 @@ from taskmq_celery.message import Message, call_of, renamed
 from taskmq_celery.wire.mode import has_socket_timeout
 
 if TYPE_CHECKING:
+    from celery._bridge.engine_app import CeleryEngine
     from celery.app.base import Celery
 
 __all__ = [
@@ -63,9 +64,9 @@ def submit(app: Celery, graph: Graph, *, unfinished: bool = False, policy: Polic
     with translated():
         engine = engine_for(app)
         if len(graph.nodes) == 1 and not unfinished:
-            submit_call(engine, call_for(app, engine, graph.nodes[0].message), policy)
+            submit_call(engine, call_for(engine, graph.nodes[0].message), policy)
             return
-        calls = graph.calls(partial(job_named, app, engine), engine, unfinished=unfinished)
+        calls = graph.calls(engine.job_named, engine, unfinished=unfinished)
         if calls:
             store = partial(through_pauses, app.conf, partial(engine.submit_many, calls))
             try:
@@ -74,15 +75,15 @@ def submit(app: Celery, graph: Graph, *, unfinished: bool = False, policy: Polic
                 _retry(store, error, policy)
 
 
-def call_for(app: Celery, engine: taskmq.App, message: Message) -> taskmq.Call[Any]:
+def call_for(engine: CeleryEngine, message: Message) -> taskmq.Call[Any]:
     """The job for a message without predecessors or successors."""
-    job = job_named(app, engine, message.task)
+    job = engine.job_named(message.task)
     return call_of(job, message, result_ttl=ttl_of(engine, message))
 
 
-def job_template(app: Celery, engine: taskmq.App, message: Message) -> taskmq.Call[Any]:
+def job_template(engine: CeleryEngine, message: Message) -> taskmq.Call[Any]:
     """A template for `from_template`: this message's job without its id and arguments."""
-    call = call_for(app, engine, message)
+    call = call_for(engine, message)
     options = dataclasses.replace(call.with_, id=None)
     return engine.prepared(taskmq.Call(call.task, with_=options))
 

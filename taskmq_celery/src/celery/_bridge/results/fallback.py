@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from kombu.exceptions import OperationalError
 
 from celery import states
+from celery._bridge.engine import engine_for
 from taskmq import ConfigError, JobState
 from taskmq.errors import TransportError
 from taskmq.states import TERMINAL
@@ -22,7 +23,7 @@ from taskmq.support.deadlines import within
 from taskmq_celery.wire.mode import broker_of
 
 if TYPE_CHECKING:
-    from celery._bridge.engine import CeleryEngine
+    from celery._bridge.engine_app import CeleryEngine
     from celery.app.base import Celery
     from taskmq.records import JobRecord
 
@@ -67,12 +68,11 @@ def lookup_interval(app: Celery) -> float:
 def ask(app: Celery, call: Callable[[CeleryEngine], T]) -> T | None:
     """The result of ``call`` on the app's engine; ``None`` if there is no engine or it is too
     slow."""
-    from celery._bridge.engine import engine_for  # a caller that reads no result never loads it
-
     started_at = time.monotonic()
     state = vars(app.conf)
     if started_at < state.get("_no_lookup_until", 0.0) or not (app._engine or app.conf.broker_url):
         return None
+    app._taskmq_engine_builder()  # importing the engine must not count towards the timeout
     try:
         with within(TIMEOUT):
             engine = engine_for(app)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 from billiard.exceptions import WorkerLostError
 
 from _taskmq_releases import Choice, follows_5_6
-from celery._bridge.engine import CeleryEngine, engine_for, translated
+from celery._bridge.engine import engine_for, translated
 from celery._bridge.results.exceptions import failure_fields
 from celery.exceptions import ChordError, NotRegistered, TaskError, TaskRevokedError
 from taskmq import JobState
@@ -36,6 +36,7 @@ from taskmq_celery.message import (
 )
 
 if TYPE_CHECKING:
+    from celery._bridge.engine_app import CeleryEngine
     from celery.app.base import Celery
 
 __all__ = [

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from msgspec.structs import replace
 
-from celery._bridge.engine import engine_for, job_named
+from celery._bridge.engine import engine_for
+from celery._bridge.execution.jobs import job_named
 from celery._bridge.execution.replacing import with_single_result
 from celery._bridge.native.context import CeleryContext
 from celery._bridge.publishing.job_publishing import graph_of
@@ -42,7 +43,7 @@ class Child(NamedTuple):
 
 
 def placeholder(app: Celery, engine: App, given: object) -> Call[Any] | None:
-    """See `taskmq.App.child_call`."""
+    """See `FrontEnd.child_call`."""
     if isinstance(given, Call):
         return Call(given.task, (Child(given),), {}, Options(id=given.with_.id))
     if not isinstance(given, Signature):
@@ -52,9 +53,9 @@ def placeholder(app: Celery, engine: App, given: object) -> Call[Any] | None:
 
 
 def result_type_of(app: Celery, task: str) -> object:
-    """See `taskmq.App.child_result_type`. Only the app's native tasks have one."""
+    """See `FrontEnd.child_result_type`. Only the app's native tasks have one."""
     native = vars(app).get("engine")
-    return native and native.child_result_type(task)
+    return native and native._front_end.child_result_type(task)
 
 
 def child_of(call: Call[Any]) -> Child | None:

@@ -7,12 +7,13 @@ from functools import partial
 from typing import Any
 
 from celery import states
-from celery._bridge.engine import CeleryJob, kombu_codecs
+from celery._bridge.execution.jobs import CeleryJob
 from celery._bridge.native.counterpart import counterpart_of
 from celery._bridge.native.values import encode_arguments
 from celery.result import EagerResult
 from taskmq import App, Call, Config, TaskContext
 from taskmq.call import Options
+from taskmq.client.front_end import FrontEnd
 from taskmq.clock import SystemClock
 from taskmq.envelope import load
 from taskmq.errors import JobSuspended, StepError
@@ -26,7 +27,7 @@ from taskmq.steps.journal import Journal
 from taskmq.steps.methods import DELIVER_OUTCOME
 from taskmq.steps.signals import send_signal
 from taskmq.transport import Defer, Delivery, Reservation, checkpoints_of
-from taskmq_celery.codec import codec_name
+from taskmq_celery.codec import codec_name, kombu_codecs
 from taskmq_celery.configuration.engine_config import MAX_MESSAGE_BYTES, restarts_after_steps
 
 from .children import child_of, placeholder, result_type_of
@@ -38,13 +39,71 @@ __all__ = ["EagerJob", "SuspendedResult"]
 QUEUE = "eager"
 
 
-class EagerJob(App):
-    """An app whose store has one job. Its children are applied in the calling thread."""
+class _EagerFrontEnd(FrontEnd):
+    """Applies the children of a job in the calling thread."""
+
+    app: EagerJob
 
     awaits_sentry = False  # Sentry's Celery integration reports these jobs
-    _masks_logs = False
+    masks_logs = False
     explains_mistakes = False
-    _waits_out_outages = False
+    waits_out_outages = False
+
+    def __init__(self, app: EagerJob) -> None:
+        super().__init__(app)
+        self._errors: dict[str, BaseException] = {}
+        self._handles: list[object] = []
+
+    def open_journal(self, context: TaskContext) -> Journal:
+        return CeleryJournal(context)
+
+    def child_call(self, given: object) -> Call[Any] | None:
+        return placeholder(self.app._celery_app, self.app, given)
+
+    def child_error(self, child_id: str, loss: Loss) -> BaseException | None:
+        return self._errors.get(child_id)
+
+    def child_result_type(self, task: str) -> object:
+        return result_type_of(self.app._celery_app, task)
+
+    def handle_state(self, value: object) -> list[Any] | None:
+        """An eager result has its value only in this process, so the handle itself is kept."""
+        if handle_state(value) is None:
+            return None
+        self._handles.append(value)
+        return [len(self._handles) - 1]
+
+    def handle_from(self, state: list[Any]) -> object:
+        return self._handles[state[0]]
+
+    def prepare_children(
+        self, calls: Sequence[Call[Any]], parent: TaskContext | None = None
+    ) -> Callable[[], object]:
+        return partial(self._apply_all, calls)
+
+    def _apply_all(self, calls: Sequence[Call[Any]]) -> None:
+        """Apply the children of ``run``, and deliver their outcomes."""
+        outcomes = [self._apply(str(c.id), child.work) for c in calls if (child := child_of(c))]
+        (courier,) = (call for call in calls if call.task.name == DELIVER_OUTCOME)
+        document = {step_records.outcome_name(str(courier.id)): step_records.encode(outcomes)}
+        checkpoints_of(self.app.transport).wake(self.app.envelope.id, document)
+
+    def _apply(self, child_id: str, work: Any) -> ChildOutcome:
+        if isinstance(work, Call):
+            arguments = encode_arguments(work.task, work.args, dict(work.kwargs))
+            work = counterpart_of(self.app._celery_app, work.task).signature(*arguments)
+        try:
+            value = work.clone().apply().get(disable_sync_subtasks=False)
+        except Exception as error:  # `run` raises it
+            self._errors[child_id] = error
+            return ChildOutcome(loss=Loss(state=JobState.FAILED))
+        return ChildOutcome(self.app.codecs.encode(value, self.app.envelope.codec))
+
+
+class EagerJob(App):
+    """An app whose store has one job."""
+
+    _front_end_class = _EagerFrontEnd
 
     def __init__(self, task: Any, task_id: str) -> None:
         self._celery_app, self._skipping = task.app, SkippingClock(SystemClock())
@@ -63,8 +122,6 @@ class EagerJob(App):
         (self.delivery,) = self._reserve()
         self.envelope = load(self.delivery.envelope)
         self._delay: float | None = None
-        self._errors: dict[str, BaseException] = {}
-        self._handles: list[object] = []
 
     def _reserve(self) -> Sequence[Delivery]:
         wanted = Reservation(queues={QUEUE: 1}, worker="eager", lease=LEASE, limit=1)
@@ -88,51 +145,6 @@ class EagerJob(App):
         if found:
             self.delivery, self._delay = found[0], None
         return bool(found)
-
-    def open_journal(self, context: TaskContext) -> Journal:
-        return CeleryJournal(context)
-
-    def child_call(self, given: object) -> Call[Any] | None:
-        return placeholder(self._celery_app, self, given)
-
-    def child_error(self, child_id: str, loss: Loss) -> BaseException | None:
-        return self._errors.get(child_id)
-
-    def child_result_type(self, task: str) -> object:
-        return result_type_of(self._celery_app, task)
-
-    def handle_state(self, value: object) -> list[Any] | None:
-        """An eager result has its value only in this process, so the handle itself is kept."""
-        if handle_state(value) is None:
-            return None
-        self._handles.append(value)
-        return [len(self._handles) - 1]
-
-    def handle_from(self, state: list[Any]) -> object:
-        return self._handles[state[0]]
-
-    def prepare_children(
-        self, calls: Sequence[Call[Any]], parent: TaskContext | None = None
-    ) -> Callable[[], object]:
-        return partial(self._apply_all, calls)
-
-    def _apply_all(self, calls: Sequence[Call[Any]]) -> None:
-        """Apply the children of ``run``, and deliver their outcomes."""
-        outcomes = [self._apply(str(c.id), child.work) for c in calls if (child := child_of(c))]
-        (courier,) = (call for call in calls if call.task.name == DELIVER_OUTCOME)
-        document = {step_records.outcome_name(str(courier.id)): step_records.encode(outcomes)}
-        checkpoints_of(self.transport).wake(self.envelope.id, document)
-
-    def _apply(self, child_id: str, work: Any) -> ChildOutcome:
-        if isinstance(work, Call):
-            arguments = encode_arguments(work.task, work.args, dict(work.kwargs))
-            work = counterpart_of(self._celery_app, work.task).signature(*arguments)
-        try:
-            value = work.clone().apply().get(disable_sync_subtasks=False)
-        except Exception as error:  # `run` raises it
-            self._errors[child_id] = error
-            return ChildOutcome(loss=Loss(state=JobState.FAILED))
-        return ChildOutcome(self.codecs.encode(value, self.envelope.codec))
 
 
 class SuspendedResult(EagerResult):

@@ -1,4 +1,4 @@
-"""The results of ``delay()`` as a step's value. See `taskmq.App.handle_state`."""
+"""The results of ``delay()`` as a step's value. See `FrontEnd.handle_state`."""
 
 from __future__ import annotations
 

@@ -68,7 +68,7 @@ _encode, _decode = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(Mai
 
 
 def add_signal(app: Celery, task_id: str, document: str, data: bytes) -> bool:
-    """See `taskmq.App.add_signal`. Raises `TransportError`."""
+    """See `FrontEnd.add_signal`. Raises `TransportError`."""
     try:
         return _add_signal(app, task_id, document, data)
     except OperationalError as error:
@@ -121,7 +121,7 @@ def _is_continued(app: Celery, task_id: str) -> bool:
 
 
 def is_over(app: Celery, task_id: str, record: JobRecord | None) -> bool:
-    """See `taskmq.App.has_finished`."""
+    """See `FrontEnd.has_finished`."""
     if record is not None and record.state in TERMINAL and not _may_be_published_again(record):
         return True
     # A worker writes the result before it settles the job.

@@ -1,0 +1,175 @@
+"""The `taskmq.App` behind a Celery app, and how it is built from the app's settings.
+
+Other modules get it from `celery._bridge.engine.engine_for`.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Any
+from weakref import WeakSet
+
+from kombu.serialization import registry
+
+import taskmq
+from _taskmq_first_use import cached_property, driver_imports
+from celery._bridge.app.operator_ports import OperatorPorts
+from celery._bridge.app.task_decorators import check_decorators
+from celery.local import Proxy
+from taskmq import errors
+from taskmq.codec import Payload
+from taskmq.steps.methods import STEP_TASKS
+from taskmq_celery.codec import StoredResult, codec_name, kombu_codecs
+from taskmq_celery.configuration.checks import check_settings
+from taskmq_celery.configuration.engine_config import native_config
+from taskmq_celery.configuration.task_options import check_store, has_options
+from taskmq_celery.wire.mode import (
+    Mode,
+    awaits_lua_probe,
+    connection_settings,
+    is_signed,
+    mode_of,
+)
+from taskmq_celery.wire.policy import WorkerPolicy
+
+from .engine import Built, MemoryStores, live_url
+from .execution.jobs import AppWithCeleryJobs
+from .front_end import CeleryFrontEnd
+
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
+__all__ = ["CeleryEngine", "build_engine"]
+
+
+class CeleryEngine(AppWithCeleryJobs, OperatorPorts):
+    """The engine's side of one Celery app."""
+
+    _front_end_class = CeleryFrontEnd
+
+    def __init__(
+        self,
+        app: Celery,
+        config: taskmq.Config,
+        transport: taskmq.Transport | None,
+        result_writer: Any = None,
+    ) -> None:
+        super().__init__(app, config, transport)
+        self.result_writer = result_writer
+        """The `wire.redis.result_writer.ResultWriter` inside the transport, if there is one."""
+        self.celery_conf = conf = app.conf
+        serializer = registry.type_to_name.get(conf.result_serializer, conf.result_serializer)
+        self.result_codec = (
+            codec_name(serializer) if conf.value_set_for("result_serializer") else None
+        )
+        """The codec of ``result_serializer``, if that is set."""
+        if (native := vars(app).get("engine")) is not None:
+            self.hooks, self.emitter = list(native.hooks), native.emitter
+        for codec in kombu_codecs(conf, conf.accept_content).values():
+            self.add_codec(codec)
+        self._result_codecs = kombu_codecs(conf, conf.result_accept_content or conf.accept_content)
+        self._register_internal_jobs()
+        if app.finalized:
+            self._register_all()
+
+    def load(self) -> None:
+        """Complete the Celery app: a worker calls this when it starts."""
+        super().load()
+        self._celery_app.finalize(auto=True)
+        self._register_all()
+        for task in filter(has_options, self._celery_app._tasks.values()):
+            check_store(self._celery_app, task)
+        if self.child_index is None:
+            for name, each in list(self._celery_app._tasks.items()):
+                check_decorators(name, each.run)
+
+    @cached_property
+    def runs_in_parallel(self) -> bool:
+        """Whether a worker can start a task before the previous one is settled."""
+        return self.config.concurrency > 1 and self.config.pool != "solo"
+
+    def for_worker(self, **changes: Any) -> CeleryEngine:
+        """A new engine on the same store, with these fields of `taskmq.Config` changed."""
+        app = self._celery_app
+        transport = WorkerPolicy.around(app, self.transport)
+        return CeleryEngine(app, self.config.replace(**changes), transport, self.result_writer)
+
+    @property
+    def job_store(self) -> taskmq.Transport:
+        """Without an outbox a Celery app has no aliases, so an unknown id costs no further read."""
+        return self.transport if self.config.outbox is None else super().job_store
+
+    def stored_result(self, payload: Payload) -> StoredResult:
+        """Decode a result together with its children. Raises `taskmq.errors.DecodeError`."""
+        codec = self._result_codecs.get(payload.codec)
+        if codec is None:  # this codec stores no children
+            return StoredResult(self.codecs.decode(payload), [])
+        try:
+            return codec.decode_with_children(payload.data)
+        except Exception as error:
+            raise errors.DecodeError(f"{payload.codec} cannot read a result: {error}") from error
+
+    def before_submit(self, calls: Sequence[taskmq.Call[Any]]) -> Sequence[taskmq.Call[Any]]:
+        if calls and calls[-1].task.name in STEP_TASKS:  # with the children of `ctx.run`
+            from .steps.children import expanded
+
+            # Workers would refuse the unsigned jobs, and the parent would hang.
+            if is_signed(self._celery_app.conf):
+                raise errors.ConfigError(
+                    "ctx.run and signal(connection=) need built-in jobs, which cannot be signed. "
+                    "Send the task with delay(), and let it answer with signal()"
+                )
+            calls = list(expanded(self._celery_app, self, calls))
+        return super().before_submit(calls)
+
+
+def build_engine(app: Celery, before: Built | None, memory_stores: MemoryStores) -> Built:
+    """An engine for the app's current settings, on the previous one's store where possible."""
+    if isinstance(app, Proxy):  # current_app may stand for another app later
+        app = app._get_current_object()
+    conf = app.conf
+    conf.load()  # may change the revision
+    check_settings(conf)
+    mode = mode_of(app)
+    is_provisional = awaits_lua_probe(conf)
+    config, connection = native_config(conf), connection_settings(conf, mode)
+    transport, writer, workers = None, None, WeakSet[CeleryEngine]()
+    if before is not None and before.pid == os.getpid():
+        if before.connection == connection:
+            # Keep the store, or a changed setting would empty an in-memory one.
+            transport, workers = before.engine.transport, before.workers
+            writer = before.engine.result_writer
+        elif not before.workers:
+            before.engine.close()
+    in_memory = config.transport.startswith("memory://")
+    if in_memory and transport is None:
+        transport = memory_stores.get((os.getpid(), config.transport))
+    if transport is None:
+        transport = _open_transport(app, mode)
+        writer = getattr(transport, "result_writer", None)
+    engine = CeleryEngine(app, config, transport, writer)
+    opened = engine.transport  # opens the store, while no other thread can
+    if in_memory:
+        from .control.memory_queues import show_in_kombu  # loads kombu's memory transport
+
+        memory_stores[os.getpid(), config.transport] = opened
+        show_in_kombu(app)
+    app._templates.clear()  # those of jobs refer to the previous engine
+    key = os.getpid(), conf.revision, live_url(conf)
+    return Built(*key, engine, workers, connection, mode, is_provisional)
+
+
+def _open_transport(app: Celery, mode: Mode) -> taskmq.Transport | None:
+    """The transport over Celery's queues; ``None`` for a store that the engine opens by URL."""
+    if not mode.has_celery_queues:
+        return None
+    if mode.has_lua_intake:  # each package needs its broker's client library
+        with driver_imports:
+            from taskmq_celery.wire.redis.transport import open_transport
+
+        return open_transport(app)
+    with driver_imports:
+        from taskmq_celery.wire.broker.combined import BrokerTransport
+
+    return BrokerTransport(app)
