@@ -11,6 +11,7 @@ from collections import Counter
 
 import msgspec
 
+from taskmq import StoreWrapper
 from taskmq.plugins import open_transport
 from taskmq.transport import Ack, Delegate, RetryLater
 
@@ -34,22 +35,14 @@ def from_url(url, *, clock):
     return ZipTransport(open_transport(url.removeprefix("zip+"), clock=clock))
 
 
-class ZipTransport:
-    """A whole transport: what it does not do itself, it leaves to the store within."""
-
-    def __init__(self, inner):
-        self._inner = inner
-
-    def __getattr__(self, name):
-        if name in ("scan", "exporter", "importer"):  # optional, and would skip the compression
-            raise AttributeError(name)
-        return getattr(self._inner, name)
+class ZipTransport(StoreWrapper):
+    """Overrides the calls that carry envelopes. The base class passes on all others."""
 
     @property
     def capabilities(self):
         """Those of the store within, and what this one adds to its limitations. Honest: nothing is
         claimed that the store within does not do."""
-        inner = self._inner.capabilities
+        inner = self.inner.capabilities
         note = "envelopes are compressed: other programs cannot read them in the store"
         # To debounce a job, a store edits its envelope, which it cannot do once that is compressed.
         return msgspec.structs.replace(inner, unique=False, limitations=(*inner.limitations, note))
@@ -57,34 +50,28 @@ class ZipTransport:
     # In: an envelope is compressed next to its fields, which the store within still sees.
 
     def enqueue(self, sealed):
-        return self._inner.enqueue([_zipped(one) for one in sealed])
+        return super().enqueue([_zipped(one) for one in sealed])
 
     def enqueue_within(self, sealed, connection):
-        return self._inner.enqueue_within([_zipped(one) for one in sealed], connection)
+        return super().enqueue_within([_zipped(one) for one in sealed], connection)
 
     def replay(self, job_ids, envelopes):
-        return self._inner.replay(job_ids, {id: _zipped(one) for id, one in envelopes.items()})
+        return super().replay(job_ids, {id: _zipped(one) for id, one in envelopes.items()})
 
     def reroute(self, sealed):
-        self._inner.reroute([_zipped(one) for one in sealed])
-
-    def settle(self, settlements):
-        return self._inner.settle([_with_zipped(each) for each in settlements])
+        super().reroute([_zipped(one) for one in sealed])
 
     # Out: whatever reads it gets what the producer wrote.
 
     def exchange(self, settlements=(), reservation=None):
-        answer = self._inner.exchange([_with_zipped(each) for each in settlements], reservation)
+        answer = super().exchange([_with_zipped(each) for each in settlements], reservation)
         return msgspec.structs.replace(answer, deliveries=_unzipped(answer.deliveries))
 
-    def reserve(self, reservation):
-        return _unzipped(self._inner.reserve(reservation))
-
     def get(self, job_ids):
-        return _unzipped(self._inner.get(job_ids))
+        return _unzipped(super().get(job_ids))
 
     def find(self, filter):
-        return _unzipped(self._inner.find(filter))
+        return _unzipped(super().find(filter))
 
 
 def _zipped(sealed):

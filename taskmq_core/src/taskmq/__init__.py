@@ -48,6 +48,7 @@ if TYPE_CHECKING:
     from .envelope import Dependency, Envelope
     from .injection import INJECTED
     from .middleware import Middleware, Run
+    from .model.forwarding import StoreWrapper
     from .model.limits import Rate
     from .model.progress import Progress
     from .result import Result, TaskHandle
@@ -89,6 +90,7 @@ __all__ = [
     "SignalTimeout",
     "SoftTimeLimit",
     "StepError",
+    "StoreWrapper",
     "Task",
     "TaskContext",
     "TaskHandle",
@@ -119,6 +121,7 @@ _EXPORTS = {
     "envelope": ("Dependency", "Envelope"),
     "injection": ("INJECTED",),
     "middleware": ("Middleware", "Run"),
+    "model.forwarding": ("StoreWrapper",),
     "model.limits": ("Rate",),
     "model.progress": ("Progress",),
     "result": ("Result", "TaskHandle"),

@@ -108,7 +108,6 @@ Rules that all stores follow:
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from inspect import getattr_static
 from typing import Any, Protocol, cast, runtime_checkable
 
 import msgspec
@@ -138,6 +137,7 @@ from .model.deliveries import (
     Settlement,
 )
 from .model.documents import Document, DocumentChange
+from .model.wrapper_checks import defines, refuse_bypass, would_bypass
 from .records import (
     JobFilter,
     JobRecord,
@@ -695,6 +695,8 @@ def checkpoints_of(transport: Transport) -> Checkpoints:
             "steps and signals need a job store that supports them: SQLite, Redis or PostgreSQL. "
             "Beside a broker, name one with state="
         )
+    refuse_bypass(transport, "checkpoint")
+    refuse_bypass(transport, "wake")
     return cast("Checkpoints", transport)
 
 
@@ -721,25 +723,21 @@ def memory_limit(transport: object) -> int | None:
 
 def prefetched(transport: object, worker: str) -> list[Delivery]:
     """`Prefetching.prefetched`, or an empty list."""
-    return transport.prefetched(worker) if isinstance(transport, Prefetching) else []
-
-
-def _defines(transport: object, method: str) -> bool:
-    """Before Python 3.12, `isinstance` also finds a method through ``__getattr__``. A plugin that
-    wraps a store that way may encode envelopes, so the store must not rewrite them behind it."""
-    return getattr_static(transport, method, None) is not None
+    if not isinstance(transport, Prefetching) or would_bypass(transport, "prefetched"):
+        return []
+    return transport.prefetched(worker)
 
 
 def reroute(transport: object, sealed: Sequence[Sealed]) -> None:
     """`Rerouting.reroute`. Raises `ConfigError` if the transport lacks it."""
-    if not isinstance(transport, Rerouting) or not _defines(transport, "reroute"):
+    if not isinstance(transport, Rerouting) or not defines(transport, "reroute"):
         raise ConfigError("this store cannot move a waiting job to another queue")
     transport.reroute(sealed)
 
 
 def reschedule(transport: object, job_id: str, eta: float) -> bool:
     """`Rescheduling.reschedule`. Raises `ConfigError` if the transport lacks it."""
-    if not isinstance(transport, Rescheduling) or not _defines(transport, "reschedule"):
+    if not isinstance(transport, Rescheduling) or not defines(transport, "reschedule"):
         raise ConfigError(
             f"{type(transport).__name__} cannot reschedule a job: revoke it and submit a new one"
         )

@@ -19,6 +19,7 @@ from taskmq.errors import (
 from taskmq.events import Emitter, JobSubmitted
 from taskmq.model.documents import DocumentChange
 from taskmq.model.payload_references import OFFLOADED
+from taskmq.model.wrapper_checks import refuse_bypass
 from taskmq.support.active_job import retry_in_job
 from taskmq.transport import (
     Enqueued,
@@ -205,6 +206,9 @@ def _store_within(
     connection: object,
 ) -> list[Enqueued]:
     store = to.transport
+    refuse_bypass(store, "enqueue_within")
+    if documents:
+        refuse_bypass(store, "create_within")
     if not known_capabilities(store).transactional or not isinstance(store, TransactionalProducer):
         raise ConfigError(
             f"connection= needs a store in a database (sqlite://, postgresql://) or an outbox: "

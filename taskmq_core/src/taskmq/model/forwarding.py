@@ -1,4 +1,4 @@
-"""Base class for transports that wrap another one."""
+"""Base classes for transports that wrap another one."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from taskmq.model.event_source import EventSource, event_source_of
 from taskmq.model.scans import JobScan, ScanPage, scan_of
 from taskmq.model.storage import StorageUsage, storage_usage_of
 from taskmq.model.stream_stats import StreamStats, stream_stats_of
+from taskmq.model.wrapper_checks import refuse_bypass, would_bypass
 from taskmq.records import (
     JobFilter,
     JobRecord,
@@ -55,7 +56,7 @@ from taskmq.transport import (
     unique_holders,
 )
 
-__all__ = ["ForwardingTransport", "with_fields"]
+__all__ = ["ForwardingTransport", "StoreWrapper", "with_fields"]
 
 
 def with_fields(delivery: Delivery, envelope: Envelope, **fields: Any) -> Delivery:
@@ -66,7 +67,8 @@ def with_fields(delivery: Delivery, envelope: Envelope, **fields: Any) -> Delive
 class ForwardingTransport:
     """Forwards every call to ``inner``. `reserve` and `settle` go through `exchange`.
 
-    A subclass that changes what `find` returns has to override `scan` too.
+    It is for our own wrappers, which decide for each method whether to override it. Plugins use
+    `StoreWrapper`.
     """
 
     def __init__(self, inner: Transport) -> None:
@@ -245,17 +247,69 @@ class ForwardingTransport:
             self.inner.declare_tasks(describe)
 
     def enqueue_within(self, sealed: Sequence[Sealed], connection: object) -> list[Enqueued]:
+        refuse_bypass(self.inner, "enqueue_within")
         if not isinstance(self.inner, TransactionalProducer):
             raise ConfigError("this store cannot store jobs within your transaction")
         return self.inner.enqueue_within(sealed, connection)
 
     def checkpoint_within(self, job_id: str, name: str, data: bytes, connection: object) -> bool:
+        refuse_bypass(self.inner, "checkpoint_within")
         if not isinstance(self.inner, TransactionalCheckpoints):
             raise ConfigError("this store cannot record steps within your transaction")
         return self.inner.checkpoint_within(job_id, name, data, connection)
 
     def create_within(self, changes: Sequence[DocumentChange], connection: object) -> None:
+        refuse_bypass(self.inner, "create_within")
         if isinstance(self.inner, TransactionalDocuments):
             self.inner.create_within(changes, connection)
         else:
             self.inner.write(changes)
+
+
+class StoreWrapper(ForwardingTransport):
+    """The base class of a transport that wraps the store ``inner``. It passes on every call that
+    you do not override. ``reserve`` and ``settle`` go through ``exchange``.
+
+    >>> class Logged(StoreWrapper):
+    ...     def purge(self, queue):
+    ...         print("purging", queue)
+    ...         return super().purge(queue)
+
+    An optional method never bypasses an override. If you override ``enqueue``, for example,
+    ``enqueue_within`` raises `ConfigError` until you override it too. ``taskmq move`` refuses a
+    wrapper that has no ``exporter`` or ``importer`` of its own.
+    """
+
+    def scan(self, wanted: JobScan) -> ScanPage | None:
+        return None if would_bypass(self, "scan", StoreWrapper) else super().scan(wanted)
+
+    def prefetched(self, worker: str) -> list[Delivery]:
+        return [] if would_bypass(self, "prefetched", StoreWrapper) else super().prefetched(worker)
+
+    def enqueue_within(self, sealed: Sequence[Sealed], connection: object) -> list[Enqueued]:
+        refuse_bypass(self, "enqueue_within", StoreWrapper)
+        return super().enqueue_within(sealed, connection)
+
+    def reroute(self, sealed: Sequence[Sealed]) -> None:
+        refuse_bypass(self, "reroute", StoreWrapper)
+        super().reroute(sealed)
+
+    def reschedule(self, job_id: str, eta: float) -> bool:
+        refuse_bypass(self, "reschedule", StoreWrapper)
+        return super().reschedule(job_id, eta)
+
+    def create_within(self, changes: Sequence[DocumentChange], connection: object) -> None:
+        refuse_bypass(self, "create_within", StoreWrapper)
+        super().create_within(changes, connection)
+
+    def checkpoint(self, delivery: Delivery, changes: Mapping[str, bytes | None]) -> LeaseStatus:
+        refuse_bypass(self, "checkpoint", StoreWrapper)
+        return super().checkpoint(delivery, changes)
+
+    def checkpoint_within(self, job_id: str, name: str, data: bytes, connection: object) -> bool:
+        refuse_bypass(self, "checkpoint_within", StoreWrapper)
+        return super().checkpoint_within(job_id, name, data, connection)
+
+    def wake(self, job_id: str, added: Mapping[str, bytes], *, any_delay: bool = False) -> bool:
+        refuse_bypass(self, "wake", StoreWrapper)
+        return super().wake(job_id, added, any_delay=any_delay)

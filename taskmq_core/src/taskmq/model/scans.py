@@ -7,6 +7,7 @@ from typing import Literal, Protocol, runtime_checkable
 import msgspec
 
 from taskmq.errors import ConfigError
+from taskmq.model.wrapper_checks import would_bypass
 from taskmq.records import JobRecord
 from taskmq.states import JobState
 
@@ -125,7 +126,9 @@ class Scannable(Protocol):
 
 def scan_of(transport: object, wanted: JobScan) -> ScanPage | None:
     """`Scannable.scan`, or ``None``."""
-    return transport.scan(wanted) if isinstance(transport, Scannable) else None
+    if not isinstance(transport, Scannable) or would_bypass(transport, "scan"):
+        return None
+    return transport.scan(wanted)
 
 
 def page_of(found: list[tuple[int, JobRecord]], limit: int, floor: int | None) -> ScanPage:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from taskmq.clock import Clock
 from taskmq.errors import ConfigError
+from taskmq.model.forwarding import StoreWrapper
 from taskmq.model.transfer import (
     ON_HOLD,
     Deadlines,
@@ -84,10 +85,10 @@ class Mover:
     ) -> None:
         exporter = exporter_of(source)
         if exporter is None:
-            raise ConfigError(f"this kind of store cannot be the source: {DIRECTIONS}")
+            raise _unsupported(source, "source", "exporter")
         importer = importer_of(target)
         if importer is None:
-            raise ConfigError(f"this kind of store cannot be the target: {DIRECTIONS}")
+            raise _unsupported(target, "target", "importer")
         self._source, self._exporter = source, exporter
         self._target, self._importer = target, importer
         self._clock, self._has_exited, self._report = clock, has_exited, report
@@ -277,3 +278,13 @@ def _deadlines(job: JobSnapshot) -> Deadlines:
         parked_at=record.parked_at,
         park_until=job.park_until,
     )
+
+
+def _unsupported(store: Transport, role: str, method: str) -> ConfigError:
+    if isinstance(store, StoreWrapper) or hasattr(type(store), "__getattr__"):
+        return ConfigError(
+            f"the store wrapper {type(store).__name__} cannot be the {role}: it defines no "
+            f"{method}(), so the move would bypass it. If it stores jobs unchanged, give the URL "
+            "of the store inside it. Otherwise let workers finish the jobs where they are"
+        )
+    return ConfigError(f"this kind of store cannot be the {role}: {DIRECTIONS}")
