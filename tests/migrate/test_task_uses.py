@@ -261,7 +261,8 @@ def test_a_base_that_turns_argument_checks_off_blocks_the_last_step():
 
 def test_the_attribute_names_of_both_task_classes_are_known():
     assert {name for name in dir(celery.Task) if not name.startswith("_")} <= OF_CELERY
-    assert {name for name in dir(taskmq.Task) if not name.startswith("_")} <= OF_NATIVE
+    public = {name for name in dir(taskmq.Task) if not name.startswith("_")}
+    assert public - {"options"} <= OF_NATIVE  # A task's own `options` takes its place.
 
 
 @pytest.mark.parametrize(("test", "expected"), [("not ", "is not None:"), ("", "is None:")])

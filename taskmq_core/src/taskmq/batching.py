@@ -151,7 +151,7 @@ def current_jobs(context: TaskContext) -> Sequence[TaskContext]:
 
 def batch_policy_of(task: Task[..., Any]) -> BatchPolicy | None:
     """The task's batch policy, or ``None`` if it is not a batch task."""
-    policy = getattr(task.function, POLICY_ATTRIBUTE, None)
+    policy = getattr(task._taskmq_spec.function, POLICY_ATTRIBUTE, None)
     return policy if isinstance(policy, BatchPolicy) else None
 
 

@@ -79,7 +79,7 @@ class Injection:
         for middleware in self._middleware:
             keywords.update(middleware.provide(self._task, stack))
         injected_values.set([keywords[name] for name in self.names if name in keywords])
-        return self._task.body(*self._positions(args, keywords), **keywords)
+        return self._task._taskmq_spec.body(*self._positions(args, keywords), **keywords)
 
     async def acall(
         self, stack: AsyncExitStack, args: Sequence[Any], kwargs: Mapping[str, Any]
@@ -90,7 +90,7 @@ class Injection:
         for middleware in self._middleware:
             keywords.update(await middleware.aprovide(self._task, stack))
         injected_values.set([keywords[name] for name in self.names if name in keywords])
-        return await self._task.body(*self._positions(args, keywords), **keywords)
+        return await self._task._taskmq_spec.body(*self._positions(args, keywords), **keywords)
 
     def _positions(self, args: Sequence[Any], keywords: dict[str, Any]) -> list[Any]:
         """Move the injected values that cannot be passed by keyword into the positional ones."""
@@ -106,13 +106,13 @@ class Injection:
 
 def marked_parameters(task: Task[..., Any]) -> list[str]:
     """The parameters whose default is `INJECTED`."""
-    parameters = task.declared_signature.parameters
+    parameters = task._taskmq_spec.declared_signature.parameters
     return [name for name, parameter in parameters.items() if parameter.default is INJECTED]
 
 
 def injection_of(task: Task[..., Any], middleware: Collection[Middleware]) -> Injection | None:
     """Find the task's injected parameters. Raises `ConfigError`."""
-    parameters = task.declared_signature.parameters
+    parameters = task._taskmq_spec.declared_signature.parameters
     suppliers: dict[str, Middleware | None] = dict.fromkeys(marked_parameters(task))
     for each in middleware:
         for name in each.injects(task):

@@ -13,10 +13,10 @@ type checker and ``send.delay("x").get()`` is a ``str``.
 
 from __future__ import annotations
 
-import inspect
+import logging
 import sys
 import warnings
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import (
@@ -31,27 +31,21 @@ from typing import (
 from _taskmq_first_use import cached_property
 from _taskmq_signatures import signature_of
 
-from .call import NO_OPTIONS, Call, Options, Partial, When
-from .client.adoption import find_app
+from .call import NO_OPTIONS, Call, CallOptions, Options, Partial, TaskWithOptions, When
+from .client.adoption import check_arguments, find_app
+from .client.released_task_names import ReleasedTaskNames, with_overrides
 from .context import TaskContext, current_task
 from .durations import Duration
 from .errors import ConfigError, TaskNotBound
-from .injection import Injection, injection_of, without_parameters
-from .model.argument_conversion import (
-    ArgumentConverter,
-    Parameters,
-    argument_converter,
-    result_type,
-)
 from .model.policy import TaskPolicy
-from .model.task_limits import Rules, rules_of
-from .model.type_adapters import TypeAdapters
-from .model.value_checks import ArgumentCheck, ValueCheck, argument_check, result_check
-from .support.celery_words import advice, explain_attributes
+from .support.celery_words import explain_attributes
 from .support.overrides import are_loop_safe, loop_safe
 from .support.to_thread import submit_in_thread
+from .task_spec import DEFAULT_METHODS, HOOKS, SUBMIT_OPTIONS, TaskSpec
 
 if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
     from .app import App
     from .client.routing import Router
     from .envelope import AckPolicy
@@ -65,6 +59,7 @@ __all__ = [
     "FunctionTask",
     "Task",
     "options_of_class",
+    "policy_fields",
     "task_name",
 ]
 
@@ -72,25 +67,14 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 POLICY = tuple(TaskPolicy.__dataclass_fields__)
+ORDER_OPTIONS = ("ordered", "hold_on_dead_letter")
 NONE_GIVEN = (None,) * 7
-SUBMIT_OPTIONS = ("queue", "eta", "expires", "timeout", "priority", "key", "headers", "connection")
-HOOKS = ("before_start", "on_success", "on_failure", "on_retry", "on_lost", "after_return")
-FROM_SIGNATURE = (
-    "call_signature",
-    "converter",
-    "_plain_converter",
-    "type_check",
-    "result_check",
-    "result_type",
-    "flow",
-    "_arity",
-    "_option_parameters",
-)
-"""The cached properties that depend on injected parameters or on the app's type adapters."""
+
+logger = logging.getLogger("taskmq.app")
 
 
 @explain_attributes("task")
-class Task(Generic[P, R]):
+class Task(ReleasedTaskNames, Generic[P, R]):
     """A task. Subclass it and define ``run``, or decorate a function with ``@app.task``.
 
     A subclass can also be the base of function tasks: ``@app.task(base=Reporting)``. They inherit
@@ -102,7 +86,7 @@ class Task(Generic[P, R]):
 
     The order is ``before_start``, ``run``, one of ``on_success``, ``on_retry`` or ``on_failure``,
     then ``after_return``. An exception in ``before_start`` fails the attempt; in other hooks it is
-    logged and ignored.
+    logged and ignored. Each hook can be ``async def``.
     """
 
     name: str = ""
@@ -119,10 +103,6 @@ class Task(Generic[P, R]):
     result_ttl: ClassVar[Duration | None] = None
     codec: ClassVar[str | None] = None
     compression: ClassVar[str | None] = None
-    shares_context: ClassVar[bool] = False
-    """Whether context variables that a job sets remain for later jobs in the same thread."""
-    applies_middleware = False
-    """Whether ``run`` passes the job through the app's middleware itself. For front ends."""
     rate_limit: ClassVar[str | Rate | None] = None
     rate_scope: ClassVar[RateScope] = "fleet"
     rate_key: ClassVar[str | None] = None
@@ -144,20 +124,10 @@ class Task(Generic[P, R]):
     _extra_options: ClassVar[tuple[str, ...]] = ()
     """The attributes of a base class that the decorator of a function can set."""
 
-    celery_base: type | None = None
-    """A Celery task class given as ``base=``. It wraps the task while a Celery app runs it."""
-    injection: Injection | None = None
-    """The task's injected parameters, if it has any; see `Middleware.injects`."""
-    retry_name: str | None = None
-    """The name by which the task asked for its retry policy, once an app has looked it up."""
-    _declared_options: frozenset[str] = frozenset()
-    """The fields of the policy that the task or its base classes set, even to their defaults."""
-
     def __init__(self) -> None:
         if not self.name:
             self.name = task_name(type(self))
-        self.policy = TaskPolicy(**{name: getattr(self, name) for name in POLICY})
-        self._declared_options = options_of_class(type(self))
+        self.policy = TaskPolicy(**policy_fields(self, {}))
         self._app: App | None = None
 
     # -- methods to override ------------------------------------------------------------------
@@ -166,39 +136,47 @@ class Task(Generic[P, R]):
         """The task's body."""
         raise NotImplementedError(f"{type(self).__name__} must define run()")
 
-    def before_start(self, ctx: TaskContext) -> None:
-        """Before the body, in the same thread."""
+    def before_start(self, ctx: TaskContext) -> Awaitable[None] | None:
+        """Called before the body, in the same thread."""
 
-    def on_success(self, ctx: TaskContext, result: R) -> None:
+    def on_success(self, ctx: TaskContext, result: R) -> Awaitable[None] | None:
         """Called after the body returns, before the result is stored."""
 
-    def on_failure(self, ctx: TaskContext, error: BaseException) -> None:
+    def on_failure(self, ctx: TaskContext, error: BaseException) -> Awaitable[None] | None:
         """Called after the last attempt has failed, before the job becomes a dead letter. If the
         job's worker was lost, or the job could not start, a worker of its queue calls it later."""
 
-    def on_retry(self, ctx: TaskContext, error: BaseException | None) -> None:
+    def on_retry(self, ctx: TaskContext, error: BaseException | None) -> Awaitable[None] | None:
         """Called after a failed attempt that will be retried. ``error`` is ``None`` if the task
         requested the retry without one."""
 
-    def on_lost(self, ctx: TaskContext, error: BaseException) -> None:
+    def on_lost(self, ctx: TaskContext, error: BaseException) -> Awaitable[None] | None:
         """Called in the worker process after the job's process died; ``error`` is a `WorkerLost`.
         The job runs again unless it has reached ``max_deliveries`` or ``redeliver_on_crash`` is
         off; then `on_failure` is called too."""
 
-    def after_return(self, ctx: TaskContext, state: JobState) -> None:
+    def after_return(self, ctx: TaskContext, state: JobState) -> Awaitable[None] | None:
         """Called last, for every outcome. ``state`` is about to be stored."""
 
     # -- calling ---------------------------------------------------------------------------
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
         """Run the body directly, as a plain function."""
-        return self.body(*args, **kwargs)
+        result: R = self._taskmq_spec.body(*args, **kwargs)
+        return result
 
     def call(self, *args: P.args, **kwargs: P.kwargs) -> Call[R]:
         """Build a `Call` without submitting it. Raises ``TypeError`` if the arguments do not match
         the signature."""
-        self.check(args, kwargs)
+        check_arguments(self, args, kwargs)
         return Call(self, args, kwargs)
+
+    def options(self, **options: Unpack[CallOptions]) -> TaskWithOptions[P, R]:
+        """The task with options for its jobs. Raises `ConfigError` for an unknown one.
+
+        >>> send.options(queue="email", eta="5m").delay("a@b.com")
+        """
+        return TaskWithOptions(self, Options.of(options))
 
     def partial(self, /, *args: Any, **kwargs: Any) -> Partial[R]:
         """A step of a chain or chord that gets the previous result as its first argument, before
@@ -241,18 +219,18 @@ class Task(Generic[P, R]):
         is discarded by a rollback.
 
         If the task has a parameter named like one of these options, use
-        ``task.call(...).options(...).submit()``, which also type-checks the arguments. ``submit``
+        ``task.options(...).delay(...)``, which also type-checks the arguments. ``submit``
         warns if such an option is set and the parameter is not.
 
         Raises ``TypeError`` (bad arguments), `ConfigError` (bad option), `EncodeError`,
         `MessageTooLarge`, `IdempotencyConflict` and `TransportError`; nothing is stored then.
         """
         given = (queue, eta, expires, timeout, priority, key, headers)
-        if self._option_parameters:
-            self._warn_of_collisions(args, (*given, connection))
-        arity = self._arity
-        if kwargs or arity is None or not arity[0] <= len(args) <= arity[1]:
-            self.check(args, kwargs)
+        spec = self._taskmq_spec
+        if spec.option_parameters:
+            _warn_of_collisions(self, args, (*given, connection))
+        if not spec.fits(args, kwargs):
+            check_arguments(self, args, kwargs)
         options = NO_OPTIONS
         if given != NONE_GIVEN:
             options = Options(
@@ -270,36 +248,16 @@ class Task(Generic[P, R]):
     def submit_call(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
         """Store a call of this task. `delay`, `submit`, `Call.submit` and their async forms all go
         through this method, so one patch of it in a test catches them."""
-        return (self._app or self.app).submit(call, connection=connection)  # one call fewer
+        return self.app.submit(call, connection=connection)
 
     def _asubmit_call(self, call: Call[R], connection: object | None) -> Awaitable[Result[R]]:
         if are_loop_safe(self.submit_call):
-            return (self._app or self.app).asubmit(call, connection=connection)
+            return self.app.asubmit(call, connection=connection)
         return submit_in_thread(self.submit_call, call, connection=connection)
 
     def _unique_key(self, call: Call[R]) -> str | None:
         """A key in place of the template ``unique``. For subclasses."""
         return None
-
-    def _warn_of_collisions(self, args: Sequence[Any], options: Sequence[Any]) -> None:
-        for name, value in zip(SUBMIT_OPTIONS, options, strict=True):
-            if value is not None and len(args) <= self._option_parameters.get(name, -1):
-                warnings.warn(
-                    f"{self.name}.submit({name}=...) sets the job's option {name!r}; the task's "
-                    f"parameter of that name does not get it. Write .call({name}=...).submit() "
-                    f"for the parameter, or .call(...).options({name}=...).submit() for the option",
-                    stacklevel=3,
-                )
-
-    @cached_property
-    def _option_parameters(self) -> dict[str, int]:
-        """The position of each parameter that is named like an option of `submit`."""
-        return {
-            name: sys.maxsize if parameter.kind is parameter.KEYWORD_ONLY else position
-            for position, (name, parameter) in enumerate(self.call_signature.parameters.items())
-            if name in SUBMIT_OPTIONS
-            and parameter.kind in (parameter.POSITIONAL_OR_KEYWORD, parameter.KEYWORD_ONLY)
-        }
 
     async def asubmit(self, *args: Any, **kwargs: Any) -> Result[R]:
         """`submit` for asyncio callers; takes the same arguments.
@@ -307,11 +265,12 @@ class Task(Generic[P, R]):
         ``connection`` can also be an async one: psycopg, asyncpg, aiosqlite, or SQLAlchemy's
         ``AsyncSession`` or ``AsyncConnection``.
         """
-        if self._app is None or self._option_parameters or not are_loop_safe(self.submit):
+        has_collisions = bool(self._taskmq_spec.option_parameters)
+        if self._app is None or has_collisions or not are_loop_safe(self.submit):
             return await submit_in_thread(self.submit, *args, **kwargs)
         connection = kwargs.pop("connection", None)
         given = {name: kwargs.pop(name) for name in SUBMIT_OPTIONS if name in kwargs}
-        self.check(args, kwargs)
+        check_arguments(self, args, kwargs)
         call = Call(self, args, kwargs, Options(**given) if given else NO_OPTIONS)
         return await self._asubmit_call(call, connection)
 
@@ -336,7 +295,7 @@ class Task(Generic[P, R]):
         >>> send.submit_many([("a@b.com",), ("c@d.com",)], queue="email")
         """
         shared = Options.of(options) if options else NO_OPTIONS
-        minimum, maximum = self._arity or (1, 0)
+        minimum, maximum = self._taskmq_spec.arity or (1, 0)
         made = []
         for given in calls:
             if isinstance(given, Call):
@@ -344,11 +303,11 @@ class Task(Generic[P, R]):
                 continue
             args = tuple(given)
             if not minimum <= len(args) <= maximum:
-                self.check(args, {})
+                check_arguments(self, args, {})
             made.append(Call(self, args, {}, shared))
         return self.app.submit_many(made, connection=connection)
 
-    # -- binding and introspection ---------------------------------------------------------
+    # -- the app and the spec --------------------------------------------------------------
 
     @property
     def app(self) -> App:
@@ -369,174 +328,52 @@ class Task(Generic[P, R]):
         called directly gets an empty one."""
         if self._app is None:
             find_app(self)
-        return current_task() if self._app is None else self._app._request_of(self)
-
-    def bind(self, app: App) -> None:
-        """Called by the app when the task is registered."""
-        if not self.is_free_for(app):
-            raise ConfigError(f"task {self.name!r} belongs to another app already")
-        if self.celery_base is not None:
-            raise ConfigError(
-                f"task {self.name!r}: base={self.celery_base.__name__} is a Celery class, which "
-                "needs a Celery app. Derive it from taskmq.Task"
-            )
-        self.find_injected(app)
-        if self.policy.router is not None:
-            app.routing.active = True
-        self._app = app  # last, because other threads submit as soon as it is set
-
-    def find_injected(self, app: App) -> None:
-        """Ask the app's middleware which parameters it injects. Raises `ConfigError`."""
-        injection = injection_of(self, list(app.middleware))
-        if injection is not None or self.injection is not None:
-            self.injection = injection
-        for name in FROM_SIGNATURE:
-            vars(self).pop(name, None)
-        _ = self.flow  # raises if the rules do not fit the signature
-
-    def unbind(self) -> None:
-        """Let another app register the task."""
-        self._app = None
-
-    @property
-    def has_app(self) -> bool:
-        """Whether an app has registered the task."""
-        return self._app is not None
-
-    def is_free_for(self, app: App) -> bool:
-        """Whether the task belongs to ``app`` already, or to none."""
-        return self._app is None or self._app is app
+        return current_task() if self._app is None else self._app._front_end.request_of(self)
 
     @cached_property
-    def body(self) -> Callable[..., R]:
-        """The callable that the executor runs."""
-        return self.run
+    def _taskmq_spec(self) -> TaskSpec:
+        return with_overrides(TaskSpec(self, declared_options=options_of_class(type(self))))
 
-    @cached_property
-    def function(self) -> Callable[..., Any]:
-        """The function whose signature and annotations describe the task's arguments."""
-        return self.run
-
-    @property
-    def signature(self) -> inspect.Signature:
-        """`call_signature`. In a Celery app, this name is Celery's ``signature()`` method."""
-        return self.call_signature
-
-    @cached_property
-    def call_signature(self) -> inspect.Signature:
-        """The signature for callers: `declared_signature` without injected parameters."""
-        if self.injection is None:
-            return self.declared_signature
-        return signature_of(self._for_callers(self.function))
-
-    def _for_callers(self, function: Callable[..., Any]) -> Callable[..., Any]:
-        if self.injection is None:
-            return function
-        return without_parameters(function, self.injection.names)
-
-    @cached_property
-    def declared_signature(self) -> inspect.Signature:
-        """The body's signature; ``(*args, **kwargs)`` if it cannot be inspected."""
-        declared = getattr(self, "__wrapped__", None)
-        if not self.policy.convert and hasattr(declared, "__wrapped__"):
-            return signature_of(lambda *args, **kwargs: None)  # A decorator may add arguments.
-        try:
-            return signature_of(self.function)
-        except ValueError:
-            return signature_of(lambda *args, **kwargs: None)
-
-    @cached_property
-    def is_async(self) -> bool:
-        return inspect.iscoroutinefunction(self.function)
-
-    @cached_property
-    def hooks(self) -> frozenset[str]:
-        """The lifecycle hooks that this task overrides."""
-        kind, own = type(self), vars(self)
-        return frozenset(h for h in HOOKS if h in own or getattr(kind, h) is not getattr(Task, h))
-
-    @property
-    def _adapters(self) -> TypeAdapters:
-        return TypeAdapters() if self._app is None else self._app.codecs.adapters
-
-    @cached_property
-    def converter(self) -> ArgumentConverter | None:
-        if not self.policy.convert:
-            return None
-        return argument_converter(self._for_callers(self.function), adapters=self._adapters)
-
-    @cached_property
-    def _plain_converter(self) -> ArgumentConverter | None:
-        """Follows `converter`, for annotations such as ``int``."""
-        if not self.policy.convert or not (parameters := self._parameters()).written:
-            return None
-        from .model.plain_arguments import plain_converter  # producers do not need it
-
-        converts = self._app is None or self._app._converts_plain_arguments
-        return plain_converter(self.name, parameters, converts=converts)
-
-    def _parameters(self) -> Parameters:
-        return Parameters(self._for_callers(self.function), False, self._adapters)
-
-    @cached_property
-    def type_check(self) -> ArgumentCheck | None:
-        """Refuses an argument whose type its annotation cannot restore; see `argument_check`."""
-        if not self.policy.convert:
-            return None
-        return argument_check(self._for_callers(self.function), adapters=self._adapters)
-
-    @cached_property
-    def result_type(self) -> Any | None:
-        return result_type(self.function, self._adapters) if self.policy.convert else None
-
-    @cached_property
-    def result_check(self) -> ValueCheck | None:
-        """Finds a result whose type the return annotation cannot restore."""
-        return result_check(self.function, self._adapters) if self.policy.convert else None
-
-    @cached_property
-    def flow(self) -> Rules | None:
-        """The task's rate, concurrency and fairness rules, if any."""
-        return rules_of(self.name, self.policy, self.call_signature)
-
-    @cached_property
-    def _arity(self) -> tuple[int, int] | None:
-        """The (minimum, maximum) positional arguments, if the count alone validates a call."""
-        minimum = maximum = 0
-        for parameter in self.call_signature.parameters.values():
-            if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD):
-                maximum += 1
-                minimum += parameter.default is parameter.empty
-            elif parameter.kind is parameter.VAR_POSITIONAL:
-                maximum = sys.maxsize
-            elif parameter.kind is parameter.KEYWORD_ONLY and parameter.default is parameter.empty:
-                return None
-        return minimum, maximum
-
-    @property
-    def runs_coroutine(self) -> bool:
-        """Whether the user's function is ``async def``, even if a plain ``run`` calls it."""
-        return self.is_async
-
-    def check(self, args: Sequence[Any], kwargs: dict[str, Any]) -> None:
-        """Raises ``TypeError`` if the body cannot be called like this."""
-        if not kwargs and self._arity and self._arity[0] <= len(args) <= self._arity[1]:
-            return
-        if self._app is None:
-            find_app(self)  # Its middleware may inject parameters.
-        if self.injection is not None:
-            self.injection.check_not_passed(kwargs)
-        try:
-            self.call_signature.bind(*args, **kwargs)
-        except TypeError as error:
-            injected = ", ".join(sorted(self.injection.names)) if self.injection else ""
-            note = f" (injected in the worker: {injected})" if injected else ""
-            unknown = (name for name in kwargs if name not in self.call_signature.parameters)
-            note += next(filter(None, (advice("option", name) for name in unknown)), "")
-            raise TypeError(f"{self.name}{self.call_signature}: {error}{note}") from None
+    def _taskmq_change(self, **fields: Any) -> None:
+        """Replace the spec. What it has computed from the task is computed again."""
+        vars(self)["_taskmq_spec"] = with_overrides(self._taskmq_spec, task=self, **fields)
 
     def __repr__(self) -> str:
         return f"<task {self.name}>"
+
+
+DEFAULT_METHODS.update(vars(Task)[name] for name in ("run", *HOOKS))
+
+
+def _warn_of_collisions(task: Task[..., Any], args: Sequence[Any], options: Sequence[Any]) -> None:
+    for name, value in zip(SUBMIT_OPTIONS, options, strict=True):
+        if value is not None and len(args) <= task._taskmq_spec.option_parameters.get(name, -1):
+            warnings.warn(
+                f"{task.name}.submit({name}=...) sets the job's option {name!r}; the task's "
+                f"parameter of that name does not get it. Write .call({name}=...).submit() "
+                f"for the parameter, or .call(...).options({name}=...).submit() for the option",
+                stacklevel=3,
+            )
+
+
+def policy_fields(owner: object, given: Mapping[str, Any]) -> dict[str, Any]:
+    """The options of a task or task class, with ``given`` in place of its own.
+
+    Classes could have their own ``ordered`` and ``hold_on_dead_letter`` before these became
+    options, so each counts only where the option can apply.
+    """
+    values = {name: getattr(owner, name) for name in POLICY} | dict(given)
+    has_key = values["concurrency_key"] is not None or values["concurrency_limit"] is not None
+    for name in ORDER_OPTIONS:
+        applies = has_key if name == "ordered" else values["ordered"] is True
+        if name in given or (applies and isinstance(values[name], bool)):
+            continue
+        if values[name] is True:
+            needs = "a concurrency_key" if name == "ordered" else "ordered = True"
+            kind = owner if isinstance(owner, type) else type(owner)
+            logger.warning("%s.%s is not an option without %s", kind.__name__, name, needs)
+        values[name] = False
+    return values
 
 
 def options_of_class(kind: type) -> frozenset[str]:
@@ -561,56 +398,24 @@ class FunctionTask(Task[P, R]):
             raise ConfigError(f"@task needs a function, got {given!r}")
         self.name = name or task_name(function)
         self.policy = policy or TaskPolicy()
-        vars(self).update({name: getattr(self.policy, name) for name in POLICY})
+        for option in POLICY:
+            value = getattr(self.policy, option)
+            if value or option not in ORDER_OPTIONS or self.policy.concurrency_key is not None:
+                vars(self)[option] = value  # otherwise it could hide a base class's own attribute
         self._app = None
         self.__doc__ = function.__doc__
         self.__name__ = getattr(function, "__name__", self.name)
         self.__module__ = getattr(function, "__module__", None) or self.__module__
         self.__wrapped__ = function
-        # Shadow the cached properties: for a function they are known now.
-        self.body = self.function = partial(function, self) if bind else function
-        if type(self).run not in (FunctionTask.run, CoroutineTask.run):
-            self.body = self.run  # a base class's run() wraps the function
+        is_wrapped = type(self).run not in (FunctionTask.run, CoroutineTask.run)  # by a base class
+        entry = None if is_wrapped else partial(function, self) if bind else function
+        self._taskmq_change(declared=function, is_bound=bind, entry=entry)
         if bind and not list(signature_of(function).parameters):
             raise ConfigError(f"task {self.name!r}: bind=True needs a first parameter (self)")
 
     def run(self, *args: P.args, **kwargs: P.kwargs) -> R:
-        result: R = self.function(*args, **kwargs)
+        result: R = self._taskmq_spec.function(*args, **kwargs)
         return result
-
-    @cached_property
-    def is_async(self) -> bool:
-        return inspect.iscoroutinefunction(self.__wrapped__)
-
-    def _parameters(self) -> Parameters:
-        bound = self.function is not self.__wrapped__
-        return Parameters(self._for_callers(self.__wrapped__), bound, self._adapters)
-
-    @cached_property
-    def converter(self) -> ArgumentConverter | None:
-        if not self.policy.convert:
-            return None
-        bound = self.function is not self.__wrapped__
-        return argument_converter(
-            self._for_callers(self.__wrapped__), bound=bound, adapters=self._adapters
-        )
-
-    @cached_property
-    def type_check(self) -> ArgumentCheck | None:
-        if not self.policy.convert:
-            return None
-        bound = self.function is not self.__wrapped__
-        return argument_check(
-            self._for_callers(self.__wrapped__), bound=bound, adapters=self._adapters
-        )
-
-    @cached_property
-    def result_type(self) -> Any | None:
-        return result_type(self.__wrapped__, self._adapters) if self.policy.convert else None
-
-    @cached_property
-    def result_check(self) -> ValueCheck | None:
-        return result_check(self.__wrapped__, self._adapters) if self.policy.convert else None
 
 
 class CoroutineTask(FunctionTask[P, R]):
@@ -623,14 +428,13 @@ class CoroutineTask(FunctionTask[P, R]):
     def __call__(  # type: ignore[override]  # R is the job's result
         self, *args: P.args, **kwargs: P.kwargs
     ) -> Coroutine[Any, Any, R]:
-        body: Callable[..., Any] = self.body
-        coroutine: Coroutine[Any, Any, R] = body(*args, **kwargs)
+        coroutine: Coroutine[Any, Any, R] = self._taskmq_spec.body(*args, **kwargs)
         return coroutine
 
     def run(  # type: ignore[override]  # as above
         self, *args: P.args, **kwargs: P.kwargs
     ) -> Coroutine[Any, Any, R]:
-        coroutine: Coroutine[Any, Any, R] = self.function(*args, **kwargs)
+        coroutine: Coroutine[Any, Any, R] = self._taskmq_spec.function(*args, **kwargs)
         return coroutine
 
 

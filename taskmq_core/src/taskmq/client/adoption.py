@@ -7,14 +7,25 @@ without owning them, so an app can still include them later.
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any
 from weakref import WeakValueDictionary
+
+from .binding import bind, unbind
 
 if TYPE_CHECKING:
     from taskmq.app import App
     from taskmq.tasks import Task
 
-__all__ = ["INCLUDED", "adopter", "announce", "find_app", "set_adopter", "unowned"]
+__all__ = [
+    "INCLUDED",
+    "adopter",
+    "announce",
+    "check_arguments",
+    "find_app",
+    "set_adopter",
+    "unowned",
+]
 
 INCLUDED: WeakValueDictionary[str, App] = WeakValueDictionary()
 """The first app that named each module in ``include=``."""
@@ -40,7 +51,7 @@ def announce(task: Task[..., Any]) -> None:
 def unowned() -> list[Task[..., Any]]:
     """The app-less tasks that no app has registered or named in ``include=``, oldest first."""
     tasks = list(_tasks.values())
-    return [task for task in tasks if not task.has_app and _module_of(task) not in INCLUDED]
+    return [task for task in tasks if task._app is None and _module_of(task) not in INCLUDED]
 
 
 def adopter() -> App | None:
@@ -53,8 +64,8 @@ def set_adopter(app: App) -> None:
     global _adopter
     previous, _adopter = _adopter, app
     for task in list(_tasks.values()):
-        if task.has_app and task.app is previous:
-            task.unbind()
+        if task._app is not None and task.app is previous:
+            unbind(task)
             _adopt(app, task)
     for task in unowned():
         _adopt(app, task)
@@ -66,13 +77,21 @@ def find_app(task: Task[..., Any]) -> None:
     app = INCLUDED.get(module)
     if app is not None:
         app.include(module)
-        if not task.has_app and app is _adopter:  # not at the module's top level
+        if task._app is None and app is _adopter:  # not at the module's top level
             _adopt(app, task)
+
+
+def check_arguments(task: Task[..., Any], args: Sequence[Any], kwargs: dict[str, Any]) -> None:
+    """Raises ``TypeError`` if the task cannot be called like this. A task without an app looks for
+    it first, because its middleware may inject parameters."""
+    if task._app is None and not task._taskmq_spec.fits(args, kwargs):
+        find_app(task)
+    task._taskmq_spec.check(args, kwargs)
 
 
 def _adopt(app: App, task: Task[..., Any]) -> None:
     if task.name in app.tasks:  # A module that was imported twice; the first task runs the jobs.
-        task.bind(app)
+        bind(task, app)
     else:
         app.register(task)
 

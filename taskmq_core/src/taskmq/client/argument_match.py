@@ -37,7 +37,7 @@ class ArgumentMatch:
         takes_any = signature is None or any(p.kind is Parameter.VAR_KEYWORD for p in declared)
         self._missing = [] if takes_any else [n for n in wanted if n not in self._parameters.names]
         own = app.tasks.find(task)
-        self._convert = None if own is None else own.converter
+        self._convert = None if own is None else own._taskmq_spec.converter
         self._wanted = {name: list(self._forms(name, value)) for name, value in wanted.items()}
 
     def check_names(self) -> None:

@@ -50,6 +50,11 @@ Requirement = tuple[str, str]
 """A description of what needs a capability, and the capability's name."""
 
 
+class HasRules(Protocol):
+    @property
+    def rules(self) -> Rules | None: ...
+
+
 class LimitedTask(Protocol):
     """The parts of a task that can need a capability."""
 
@@ -58,7 +63,7 @@ class LimitedTask(Protocol):
     @property
     def policy(self) -> TaskPolicy: ...
     @property
-    def flow(self) -> Rules | None: ...
+    def _taskmq_spec(self) -> HasRules: ...
 
 
 def check_required(required: Iterable[str], store: str, has: Capabilities) -> None:
@@ -101,7 +106,7 @@ def _of_tasks(tasks: Iterable[LimitedTask]) -> Iterator[Requirement]:
             yield f"task {task.name!r} has a unique key", "unique"
         if task.policy.ordered:
             yield f"task {task.name!r} has ordered=True", "ordered"
-        rules = task.flow
+        rules = task._taskmq_spec.rules
         if rules is None:
             continue
         if rules.rate is not None:

@@ -114,7 +114,7 @@ class EnvelopeBuilder:
     ) -> list[Envelope]:
         named = calls[0].with_.codec or calls[0].task.policy.codec
         plain: Sequence[bytes | None] | None = None
-        if (named is None or named in BUILT_IN) and calls[0].task.type_check is None:
+        if (named is None or named in BUILT_IN) and calls[0].task._taskmq_spec.type_check is None:
             plain = self._codecs.encode_plain([call.args for call in calls])
         envelopes = []
         for call, job_id, args in zip(calls, ids, plain or [None] * len(calls), strict=True):
@@ -133,8 +133,8 @@ class EnvelopeBuilder:
     def _arguments(self, call: Call[Any], codec: str | None) -> dict[str, Any]:
         """The fields of an envelope that hold arguments."""
         codecs = self._codecs
-        if call.task.type_check is not None:
-            call.task.type_check(_in_final_positions(call), call.kwargs, codecs, codec)
+        if call.task._taskmq_spec.type_check is not None:
+            call.task._taskmq_spec.type_check(_in_final_positions(call), call.kwargs, codecs, codec)
             codecs = codecs.for_annotated
         if not call.kwargs and (codec is None or codec in BUILT_IN):
             codec, (args,) = codecs.encode_many((call.args,), codec)

@@ -12,7 +12,8 @@ from taskmq.codec import JSON
 from taskmq.errors import ConfigError
 from taskmq.model.policy import TaskPolicy
 from taskmq.support.celery_words import suggestion
-from taskmq.tasks import HOOKS, POLICY, CoroutineTask, FunctionTask, Task, options_of_class
+from taskmq.task_spec import HOOKS
+from taskmq.tasks import CoroutineTask, FunctionTask, Task, options_of_class, policy_fields
 
 __all__ = ["TaskBase", "apply_default_base", "task_of"]
 
@@ -39,15 +40,15 @@ def task_of(
         _check(base, function)
         if not _takes_any_arguments(base.__init__):
             _refuse_constructor(base)
-        options = {each: getattr(base, each) for each in POLICY} | options
+        options = policy_fields(base, options)
         extra = {each: options.pop(each) for each in base._extra_options if each in options}
         kind = type(base.__name__, (base, kind), {"__module__": base.__module__, **extra})
     made = kind(function, name=name, policy=_policy(options), bind=bind)
     if "__wrapped__" not in vars(made):
         raise ConfigError(f"{kind.__name__}.__init__ must call super().__init__(*args, **kwargs)")
-    made._declared_options = given | options_of_class(kind)
-    if is_celerys:
-        made.celery_base = base
+    made._taskmq_change(
+        declared_options=given | options_of_class(kind), celery_base=base if is_celerys else None
+    )
     for each, hook in hooks.items():
         if not callable(hook):
             raise ConfigError(f"{each} must be a function, got {hook!r}")
@@ -66,8 +67,8 @@ def apply_default_base(task: Task[..., Any], base: TaskBase | None) -> None:
         _refuse_constructor(base)  # The task exists already.
         kind = type(base.__name__, (base, kind), {"_plain_class": kind})
     task.__class__ = kind
-    task.body = task.function if base is None or base.run is Task.run else task.run
-    vars(task).pop("hooks", None)
+    is_wrapped = base is not None and base.run is not Task.run
+    task._taskmq_change(entry=None if is_wrapped else task._taskmq_spec.function)
 
 
 def _is_celery_class(base: object) -> bool:

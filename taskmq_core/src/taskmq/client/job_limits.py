@@ -30,7 +30,7 @@ def limits_of_call(
 
     Raises `ConfigError` where a template does not fit the arguments.
     """
-    if call.task.flow is None and declared is None and call.with_ is NO_OPTIONS:
+    if call.task._taskmq_spec.rules is None and declared is None and call.with_ is NO_OPTIONS:
         return NO_LIMITS
     limits = [*_own_limits(call)]
     if declared is not None:
@@ -51,7 +51,7 @@ def limits_of_queue(queue: str, declared: QueueConfig) -> tuple[Limit, ...]:
 
 def _own_limits(call: Call[Any]) -> Iterator[Limit]:
     """The task's limits. Concurrency comes first, because checking it does not consume rate."""
-    task, rules, options = call.task, call.task.flow, call.with_
+    task, rules, options = call.task, call.task._taskmq_spec.rules, call.with_
     concurrency = rules.concurrency if rules else None
     if concurrency is not None or options.concurrency_key is not None:
         key = _key("concurrency_key", call) or f"task:{task.name}"
@@ -67,7 +67,7 @@ def _own_limits(call: Call[Any]) -> Iterator[Limit]:
 
 def _key(option: str, call: Call[Any]) -> str | None:
     """The call's own key, or the task's template rendered with the arguments."""
-    rules = call.task.flow
+    rules = call.task._taskmq_spec.rules
     return key_of(option, call, getattr(rules, option) if rules is not None else None)
 
 
@@ -92,7 +92,7 @@ def with_current_limits(app: App, before: Envelope, after: Envelope) -> Envelope
     templates, as with a literal key. Raises `ConfigError` if a template does not fit the arguments.
     """
     task = app.tasks.find(after.task)
-    if task is None or (task.flow is None and before.queue == after.queue):
+    if task is None or (task._taskmq_spec.rules is None and before.queue == after.queue):
         return after
     if after.codec == ENCRYPTED:  # so are its real keys
         return after
@@ -105,9 +105,15 @@ def with_current_limits(app: App, before: Envelope, after: Envelope) -> Envelope
 
 def _stored_limits(app: App, task: Task[..., Any], envelope: Envelope) -> tuple[Limit, ...]:
     args: Sequence[Any]
-    args, kwargs = ([], {}) if task.flow is None else app.arguments_of(app.fetch(envelope))
-    if task.flow is not None and task.converter is not None and not envelope.after:
-        args, kwargs = task.converter(args, kwargs)  # a template may name an attribute
+    args, kwargs = (
+        ([], {}) if task._taskmq_spec.rules is None else app.arguments_of(app.fetch(envelope))
+    )
+    if (
+        task._taskmq_spec.rules is not None
+        and task._taskmq_spec.converter is not None
+        and not envelope.after
+    ):
+        args, kwargs = task._taskmq_spec.converter(args, kwargs)  # a template may name an attribute
     call = Call(task, tuple(args), kwargs, after=envelope.after)
     limits = limits_of_call(call, envelope.queue, app.config.queues.get(envelope.queue))[0]
     old, new = ordered_limit(envelope.limits), ordered_limit(limits)
@@ -132,8 +138,10 @@ def _arguments(call: Call[Any]) -> Mapping[str, object]:
         args.insert(place, _PendingResult())
     kwargs |= {place: _PendingResult() for place in places if isinstance(place, str)}
     try:
-        bound = call.task.call_signature.bind_partial(*args, **kwargs)
+        bound = call.task._taskmq_spec.call_signature.bind_partial(*args, **kwargs)
     except TypeError as error:
-        raise ConfigError(f"{call.task.name}{call.task.call_signature}: {error}") from None
+        raise ConfigError(
+            f"{call.task.name}{call.task._taskmq_spec.call_signature}: {error}"
+        ) from None
     bound.apply_defaults()
     return {**bound.kwargs, **bound.arguments}

@@ -21,10 +21,10 @@ def resolve_retry(task: Task[..., Any], policies: Mapping[str, Retry], *, must_e
     ``must_exist``, raises `ConfigError` for an unknown name."""
     current = task.policy.retry
     if isinstance(current, NamedRetry):
-        task.retry_name = current.name
+        task._taskmq_change(retry_name=current.name)
     elif current is DEFAULT_RETRY:
-        task.retry_name = "default"
-    if (name := task.retry_name) is None:
+        task._taskmq_change(retry_name="default")
+    if (name := task._taskmq_spec.retry_name) is None:
         return
     known = {"default": DEFAULT_RETRY, **policies}
     if must_exist and name not in known:

@@ -81,7 +81,7 @@ def _is_unset(call: Call[Any], option: str) -> bool:
     policy = call.task.policy
     declared = policy.__dataclass_fields__.get(option)
     if declared is not None:
-        unset = None if option in call.task._declared_options else declared.default
+        unset = None if option in call.task._taskmq_spec.declared_options else declared.default
         if getattr(policy, option) != unset:
             return False
     return getattr(call.with_, option) is None

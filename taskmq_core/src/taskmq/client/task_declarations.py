@@ -103,13 +103,13 @@ def _parts_of(task: Task[..., Any], template: str) -> Iterator[str | Argument]:
         if spec or conversion or not match or any(each not in KEY_TYPES for each in kinds):
             raise ConfigError(f"only Python can format {field} in its key {template}")
         path = tuple(re.findall(r"\[(.+?)\]", match[2]))
-        position, default = _position_and_default(task.call_signature, match[1])
+        position, default = _position_and_default(task._taskmq_spec.call_signature, match[1])
         yield Argument(match[1], path, position, default, is_uuid=uuid.UUID in kinds)
 
 
 def _converted_types(task: Task[..., Any], parameter: str) -> tuple[object, ...]:
     """The members of a parameter's annotation, if it names a type that JSON lacks."""
-    hint = task._parameters().hints.get(parameter) if task.policy.convert else None
+    hint = task._taskmq_spec.parameters.hints.get(parameter) if task.policy.convert else None
     return () if hint is None else get_args(hint) or (hint,)
 
 

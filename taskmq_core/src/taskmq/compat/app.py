@@ -191,10 +191,10 @@ class ConvertedApp(LazyApp):
 
     def register(self, task: Any) -> Any:
         is_new = isinstance(task, FunctionTask) and task.is_free_for(self)
-        if is_new and not self._converts and "convert" not in task._declared_options:
+        if is_new and not self._converts and "convert" not in task._taskmq_spec.declared_options:
             task.policy = dataclasses.replace(task.policy, convert=False)
             vars(task)["convert"] = False
-            vars(task).pop("declared_signature", None)
+            task._taskmq_change()
         return super().register(task)
 
     def _request_of(self, task: NativeTask[..., Any]) -> TaskContext:

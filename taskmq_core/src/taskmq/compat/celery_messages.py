@@ -7,6 +7,7 @@ from typing import Any, NamedTuple, Protocol
 
 from taskmq.app import App
 from taskmq.call import Call
+from taskmq.client.binding import bind
 from taskmq.execution.foreign_jobs import ForeignJobs
 from taskmq.records import JobRecord
 from taskmq.result import Result
@@ -56,7 +57,7 @@ class ForeignTask(FunctionTask[..., Any]):
     def __init__(self, app: App, name: str, send: Callable[[Call[Any]], str]) -> None:
         super().__init__(lambda *args, **kwargs: None, name=name)
         self._send = send
-        self.bind(app)
+        bind(self, app)
 
     def submit_call(self, call: Call[Any], *, connection: object | None = None) -> Result[Any]:
         return self.app.result(self._send(call))

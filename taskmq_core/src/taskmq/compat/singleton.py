@@ -73,7 +73,7 @@ class Singleton(Task[..., Any]):
         compared = [call.args, dict(call.kwargs)]
         if self.unique_on:
             names = [self.unique_on] if isinstance(self.unique_on, str) else self.unique_on
-            bound = signature_of(self.function).bind(*call.args, **call.kwargs)
+            bound = signature_of(self._taskmq_spec.function).bind(*call.args, **call.kwargs)
             bound.apply_defaults()
             if unknown := set(names) - bound.arguments.keys():
                 raise ConfigError(f"{self.name}: unique_on names {min(unknown)!r}, not a parameter")

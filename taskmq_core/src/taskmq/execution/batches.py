@@ -148,7 +148,7 @@ class BatchExecutor(Executor):
         try:
             with _active(call):
                 body = self._body(first.task, first.envelope.timeout)
-                if first.task.is_async:
+                if first.task._taskmq_spec.is_async:
                     run_to_completion(self._middleware.around_async(jobs[0].run, body), self._app)
                 else:
                     self._middleware.around(jobs[0].run, body)
@@ -187,7 +187,7 @@ class BatchExecutor(Executor):
             context = self._begin(TaskContext, attempt.delivery, attempt.envelope)
             job = _Job(attempt, Run(context, task, list(attempt.args), dict(attempt.kwargs)))
             try:
-                if task.hooks or self._middleware.wraps_runs:
+                if task._taskmq_spec.hooks or self._middleware.wraps_runs:
                     _in_context(context, self._before_run, job.run)
             except KeyboardInterrupt:
                 raise
@@ -272,7 +272,7 @@ class BatchExecutor(Executor):
             reported = Defer(delivery, 0.0) if type(settlement) is Release else settlement
             if self._middleware.wraps_runs:
                 self._outcomes.after_run(job.run, reported)
-            if task.hooks or self._emitter.active:
+            if task._taskmq_spec.hooks or self._emitter.active:
                 self._notify(reported, delivery, envelope, task, job.run.context, runtime)
             outcomes.append(Outcome(settlement, runtime, envelope))
         return outcomes

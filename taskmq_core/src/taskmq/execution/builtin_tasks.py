@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 from msgspec.structs import replace
 
 from taskmq.call import Call, Replacement
+from taskmq.client.binding import bind
 from taskmq.context import current_task
 from taskmq.envelope import Dependency
 from taskmq.model.ids import child_id, new_id
@@ -37,8 +38,8 @@ def builtin_tasks(app: App) -> list[FunctionTask[..., Any]]:
         *(FunctionTask(act_for_job, name=name, policy=policy) for name in STEP_TASKS),
     ]
     for task in tasks:
-        task.applies_middleware = task.name == CALL_ON_FAILURE
-        task.bind(app)
+        task._taskmq_change(applies_middleware=task.name == CALL_ON_FAILURE)
+        bind(task, app)
     return tasks
 
 

@@ -222,12 +222,16 @@ class Executor:
             if envelope.after:
                 require_decrypted(delivery)
                 args, kwargs = inject(delivery, envelope, self._codecs.decode, args, kwargs)
-            if task.converter is not None:
-                args, kwargs = task.converter(args, kwargs)
-            if task._plain_converter is not None:
-                args, kwargs = task._plain_converter(args, kwargs)
-            if task.hooks or task.injection or self._middleware.wraps_runs:
-                task.check(args, kwargs)
+            if task._taskmq_spec.converter is not None:
+                args, kwargs = task._taskmq_spec.converter(args, kwargs)
+            if task._taskmq_spec.plain_converter is not None:
+                args, kwargs = task._taskmq_spec.plain_converter(args, kwargs)
+            if (
+                task._taskmq_spec.hooks
+                or task._taskmq_spec.injection
+                or self._middleware.wraps_runs
+            ):
+                task._taskmq_spec.check(args, kwargs)
         except PayloadLost as error:
             self._events.dropped(delivery, error.reason, envelope)
             return Outcome(DeadLetter(delivery, error.reason, describe(error)))
@@ -244,7 +248,7 @@ class Executor:
             return self._park(delivery, "undecodable_arguments", envelope)
         except TypeError:
             return self._park(delivery, "arguments_do_not_fit", envelope)
-        if then is Attempt or task.shares_context:
+        if then is Attempt or task._taskmq_spec.shares_context:
             return then(delivery, envelope, task, args, kwargs)
         return copy_context().run(then, delivery, envelope, task, args, kwargs)
 
@@ -325,7 +329,7 @@ class Executor:
             run = Run(context, task, [], {}, error=cause, killed=True)
             with suppress(TaskmqError):
                 run.args, run.kwargs = context.arguments
-            if task.hooks:
+            if task._taskmq_spec.hooks:
                 context.call_with_variables(self._middleware.recover_variables, run, cause)
         state: JobState | None = None
         if kept is not None:
@@ -378,26 +382,28 @@ class Executor:
             if refused is not None:
                 return refused
         context = self._begin(TaskContext, delivery, envelope)
-        is_wrapped = self._middleware.wraps_runs and not task.applies_middleware
-        if self._publisher is not None and (is_wrapped or task.hooks):
+        is_wrapped = self._middleware.wraps_runs and not task._taskmq_spec.applies_middleware
+        if self._publisher is not None and (is_wrapped or task._taskmq_spec.hooks):
             is_wrapped |= self._delay_hooks(task, context)
         run = Run(context, task, list(args), dict(kwargs)) if is_wrapped else None
         token = active_context.set(context)
         started = self._clock.monotonic()
         try:
-            if task.hooks:
+            if task._taskmq_spec.hooks:
                 _call_before_start(task, context)
             if run is not None:
-                around = self._middleware.arun if task.is_async else self._middleware.run
+                around = (
+                    self._middleware.arun if task._taskmq_spec.is_async else self._middleware.run
+                )
                 result = around(run, self._body(task, envelope.timeout))
-            elif task.injection is not None:
+            elif task._taskmq_spec.injection is not None:
                 result = self._body(task, envelope.timeout)(*args, **kwargs)
             elif envelope.timeout is None or self._interrupt is None:
-                result = task.body(*args, **kwargs)
+                result = task._taskmq_spec.body(*args, **kwargs)
             else:
                 with self._interrupt(envelope.timeout):
-                    result = task.body(*args, **kwargs)
-            if task.is_async:
+                    result = task._taskmq_spec.body(*args, **kwargs)
+            if task._taskmq_spec.is_async:
                 result = run_to_completion(result, self._app)
             if context.journal is not None:
                 context.journal.finish()
@@ -426,26 +432,26 @@ class Executor:
             self._dedup.close(settlement, envelope, lost=context.lease_lost)
         if run is not None:
             self._outcomes.after_run(run, settlement)
-        if task.hooks or self._emitter.active:
+        if task._taskmq_spec.hooks or self._emitter.active:
             self._notify(settlement, delivery, envelope, task, context, runtime)
         return Outcome(settlement, runtime, envelope)
 
     def _body(self, task: Task[..., Any], timeout: float | None) -> Callable[..., Any]:
         """The task with its injection and timeout. A timeout does not interrupt middleware."""
-        if task.is_async:
-            if task.injection is None:
-                return task.body
-            return partial(await_injected, task.injection, None, None)
+        if task._taskmq_spec.is_async:
+            if task._taskmq_spec.injection is None:
+                return task._taskmq_spec.body
+            return partial(await_injected, task._taskmq_spec.injection, None, None)
         interrupt = self._interrupt
         limit = None if timeout is None or interrupt is None else interrupt(timeout)
-        if task.injection is not None:
-            return partial(call_injected, task.injection, limit or nullcontext())
+        if task._taskmq_spec.injection is not None:
+            return partial(call_injected, task._taskmq_spec.injection, limit or nullcontext())
         if limit is None:
-            return task.body
+            return task._taskmq_spec.body
 
         def limited(*args: Any, **kwargs: Any) -> Any:
             with limit:
-                return task.body(*args, **kwargs)
+                return task._taskmq_spec.body(*args, **kwargs)
 
         return limited
 
@@ -494,7 +500,7 @@ class Executor:
         context = self._begin(CoroutineContext, delivery, envelope)
         run = None
         is_delayed = self._publisher is not None and self._delay_hooks(task, context)
-        dual = task if not task.is_async and isinstance(task, DualTask) else None
+        dual = task if not task._taskmq_spec.is_async and isinstance(task, DualTask) else None
         if dual is not None:  # its hooks may block
             is_delayed, context.delayed_hooks = True, []
         if is_delayed or self._middleware.wraps_runs:
@@ -502,19 +508,23 @@ class Executor:
         active_context.set(context)
         started = self._clock.monotonic()
         try:
-            if task.hooks:
+            if task._taskmq_spec.hooks:
                 _call_before_start(task, context)
             if run is not None:
                 body = partial(interruptible, task) if dual is None else dual.arun
                 result = await self._middleware.arun(run, partial(body, context, interrupter))
-            elif task.injection is not None:
+            elif task._taskmq_spec.injection is not None:
                 result = await await_injected(
-                    task.injection, context, interrupter, *attempt.args, **attempt.kwargs
+                    task._taskmq_spec.injection,
+                    context,
+                    interrupter,
+                    *attempt.args,
+                    **attempt.kwargs,
                 )
             else:
                 interrupter.hold(context)
                 try:
-                    result = await task.body(*attempt.args, **attempt.kwargs)
+                    result = await task._taskmq_spec.body(*attempt.args, **attempt.kwargs)
                 finally:
                     interrupter.release()
             if context.journal is not None:
@@ -544,7 +554,7 @@ class Executor:
             await in_thread(self._dedup.close, settlement, envelope, lost=lost)
         if run is not None:
             self._outcomes.after_run(run, settlement)
-        if task.hooks or self._emitter.active:
+        if task._taskmq_spec.hooks or self._emitter.active:
             self._notify(settlement, delivery, envelope, task, context, runtime)
         return Outcome(settlement, runtime, envelope)
 
@@ -582,7 +592,7 @@ class Executor:
         runtime: float,
     ) -> None:
         """Call the ``after_return`` hook and emit events."""
-        if task.hooks:
+        if task._taskmq_spec.hooks:
             call_hook(task, "after_return", context, state_after(settlement))
         emitter = self._emitter
         if emitter.active and (type(settlement) is not Ack or emitter.wants_successes()):
@@ -671,7 +681,7 @@ def _is_signature_mismatch(
     if error.__traceback__.tb_next is not None:
         return False
     try:
-        task.check(args, kwargs)
+        task._taskmq_spec.check(args, kwargs)
     except TypeError:
         return True
     return False
@@ -685,11 +695,13 @@ async def interruptible(
     *args: Any,
     **kwargs: Any,
 ) -> Any:
-    if task.injection is not None:
-        return await await_injected(task.injection, context, interrupter, *args, **kwargs)
+    if task._taskmq_spec.injection is not None:
+        return await await_injected(
+            task._taskmq_spec.injection, context, interrupter, *args, **kwargs
+        )
     interrupter.hold(context)
     try:
-        return await task.body(*args, **kwargs)
+        return await task._taskmq_spec.body(*args, **kwargs)
     finally:
         interrupter.release()
 
@@ -701,5 +713,5 @@ def run_to_completion(coroutine: Coroutine[Any, Any, Any], app: App) -> Any:
 
 
 def _call_before_start(task: Task[..., Any], context: TaskContext) -> None:
-    if "before_start" in task.hooks:
+    if "before_start" in task._taskmq_spec.hooks:
         task.before_start(context)

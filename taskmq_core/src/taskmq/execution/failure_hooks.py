@@ -39,7 +39,9 @@ WITHOUT_HOOK = ("expired", "revoked", "malformed", "unknown_task", "unsupported_
 def hook_job(app: App, job: Dropped) -> Sealed | None:
     """The built-in job for a job that has ended, unless there is no hook to call."""
     task = app.tasks.find(job.task)
-    if job.reason in WITHOUT_HOOK or (task is not None and "on_failure" not in task.hooks):
+    if job.reason in WITHOUT_HOOK or (
+        task is not None and "on_failure" not in task._taskmq_spec.hooks
+    ):
         return None
     sealed = app.seal(internal_call(app, CALL_ON_FAILURE, job.queue, job.job_id), app.clock.now())
     return Sealed(sealed.envelope, sealed.data)  # a full queue must not refuse it
@@ -61,7 +63,7 @@ def call_on_failure(own: TaskContext, job_id: str) -> None:
     task = app.tasks.find(job.task)
     if task is None:
         logger.warning("on_failure of job %s is not called: no task %s here", job.id, job.task)
-    elif "on_failure" in task.hooks:
+    elif "on_failure" in task._taskmq_spec.hooks:
         error = _error_of(job)
         context = TaskContext(app, delivery, envelope, worker=own.worker, clock=own.clock)
         run = Run(context, task, [], {}, error=error, killed=True)

@@ -50,14 +50,19 @@ class OutcomePublisher(WorkerHook):
         return envelope.store_result and self.has_observers(task) and not self._app.is_eager
 
     def has_observers(self, task: Task[..., Any]) -> bool:
-        if not (task.hooks or self.observers) or self._app.tasks.find(task.name) is not task:
+        if (
+            not (task._taskmq_spec.hooks or self.observers)
+            or self._app.tasks.find(task.name) is not task
+        ):
             return False  # The task of a Celery message has its result in Celery's backend.
         return any(self._is_observed(task, state) for state in HOOK_OF)
 
     def _is_observed(self, task: Task[..., Any], state: JobState) -> bool:
         if state not in HOOK_OF:
             return False
-        has_hook = HOOK_OF[state] in task.hooks or "after_return" in task.hooks
+        has_hook = (
+            HOOK_OF[state] in task._taskmq_spec.hooks or "after_return" in task._taskmq_spec.hooks
+        )
         return has_hook or any(observes(task, state) for observes in self.observers)
 
     @without_retries()

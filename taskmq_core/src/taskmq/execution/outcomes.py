@@ -108,7 +108,7 @@ class OutcomeResolver:
             warn_of_unused_ending(context, () if isinstance(result, ControlSignal) else (result,))
         try:
             if type(result) in LAZY_TYPES:
-                refuse_unstarted(result, task.function)
+                refuse_unstarted(result, task._taskmq_spec.function)
             if type(result) is Replacement:
                 jobs = self._seal(result, envelope)
                 return Delegate(delivery, jobs, result.to, result.is_retry, result.error_type)
@@ -135,7 +135,7 @@ class OutcomeResolver:
             )
             call_hook(task, "on_failure", context, too_large)
             return DeadLetter(delivery, "result_too_large", describe(too_large))
-        if task.hooks:
+        if task._taskmq_spec.hooks:
             call_hook(task, "on_success", context, result)
         return Ack(delivery, payload, spawn)
 
@@ -329,7 +329,7 @@ class OutcomeResolver:
             return result
         if self._app.eager_result_codec is not None and self._app.is_eager:
             return self._codecs.encode(result, self._app.eager_result_codec)
-        if (check := task.result_check) is None:
+        if (check := task._taskmq_spec.result_check) is None:
             return self._codecs.encode(result, envelope.codec)
         # The job has run, so a result of the wrong type is stored all the same.
         is_new = task.name not in self._warned_results
@@ -365,7 +365,7 @@ def call_delayed_hooks(run: Run) -> None:
 
 
 def call_hook(task: Task[..., Any], hook: str, context: TaskContext, value: Any) -> None:
-    if hook not in task.hooks:
+    if hook not in task._taskmq_spec.hooks:
         return
     if context.delayed_hooks is not None:
         context.delayed_hooks.append((hook, value))

@@ -20,14 +20,16 @@ __all__ = [
 
 Kind = inspect.Parameter
 POSITIONAL = (Kind.POSITIONAL_ONLY, Kind.POSITIONAL_OR_KEYWORD)
-VARIADIC = (Kind.VAR_POSITIONAL, Kind.VAR_KEYWORD)
+
+
+class NamesArguments(Protocol):
+    @property
+    def named_signature(self) -> inspect.Signature: ...
 
 
 class DeclaredTask(Protocol):
     @property
-    def call_signature(self) -> inspect.Signature: ...
-    @property
-    def function(self) -> Callable[..., Any]: ...
+    def _taskmq_spec(self) -> NamesArguments: ...
 
 
 class TaskLookup(Protocol):
@@ -95,8 +97,4 @@ def _signature(app: TaskOwner, name: str) -> inspect.Signature | None:
     if isinstance(app, DeclaredFunctions) and (function := app.declared_function(name)):
         return signature_of(function)
     task = app.tasks.find(name)
-    if task is None:
-        return None
-    if all(each.kind in VARIADIC for each in task.call_signature.parameters.values()):
-        return signature_of(task.function)  # looks through decorators
-    return task.call_signature
+    return None if task is None else task._taskmq_spec.named_signature

@@ -264,7 +264,7 @@ class AsyncioPool(InProcess):
             if isinstance(admitted, Outcome):
                 return admitted
             attempt = admitted
-        if attempt.task.is_async:
+        if attempt.task._taskmq_spec.is_async:
             coroutine = self._executor.run_async(attempt, canceller)
         elif runs_on_loop(task := attempt.task):
             coroutine = task.around_attempt(self._executor.run_async(attempt, canceller))
@@ -360,7 +360,7 @@ class AsyncioPool(InProcess):
         if isinstance(attempt, Outcome):
             self._done(attempt)
             self._free_slot()
-        elif attempt.task.is_async or runs_on_loop(attempt.task):
+        elif attempt.task._taskmq_spec.is_async or runs_on_loop(attempt.task):
             self._start_runner(attempt)
         else:
             self._threads.run(partial(self._run_sync, attempt))

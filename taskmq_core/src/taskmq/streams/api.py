@@ -90,7 +90,7 @@ class Streams:
             decode = self._decoder(task, field) if decoder is None else entry_decoder(decoder)
             task.__class__ = type(type(task).__name__, (Handler, type(task)), {})
             task.decode, task.stream = decode, stream
-            task.find_injected(self._app)  # discards the cached converter
+            task._taskmq_change(decoder=task._with_entries)
             server = partial(self._server, stream)
             self._subscriptions.append(Subscription(task, stream, group, position, owned, server))
             return cast("Handler", task)

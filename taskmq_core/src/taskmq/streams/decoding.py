@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from functools import cached_property, partial
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -43,9 +43,7 @@ class Handler(FunctionTask[..., Any]):
     decode: Decode
     stream: str
 
-    @cached_property
-    def converter(self) -> ArgumentConverter:
-        plain = vars(FunctionTask)["converter"].func(self)
+    def _with_entries(self, plain: ArgumentConverter | None) -> ArgumentConverter:
         decode = self.decode
 
         def converted(args: Sequence[Any], kwargs: dict[str, Any]) -> Any:

@@ -125,9 +125,9 @@ class JobRunner:
         app, pool, unlimited = self._app, self.pool, []
         shared = app.transport.capabilities.shared
         for task in app.tasks:
-            if task.injection is not None:
-                task.injection.check_supplied()
-            if task.is_async and not pool.runs_coroutines:
+            if task._taskmq_spec.injection is not None:
+                task._taskmq_spec.injection.check_supplied()
+            if task._taskmq_spec.is_async and not pool.runs_coroutines:
                 raise ConfigError(
                     f"task {task.name!r} is async def, which the {config.pool} pool cannot run: "
                     "use pool='asyncio', or make it a plain function (asyncio.run inside it works)"

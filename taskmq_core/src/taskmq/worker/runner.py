@@ -341,7 +341,7 @@ class Worker:
 
     def _run_once(self, work: Callable[[Session], None]) -> WorkerReport:
         self.app.load()
-        has_async = any(task.is_async for task in self.app.tasks)
+        has_async = any(task._taskmq_spec.is_async for task in self.app.tasks)
         self.config = self.config.with_pool_for(async_tasks=has_async)
         session = Session(
             self.app,

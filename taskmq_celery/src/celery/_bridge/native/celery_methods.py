@@ -9,6 +9,7 @@ from celery._state import get_current_app
 from celery.app.task import Task as CeleryTask
 from taskmq import App, Task, TaskContext
 from taskmq.client.adoption import find_app
+from taskmq.client.binding import bind
 from taskmq.context import active_context
 
 from .context import CeleryContext
@@ -37,7 +38,8 @@ class CeleryMethods(Task[..., Any]):
     def __class__(self) -> type:
         """For ``isinstance(task, celery.Task)``. ``type(task)`` is still the native class."""
         app = self._celery_app()
-        kind: type = type(self._counterpart()) if app.finalized else self.celery_base or app.Task
+        base = self._taskmq_spec.celery_base
+        kind: type = type(self._counterpart()) if app.finalized else base or app.Task
         return kind
 
     @property
@@ -63,7 +65,17 @@ class CeleryMethods(Task[..., Any]):
 
     @property
     def signature(self) -> Any:
-        return self._counterpart().signature if self._is_hosted() else self.call_signature
+        return (
+            self._counterpart().signature if self._is_hosted() else self._taskmq_spec.call_signature
+        )
+
+    @property
+    def options(self) -> Any:
+        """A Celery base class may have its own."""
+        holder = self._holder_of("options") if self._is_hosted() else None
+        if holder is not None and hasattr(holder, "options"):
+            return holder.options
+        return super().options if self._is_hosted() else self.options
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         return (self._counterpart() if self._is_hosted() else self)(*args, **kwargs)
@@ -83,7 +95,8 @@ class CeleryMethods(Task[..., Any]):
     def bind(self, app: App) -> None:
         """A native app takes the task, which is then an ordinary native task again."""
         _set_class(self, self._native_class)
-        self.bind(app)
+        self._taskmq_change()
+        bind(self, app)
 
     def __reduce__(self) -> str | tuple[Any, ...]:
         """By name, as Celery pickles a task, so that a process pool can call it."""
@@ -108,7 +121,7 @@ class CeleryMethods(Task[..., Any]):
             else:
                 vars(self).pop(name, None)
         else:
-            object.__setattr__(self, name, value)
+            super().__setattr__(name, value)
 
     def __delattr__(self, name: str) -> None:
         if self._is_celerys(name):
@@ -116,7 +129,7 @@ class CeleryMethods(Task[..., Any]):
             vars(self).pop(name, None)
             self._forwarded -= {name}
         else:
-            object.__delattr__(self, name)
+            super().__delattr__(name)
 
     def _holder_of(self, name: str) -> Any:
         """A task's own state is on the counterpart that runs it, which may be another app's."""
@@ -127,7 +140,7 @@ class CeleryMethods(Task[..., Any]):
 
     def _is_celerys(self, name: str) -> bool:
         is_native = name.startswith("_") or name in vars(self) or hasattr(type(self), name)
-        return name in ("run", "signature") or name in self._forwarded or not is_native
+        return name in ("options", "run", "signature") or name in self._forwarded or not is_native
 
     def _is_hosted(self) -> bool:
         """False if a native app, created after the task, includes its module."""
@@ -147,12 +160,13 @@ class CeleryMethods(Task[..., Any]):
 def add_celery_methods(task: Task[..., Any]) -> None:
     """Mix `CeleryMethods` into one task."""
     if not isinstance(task, CeleryMethods):
-        _ = task.body, task.function  # Cached now: from here on, `run` is the counterpart's.
+        task._taskmq_change(native_run=task.run)  # From here on, `run` is the counterpart's.
         kind: type = type(task)
         if (function := vars(task).get("__wrapped__")) is not None:
             qualified = getattr(function, "__qualname__", task.name)
             vars(task).update(__module__=function.__module__, __qualname__=qualified)
         _set_class(task, _mixed(kind))
+        task._taskmq_change()
 
 
 @cache

@@ -11,6 +11,7 @@ from celery._bridge.execution.tracer import call_native_hooks
 from celery.app.task import Task as CeleryTask
 from taskmq import Task
 from taskmq.batching import batch_policy_of
+from taskmq.client.adoption import check_arguments
 from taskmq.tasks import FunctionTask
 
 from .options import native_options, policy_needs_store, task_options
@@ -36,21 +37,27 @@ def register_counterpart(app: Celery, task: Task[..., Any], *, is_observed: bool
     if batch_policy_of(task) is not None:
         logger.warning("Task %s gets one item per call: batches need a taskmq.App", task.name)
     options = task_options(app, task.policy)
-    base: Any = task.celery_base or app.Task
-    if task.converter is not None or policy_needs_store(task.policy):
+    base: Any = task._taskmq_spec.celery_base or app.Task
+    if task._taskmq_spec.converter is not None or policy_needs_store(task.policy):
         # Only where it is needed: an overridden apply_async makes canvases advance step by step.
         options["apply_async"] = _apply_async(base, task)
-    options["delays_hooks"] = bool(task.hooks) and base.__call__ is not CeleryTask.__call__
+    options["delays_hooks"] = (
+        bool(task._taskmq_spec.hooks) and base.__call__ is not CeleryTask.__call__
+    )
     if options["delays_hooks"]:
         options["__call__"] = hooks_after(base.__call__)
-    options["stores_before_hooks"] = is_observed or bool(task.hooks - {"before_start"})
+    options["stores_before_hooks"] = is_observed or bool(task._taskmq_spec.hooks - {"before_start"})
     if options["stores_before_hooks"]:
         options["on_success"] = _after_native_hooks(base.on_success)
         options["on_failure"] = _after_native_hooks(base.on_failure)
         options["on_retry"] = _after_native_hooks(base.on_retry)
-    options["__header__"] = staticmethod(lambda *args, **kwargs: task.check(args, kwargs))
-    if isinstance(task, FunctionTask) and task.function is task.__wrapped__:  # not bound
-        options["declared_run"] = staticmethod(task.function)
+    options["__header__"] = staticmethod(
+        lambda *args, **kwargs: check_arguments(task, args, kwargs)
+    )
+    if (
+        isinstance(task, FunctionTask) and task._taskmq_spec.function is task.__wrapped__
+    ):  # not bound
+        options["declared_run"] = staticmethod(task._taskmq_spec.function)
     options |= {"name": task.name, "base": base, "bind": True, "native": task}
     return app._task_from_fun(_body(task), **options)
 
@@ -75,7 +82,9 @@ def _body(task: Task[..., Any]) -> Callable[..., Any]:
     run.__module__, run.__doc__ = described.__module__, described.__doc__
     # Base classes build lock keys and the like from the signature of `run`.
     own = inspect.Parameter("_celery_task", inspect.Parameter.POSITIONAL_ONLY)
-    vars(run)["__signature__"] = inspect.Signature([own, *task.call_signature.parameters.values()])
+    vars(run)["__signature__"] = inspect.Signature(
+        [own, *task._taskmq_spec.call_signature.parameters.values()]
+    )
     return run
 
 

@@ -13,6 +13,7 @@ from celery.app.registry import TaskRegistry
 from celery.app.task import Task as CeleryTask
 from celery.utils.log import task_logger
 from taskmq import App, Task
+from taskmq.client.binding import bind
 from taskmq.client.function_tasks import task_of
 from taskmq.compat import ConvertedApp
 from taskmq.compat.task_logging import TASK_LOGGER
@@ -99,7 +100,7 @@ def within_default_base(app: ConvertedApp, parent: type[CeleryTask]) -> type[Cel
 
             options = {"convert": False}
             wrapped = task_of(body, name=self.name, options=options, bind=False, base=app.Task)
-            wrapped.bind(app)
-            return wrapped.body(*args, **kwargs)
+            bind(wrapped, app)
+            return wrapped._taskmq_spec.body(*args, **kwargs)
 
     return LibraryTask

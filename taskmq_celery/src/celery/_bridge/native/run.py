@@ -63,7 +63,7 @@ class NativeRun:
         outer = active_context.get()
         ending = None if outer is None else outer.intended_ending
         try:
-            return self._task.body(*args, **kwargs)
+            return self._task._taskmq_spec.body(*args, **kwargs)
         except RetryJob as signal:
             if outer is not None:
                 outer.intended_ending = ending  # The retry was not that of the caller's job.
@@ -105,13 +105,15 @@ class NativeRun:
         task, middleware = self._task, context.app.middleware
         if middleware.wraps_runs:
             self._run = Run(context, task, list(args), dict(kwargs))
-            result = (middleware.arun if task.is_async else middleware.run)(self._run, task.body)
+            result = (middleware.arun if task._taskmq_spec.is_async else middleware.run)(
+                self._run, task._taskmq_spec.body
+            )
         else:
-            result = task.body(*args, **kwargs)
-        if task.is_async:
+            result = task._taskmq_spec.body(*args, **kwargs)
+        if task._taskmq_spec.is_async:
             result = run_body(self._celery_task.app, result)
         if type(result) in LAZY_TYPES:
-            refuse_unstarted(result, task.function)
+            refuse_unstarted(result, task._taskmq_spec.function)
         return result
 
     def _returned(self, context: CeleryContext, result: Any) -> Any:

@@ -21,10 +21,10 @@ def encode_arguments(
 
     Without annotations to restore them, arguments are left to Celery's serializer.
     """
-    if task.converter is None:
+    if task._taskmq_spec.converter is None:
         return args, kwargs
-    if task.type_check is not None:
-        task.type_check(args, kwargs, task.app.codecs, None)
+    if task._taskmq_spec.type_check is not None:
+        task._taskmq_spec.type_check(args, kwargs, task.app.codecs, None)
     return _plain(task, args), _plain(task, kwargs)
 
 
@@ -32,21 +32,21 @@ def decode_arguments(
     task: Task[..., Any], args: Sequence[Any], kwargs: dict[str, Any]
 ) -> tuple[Sequence[Any], dict[str, Any]]:
     """The arguments as the annotations name them. Raises `taskmq.errors.DecodeError`."""
-    if task.converter is None:
+    if task._taskmq_spec.converter is None:
         return args, kwargs
-    return task.converter(_restored(task, args), _restored(task, kwargs))
+    return task._taskmq_spec.converter(_restored(task, args), _restored(task, kwargs))
 
 
 def encode_result(task: Task[..., Any], value: Any) -> Any:
     """`encode_arguments` for a return value."""
-    return value if task.result_type is None else _plain(task, value)
+    return value if task._taskmq_spec.result_type is None else _plain(task, value)
 
 
 def decode_result(task: Task[..., Any] | None, value: Any) -> Any:
     """`decode_arguments` for a return value."""
-    if task is None or task.result_type is None:
+    if task is None or task._taskmq_spec.result_type is None:
         return value
-    return convert(_restored(task, value), task.result_type, task.app.codecs.adapters)
+    return convert(_restored(task, value), task._taskmq_spec.result_type, task.app.codecs.adapters)
 
 
 def _plain(task: Task[..., Any], value: Any) -> Any:

@@ -15,6 +15,7 @@ from contextlib import (
 from typing import Any
 
 from taskmq import App, Middleware, Task
+from taskmq.client.binding import find_injected
 from taskmq.hooks import WorkerHook
 
 from .plan import Plan
@@ -73,7 +74,7 @@ class AsgiIntegration(Middleware, WorkerHook, ABC):
         """Annotations may name things that did not exist yet when a task was declared."""
         self._plans.clear()
         for task in self.app.tasks:
-            task.find_injected(self.app)
+            find_injected(task, self.app)
 
     def plan_of(self, task: Task[..., Any]) -> Plan:
         plan = self._plans.get(task)

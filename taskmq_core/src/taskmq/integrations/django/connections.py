@@ -52,7 +52,9 @@ class _Connections(Middleware, WorkerHook):
             return
         _close_old()
         try:
-            with JobScope(run.context.app, is_thread_sensitive=run.task.runs_coroutine):
+            with JobScope(
+                run.context.app, is_thread_sensitive=run.task._taskmq_spec.runs_coroutine
+            ):
                 yield
         finally:
             _close_old()
@@ -85,7 +87,7 @@ class ClosingConnections(Middleware):
     def after_run(self, run: Run, state: JobState) -> None:
         call_hook(run.task, "after_return", run.context, state)  # It may use the database.
         app = run.context.app
-        if not app.is_eager and not run.task.runs_coroutine and not run.killed:
+        if not app.is_eager and not run.task._taskmq_spec.runs_coroutine and not run.killed:
             for connection in _idle_connections():
                 connection.close()
                 if app.send_to_worker is not None:

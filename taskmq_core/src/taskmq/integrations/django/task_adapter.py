@@ -55,6 +55,10 @@ class TaskAdapter(DualTask):
         self.definition = definition
         self.is_awaitable = inspect.iscoroutinefunction(definition.func)
         self.__doc__ = definition.func.__doc__
+        function = definition.func
+        self._taskmq_change(
+            described=partial(function, None) if definition.takes_context else function
+        )
 
     def _run(self, /, *args: Any, **kwargs: Any) -> Any:
         context, result = current_task(), None

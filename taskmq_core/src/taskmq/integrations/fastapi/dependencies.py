@@ -96,10 +96,10 @@ def task_dependencies(task: Task[..., Any]) -> list[str]:
 
 
 def _task_parameters(task: Task[..., Any]) -> list[Parameter]:
-    names = task.declared_signature.parameters
+    names = task._taskmq_spec.declared_signature.parameters
     if all(each.kind in (each.VAR_POSITIONAL, each.VAR_KEYWORD) for each in names.values()):
         return []
-    return list(parameters_of(task.function))
+    return list(parameters_of(task._taskmq_spec.function))
 
 
 class Compiler:

@@ -46,10 +46,10 @@ class DependencyGraph:
 
     def injected(self, task: Task[..., Any]) -> list[str]:
         """The parameters that name a dependency, are marked as one, or take the app's state."""
-        hints = hints_of(task.function, include_extras=True)
+        hints = hints_of(task._taskmq_spec.function, include_extras=True)
         return [
             name
-            for name, parameter in task.declared_signature.parameters.items()
+            for name, parameter in task._taskmq_spec.declared_signature.parameters.items()
             if parameter.kind not in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD)
             and (
                 name in self._provides
@@ -61,7 +61,7 @@ class DependencyGraph:
     def compile(self, task: Task[..., Any]) -> Plan:
         """Raises `ConfigError`."""
         plan, outputs = PlanBuilder(task.name), {}
-        hints = hints_of(task.function, include_extras=True)
+        hints = hints_of(task._taskmq_spec.function, include_extras=True)
         for name in self.injected(task):
             if name in self._provides:
                 outputs[name] = self._step(plan, name)
@@ -69,7 +69,7 @@ class DependencyGraph:
                 outputs[name] = self._state(plan, hints.get(name))
             else:
                 default = _default(
-                    hints.get(name), task.declared_signature.parameters[name].default
+                    hints.get(name), task._taskmq_spec.declared_signature.parameters[name].default
                 )
                 if default is Empty:
                     raise ConfigError(

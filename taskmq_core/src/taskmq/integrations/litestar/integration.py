@@ -41,7 +41,7 @@ class LitestarIntegration(AsgiIntegration):
     def read_annotations_again(self) -> None:
         super().read_annotations_again()
         for task in self.app.tasks:
-            injected = task.injection.names if task.injection else ()
+            injected = task._taskmq_spec.injection.names if task._taskmq_spec.injection else ()
             self._serialization.check(task, injected, final=True)
 
     def compile(self, task: Task[..., Any]) -> Plan:

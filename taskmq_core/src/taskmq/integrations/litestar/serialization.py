@@ -66,7 +66,7 @@ class Serialization:
 
     def apply_namespace(self, task: Task[..., Any]) -> None:
         """Resolve annotations that need ``signature_namespace``, as Litestar does for handlers."""
-        function = inspect.unwrap(getattr(task, "__wrapped__", task.function))
+        function = inspect.unwrap(getattr(task, "__wrapped__", task._taskmq_spec.function))
         function = function.__func__ if inspect.ismethod(function) else function
         if not self._namespace or not inspect.isfunction(function):
             return
@@ -82,7 +82,7 @@ class Serialization:
         """
         if not task.policy.convert or task.policy.codec is not None:
             return
-        for name, hint in hints_of(task.function).items():
+        for name, hint in hints_of(task._taskmq_spec.function).items():
             if name in injected or (name == "return" and task.policy.store_result is False):
                 continue
             if isinstance(hint, Unresolved) and not final:

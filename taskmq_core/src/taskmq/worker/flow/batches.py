@@ -70,7 +70,7 @@ def _policies_of(tasks: Iterable[Task[..., Any]]) -> dict[str, BatchPolicy]:
                 f"batch task {task.name!r} has ack={task.policy.ack!r}, but the jobs of a failed "
                 "batch run again: remove ack= or @batch"
             )
-        if others := list(task.call_signature.parameters)[1:]:
+        if others := list(task._taskmq_spec.call_signature.parameters)[1:]:
             raise ConfigError(
                 f"nothing injects the parameter {others[0]!r} of batch task {task.name!r}: "
                 "a job has only its item, so move the value there"

@@ -33,7 +33,7 @@ class OverrunWatch:
     def check(self, context: TaskContext, runtime: float) -> None:
         """Warn if ``runtime`` exceeds a limit. A task that watches its deadline handles it."""
         task, envelope = self._app.tasks.find(context.task), context.envelope
-        if task is None or task.is_async or context.has_read_deadline:
+        if task is None or task._taskmq_spec.is_async or context.has_read_deadline:
             return
         if isinstance(context, CoroutineContext):  # a `DualTask`, which the pool cancels
             return

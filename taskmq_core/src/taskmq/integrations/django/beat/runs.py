@@ -113,7 +113,7 @@ def call_of(app: App, row: PeriodicTask) -> Call[Any]:
     foreign = app.foreign_task(row.task)
     call = foreign.call(*args, **kwargs) if foreign else app.call(row.task, *args, **kwargs)
     try:
-        call.task.check(tuple(args), kwargs)
+        call.task._taskmq_spec.check(tuple(args), kwargs)
     except TypeError as error:
         raise ConfigError(f"the arguments do not fit: {error}") from None
     priority = row.priority
