@@ -16,7 +16,7 @@ import os
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Literal, TypeVar, get_args
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_args
 
 from .envelope import DAY
 from .errors import ConfigError
@@ -52,9 +52,16 @@ from .support.validation import (
     text,
 )
 
-__all__ = ["Config", "QueueConfig"]
+__all__ = ["Config", "PoolName", "QueueConfig"]
 
 T = TypeVar("T")
+
+if TYPE_CHECKING:
+    from .support.units import Converted
+
+    Keys = Converted[Sequence[str | bytes], Sequence[str]]
+else:
+    Keys = Sequence[str]
 
 PREFIX = "TASKMQ_"
 BOOLEANS = {
@@ -129,6 +136,9 @@ CHOICES = (
 """The settings whose values are lower-case words."""
 DEFAULT_TRANSPORT = "MEMORY://".lower()
 """A new object, so that ``is`` tells the default from ``transport="memory://"``."""
+PoolName = Literal["solo", "threads", "processes", "asyncio", "gevent", "eventlet"]
+"""The built-in pools. A setting takes any text, because of plugins and environment variables."""
+
 DEFAULT_POOL = "THREADS".lower()
 """A new object, so that ``is`` tells the default from ``pool="threads"``."""
 
@@ -204,7 +214,7 @@ class Config:
     """Settings by queue name. Queues need not be declared; the default weight is 1."""
     concurrency: int = 4
     """Slots of a worker: how many jobs it runs at once."""
-    pool: str = DEFAULT_POOL
+    pool: PoolName | str = DEFAULT_POOL
     """``solo``, ``threads``, ``processes``, ``asyncio``, or ``plugin:NAME``. If none is named, an
     app with ``async def`` tasks gets ``asyncio``, and any other ``threads``."""
     event_loop: Literal["asyncio", "uvloop"] = "asyncio"
@@ -335,7 +345,7 @@ class Config:
     retry_policies: Mapping[str, Retry] = field(default_factory=dict)
     """Retry policies by name, for ``@app.task(retry="name")``. One named ``default`` replaces
     ``Retry()`` as the meaning of ``retry="default"``."""
-    encryption_keys: Sequence[str] = field(default=(), repr=False)
+    encryption_keys: Keys = initially(field(default=(), repr=False))
     """Fernet keys for the arguments, results, errors and other values of jobs. The first encrypts,
     and all decrypt. Needs the extra ``encryption``."""
 
@@ -485,7 +495,7 @@ def _parse(variable: str, name: str, text: str, hint: str) -> Any:
     try:
         if hint == "bool":
             return BOOLEANS[text.strip().lower()]
-        if hint.startswith(("tuple[str", "Sequence[str")):
+        if hint.startswith(("tuple[str", "Sequence[str", "Keys")):
             return tuple(part.strip() for part in text.split(",") if part.strip())
         if hint.startswith("tuple"):
             return tuple(int(part) for part in text.split(","))
@@ -547,8 +557,7 @@ def _built_in_or_plugin(*choices: str) -> Check:
 def _pool(name: str, value: object) -> None:
     if hint := advice("pool", str(value)):
         raise ConfigError(f"{name} cannot be {value!r}{hint}")
-    check = _built_in_or_plugin("solo", "threads", "processes", "asyncio", "gevent", "eventlet")
-    check(name, value)
+    _built_in_or_plugin(*get_args(PoolName))(name, value)
 
 
 def _names(name: str, value: object) -> None:

@@ -14,15 +14,24 @@ from .transport import Delivery, Settlement
 if TYPE_CHECKING:
     from .app import App
     from .execution.executor import Outcome
+    from .worker.monitoring.report import WorkerReport
+else:
+    WorkerReport = Any  # The worker imports this module.
 
-__all__ = ["MOST_HELD", "PROCESS_HOOKS", "RUN_HOOKS", "WorkerHook", "call_hooks", "hooks_of"]
+__all__ = [
+    "MOST_HELD",
+    "PROCESS_HOOKS",
+    "RUN_HOOKS",
+    "WorkerHook",
+    "WorkerReport",
+    "call_hooks",
+    "hooks_of",
+]
 
-# The worker imports this module, so these two are not imported from it. An override can still
-# annotate its parameters with the real classes.
+# Naming the class would put the worker and its pools into an import cycle with `App`. An override
+# can still annotate its parameter with it.
 Worker: TypeAlias = Any
 """A `taskmq.worker.Worker`."""
-WorkerReport: TypeAlias = Any
-"""A `taskmq.worker.WorkerReport`."""
 
 MOST_HELD = 256
 """The default maximum number of deliveries that a worker holds."""

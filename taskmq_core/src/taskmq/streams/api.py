@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from taskmq.app import App
-from taskmq.client.decorators import TaskDecorator
+from taskmq.client.decorators import TaskBase, TaskDecorator, TaskOptions
 from taskmq.errors import ConfigError
 from taskmq.model.stream_stats import StreamStats
 from taskmq.support.active_job import call_in_job
@@ -25,7 +25,18 @@ from .server import Servers, StreamServer
 from .subscription import Subscription, check_options, payload_type, start_id
 from .transport import StreamTransport
 
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
 __all__ = ["Streams"]
+
+
+class HandlerOptions(TaskOptions, total=False):
+    """All keywords of `App.task`."""
+
+    bind: bool
+    name: str | None
+    base: TaskBase | None
 
 
 class Streams:
@@ -58,7 +69,7 @@ class Streams:
         field: str | None = None,
         decoder: Callable[[Entry], Any] | None = None,
         owned: bool = False,
-        **options: Any,
+        **options: Unpack[HandlerOptions],
     ) -> TaskDecorator:
         """Call the decorated function at least once for each entry, as a member of ``group``.
 
@@ -74,7 +85,8 @@ class Streams:
         identifier("group", group)
         optional(identifier)("field", field)
         boolean("owned", owned)
-        check_options(stream, options)
+        given: dict[str, Any] = dict(options)
+        check_options(stream, given)
         position = start_id(start)
         if decoder is not None and (field is not None or not callable(decoder)):
             raise ConfigError(
@@ -86,7 +98,7 @@ class Streams:
             if not self._is_attached:
                 self._app.wrap_transport(self._wrap)
                 self._is_attached = True
-            task: Any = self._app.task(**options)(function)
+            task: Any = self._app.task(**given)(function)
             decode = self._decoder(task, field) if decoder is None else entry_decoder(decoder)
             task.__class__ = type(type(task).__name__, (Handler, type(task)), {})
             task.decode, task.stream = decode, stream
@@ -162,15 +174,27 @@ class Streams:
         server = self._publishers.get(self._url or self._app.config.transport, stream)
         return [each.decode() for each in call_in_job(partial(server.publish, commands))]
 
-    async def apublish(self, stream: str, payload: Any, **options: Any) -> str:
+    async def apublish(
+        self,
+        stream: str,
+        payload: Any,
+        *,
+        field: str | None = PAYLOAD,
+        trace: Mapping[str, str] | None = None,
+    ) -> str:
         """`publish` for asyncio callers, through a thread."""
-        return await in_thread(self.publish, stream, payload, **options)
+        return await in_thread(self.publish, stream, payload, field=field, trace=trace)
 
     async def apublish_many(
-        self, stream: str, payloads: Iterable[Any], **options: Any
+        self,
+        stream: str,
+        payloads: Iterable[Any],
+        *,
+        field: str | None = PAYLOAD,
+        trace: Mapping[str, str] | None = None,
     ) -> list[str]:
         """`publish_many` for asyncio callers, through a thread."""
-        return await in_thread(self.publish_many, stream, payloads, **options)
+        return await in_thread(self.publish_many, stream, payloads, field=field, trace=trace)
 
     def stats(self) -> list[StreamStats]:
         """The backlog of each subscription. An unavailable stream has its ``error`` set."""

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from msgspec.structs import replace
 
-from taskmq.call import Call
+from taskmq.call import Call, CallOptions
 from taskmq.client.enqueue import WithDocuments
 from taskmq.envelope import RunIf
 from taskmq.errors import ConfigError, TransportError
@@ -25,6 +25,8 @@ from .node import Node, NodeResult, Slot, take_nodes
 from .run import WorkflowRun
 
 if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
     from taskmq.app import App
 
 
@@ -98,7 +100,12 @@ class Workflow:
         return self._add_call(_call(work, args, kwargs), waits, name, run_if)
 
     def map(
-        self, task: Any, over: Node | Iterable[Any], *, name: str | None = None, **options: Any
+        self,
+        task: Any,
+        over: Node | Iterable[Any],
+        *,
+        name: str | None = None,
+        **options: Unpack[CallOptions],
     ) -> NodeResult:
         """Run a task for each item.
 
@@ -107,7 +114,7 @@ class Workflow:
         `Call.options`.
         """
         if isinstance(over, Node):
-            return self.add(map_call(task, over, options), name=name or f"map {task.name}")
+            return self.add(map_call(task, over, dict(options)), name=name or f"map {task.name}")
         calls = [task.call(value) for value in over]
         if options:
             calls = [call.options(**options) for call in calls]

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, TypeAlias, cast
+from typing import TYPE_CHECKING, Any, Generic, TypeAlias, cast, overload
 
 from taskmq.call import Call, Partial
 from taskmq.client.chain_result import ChainResult
@@ -19,12 +19,26 @@ from .group_result import GroupResult
 from .mapping import collect_call
 from .node import Node, NodeResult
 
-if TYPE_CHECKING:
-    from taskmq.app import App
-
 __all__ = ["Chain", "Chord", "Composition", "Group", "Step", "chain", "chord", "group"]
 
+if TYPE_CHECKING:
+    from typing_extensions import TypeVar, Unpack
+
+    from taskmq.app import App
+
+    # A default keeps an annotation without brackets valid. `typing` has them from Python 3.13 on.
+    R = TypeVar("R", default=Any)
+    Handle_co = TypeVar("Handle_co", covariant=True, default=Result[Any] | GroupResult)
+else:
+    from typing import TypeVar
+
+    R = TypeVar("R")
+    Handle_co = TypeVar("Handle_co", covariant=True)
+
+H = TypeVar("H")
+
 Step: TypeAlias = "Call[Any] | Partial[Any] | Composition"
+Steps: TypeAlias = "Step | Iterable[Step]"
 
 
 @dataclass(frozen=True, slots=True)
@@ -36,17 +50,19 @@ class _Output:
 
 
 @dataclass(frozen=True)
-class Composition:
-    """Steps that are not stored yet. It can be nested, and submitted more than once."""
+class Composition(Generic[Handle_co]):
+    """Steps that are not stored yet. It can be nested, and submitted more than once. The type
+    parameter is what `submit` returns."""
 
     steps: tuple[Step, ...]
 
-    def submit(
-        self, app: App | None = None, *, connection: object | None = None
-    ) -> Result[Any] | GroupResult:
+    def submit(self, app: App | None = None, *, connection: object | None = None) -> Handle_co:
         """Store all jobs as one workflow. Returns the handle of the last step: a `GroupResult` if
         that is a group or if there are no steps. Its ``revoke`` stops all steps.
         Raises as `Workflow.submit` does."""
+        return cast("Handle_co", self._store(app, connection))
+
+    def _store(self, app: App | None, connection: object | None) -> Result[Any] | GroupResult:
         flow, value = self._build()
         if not flow.nodes:
             return GroupResult([], None)
@@ -61,7 +77,7 @@ class Composition:
 
     async def asubmit(
         self, app: App | None = None, *, connection: object | None = None
-    ) -> Result[Any] | GroupResult:
+    ) -> Handle_co:
         """`submit` for asyncio callers, through a thread."""
         return await submit_in_thread(self.submit, app, connection=connection)
 
@@ -83,7 +99,7 @@ class Composition:
         raise NotImplementedError
 
 
-class Chain(Composition):
+class Chain(Composition[Handle_co]):
     """Steps that run one after the other. Made by `chain`."""
 
     def _add_to(self, flow: Workflow, before: _Output) -> _Output:
@@ -92,15 +108,12 @@ class Chain(Composition):
         return before
 
 
-class Chord(Chain):
+class Chord(Chain[Handle_co]):
     """A group and the step that follows it. Made by `chord`."""
 
 
-class Group(Composition):
+class Group(Composition[GroupResult[R]]):
     """Steps that run in parallel. Made by `group`."""
-
-    def submit(self, app: App | None = None, *, connection: object | None = None) -> GroupResult:
-        return cast("GroupResult", super().submit(app, connection=connection))
 
     def _add_to(self, flow: Workflow, before: _Output) -> _Output:
         members: list[Node] = []
@@ -113,7 +126,21 @@ class Group(Composition):
         return _Output(members, tuple(members) or before.ends)
 
 
-def chain(*steps: Step | Iterable[Step]) -> Chain:
+@overload
+def chain(
+    *steps: Unpack[tuple[Unpack[tuple[Steps, ...]], Call[R] | Partial[R]]],
+) -> Chain[Result[R]]: ...
+
+
+@overload
+def chain(*steps: Unpack[tuple[Unpack[tuple[Steps, ...]], Composition[H]]]) -> Chain[H]: ...
+
+
+@overload
+def chain(*steps: Steps) -> Chain: ...
+
+
+def chain(*steps: Any) -> Chain[Any]:  # type: ignore[misc]  # mypy cannot match the unpacked tuples
     """Run steps in order. A ``task.partial(…)`` gets the previous result as its first argument; a
     ``task.call(…)`` only waits. After a failure the remaining steps are skipped.
 
@@ -122,7 +149,15 @@ def chain(*steps: Step | Iterable[Step]) -> Chain:
     return Chain(_steps_of(steps))
 
 
-def group(*steps: Step | Iterable[Step]) -> Group:
+@overload
+def group(*steps: Call[R] | Partial[R] | Iterable[Call[R] | Partial[R]]) -> Group[R]: ...
+
+
+@overload
+def group(*steps: Steps) -> Group: ...
+
+
+def group(*steps: Steps) -> Group:
     """Run steps in parallel. The result is the list of their results, in order, also for one step
     or none. A group inside a group is flattened.
 
@@ -131,7 +166,15 @@ def group(*steps: Step | Iterable[Step]) -> Group:
     return Group(_steps_of(steps))
 
 
-def chord(header: Step | Iterable[Step], body: Step) -> Chord:
+@overload
+def chord(header: Steps, body: Call[R] | Partial[R]) -> Chord[Result[R]]: ...
+
+
+@overload
+def chord(header: Steps, body: Composition[H]) -> Chord[H]: ...
+
+
+def chord(header: Steps, body: Any) -> Chord[Any]:
     """Run a group, then ``body``. A ``task.partial(…)`` gets the list of the group's results.
 
     >>> chord([fetch.call(url) for url in urls], store.partial()).submit().get()

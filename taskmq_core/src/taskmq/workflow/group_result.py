@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any, Generic, Literal, overload
 
 from taskmq.durations import Duration
+from taskmq.errors import ResultError
 from taskmq.model.ids import new_id
 from taskmq.result import Result, records_of
 from taskmq.states import TERMINAL, JobState
@@ -16,38 +17,56 @@ from .run import WorkflowRun
 
 __all__ = ["GroupResult"]
 
+if TYPE_CHECKING:
+    from typing_extensions import TypeVar
 
-class GroupResult:
+    # A default keeps an annotation without brackets valid. `typing` has them from Python 3.13 on.
+    R = TypeVar("R", default=Any)
+else:
+    from typing import TypeVar
+
+    R = TypeVar("R")
+
+
+class GroupResult(Generic[R]):
     """``results`` are the handles of the members, in order. ``run`` is the workflow, and ``id`` is
     its id. An empty group stores nothing, so its ``run`` is ``None``."""
 
-    def __init__(self, results: list[Result[Any]], run: WorkflowRun | None) -> None:
+    def __init__(self, results: list[Result[R]], run: WorkflowRun | None) -> None:
         self.results = results
         self.run = run
         self.id = new_id() if run is None else run.id
 
-    def __iter__(self) -> Iterator[Result[Any]]:
+    def __iter__(self) -> Iterator[Result[R]]:
         return iter(self.results)
 
     def __len__(self) -> int:
         return len(self.results)
 
-    def __getitem__(self, index: int) -> Result[Any]:
+    def __getitem__(self, index: int) -> Result[R]:
         return self.results[index]
 
     def __str__(self) -> str:
         return self.id
+
+    @overload
+    def get(
+        self, timeout: Duration | None = None, *, propagate: Literal[True] = True
+    ) -> list[R]: ...
+
+    @overload
+    def get(self, timeout: Duration | None = None, *, propagate: bool) -> list[R | ResultError]: ...
 
     def get(self, timeout: Duration | None = None, *, propagate: bool = True) -> list[Any]:
         """Wait for the list of results. ``timeout`` is for the whole group; otherwise it behaves
         as `Result.get` of each member in turn."""
         return [each.get(left, propagate=propagate) for each, left in self.with_timeouts(timeout)]
 
-    async def aget(self, timeout: Duration | None = None) -> list[Any]:
+    async def aget(self, timeout: Duration | None = None) -> list[R]:
         """`get` for asyncio callers."""
         return [await each.aget(left) for each, left in self.with_timeouts(timeout)]
 
-    def with_timeouts(self, timeout: Duration | None) -> Iterator[tuple[Result[Any], float | None]]:
+    def with_timeouts(self, timeout: Duration | None) -> Iterator[tuple[Result[R], float | None]]:
         """Each member, with the part of ``timeout`` that is left when the iteration reaches it."""
         start, timeout = time.monotonic(), to_seconds("timeout", timeout)
         for each in self.results:
