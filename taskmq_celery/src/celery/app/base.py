@@ -252,7 +252,8 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         backend = vars(self._backends).pop("backend", None)
         if backend is not None:
             vars(self._backends).clear()
-            getattr(backend, "close", bool)()  # third-party backends may lack it
+            if hasattr(backend, "close"):  # third-party backends may lack it
+                backend.close()
         _deregister_app(self)
 
     def __enter__(self) -> Celery:

@@ -7,6 +7,8 @@ from typing import TYPE_CHECKING, Any
 from celery._bridge.execution.coroutines import run_coroutine
 from celery._state import connect_on_app_finalize
 
+from .task import Task
+
 if TYPE_CHECKING:
     from .base import Celery
 
@@ -57,7 +59,6 @@ def add_unlock_chord_task(app: Celery) -> Any:
 def add_report_task(app: Celery) -> Any:
     """Tells a native workflow that a task which has left it has ended. It does not use the
     app's base class, which may expect arguments or headers."""
-    from .task import Task
 
     @app.task(
         name="celery.report_to_workflow",

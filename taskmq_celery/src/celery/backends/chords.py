@@ -27,6 +27,7 @@ from taskmq_celery.execution.request_state import FROM_MESSAGE
 from . import open_chords
 from .added_parts import is_added, record_ids, with_added
 from .arity import takes_new_style
+from .django_chords import count_part, poll_if_open
 from .django_connections import reconnecting
 from .records import Records
 
@@ -282,11 +283,8 @@ class Chords(Records):
 
     def _open_chord(self, group_id: str, parts: list[Any], body: Any, **polling: Any) -> None:
         """Prepare for the parts of a chord. After a redelivery it may be open already."""
-        if uses_django_counter(self):
-            from .django_chords import poll_if_open  # other backends do not need it
-
-            if reconnecting(partial(poll_if_open, self, group_id, body)):
-                return
+        if uses_django_counter(self) and reconnecting(partial(poll_if_open, self, group_id, body)):
+            return
         self.apply_chord((group_id, parts), body, **polling)
 
     def _count_part(self, request: Any, state: Any, result: Any) -> None:
@@ -294,8 +292,6 @@ class Chords(Records):
             self._keep_result(request.id)
             return
         if uses_django_counter(self) and can_requeue():
-            from .django_chords import count_part
-
             reconnecting(partial(count_part, self, request))
         else:
             self.on_chord_part_return(request, state, result)

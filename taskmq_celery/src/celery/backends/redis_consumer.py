@@ -22,6 +22,7 @@ from typing import Any
 from celery import states
 from celery.result.polling import SHORT_TIMEOUT
 from celery.utils.log import get_logger
+from taskmq_celery.redis_private import socket_of
 
 from .asynchronous import BaseResultConsumer
 from .redis_pool import borrowed, connection_from
@@ -301,8 +302,6 @@ def _read_with_timeout(pool: Any, keys: list[Any]) -> list[Any] | None:
 
 
 def _socket_of(pubsub: Any) -> socket.socket | None:
-    from taskmq_celery.redis_private import socket_of  # only a caller that waits needs it
-
     found = socket_of(getattr(pubsub, "connection", None))
     return found if isinstance(found, socket.socket) else None
 

@@ -53,7 +53,7 @@ class Inbox:
         self._socket_lock, self._replies_lock = threading.Lock(), threading.Lock()
         self._connection: Any = None
         self._consumer: Any = None
-        self._disconnect: Callable[[], Any] = bool
+        self._disconnect: Callable[[], Any] = lambda: None
 
     def latest(self, task_id: str) -> Reply | None:
         """The last reply received for a task."""

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from celery.exceptions import IncompleteStream
+from celery.utils.graph import DependencyGraph, GraphFormatter
 
 __all__ = ("Relatives", "ResultBase", "leaves")
 
@@ -39,8 +40,6 @@ class Relatives(ResultBase):
 
     def build_graph(self, intermediate: bool = False, formatter: Any = None) -> Any:
         """Build the graph of results. With ``intermediate``, unfinished tasks count as leaves."""
-        from celery.utils.graph import DependencyGraph, GraphFormatter
-
         graph = DependencyGraph(formatter=formatter or GraphFormatter(root=self.id, shape="oval"))
         for parent, node in self.iterdeps(intermediate=intermediate):
             graph.add_arc(node)

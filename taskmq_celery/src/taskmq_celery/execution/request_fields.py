@@ -105,7 +105,7 @@ def _message_fields(envelope: Envelope) -> dict[str, Any]:
         "eta": None,
         "expires": None,
         **headers,
-        **dict(zip(EMBEDDED, map((embed or {}).get, EMBEDDED), strict=True)),
+        **{name: embed.get(name) if embed else None for name in EMBEDDED},
         "id": task_id_of(envelope),
         "properties": properties,
         "correlation_id": properties.get("correlation_id"),

@@ -42,7 +42,7 @@ class ResultEncoder:
     """
 
     def __init__(
-        self, ctx: TaskContext, *, ignored: bool, is_optional: Callable[[], bool] = bool
+        self, ctx: TaskContext, *, ignored: bool, is_optional: Callable[[], bool] = lambda: False
     ) -> None:
         self._is_optional = is_optional
         self._engine: Any = ctx.app

@@ -28,7 +28,7 @@ from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.codec import JsonCodec, content_types
 from taskmq_celery.configuration.engine_config import is_wanted, result_ttl
 from taskmq_celery.message import BODY, ID, MESSAGE, limits
-from taskmq_celery.wire.send_time import FOLLOW_UP, PREFIX, PROPERTY, follow_up_headers, sent_at
+from taskmq_celery.wire.send_time import PREFIX, PROPERTY, follow_up_headers, sent_at
 
 __all__ = [
     "EMBEDDED",
@@ -189,9 +189,8 @@ class MessageReader:
     def _envelope(
         self, message: BrokerMessage, queue: str, job_id: str | None, enqueued_at: float
     ) -> Envelope:
-        headers, stored = message.headers, dict[str, Any]()
-        if FOLLOW_UP in str(message.properties.get(PROPERTY)):  # saves most messages a call
-            stored.update(follow_up_headers(message.properties, enqueued_at))
+        headers = message.headers
+        stored: dict[str, Any] = follow_up_headers(message.properties, enqueued_at)
         parts = self._plain_json(message)
         if parts is None:
             encoded = message.content_type, message.content_encoding

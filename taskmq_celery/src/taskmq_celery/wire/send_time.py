@@ -23,7 +23,6 @@ if TYPE_CHECKING:
 
 __all__ = [
     "CALLED_AT",
-    "FOLLOW_UP",
     "MAX_AHEAD",
     "PREFIX",
     "PROPERTY",
@@ -71,9 +70,9 @@ def called_at(envelope: Envelope) -> float:
 
 
 def follow_up_headers(properties: Mapping[str, Any], now: float) -> dict[str, float]:
-    """The header `CALLED_AT` of a message whose stamp has `FOLLOW_UP`."""
-    text = str(properties.get(PROPERTY)).partition(FOLLOW_UP)[2]
-    return {CALLED_AT: sent_at({PROPERTY: PREFIX + text}, now)}
+    """The header `CALLED_AT` if the message is a follow-up, or else no header."""
+    _, is_follow_up, text = str(properties.get(PROPERTY)).partition(FOLLOW_UP)
+    return {CALLED_AT: sent_at({PROPERTY: PREFIX + text}, now)} if is_follow_up else {}
 
 
 def stamp(at: float | None = None) -> str:

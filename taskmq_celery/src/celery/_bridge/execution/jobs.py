@@ -79,7 +79,7 @@ class CeleryJob(taskmq.Task[..., Any]):
         is_suspendable: bool = False,
     ) -> Steps:
         """`run` as a generator; see `celery._bridge.execution.run_job.job_steps`."""
-        from .run_job import job_steps
+        from celery._bridge.execution.run_job import job_steps
 
         if self._is_limited and not (ctx.envelope.limits or ctx.envelope.fair):
             self._is_limited = False

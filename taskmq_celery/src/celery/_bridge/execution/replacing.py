@@ -11,6 +11,7 @@ from kombu.utils.json import dumps, loads
 from celery._bridge.publishing.hooks import publish_hook
 from celery._bridge.publishing.job_publishing import graph_of
 from celery._bridge.publishing.route import as_messages, as_steps, is_step
+from celery._bridge.steps.signals import leave_signals
 from celery._bridge.steps.suspension import has_steps
 from celery.backends.added_parts import AFTER_HEADER, record_added
 from celery.canvas import _chain, _chord, group, maybe_signature
@@ -127,8 +128,6 @@ def _leave_signals(app: Celery, request: Any) -> None:
     if context is None or task_id_of(context.envelope) != request.id:
         return
     if has_steps(app.conf, context):
-        from celery._bridge.steps.signals import leave_signals  # most programs send none
-
         requeue_on_outage(request, lambda: leave_signals(app, request.id, context.id))
 
 

@@ -27,9 +27,7 @@ def is_only_pickled(task: Any, envelope: Envelope) -> bool:
     A job that no Celery call has made, and so has no origin, is read from the engine's record.
     """
     is_celery_call = MESSAGE in envelope.headers or "origin" in envelope.headers
-    # Most results pass here, so `stores_pickles` is written out.
-    is_last = is_celery_call and not envelope.feeds
-    return is_last and getattr(task.backend, "_stores_pickles", False) is True
+    return is_celery_call and not envelope.feeds and stores_pickles(task.backend)
 
 
 def without_final_value(calls: Sequence[Call[Any]]) -> list[Call[Any]]:

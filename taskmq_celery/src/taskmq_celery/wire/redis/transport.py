@@ -18,6 +18,7 @@ from taskmq.states import JobState
 from taskmq.transport import Enqueued, Exchange, Reservation, Settlement, Transport
 from taskmq.transports.redis.inbound import InboundStore
 from taskmq.transports.redis.options import Options, parse
+from taskmq.transports.redis.queue_order import celery_message_error
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.messages import MessageReader
 from taskmq_celery.wire.queue_names import QueueNames
@@ -154,8 +155,6 @@ class RedisWire(ForwardingTransport):
         return revocations.revoke(self.inner, self.store, job_ids, terminate=terminate, by=by)
 
     def reschedule(self, job_id: str, eta: float) -> bool:
-        from taskmq.transports.redis.queue_order import celery_message_error  # rarely needed
-
         if super().reschedule(job_id, eta):
             return True
         if self.inner.get([job_id])[0] is None and self.find(JobFilter(ids=(job_id,), limit=1)):
