@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, NamedTuple, ParamSpec, Protocol,
 
 import msgspec
 
+from .client.adoption import check_arguments
 from .envelope import Dependency, Envelope, RunIf
 from .model.options import NO_OPTIONS, OPTION_NAMES, CallOptions, Options, When, instant
 from .support.celery_words import explain_attributes
@@ -137,7 +138,7 @@ class Partial(Generic[R]):
     def complete(self, *first: Any) -> Call[R]:
         """The call with these arguments first. Raises ``TypeError`` if they do not fit."""
         args = (*first, *self.call.args)
-        self.call.task.check(args, dict(self.call.kwargs))
+        check_arguments(self.call.task, args, dict(self.call.kwargs))
         return msgspec.structs.replace(self.call, args=args)
 
     def submit(self, *, connection: object | None = None) -> Result[R]:

@@ -185,7 +185,7 @@ def _warnings(app: App, served: Sequence[str]) -> list[str]:
             f"nothing resolves Depends() in task {task.name}: point --app at the module that "
             "calls setup_taskmq, or list that module in App(include=...)"
             for task in app.tasks
-            if "Depends(" in str(task.call_signature)
+            if "Depends(" in str(task._taskmq_spec.call_signature)
         ]
     if not app.transport.capabilities.shared:
         url = without_passwords(app.config.transport)

@@ -81,7 +81,7 @@ def _call_of(app: App, schedule: Schedule) -> Call[Any]:
     try:
         task = app.tasks.resolve(schedule.task)
     except UnknownTask:
-        if (foreign := app.foreign_task(schedule.task)) is None:
+        if (foreign := app._front_end.foreign_task(schedule.task)) is None:
             raise
         task = foreign
     try:

@@ -168,7 +168,7 @@ class Tick:
     ) -> list[str | None]:
         jobs = [job for *_, job in batch]
         # A Celery message has no key, so it must not be sent again with the rest of a batch.
-        if not any(self._app.foreign_task(job.sealed.envelope.task) for job in jobs):
+        if not any(self._app._front_end.foreign_task(job.sealed.envelope.task) for job in jobs):
             with suppress(*REJECTIONS):
                 return list(enqueue(self._app, jobs, retried=REJECTIONS))
         return [self._store_one(one, job) for one, _, job in batch]
@@ -239,7 +239,7 @@ def enqueue(
     Middleware is not told of the errors in ``retried``, which the caller retries."""
     sealed = [job.sealed for job in jobs]
     try:
-        if len(sealed) == 1 and (foreign := app.foreign_task(sealed[0].envelope.task)):
+        if len(sealed) == 1 and (foreign := app._front_end.foreign_task(sealed[0].envelope.task)):
             stored: Sequence[Enqueued] = [_send(app, foreign, sealed[0].envelope)]
         else:
             stored = call_in_job(lambda: app.transport.enqueue(sealed))

@@ -78,7 +78,7 @@ class Subscription:
 
     def dedup_key(self, template: str, stored: dict[str, Any]) -> str:
         """The key of one entry. Raises whatever the decoder raises, and `ConfigError`."""
-        bound = self.handler.call_signature.bind(self.handler.decode(stored))
+        bound = self.handler._taskmq_spec.call_signature.bind(self.handler.decode(stored))
         bound.apply_defaults()
         return render(f"{self.handler.name}: dedup", template, bound.arguments)
 
@@ -111,7 +111,7 @@ def check_options(stream: str, options: Mapping[str, Any]) -> None:
 
 def payload_type(task: FunctionTask[..., Any]) -> Any:
     """The annotation of a handler's first parameter. Raises `ConfigError`."""
-    parameters = list(task.call_signature.parameters.values())
+    parameters = list(task._taskmq_spec.call_signature.parameters.values())
     if not parameters or parameters[0].kind > inspect.Parameter.VAR_POSITIONAL:
         raise ConfigError(f"handler {task.name!r} needs a positional parameter for the payload")
     name = parameters[0].name

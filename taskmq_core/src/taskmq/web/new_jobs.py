@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from taskmq.admin.encrypted_stores import refuse_plaintext
 from taskmq.app import App
+from taskmq.client.adoption import check_arguments
 from taskmq.codec import ENCRYPTED
 from taskmq.envelope import has_arguments, load
 from taskmq.errors import ConfigError, MessageError
@@ -44,7 +45,7 @@ def _submit_native(app: App, job: NewJob) -> Submitted:
         raise ConfigError("sending a Celery task needs its app: start the dashboard with --app")
     call = app.call(job.task, *job.args, **job.kwargs)
     call = call.options(queue=job.queue, eta=job.eta, key=job.key)
-    call.task.check(tuple(job.args), job.kwargs)
+    check_arguments(call.task, tuple(job.args), job.kwargs)
     if (original := job.original) is not None:
         call = call.options(
             priority=original.priority,

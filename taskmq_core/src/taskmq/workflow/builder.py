@@ -186,8 +186,8 @@ class Workflow:
                 raise ConfigError(
                     f"{node!r} has an idempotency key, which workflow jobs do not support"
                 )
-            if call.task.type_check is not None:
-                _check_inputs(node, call.task.type_check)
+            if call.task._taskmq_spec.type_check is not None:
+                _check_inputs(node, call.task._taskmq_spec.type_check)
             part: Call[Any] = Call(
                 call.task,
                 call.args,
@@ -294,7 +294,7 @@ class Workflow:
 
 def _store(workflow: Workflow, app: App, connection: object | None) -> WorkflowRun:
     """Store the plan and then the jobs. In this order, a crash leaves only a harmless plan."""
-    app._refresh_settings()
+    app._front_end.refresh_settings()
     id = app.new_id()
     calls, result = workflow.expand(id, app.new_id)
     places = {node: place for place, node in enumerate(workflow.nodes)}
@@ -315,7 +315,7 @@ def _store(workflow: Workflow, app: App, connection: object | None) -> WorkflowR
         ),
     )
     if connection is None:
-        connection = app.implicit_connection()
+        connection = app._front_end.implicit_connection()
     if connection is not None and not app.is_eager:
         documents = workflow_plans.documents_of(plan)
         app.submit_many(calls, connection=WithDocuments(connection, documents))
@@ -348,6 +348,6 @@ def _call(work: object, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Call[A
 
 def _check_inputs(node: Node, check: ArgumentCheck) -> None:
     for slot in node.slots:
-        result_type = slot.source.call.task.result_type
+        result_type = slot.source.call.task._taskmq_spec.result_type
         if slot.into is not None and result_type is not None:
             check.check_input(slot.into, result_type)

@@ -25,6 +25,7 @@ from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, get_args
 
+from taskmq.client.adoption import check_arguments
 from taskmq.envelope import RunIf
 from taskmq.errors import ConfigError
 from taskmq.support.validation import nearest
@@ -194,7 +195,7 @@ class _Reader:
         if "collects" in node:
             args.append([made[each] for each in node["collects"]])
         kwargs = {key: value(each) for key, each in node.get("kwargs", {}).items()}
-        task.check(args, kwargs)
+        check_arguments(task, args, kwargs)
         call = task.call(*args, **kwargs)
         after = node.get("after", [])
         waits = [made[each] for each in ([after] if isinstance(after, str) else after)]
