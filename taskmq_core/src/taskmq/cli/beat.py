@@ -23,6 +23,7 @@ from taskmq.worker.signals import RepeatFilter
 from .app_loading import open_store, program_of, run_front_end
 from .exits import Exit
 from .logging_setup import set_up_process
+from .store_wait import wait_for_store
 from .systemd import ServiceManager
 
 __all__ = ["EmbeddedScheduler", "beat"]
@@ -59,8 +60,6 @@ def _serve(
     app: App, others: Mapping[str, Sequence[Schedule]], arguments: argparse.Namespace
 ) -> int:
     if app.config.wait_for_store and not arguments.once:
-        from .store_wait import wait_for_store  # imported only if configured
-
         wait_for_store(app)
     if not app.transport.capabilities.shared:
         sys.stderr.write(

@@ -10,6 +10,7 @@ from taskmq import App, logs
 from taskmq.hooks import hooks_of
 
 from .output import wants_color
+from .service import as_service, path_template
 
 __all__ = ["set_up_logging", "set_up_process"]
 
@@ -17,8 +18,6 @@ __all__ = ["set_up_logging", "set_up_process"]
 def set_up_process(app: App, arguments: argparse.Namespace) -> AbstractContextManager[None]:
     """Set up logging, after the options of a service if there are any."""
     if arguments.uid or arguments.gid or arguments.detach or arguments.pidfile:
-        from .service import as_service  # imported only if needed
-
         return as_service(arguments, lambda: set_up_logging(app, arguments))
     set_up_logging(app, arguments)
     return nullcontext()
@@ -30,8 +29,6 @@ def set_up_logging(app: App, arguments: argparse.Namespace) -> None:
     color = log_format == "pretty" and wants_color(sys.stderr)
     file = None
     if arguments.logfile:
-        from .service import path_template  # imported only if needed
-
         file = logs.LogFile(path_template(arguments.logfile, arguments), lambda: app.child_index)
     applies = logs.configure(
         arguments.log_level,

@@ -13,6 +13,7 @@ from taskmq.support.environment import variable_value
 
 from .exits import Exit, exit_for, one_line
 from .parser import build_parser
+from .service import change_directory
 
 __all__ = ["main"]
 
@@ -31,8 +32,6 @@ def main(argv: Sequence[str] | None = None, *, app: App | None = None) -> int:
             words = native_words(words)
         arguments = build_parser(words).parse_args(words)
         if arguments.workdir:
-            from .service import change_directory  # imported only if needed
-
             change_directory(arguments)
         arguments.loaded_app = app
         Config.from_env()  # report a misspelt setting before doing anything

@@ -19,6 +19,7 @@ from taskmq.worker import Worker, WorkerHook
 from .app_loading import open_app, program_of, run_front_end
 from .beat import EmbeddedScheduler
 from .logging_setup import set_up_process
+from .store_wait import wait_for_store
 from .systemd import ServiceManager
 from .worker_process import WorkerProcess
 
@@ -97,8 +98,6 @@ def _run(app: App, arguments: argparse.Namespace, queues: Sequence[str] | None) 
         start_retries=None if config.wait_for_store else 0,
     )
     if app.config.wait_for_store:
-        from .store_wait import wait_for_store  # imported only if configured
-
         wait_for_store(app)
     if arguments.purge:
         _note(f"purged {counted(app.purge(*made.queues), 'job')}")

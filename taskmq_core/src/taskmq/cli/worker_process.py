@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING
 
 from taskmq.envelope import load
 from taskmq.errors import MessageError, TransportError
+from taskmq.support.monitoring_agents import flush_agents
 from taskmq.transport import Delivery
 from taskmq.worker import Health, Worker, WorkerHook, WorkerReport
 from taskmq.worker.signals import RepeatFilter
@@ -252,8 +253,6 @@ class WorkerProcess(WorkerHook):
             for stream in (sys.stdout, sys.stderr):
                 with contextlib.suppress(OSError, ValueError):
                     stream.flush()
-            from taskmq.support.monitoring_agents import flush_agents  # rarely needed
-
             flush_agents()
             if self._worker.still_leased:
                 from taskmq.worker.leases.release_after_exec import (

@@ -20,6 +20,7 @@ from taskmq.transport import Listener
 from .leader import RENEW, Leadership
 from .manage import Schedules
 from .publish import publish, restore
+from .sources import SourcePoller
 from .storage import SCHEDULES, ScheduleRecord, ScheduleStore
 from .tick import Tick
 
@@ -153,8 +154,6 @@ class Scheduler:
         self.app.load()
         if not self.app.schedule_sources:
             return []
-        from .sources import SourcePoller  # imported lazily: most workers have no source
-
         return [SourcePoller(self.app, source) for source in self.app.schedule_sources]
 
     def _wait(self, seconds: float) -> None:

@@ -48,6 +48,7 @@ from .enqueue import enqueue
 from .gates import refill
 from .job import lease_status
 from .listener import MemoryListener
+from .queue_order import position, reschedule
 from .reserve import (
     dropped_of,
     open_queues,
@@ -234,14 +235,10 @@ class MemoryTransport:
 
     @_atomic
     def reschedule(self, job_id: str, eta: float) -> bool:
-        from .queue_order import reschedule  # imported lazily: few programs need it
-
         return reschedule(self._store, job_id, eta, self._clock.now())
 
     @_atomic
     def queue_position(self, job_id: str) -> int | None:
-        from .queue_order import position  # imported lazily: few programs need it
-
         return position(self._store, job_id, self._clock.now())
 
     @_atomic

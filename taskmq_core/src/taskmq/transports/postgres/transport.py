@@ -40,10 +40,13 @@ from taskmq.transport import (
 
 from . import bulk, control, query, rerouting, storage
 from .database import Database
+from .declarations import declare_tasks
 from .enqueue import enqueue, enqueue_within
 from .exchange import Exchanger
 from .listener import Hub
 from .options import Options, parse
+from .queue_order import position, reschedule
+from .scan import scan
 from .schema import migrate_schema
 from .wire import array, encode, replacement, texts
 
@@ -171,8 +174,6 @@ class PostgresTransport(HasLoopIO):
         return bool(caller.execute(control.CREATE, (job_kind(job_id), name, data, JOB_REVISION)))
 
     def declare_tasks(self, describe: Callable[[], Mapping[str, bytes]]) -> None:
-        from .declarations import declare_tasks  # only workers need it
-
         declare_tasks(self.database, describe())
 
     def _caller(self, connection: object) -> CallersConnection:
@@ -226,8 +227,6 @@ class PostgresTransport(HasLoopIO):
 
     def scan(self, wanted: JobScan) -> ScanPage:
         """See `taskmq.model.scans`."""
-        from .scan import scan  # imported lazily: workers never scan
-
         return scan(self.database, wanted)
 
     def importer(self) -> Importer:
@@ -254,13 +253,9 @@ class PostgresTransport(HasLoopIO):
         return [job_id for (job_id,) in self.database.call(KEY_HOLDERS, (texts(names),))]
 
     def reschedule(self, job_id: str, eta: float) -> bool:
-        from .queue_order import reschedule  # imported lazily: few programs need it
-
         return reschedule(self.database, job_id, eta, self._now)
 
     def queue_position(self, job_id: str) -> int | None:
-        from .queue_order import position  # imported lazily: few programs need it
-
         return position(self.database, job_id, self._now)
 
     def reroute(self, sealed: Sequence[Sealed]) -> None:

@@ -55,11 +55,14 @@ from .exchange import (
     reservation_of,
     settlement_of,
 )
+from .job_index import ScriptedJobIndex
 from .list_watcher import ListWatcher, WorkerWatchers
 from .listener import Hub
 from .lists import Watch
 from .options import Options, parse
+from .queue_order import position, reschedule
 from .refusals import refusal
+from .scan import scan
 from .server import Server
 from .slices import apply_slices
 from .wire import Arguments, encode, encode_record, replacement_of, run_of
@@ -178,8 +181,6 @@ class RedisTransport(HasLoopIO):
         return None if self._clock is None else self._clock.now()
 
     def _job_index(self) -> JobIndex:
-        from .job_index import ScriptedJobIndex  # imported lazily, like `Retention`
-
         return ScriptedJobIndex(self._server)
 
     @cached_property
@@ -325,8 +326,6 @@ class RedisTransport(HasLoopIO):
 
     def scan(self, wanted: JobScan) -> ScanPage:
         """See `taskmq.model.scans`."""
-        from .scan import scan  # imported lazily: workers never scan
-
         return scan(self._server, wanted)
 
     def importer(self) -> Importer:
@@ -373,13 +372,9 @@ class RedisTransport(HasLoopIO):
         return [msgspec.msgpack.decode(each, type=str) for each in ids]
 
     def reschedule(self, job_id: str, eta: float) -> bool:
-        from .queue_order import reschedule  # imported lazily: few programs need it
-
         return reschedule(self._server, job_id, eta, self._now())
 
     def queue_position(self, job_id: str) -> int | None:
-        from .queue_order import position  # imported lazily: few programs need it
-
         return position(self._server, job_id, self._now())
 
     def reroute(self, sealed: Sequence[Sealed]) -> None:

@@ -16,6 +16,7 @@ from taskmq.envelope import Envelope
 from taskmq.model.limits import Limit, concurrency_gate
 from taskmq.transports._gates import Gates, Lane
 
+from .key_order import prepare, waits_for
 from .statements import GATES as SQL
 
 __all__ = [
@@ -147,8 +148,6 @@ def _is_due(envelope: Envelope, now: float) -> bool:
 
 def prepare_order(connection: sqlite3.Connection) -> None:
     """Call this before an ordered limit is written."""
-    from .key_order import prepare  # most programs have no ordered tasks
-
     prepare(connection)
 
 
@@ -158,8 +157,6 @@ def order_gate_of(
     """The order gate of a job that is not the first of its key."""
     if not limits[0].ordered:
         return None
-    from .key_order import waits_for
-
     return None if waits_for(connection, job_id) is None else limits[0].order_gate
 
 

@@ -6,6 +6,7 @@ import sqlite3
 from collections.abc import Mapping, Sequence
 
 from taskmq.envelope import Envelope, Sealed
+from taskmq.model.repeated_calls import may_reuse_id
 from taskmq.records import WORKER_MEMORY, MaintenanceReport
 from taskmq.states import Event
 
@@ -160,8 +161,6 @@ def delete(connection: sqlite3.Connection, job_ids: Sequence[str], phase: int) -
 
 def free_id(connection: sqlite3.Connection, call: Envelope) -> bool:
     """Delete the revoked job that has the call's id, if the call may replace it."""
-    from taskmq.model.repeated_calls import may_reuse_id  # most calls have a new id
-
     (job,) = query.get(connection, [call.id])
     return bool(job and may_reuse_id(job, call) and delete(connection, [call.id], FINISHED))
 

@@ -10,6 +10,7 @@ from taskmq.model.scans import WINDOW
 from taskmq.records import JobFilter, JobRecord, QueueStats
 from taskmq.transports._sql_records import held_in_order, job_record
 
+from .key_order import waits_for
 from .rows import DEAD, HELD, WAITING, json_of
 from .statements import QUERY as SQL
 
@@ -35,8 +36,6 @@ def find(connection: sqlite3.Connection, wanted: JobFilter) -> list[JobRecord]:
 def _records(connection: sqlite3.Connection, rows: list[tuple[Any, ...]]) -> list[JobRecord]:
     if not (held := held_in_order(rows)):
         return list(map(job_record, rows))
-    from .key_order import waits_for  # most programs have no ordered tasks
-
     firsts = {job_id: waits_for(connection, job_id) for job_id in held}
     return [job_record(row, firsts.get(row[0])) for row in rows]
 

@@ -16,6 +16,7 @@ from taskmq.clock import Clock, SystemClock
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportError
 from taskmq.model.documents import Document, DocumentChange
+from taskmq.model.repeated_calls import as_new_generation
 from taskmq.model.weighted_turns import Turns
 from taskmq.records import (
     JobFilter,
@@ -49,8 +50,10 @@ from .database import Database
 from .enqueue import enqueue, is_plain_batch, key_holders, single_row
 from .listener import Hub
 from .options import Options, parse
+from .queue_order import position, reschedule
 from .reserve import look, reserve
 from .rows import DEAD, FINISHED
+from .scan import scan
 from .settle import check, extend, settle
 from .shared_database import prefixed
 from .statements import ENQUEUE as SQL
@@ -148,8 +151,6 @@ class SqliteTransport:
             # While the caller has the write lock, no other connection can delete a revoked job.
             for index, answer in enumerate(answers):
                 if not answer.created and maintenance.free_id(tables, sealed[index].envelope):
-                    from taskmq.model.repeated_calls import as_new_generation  # rarely needed
-
                     (answers[index],) = store([as_new_generation(sealed[index])])
             return answers
 
@@ -229,8 +230,6 @@ class SqliteTransport:
 
     def scan(self, wanted: JobScan) -> ScanPage:
         """See `taskmq.model.scans`."""
-        from .scan import scan  # imported lazily: workers never scan
-
         return self._database.read(scan, wanted)
 
     def exporter(self) -> Exporter:
@@ -261,13 +260,9 @@ class SqliteTransport:
         return self._database.read(holder_ids, names)
 
     def reschedule(self, job_id: str, eta: float) -> bool:
-        from .queue_order import reschedule  # imported lazily: few programs need it
-
         return self._database.write(lambda db: reschedule(db, job_id, eta, self._clock.now()))
 
     def queue_position(self, job_id: str) -> int | None:
-        from .queue_order import position  # imported lazily: few programs need it
-
         return self._database.read(position, job_id, self._clock.now())
 
     def reroute(self, sealed: Sequence[Sealed]) -> None:
@@ -375,7 +370,7 @@ class SqliteTransport:
 
     def storage_usage(self) -> StorageUsage:
         """See `taskmq.model.storage`."""
-        from .storage import storage_usage  # imported lazily: workers never measure
+        from .storage import storage_usage  # it loads shutil
 
         prefix = "taskmq_" if self._database.is_shared else ""
         return self._database.read(storage_usage, self._database.path, prefix)

@@ -37,6 +37,7 @@ from taskmq.transport import (
 from taskmq.transports._staged_batches import MAX_UNSLICED, StagedBatches, can_be_staged
 from taskmq.transports.memory import checkpoints, dependencies, terminal_states
 from taskmq.transports.memory.job import lease_status
+from taskmq.transports.memory.queue_order import reschedule
 from taskmq.transports.redis import documents
 from taskmq.transports.redis.batch_limit import check_batch_size
 from taskmq.transports.redis.server import Server
@@ -45,6 +46,7 @@ from . import cascades, deadlines, query, registry
 from .enqueue import check_supported, enqueue, key_holders
 from .exchange import exchange
 from .job_index import WatchJobIndex
+from .queue_order import position
 from .records import encode
 from .transaction import Command, Database, Transaction
 from .working_set import CASCADE_SLICE, WorkingSet, decode_key
@@ -191,13 +193,9 @@ class WatchTransport:
         return [decode_key(entry).job_id for entry in entries if entry]
 
     def reschedule(self, job_id: str, eta: float) -> bool:
-        from taskmq.transports.memory.queue_order import reschedule  # few programs need it
-
         return self._change([job_id], lambda store, now: reschedule(store, job_id, eta, now))
 
     def queue_position(self, job_id: str) -> int | None:
-        from .queue_order import position  # imported lazily: few programs need it
-
         return position(self._database, self._change, job_id)
 
     def reroute(self, sealed: Sequence[Sealed]) -> None:
