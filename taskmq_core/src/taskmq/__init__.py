@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 import _taskmq_aliases
 
 from . import (
+    _extension_points,
     _moved_modules,
     integrations,  # noqa: F401  # registers the integrations that need no setup
 )
@@ -41,6 +42,7 @@ if TYPE_CHECKING:
     from .app import App, task
     from .batching import batch, current_batch
     from .call import Call
+    from .client.store_access import EagerMode as _EagerMode
     from .clock import Clock
     from .config import Config, QueueConfig
     from .context import TaskContext, current_app, current_task
@@ -109,6 +111,16 @@ __all__ = [
 __version__ = "0.5.0"
 
 _taskmq_aliases.install(_moved_modules.MOVED, _moved_modules.RENAMED)
+
+
+def _start_eager_mode(app: "App") -> "_EagerMode":
+    from .execution.eager import EagerRunner, SkippingClock  # a producer runs no jobs
+
+    app.clock = clock = SkippingClock(app._real_clock)
+    return EagerRunner(app, clock)
+
+
+_extension_points.EAGER_MODE.append(_start_eager_mode)
 
 _EXPORTS = {
     "app": ("App", "task"),

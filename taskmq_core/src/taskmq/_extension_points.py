@@ -1,4 +1,4 @@
-"""The lists through which integrations register with the core, which does not import them."""
+"""Integrations and eager mode register with the core here, so that it need not import them."""
 
 from __future__ import annotations
 
@@ -8,12 +8,15 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from .app import App
+    from .client.store_access import EagerMode
     from .config import Config
     from .events import EventSink
     from .hooks import WorkerHook
 
-__all__ = ["LOAD_HOOKS", "NAMED_SINKS", "RUN_HOOKS", "SENTRY_HOOKS"]
+__all__ = ["EAGER_MODE", "LOAD_HOOKS", "NAMED_SINKS", "RUN_HOOKS", "SENTRY_HOOKS"]
 
+EAGER_MODE: list[Callable[[App], EagerMode]] = []
+"""Its one entry starts eager mode. That needs the executor, which stands on the app."""
 LOAD_HOOKS: list[Callable[[App], None]] = []
 """Called by each `App.load`, after the task modules are imported."""
 SENTRY_HOOKS: list[Callable[[App], bool]] = []

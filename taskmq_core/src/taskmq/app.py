@@ -2,13 +2,10 @@
 
 from __future__ import annotations
 
-import logging
-import pkgutil
 import sys
 from collections.abc import (
     AsyncIterator,
     Callable,
-    Coroutine,
     Iterable,
     Iterator,
     Mapping,
@@ -16,67 +13,53 @@ from collections.abc import (
 )
 from functools import partial
 from types import ModuleType
-from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar
 
-from _taskmq_first_use import SetupLock, cached_property
+from _taskmq_first_use import SetupLock
 
-from ._extension_points import LOAD_HOOKS, NAMED_SINKS, SENTRY_HOOKS
+from ._extension_points import EAGER_MODE, LOAD_HOOKS, NAMED_SINKS, SENTRY_HOOKS
 from .admin.dead_letters import DeadLetterBox
-from .admin.queue_control import QueueOperations
 from .call import Call
 from .client import decorators
 from .client.adoption import INCLUDED, set_adopter
 from .client.async_submit import runs_blocking_code, submit_on_loop
-from .client.capability_checks import check_required, check_tasks_and_queues
-from .client.decorators import BoundTaskDecorator, TaskDecorator
+from .client.capability_checks import check_tasks_and_queues
+from .client.default_store import DefaultStoreWatch
 from .client.enqueue import store_jobs
 from .client.envelope_builder import EnvelopeBuilder
-from .client.function_tasks import TaskBase, apply_default_base, task_of
+from .client.function_tasks import TaskBase
+from .client.job_encoding import JobEncoding
 from .client.job_limits import with_current_limits
-from .client.optional_stores import (
-    make_cipher,
-    make_offload,
-    make_outbox,
-    make_spool,
-    view_for_handles,
-    with_encryption,
-)
+from .client.optional_stores import make_cipher, make_offload, make_spool
 from .client.registry import Registry
 from .client.released_hooks import ReleasedHooks
 from .client.result_watcher import ResultWatcher
 from .client.retry_policies import resolve_retry
 from .client.routing import Router, Routing
+from .client.store_access import StoreAccess
+from .client.task_registration import TaskRegistration
 from .clock import Clock, SystemClock
-from .codec import Codec, CodecRegistry
+from .codec import CodecRegistry
 from .config import DEFAULT_TRANSPORT, Config
 from .context import TaskContext
-from .envelope import Envelope, Sealed, decode_arguments, has_arguments
-from .errors import ConfigError, TransportError
+from .envelope import Envelope
+from .errors import ConfigError
 from .events import AttachedSink, Emitter, EventSink, JsonLinesSink
 from .execution.builtin_tasks import builtin_tasks
 from .execution.foreign_jobs import ForeignJobs
 from .hooks import WorkerHook
 from .middleware import Middleware, MiddlewareChain
-from .model import progress
-from .model.given_transport import GivenTransport
-from .model.loop_io import HasLoopIO
-from .model.payload_references import OFFLOADED
 from .plugins import PREFIX, Plugins
 from .result import Result
-from .support.active_job import without_retries
 from .support.celery_words import explain_attributes, explain_keywords
-from .support.imports import import_task_module
-from .support.overrides import are_loop_safe, loop_safe
+from .support.overrides import loop_safe
 from .support.to_thread import has_transaction_thread, submit_in_thread
-from .tasks import CoroutineTask, FunctionTask, Task
-from .transport import Capabilities, Delivery, Transport
+from .tasks import FunctionTask, Task
+from .transport import Delivery, Transport
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
 
-    from .client.default_store import DefaultStoreWatch
-    from .client.loop_sessions import LoopSession, LoopSessions
-    from .outbox import Outbox
     from .payloads import Offload, PayloadStore
     from .schedule import Schedule
     from .schedule.source import ScheduleSource
@@ -85,16 +68,11 @@ if TYPE_CHECKING:
 
 __all__ = ["App", "task"]
 
-logger = logging.getLogger("taskmq.app")
-
-P = ParamSpec("P")
 R = TypeVar("R")
-T = TypeVar("T")
-AnyTask = TypeVar("AnyTask", bound=Task[..., Any])
 
 
 @explain_attributes("app")
-class App(QueueOperations, ReleasedHooks):
+class App(TaskRegistration, JobEncoding, StoreAccess, ReleasedHooks):
     """A program's tasks and the store that holds their jobs. A process can have several apps.
 
     No connection is opened until the first job is submitted or read. Without ``config``, settings
@@ -170,15 +148,8 @@ class App(QueueOperations, ReleasedHooks):
         self._include = list(include)
         for module in self._include:
             INCLUDED.setdefault(module, self)
-        self._transport = transport
-        self._given = transport is not None
-        self._wrappers: list[Callable[[Transport], Transport]] = []
-        self._opening, self._loading = SetupLock(), SetupLock()
-        self._no_transport = ""
-        self.default_store: DefaultStoreWatch | None = None
-        """Set while the app uses the in-memory store because its config names none."""
-        self.save_progress: Callable[[progress.Report], None] = self._save_progress
-        """Stores a progress report. A child process without a store replaces it."""
+        self._loading = SetupLock()
+        self._init_store(transport)
         self._configured_sink: EventSink | None = None
         self._configure(config or Config.from_env(), payloads)
         if transport is not None:
@@ -211,110 +182,13 @@ class App(QueueOperations, ReleasedHooks):
         self.spool: Spool | None = make_spool(config, lambda: self.transport)
         """Holds jobs on this host during a store outage, if configured."""
         vars(self).pop("outbox", None)
-        eager = None
         if config.eager:
-            from .execution.eager import EagerRunner, SkippingClock  # a producer runs no jobs
-
-            skipping_clock = SkippingClock(self._real_clock)
-            self.clock: Clock = skipping_clock
-            eager = EagerRunner(self, skipping_clock)
+            self._eager = EAGER_MODE[0](self)  # also sets the clock
         else:
-            self.clock = self._real_clock
-        self._eager: EagerRunner | None = eager
+            self.clock, self._eager = self._real_clock, None
         self.write_events(config.events)
 
-    # -- defining tasks ----------------------------------------------------------------------
-
-    @overload
-    def task(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> CoroutineTask[P, R]: ...
-
-    @overload
-    def task(self, function: Callable[P, R], /) -> FunctionTask[P, R]: ...
-
-    @overload
-    def task(
-        self,
-        *,
-        bind: Literal[False] = False,
-        name: str | None = None,
-        base: TaskBase | None = None,
-        **policy: Any,
-    ) -> TaskDecorator: ...
-
-    @overload
-    def task(
-        self,
-        *,
-        bind: Literal[True],
-        name: str | None = None,
-        base: TaskBase | None = None,
-        **policy: Any,
-    ) -> BoundTaskDecorator: ...
-
-    def task(
-        self,
-        function: Any = None,
-        *,
-        bind: bool = False,
-        name: str | None = None,
-        base: TaskBase | None = None,
-        **policy: Any,
-    ) -> Any:
-        """Declare a task of this app: ``@app.task`` or ``@app.task(queue="email")``.
-
-        ``policy`` takes the fields of `TaskPolicy`. With ``bind=True`` the function receives the
-        task as its first argument (``self.request`` is the `TaskContext`). ``base`` is a `Task`
-        subclass whose hooks, policy and ``run`` apply to the function. Raises `ConfigError` for an
-        unknown option or a duplicate name.
-        """
-
-        def register(body: Callable[..., Any]) -> FunctionTask[..., Any]:
-            kind = base or self._base
-            made = task_of(body, name=name, options=policy, bind=bind, base=kind)
-            return self.register(made)
-
-        return register if function is None else register(function)
-
-    @overload
-    def register(self, task: type[AnyTask]) -> AnyTask: ...
-
-    @overload
-    def register(self, task: AnyTask) -> AnyTask: ...
-
-    def register(self, task: Any) -> Any:
-        """Add a task, or instantiate and add a `Task` subclass. Return the task."""
-        made: Any = task() if isinstance(task, type) else task
-        if not isinstance(made, Task):
-            raise ConfigError(f"{task!r} is not a task: use @app.task or subclass taskmq.Task")
-        if not hasattr(made, "policy"):
-            raise ConfigError(f"{type(made).__name__}.__init__ must call super().__init__()")
-        if made.is_free_for(self):
-            has_settings = not self._front_end.reads_settings_later
-            resolve_retry(made, self._retry_policies, must_exist=has_settings)
-            self.tasks.add(made)
-            if self._adopts:
-                apply_default_base(made, self._base)
-        made.bind(self)
-        return made
-
-    def include(self, *modules: str | ModuleType) -> None:
-        """Import modules and register every app-less ``@task`` in them.
-
-        A task belongs to the first app that includes it. Raises `ConfigError` if a module does not
-        exist; exceptions raised by the module propagate unchanged.
-        """
-        for named in modules:
-            module = import_task_module(named) if isinstance(named, str) else named
-            for value in list(vars(module).values()):
-                if isinstance(value, Task) and value.is_free_for(self):
-                    self.register(value)
-
-    def discover(self, package: str) -> None:
-        """`include` a package and every module below it."""
-        root = import_task_module(package)
-        self.include(root)
-        for found in pkgutil.walk_packages(getattr(root, "__path__", ()), f"{package}."):
-            self.include(found.name)
+    # -- loading -----------------------------------------------------------------------------
 
     def load(self) -> None:
         """Call ``setup``, import the ``include=`` modules once, and load the codecs that tasks
@@ -364,24 +238,6 @@ class App(QueueOperations, ReleasedHooks):
         if self.routing.active:
             named += [queue for task in self.tasks for queue in self.routing.queues(task.policy)]
         return tuple(dict.fromkeys((self.config.default_queue, *self.config.queues, *named)))
-
-    def register_codec(
-        self,
-        kind: type[T],
-        *,
-        encode: Callable[[T], Any],
-        decode: Callable[[Any], T],
-        name: str | None = None,
-    ) -> None:
-        """Allow a custom type in arguments and results.
-
-        >>> app.register_codec(Money, encode=Money.to_dict, decode=Money.from_dict)
-        """
-        self.codecs.register_type(kind, encode=encode, decode=decode, name=name)
-
-    def add_codec(self, codec: Codec) -> None:
-        """Add a serialization format, which a task or call selects by name."""
-        self.codecs.register(codec)
 
     def add_sink(self, sink: EventSink) -> None:
         """Send this app's events to ``sink``, in addition to the existing sinks."""
@@ -451,6 +307,11 @@ class App(QueueOperations, ReleasedHooks):
                 )
             names.add(schedule.name)
             self.schedules.append(schedule.with_default_tz(default_tz))
+
+    @property
+    def display_timezone(self) -> str:
+        """The name of the zone in which the dashboard and the commands show times."""
+        return self.config.timezone
 
     # -- submitting --------------------------------------------------------------------------
 
@@ -550,7 +411,7 @@ class App(QueueOperations, ReleasedHooks):
         >>> for job in app.jobs(task=remind, state="delayed", arguments={"customer": 42}):
         ...     job.revoke()
         """
-        from .client.job_query import JobQuery  # most programs never search
+        from .client.job_query import JobQuery  # it loads the masking rules, which is slow
 
         return iter(JobQuery(self, task, queue, state, arguments))
 
@@ -563,34 +424,9 @@ class App(QueueOperations, ReleasedHooks):
         arguments: Mapping[str, object] | None = None,
     ) -> AsyncIterator[Result[Any]]:
         """`jobs` for ``async for``. Pages are read and compared in a thread."""
-        from .client.job_query import JobQuery  # most programs never search
+        from .client.job_query import JobQuery  # see `jobs`
 
         return aiter(JobQuery(self, task, queue, state, arguments))
-
-    def prepared(self, call: Call[R]) -> Call[R]:
-        """Precompute the shared envelope fields of a call that serves as a template.
-
-        Copies made with ``msgspec.structs.replace`` may differ only in ``id``, ``args`` and
-        ``kwargs``. A call whose fields depend on the time or the arguments is returned unchanged.
-        Raises `ConfigError`.
-        """
-        return self._envelope_builder.prepared(call, self.clock.now())
-
-    def seal(self, call: Call[Any], now: float) -> Sealed:
-        """Encode a call as an envelope, check its size, and offload large arguments."""
-        return self._envelope_builder.seal(call, now)
-
-    def seal_many(self, calls: Sequence[Call[Any]], now: float) -> list[Sealed]:
-        """Like `seal`, for a batch."""
-        return self._envelope_builder.seal_many(calls, now)
-
-    def seal_envelope(self, envelope: Envelope) -> Sealed:
-        """Encode an envelope for storage, and offload large arguments."""
-        return self._envelope_builder.seal_envelope(envelope)
-
-    def fetch(self, envelope: Envelope) -> Envelope:
-        """Return the envelope with any offloaded arguments loaded back into it."""
-        return self._envelope_builder.fetch(envelope)
 
     def _masked(
         self,
@@ -604,105 +440,14 @@ class App(QueueOperations, ReleasedHooks):
 
         return text and str(mask(text, [MaskedEnvelope(self, envelope, delivery)], field))
 
-    def arguments_of(self, envelope: Envelope) -> tuple[list[Any], dict[str, Any]]:
-        """Decode the arguments of an envelope. Raises `DecodeError` and `PayloadUnavailable`."""
-        is_offloaded = envelope.codec == OFFLOADED and has_arguments(envelope)
-        fetched = self.fetch(envelope) if is_offloaded else envelope
-        return decode_arguments(fetched, self.codecs)
-
     # -- the store ---------------------------------------------------------------------------
 
-    @property
-    def transport(self) -> Transport:
-        """The store, opened on first use. Raises `ConfigError` or `TransportError`."""
-        if self._no_transport:
-            raise TransportError(self._no_transport)
-        if self._transport is None:
-            with self._opening:  # two threads must not end up with two stores
-                if self._transport is None:
-                    self._transport = self._wrapped(self._open())
-        return self._transport
-
-    def _loop_session(self) -> LoopSession | None:
-        """The running event loop's access to the store, if that is open and provides it."""
-        store = self._transport
-        if not isinstance(store, HasLoopIO) or self._no_transport or self._eager is not None:
-            return None
-        if not are_loop_safe(store.enqueue, store.get):
-            return None
-        return self._loop_sessions.current(store, self.config.publish_timeout)
-
-    @cached_property
-    def _loop_sessions(self) -> LoopSessions:
-        from .client.loop_sessions import LoopSessions  # sync programs do not need asyncio
-
-        return LoopSessions()
-
-    def wrap_transport(self, wrapper: Callable[[Transport], Transport]) -> None:
-        """Use ``wrapper(store)`` in place of the store, to give workers another source of jobs."""
-        with self._opening:
-            self._wrappers.append(wrapper)
-            if self._transport is not None and not self.is_eager:
-                self._transport = wrapper(self._transport)
-
-    def _wrapped(self, store: Transport) -> Transport:
-        store = with_encryption(store, self.config, self.clock)
-        for wrapper in () if self.is_eager else self._wrappers:
-            store = wrapper(store)
-        return store
-
     def _open(self) -> Transport:
-        if self._eager is not None:
-            return self._eager.open()
-        if isinstance(self.config.transport, GivenTransport):
-            given: Transport = self.config.transport.instance
-            self._check_required(given)
-            return given
-        transport = None if self.foreign is None else self.foreign.open_transport()
-        if transport is None:
-            transport = self.plugins.open_transport(self.config.transport, clock=self.clock)
-        try:
-            self._check_required(transport)
-        except ConfigError:
-            transport.close()
-            raise
-        if self.config.transport is DEFAULT_TRANSPORT and self._front_end.explains_mistakes:
-            from .client.default_store import DefaultStoreWatch  # most apps name a store
-
+        transport = super()._open()
+        is_unnamed = self.config.transport is DEFAULT_TRANSPORT and not self.is_eager
+        if is_unnamed and self._front_end.explains_mistakes:
             self.default_store = DefaultStoreWatch(transport)
         return transport
-
-    def _check_required(self, transport: Transport) -> None:
-        if self.config.require:  # reading the capabilities may connect
-            check_required(self.config.require, self.store_name, transport.capabilities)
-
-    @cached_property
-    def outbox(self) -> Outbox | None:
-        """Holds jobs submitted with ``connection=`` until a worker relays them, if configured."""
-        return make_outbox(self.config, lambda: self.transport)
-
-    @property
-    def job_store(self) -> Transport:
-        """`transport` for the program's own calls; see `view_for_handles`."""
-        return view_for_handles(self.transport, None if self.is_eager else self.outbox)
-
-    @property
-    def capabilities(self) -> Capabilities | None:
-        """The store's capabilities; ``None`` in a child process without access to the store."""
-        return None if self._no_transport else self.transport.capabilities
-
-    @property
-    def display_timezone(self) -> str:
-        """The name of the zone in which the dashboard and the commands show times."""
-        return self.config.timezone
-
-    @cached_property
-    def store_name(self) -> str:
-        """The store's name for messages: its URL scheme (a full URL may contain a password), or the
-        class name of a transport that was passed in."""
-        if self._eager is not None:
-            return "memory:// (eager)"
-        return self.config.transport.partition("://")[0] + "://"
 
     def check_needs(self) -> None:
         """Check that the store supports the app's tasks and queues, and open the payload store.
@@ -714,46 +459,6 @@ class App(QueueOperations, ReleasedHooks):
             _ = self.offload.store
         has = self.transport.capabilities
         check_tasks_and_queues(self.tasks, self.config.queues, self.store_name, has)
-
-    @without_retries()
-    def _save_progress(self, report: progress.Report) -> None:
-        try:
-            progress.save(self.transport, report)
-        except TransportError as error:
-            logger.warning("the progress of job %s was not stored: %s", report.job_id, error)
-
-    def deny_transport(self, reason: str) -> None:
-        """Make every use of the store raise `TransportError` with ``reason``. For child processes
-        that cannot reach their parent's store."""
-        self._no_transport = reason
-
-    @property
-    def is_eager(self) -> bool:
-        """Whether jobs run in the thread that submits them or waits for them."""
-        return self._eager is not None
-
-    def run_eagerly(self, job_id: str) -> bool:
-        """In eager mode, run jobs until ``job_id`` has finished or none is left. Return whether the
-        app is eager."""
-        if self._eager is None:
-            return False
-        self._eager.finish(self.transport, job_id)
-        return True
-
-    def close(self) -> None:
-        """Close the store. The next use reopens it; an in-memory store loses its jobs."""
-        watch, self.default_store = self.default_store, None
-        if watch is not None:
-            watch.check()
-        if self.spool is not None:
-            self.spool.close()
-        if (outbox := vars(self).pop("outbox", None)) is not None:
-            outbox.close()
-        if "_loop_sessions" in vars(self):
-            self._loop_sessions.close()
-        transport, self._transport = self._transport, None
-        if transport is not None and not isinstance(self.config.transport, GivenTransport):
-            transport.close()
 
     def __enter__(self) -> App:
         return self

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, ClassVar
 
 from _taskmq_first_use import SetupLock
 
 from .app import App
+from .client.front_end import FrontEnd
 from .client.function_tasks import TaskBase
 from .client.routing import Router, Routing
 from .config import Config
@@ -33,6 +34,10 @@ CONFIGURED = (
 """The attributes of an app that depend on the settings."""
 
 
+class _LazyFrontEnd(FrontEnd):
+    reads_settings_later = True
+
+
 class LazyApp(App):
     """An app that can be created before its settings exist. It takes every app-less ``@task``.
 
@@ -40,7 +45,7 @@ class LazyApp(App):
     schedules use the config's time zone by default.
     """
 
-    reads_settings_later = True
+    _front_end_class: ClassVar[type[FrontEnd]] = _LazyFrontEnd
 
     def __init__(
         self,

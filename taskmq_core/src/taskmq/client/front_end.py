@@ -39,7 +39,8 @@ class FrontEnd:
 
     An app names its subclass in ``_front_end_class``, and the engine reads ``app._front_end``.
     Assign there to change a switch of one app. Read there too, also in a subclass: only that view
-    includes assignments and the program's overrides.
+    includes assignments and the program's overrides. The front ends of an app's base classes are
+    combined, in the order of those classes.
 
     >>> class Quiet(FrontEnd):
     ...     explains_mistakes = False

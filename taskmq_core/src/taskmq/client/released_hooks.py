@@ -30,6 +30,15 @@ if TYPE_CHECKING:
 __all__ = ["ReleasedHooks"]
 
 
+def _front_end_of(kind: type[ReleasedHooks]) -> type[FrontEnd]:
+    """An app that inherits from several apps has the front ends of all, in the same order."""
+    named = dict.fromkeys(
+        filter(None, (vars(base).get("_front_end_class") for base in kind.__mro__))
+    )
+    bases = tuple(one for one in named if not any(one in other.__mro__[1:] for other in named))
+    return bases[0] if len(bases) == 1 else type(f"{kind.__name__}FrontEnd", bases, {})
+
+
 class _Switch:
     """Reads the front end's switch. It has no ``__set__``, so an assigned value hides it."""
 
@@ -37,7 +46,7 @@ class _Switch:
         self._name = name.removeprefix("_")
 
     def __get__(self, app: ReleasedHooks | None, owner: type[ReleasedHooks]) -> object:
-        return getattr(owner._front_end_class if app is None else app._own_front_end, self._name)
+        return getattr(_front_end_of(owner) if app is None else app._own_front_end, self._name)
 
 
 def _switch() -> Any:
@@ -51,7 +60,7 @@ class ReleasedHooks:
 
     @cached_property
     def _own_front_end(self) -> FrontEnd:
-        return self._front_end_class(cast("App", self))
+        return _front_end_of(type(self))(cast("App", self))
 
     @cached_property
     def _front_end(self) -> FrontEnd:

@@ -7,11 +7,12 @@ import importlib.util
 import logging
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, TypeVar, cast
+from typing import Any, ClassVar, TypeVar, cast
 
 from _taskmq_first_use import cached_property
 from taskmq.call import Call
 from taskmq.client.adoption import adopter, set_adopter
+from taskmq.client.front_end import FrontEnd
 from taskmq.client.function_tasks import TaskBase, apply_default_base
 from taskmq.context import TaskContext
 from taskmq.errors import ConfigError
@@ -51,6 +52,38 @@ R = TypeVar("R")
 Packages = Iterable[str] | Callable[[], Iterable[str]]
 
 
+class _ConvertedFrontEnd(FrontEnd):
+    app: ConvertedApp
+
+    converts_plain_arguments = False
+
+    def refresh_settings(self) -> None:
+        """Read the source again at the first submit, and whenever its eager mode has changed."""
+        app = self.app
+        if app.conf.watched_values() != app._watched_values:
+            with app._reading:
+                app.finalize()
+                app._read_again()
+
+    def celery_settings(self) -> CelerySettings:
+        return self.app.conf
+
+    def limits_left_to_workers(self) -> tuple[float | None, float | None] | None:
+        return limits_of_workers(self.app.conf)
+
+    def request_of(self, task: NativeTask[..., Any]) -> TaskContext:
+        return request_of(task)
+
+    def foreign_jobs(self) -> ForeignJobs[NativeTask[..., Any]] | None:
+        return self.app.celery_messages
+
+    def foreign_task(self, name: str) -> NativeTask[..., Any] | None:
+        app = self.app
+        if app.foreign is None or app.tasks.find(name) or app.celery_messages is None:
+            return None
+        return ForeignTask(app, name, app.celery_messages.send_call)
+
+
 class ConvertedApp(LazyApp):
     """A native app that is configured with Celery's settings, and has Celery's defaults.
 
@@ -66,7 +99,7 @@ class ConvertedApp(LazyApp):
     >>> app.config_from_object("shop.celeryconfig")
     """
 
-    _converts_plain_arguments = False
+    _front_end_class: ClassVar[type[FrontEnd]] = _ConvertedFrontEnd
 
     def __init__(
         self,
@@ -99,9 +132,9 @@ class ConvertedApp(LazyApp):
             schedules=self._all_schedules,
             base=task_cls,
         )
-        self._default_start_method = start_method_of_billiard
-        self._outcome_publisher = OutcomePublisher(self)
-        self.add_hook(self._outcome_publisher)
+        self._front_end.default_start_method = start_method_of_billiard
+        self._front_end.outcome_publisher = publisher = OutcomePublisher(self)
+        self.add_hook(publisher)
         all_apps.register(self)
         given = {"broker_url": broker, "result_backend": backend, **settings}
         self.conf.update({name: value for name, value in given.items() if value is not None})
@@ -141,13 +174,6 @@ class ConvertedApp(LazyApp):
         super()._follow_settings()
         self._watched_values = None
 
-    def _refresh_settings(self) -> None:
-        """Read the source again at the first submit, and whenever its eager mode has changed."""
-        if self.conf.watched_values() != self._watched_values:
-            with self._reading:
-                self.finalize()
-                self._read_again()
-
     def _read_again(self) -> None:
         with self._reading:
             self._on_change()
@@ -155,9 +181,9 @@ class ConvertedApp(LazyApp):
             warn_of_differences(self.conf)
 
     def _open(self) -> Transport:
-        if self.is_eager and self.eager_result_codec is None:
+        if self.is_eager and self._front_end.eager_result_codec is None:
             self.add_codec(ObjectCodec())
-            self.eager_result_codec = ObjectCodec.name
+            self._front_end.eager_result_codec = ObjectCodec.name
         if self.config.transport == NO_BROKER and not self.is_eager:
             raise ConfigError("no broker is set: set broker_url, or the variable CELERY_BROKER_URL")
         return super()._open()
@@ -166,12 +192,6 @@ class ConvertedApp(LazyApp):
         """The queues of ``task_queues``, or else the default queue alone, as in Celery."""
         self.load()
         return tuple(declared_queues(self.conf)) or (self.config.default_queue,)
-
-    def _celery_settings(self) -> CelerySettings:
-        return self.conf
-
-    def _limits_left_to_workers(self) -> tuple[float | None, float | None] | None:
-        return limits_of_workers(self.conf)
 
     def queues(self) -> tuple[str, ...]:
         return tuple(dict.fromkeys((*super().queues(), *declared_queues(self.conf))))
@@ -196,9 +216,6 @@ class ConvertedApp(LazyApp):
             vars(task)["convert"] = False
             task._taskmq_change()
         return super().register(task)
-
-    def _request_of(self, task: NativeTask[..., Any]) -> TaskContext:
-        return request_of(task)
 
     def set_default(self) -> None:
         """Take the app-less tasks back from an app that was created later."""
@@ -259,14 +276,14 @@ class ConvertedApp(LazyApp):
 
     def submit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
         """In eager mode, the value of a task that ignores its result can be read too."""
-        self._refresh_settings()
+        self._front_end.refresh_settings()
         call = call.options(store_result=True) if self.is_eager else call
         return super().submit(call, connection=connection)
 
     def submit_many(
         self, calls: Sequence[Call[R]], *, connection: object | None = None
     ) -> list[Result[R]]:
-        self._refresh_settings()
+        self._front_end.refresh_settings()
         return super().submit_many(calls, connection=connection)
 
     # -- schedules ---------------------------------------------------------------------------
@@ -318,9 +335,6 @@ class ConvertedApp(LazyApp):
             return None
         return cast("CeleryMessages | None", celery_jobs(self))
 
-    def _foreign_jobs(self) -> ForeignJobs[NativeTask[..., Any]] | None:
-        return self.celery_messages
-
     def send_task(self, name: str, *args: Any, **options: Any) -> Any:
         """Send a Celery message, with the arguments and the result of ``Celery.send_task``. Raises
         `ConfigError` without taskmq's ``celery`` package."""
@@ -340,11 +354,6 @@ class ConvertedApp(LazyApp):
         if self.celery_messages is None:
             raise ConfigError(f"{use} needs taskmq's celery package: install it, or {instead}")
         return self.celery_messages
-
-    def foreign_task(self, name: str) -> NativeTask[..., Any] | None:
-        if self.foreign is None or self.tasks.find(name) or self.celery_messages is None:
-            return None
-        return ForeignTask(self, name, self.celery_messages.send_call)
 
     def result(self, job_id: str) -> Result[Any]:
         """The handle of a job, or of a task that was sent before the app was converted."""
