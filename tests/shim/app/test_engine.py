@@ -281,3 +281,11 @@ def test_creating_an_app_does_not_load_the_engine() -> None:
         [sys.executable, "-c", code], capture_output=True, text=True, timeout=30, check=True
     )
     assert run.stdout.strip() == "False"
+
+
+def test_the_released_path_of_the_engine_has_its_names(app):
+    from taskmq_celery import engine
+
+    assert isinstance(engine.engine_for(app), engine.CeleryEngine)
+    assert isinstance(engine.job_named(app, engine_for(app), "unknown"), engine.CeleryJob)
+    assert engine.ERRBACKS_TASK in engine.OWN_TASKS

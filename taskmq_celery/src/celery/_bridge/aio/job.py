@@ -7,14 +7,14 @@ import inspect
 import re
 from collections.abc import Callable
 from contextlib import suppress
-from functools import cached_property, partial, wraps
+from functools import partial, wraps
 from typing import TYPE_CHECKING, Any
 
 from celery._bridge.execution.coroutines import Steps, current_run, run_body, run_steps
 from celery._bridge.execution.jobs import CeleryJob
 from celery._bridge.execution.run_job import new_tracer
 from celery.app import trace
-from taskmq import JobState, TaskContext, current_task, errors
+from taskmq import JobState, Task, TaskContext, current_task, errors
 from taskmq.execution.outcomes import Killed
 
 from .loop_policy import LoopPolicy
@@ -33,14 +33,15 @@ LOOP_NAMES = re.compile("asyncio|anyio|loop|coro|run_async|run_sync|run_until_co
 class AsyncCeleryJob(CeleryJob):
     """Awaits a `TaskRun`. Reports that write to the backend are made in the run's threads."""
 
+    # The engine must see no hooks, or it would call them a second time, outside those threads.
+    on_failure = Task.on_failure  # type: ignore[assignment]  # the default does nothing
+    on_lost = Task.on_lost  # type: ignore[assignment]  # the same
+    after_return = Task.after_return  # type: ignore[assignment]  # the same
+
     def __init__(self, app: Celery, name: str) -> None:
         super().__init__(app, name)
         self._checked: tuple[Any, bool] = None, False
         self._policy: LoopPolicy | None = None
-
-    @cached_property
-    def hooks(self) -> frozenset[str]:
-        return frozenset()  # the engine would call them on the loop
 
     async def run(self, /, *args: Any, **kwargs: Any) -> Any:
         ctx = current_task()
@@ -68,9 +69,9 @@ class AsyncCeleryJob(CeleryJob):
         except (Killed, errors.JobCancelled) as error:
             cause = error.cause if isinstance(error, Killed) else error
             if isinstance(cause, errors.HardTimeLimit):
-                self.on_failure(ctx, cause)
+                super().on_failure(ctx, cause)
             elif isinstance(cause, errors.JobCancelled) and not ctx.lease_lost:
-                self.after_return(ctx, JobState.REVOKED)
+                super().after_return(ctx, JobState.REVOKED)
             raise
 
     def _needs_thread(self, task: Any) -> bool:

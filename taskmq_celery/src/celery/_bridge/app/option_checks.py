@@ -22,7 +22,7 @@ def check_mappable(task: object) -> None:
     # Any object may be registered. `native` is set on the counterpart of a native task.
     options, native = getattr(task, "taskmq", None), getattr(task.__class__, "native", None)
     has_native_keys = native is not None and (
-        native.flow or native.policy.unique or native.policy.dedup
+        native._taskmq_spec.rules or native.policy.unique or native.policy.dedup
     )
     if has_native_keys or (options and isinstance(options, Mapping)):
         raise TypeError(

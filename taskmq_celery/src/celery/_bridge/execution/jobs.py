@@ -11,11 +11,12 @@ import signal
 from typing import TYPE_CHECKING, Any
 
 import taskmq
-from _taskmq_first_use import SetupLock, cached_property
+from _taskmq_first_use import SetupLock
 from _taskmq_signatures import signature_of
 from celery._bridge.execution.coroutines import Steps, is_async_task, run_steps
 from celery._bridge.steps.suspension import has_steps
 from taskmq import JobState, current_task, errors
+from taskmq.client.binding import bind
 from taskmq.model.deliveries import ReleaseInPlace
 from taskmq_celery.configuration.task_options import has_options, policy_options
 from taskmq_celery.execution.rate_limits import rate_of_task
@@ -46,25 +47,27 @@ class CeleryJob(taskmq.Task[..., Any]):
     """The engine's side of one Celery task: runs whatever is registered under its name."""
 
     rate_scope = "worker"
-    shares_context = True
 
     def __init__(self, app: Celery, name: str) -> None:
         self.name = name
         self.rate_limit = rate_of_task(app, name)  # type: ignore[misc]  # per task
-        task = app._tasks.get(name)
+        task, signature = app._tasks.get(name), None
         if has_options(task):
             options = policy_options(task)
             if "rate_limit" in options:
                 options.setdefault("rate_scope", "fleet")
-            vars(self).update(options, declared_signature=signature_of(task.run))
+            vars(self).update(options)
+            signature = signature_of(task.run)
         super().__init__()
+        self._taskmq_change(
+            own_signature=signature, shares_context=True, find_is_async=self._is_async_task
+        )
         self._celery_app = app
-        self._is_limited = self.flow is not None
+        self._is_limited = self._taskmq_spec.rules is not None
         self._late: set[str] = set()
         self._losses: dict[str, Exception] = {}
 
-    @cached_property
-    def runs_coroutine(self) -> bool:
+    def _is_async_task(self) -> bool:
         return is_async_task(self._celery_app._tasks[self.name])
 
     def run(self, /, *args: Any, **kwargs: Any) -> Any:
@@ -252,7 +255,7 @@ class AppWithCeleryJobs(taskmq.App):
 
             kind = AsyncCeleryJob
         job = kind(self._celery_app, name)
-        job.bind(self)  # other threads use it as soon as it is listed
+        bind(job, self)  # other threads use it as soon as it is listed
         with self._registering:
             if name not in self.tasks:
                 self.register(job)

@@ -132,14 +132,14 @@ class EngineApp(App):
         return registered
 
     def _register_natively(self, task: Any) -> Any:
-        """`Task.bind` refuses a Celery base class, which only the counterpart can have."""
-        if not isinstance(task, Task) or task.celery_base is None:
+        """The engine refuses a Celery base class, which only the counterpart can have."""
+        if not isinstance(task, Task) or (base := task._taskmq_spec.celery_base) is None:
             return super().register(task)
-        base, task.celery_base = task.celery_base, None
+        task._taskmq_change(celery_base=None)
         try:
             return super().register(task)
         finally:
-            task.celery_base = base
+            task._taskmq_change(celery_base=base)
 
     def schedule(self, *schedules: Schedule, default_tz: str = "UTC") -> None:
         """Add native schedules to ``beat_schedule``."""

@@ -93,17 +93,17 @@ class _InEngine(Task[..., Any]):
     def __init__(self, job: Task[..., Any], engine: App, celery_task: Any) -> None:
         self.name = job.name
         self._native: Task[..., Any] | None = getattr(celery_task, "native", None)
-        self.applies_middleware = self._native is not None
         if celery_task is not None:
             vars(self)["throws"] = tuple(celery_task.throws)
         super().__init__()
+        self._taskmq_change(applies_middleware=self._native is not None)
         self._job = job
         self._engine = engine
 
     def run(self, /, *args: Any, **kwargs: Any) -> Any:
         token = active_context.set(self._context(current_task()))
         try:
-            return self._job.body(*args, **kwargs)
+            return self._job._taskmq_spec.body(*args, **kwargs)
         finally:
             active_context.reset(token)
 

@@ -198,13 +198,13 @@ def _without_repeated_methods(
 
 def _sender_key(sender: Any) -> Any:
     """The key that identifies a sender. A task, its proxy and its name share a key, as do an app
-    and its proxy. ``celery_base`` tells a native task, which may not have found its app yet."""
+    and its proxy. The spec tells a native task, which may not have found its app yet."""
     if isinstance(sender, str):
         return sender
     if isinstance(sender, Proxy):
         sender = sender._get_current_object()
     if sender is not None and (
-        hasattr(sender, "apply_async") or hasattr(type(sender), "celery_base")
+        hasattr(sender, "apply_async") or hasattr(type(sender), "_taskmq_spec")
     ):
         return sender.name
     return id(sender)
