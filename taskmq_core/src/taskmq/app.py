@@ -20,7 +20,7 @@ from _taskmq_first_use import SetupLock
 from ._extension_points import EAGER_MODE, LOAD_HOOKS, NAMED_SINKS, SENTRY_HOOKS
 from .admin.dead_letters import DeadLetterBox
 from .call import Call
-from .client import decorators
+from .client import binding, decorators
 from .client.adoption import INCLUDED, set_adopter
 from .client.async_submit import runs_blocking_code, submit_on_loop
 from .client.capability_checks import check_tasks_and_queues
@@ -249,7 +249,7 @@ class App(TaskRegistration, JobEncoding, StoreAccess, ReleasedHooks):
         """Run ``middleware`` around submits and runs, inside the middleware added before."""
         self.middleware.add(middleware)
         for each in self.tasks:
-            each.find_injected(self)
+            binding.find_injected(each, self)
 
     def add_hook(self, hook: WorkerHook) -> None:
         """Call ``hook`` for every worker that runs this app's jobs, and for its child processes."""
@@ -323,7 +323,7 @@ class App(TaskRegistration, JobEncoding, StoreAccess, ReleasedHooks):
         task = self.tasks.find(name)
         if task is None:
             task = FunctionTask(lambda *args, **kwargs: None, name=name)
-            task.bind(self)
+            binding.bind(task, self)
         return Call(task, args, kwargs)
 
     @loop_safe

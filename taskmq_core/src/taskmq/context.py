@@ -130,8 +130,8 @@ class TaskContext(StepMethods):
         worker: str = "",
         clock: Clock,
         extend: Callable[[Delivery], bool] | None = None,
-        is_stopping: Callable[[], bool] = bool,
-        loop_time_left: Callable[[], float] = float,
+        is_stopping: Callable[[], bool] = lambda: False,
+        loop_time_left: Callable[[], float] = lambda: 0.0,
     ) -> None:
         self.app = app
         self.delivery = delivery

@@ -375,7 +375,7 @@ class Result(Generic[R]):
             )
         value = self.app.codecs.decode(record.result)
         task = self._task or self.app.tasks.find(record.task)
-        hint = task.result_type if task else None
+        hint = task._taskmq_spec.result_type if task else None
         return cast("R", value if hint is None else convert(value, hint, self.app.codecs.adapters))
 
     def _awaited_id(self) -> str:

@@ -76,6 +76,20 @@ def test_an_override_can_call_the_front_end_through_super():
     assert make(Mine)._front_end.handle_state(1) == [1, "mine"]
 
 
+def test_an_app_with_two_bases_has_the_front_ends_of_both():
+    first, second = supplying("_masks_logs", "first"), supplying("_masks_logs", "second")
+    third = supplying("hard_limit_grace", 3.0)
+    front_end = make(type("All", (first, second, third), {}))._front_end
+    assert (front_end.masks_logs, front_end.hard_limit_grace) == ("first", 3.0)
+
+
+def test_a_switch_without_an_old_name_can_be_assigned():
+    app, other = make(), make()
+    app._front_end.default_start_method = MINE
+    assert app._front_end.default_start_method is MINE
+    assert other._front_end.default_start_method is None
+
+
 def test_a_job_gets_the_failure_of_an_override():
     class Mine(App):
         def failure_of(self, error, envelope):

@@ -5,8 +5,8 @@ __all__ = ["OF_APPS"]
 OF_APPS = frozenset(
     """
     AsyncResult Beat GroupResult IS_WINDOWS IS_macOS Pickler ResultSet SYSTEM Task WorkController
-    Worker _app _base _celery_settings _conf _configure _converts_plain_arguments
-    _kills_after_sigterm _limits_left_to_workers _load_config
+    Worker _app _base _conf _configure _converts_plain_arguments _front_end
+    _kills_after_sigterm _load_config
     _masked _masks_logs _open _refresh_settings _report_endings _reuses_revoked_ids _set_up _setup
     _tasks _waits_out_outages add_codec add_defaults add_hook add_middleware add_periodic_task
     add_signal add_sink amqp amqp_cls annotations arguments_of asubmit asubmit_many

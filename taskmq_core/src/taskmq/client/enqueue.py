@@ -18,7 +18,9 @@ from taskmq.errors import (
 )
 from taskmq.events import Emitter, JobSubmitted
 from taskmq.model.documents import DocumentChange
+from taskmq.model.earlier_jobs import outside_ids, with_stored_ids
 from taskmq.model.payload_references import OFFLOADED
+from taskmq.model.repeated_calls import after_lost_reply, retry_conflict, reuse_ids
 from taskmq.model.wrapper_checks import refuse_bypass
 from taskmq.support.active_job import retry_in_job
 from taskmq.transport import (
@@ -99,8 +101,6 @@ def store_jobs(
     try:
         stored = enqueue(sealed, failure)
     except IdempotencyConflict as conflict:
-        from taskmq.model.repeated_calls import retry_conflict
-
         stored = retry_conflict(enqueue, sealed, conflict)
     except UnknownDependency:
         if (resolved := _with_stored_dependencies(to, sealed)) is None:
@@ -108,8 +108,6 @@ def store_jobs(
         stored = enqueue(sealed := resolved)
     for answer in stored:
         if not answer.created and to._front_end.reuses_revoked_ids and not has_new_ids:
-            from taskmq.model.repeated_calls import reuse_ids  # most calls make a new job
-
             stored = reuse_ids(to.job_store, enqueue, sealed, stored)
             break
     if to.offload is not None:
@@ -139,8 +137,6 @@ def submitted_event(
 def _with_stored_dependencies(to: Destination, sealed: Sequence[Sealed]) -> list[Sealed] | None:
     """A handle's id can be an alias, or its job can still be in the outbox. Return the batch with
     ids that the store has, or ``None`` if one is unknown."""
-    from taskmq.model.earlier_jobs import outside_ids, with_stored_ids  # rarely needed
-
     ids = outside_ids(sealed)
     if not ids or not all(to.job_store.get(ids)):
         return None
@@ -171,8 +167,6 @@ def _enqueue(
             raise failure
         return store()
     except TransportUnavailable as error:
-        from taskmq.model.repeated_calls import after_lost_reply
-
         answers = retry_in_job(store, error)
         return after_lost_reply(to.job_store, sealed, answers)
 

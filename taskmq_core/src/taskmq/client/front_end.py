@@ -203,7 +203,7 @@ class FrontEnd:
     def child_result_type(self, task: str) -> object:
         """The type that the result of a child with this task is converted to, if any."""
         found = self.app.tasks.find(task)
-        return found and found.result_type
+        return found and found._taskmq_spec.result_type
 
     def child_error(self, child_id: str, loss: Loss) -> BaseException | None:
         """What `TaskContext.run` raises for a child that did not succeed, unless it is the usual

@@ -9,6 +9,8 @@ from taskmq.clock import Clock
 from taskmq.config import Config
 from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError
+from taskmq.model import aliases
+from taskmq.model.late_calls import enqueue_late
 from taskmq.plugins import Plugins
 from taskmq.support.deadlines import within
 from taskmq.support.urls import normalized
@@ -77,8 +79,6 @@ def make_spool(config: Config, store: Callable[[], Transport]) -> Spool | None:
     """The spool that forwards to ``store()``; ``None`` without one, and in eager mode."""
     if config.spool is None or config.eager:
         return None
-    from taskmq.model import aliases
-    from taskmq.model.late_calls import enqueue_late
     from taskmq.spool import Spool
 
     def send(sealed: Sequence[Sealed]) -> None:

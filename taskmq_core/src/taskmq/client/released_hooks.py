@@ -8,14 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, ClassVar, Literal, cast
+from typing import TYPE_CHECKING, Any, ClassVar, cast
 
 from _taskmq_first_use import cached_property
 
 from .front_end import AfterCommit, FrontEnd
 
 if TYPE_CHECKING:
-    from _taskmq_releases import Conf
     from taskmq.app import App
     from taskmq.call import Call
     from taskmq.context import TaskContext
@@ -87,13 +86,9 @@ class ReleasedHooks:
     _converts_plain_arguments: bool = _switch()
     _outcome_publisher: OutcomePublisher | None = _switch()
     _kills_after_sigterm: bool = _switch()
-    _default_start_method: Callable[[], Literal["fork", "spawn"]] | None = _switch()
 
     def _refresh_settings(self) -> None:
         self._own_front_end.refresh_settings()
-
-    def _celery_settings(self) -> Conf | None:
-        return self._own_front_end.celery_settings()
 
     def _request_of(self, task: Task[..., Any]) -> TaskContext:
         return self._own_front_end.request_of(task)
@@ -106,9 +101,6 @@ class ReleasedHooks:
 
     def implicit_connection(self) -> object | None:
         return self._own_front_end.implicit_connection()
-
-    def _limits_left_to_workers(self) -> tuple[float | None, float | None] | None:
-        return self._own_front_end.limits_left_to_workers()
 
     def failure_of(self, error: BaseException, envelope: Envelope) -> Failure:
         return self._own_front_end.failure_of(error, envelope)

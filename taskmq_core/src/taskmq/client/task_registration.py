@@ -12,6 +12,7 @@ from taskmq.retry import Retry
 from taskmq.support.imports import import_task_module
 from taskmq.tasks import CoroutineTask, FunctionTask, Task
 
+from . import binding
 from .decorators import BoundTaskDecorator, TaskDecorator, TaskOptions
 from .function_tasks import TaskBase, apply_default_base, task_of
 from .registry import Registry
@@ -120,13 +121,13 @@ class TaskRegistration:
             raise ConfigError(f"{task!r} is not a task: use @app.task or subclass taskmq.Task")
         if not hasattr(made, "policy"):
             raise ConfigError(f"{type(made).__name__}.__init__ must call super().__init__()")
-        if made.is_free_for(self._app):
+        if binding.is_free_for(made, self._app):
             has_settings = not self._app._front_end.reads_settings_later
             resolve_retry(made, self._retry_policies, must_exist=has_settings)
             self.tasks.add(made)
             if self._adopts:
                 apply_default_base(made, self._base)
-        made.bind(self._app)
+        binding.bind(made, self._app)
         return made
 
     def include(self, *modules: str | ModuleType) -> None:
@@ -138,7 +139,7 @@ class TaskRegistration:
         for named in modules:
             module = import_task_module(named) if isinstance(named, str) else named
             for value in list(vars(module).values()):
-                if isinstance(value, Task) and value.is_free_for(self._app):
+                if isinstance(value, Task) and binding.is_free_for(value, self._app):
                     self.register(value)
 
     def discover(self, package: str) -> None:

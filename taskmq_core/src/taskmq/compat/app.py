@@ -12,6 +12,7 @@ from typing import Any, ClassVar, TypeVar, cast
 from _taskmq_first_use import cached_property
 from taskmq.call import Call
 from taskmq.client.adoption import adopter, set_adopter
+from taskmq.client.binding import is_free_for
 from taskmq.client.front_end import FrontEnd
 from taskmq.client.function_tasks import TaskBase, apply_default_base
 from taskmq.context import TaskContext
@@ -210,7 +211,7 @@ class ConvertedApp(LazyApp):
             apply_default_base(each, base)
 
     def register(self, task: Any) -> Any:
-        is_new = isinstance(task, FunctionTask) and task.is_free_for(self)
+        is_new = isinstance(task, FunctionTask) and is_free_for(task, self)
         if is_new and not self._converts and "convert" not in task._taskmq_spec.declared_options:
             task.policy = dataclasses.replace(task.policy, convert=False)
             vars(task)["convert"] = False

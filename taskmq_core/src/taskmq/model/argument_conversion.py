@@ -34,6 +34,7 @@ from taskmq.support.annotations import (
 )
 from taskmq.support.datetime_classes import REAL_CLASSES
 
+from .plain_arguments import with_plain_parts
 from .type_adapters import TypeAdapters
 
 __all__ = [
@@ -164,8 +165,6 @@ def argument_converter(
         try:
             return convert(value, hints[name], adapters) if name in hints else value
         except DecodeError as error:
-            from .plain_arguments import with_plain_parts  # most values fit as they are
-
             if (fitted := with_plain_parts(value, hints[name])) is not value:
                 with suppress(DecodeError):
                     return convert(fitted, hints[name], adapters)

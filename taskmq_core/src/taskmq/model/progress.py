@@ -11,8 +11,10 @@ from taskmq.codec import CodecRegistry, Payload
 from taskmq.envelope import Envelope
 from taskmq.transport import Transport
 
+from .argument_reprs import envelope_for_masking
 from .documents import EARLY_OUTCOME_KIND, Document, DocumentChange
 from .ids import new_id, random_bits
+from .progress_schema import progress_schema
 
 __all__ = ["KIND", "Progress", "Report", "copy_for_masking", "delete", "load", "prune", "save"]
 
@@ -41,8 +43,6 @@ class Progress(msgspec.Struct, frozen=True):
 
     @classmethod
     def __get_pydantic_core_schema__(cls, source: object, handler: object) -> object:
-        from .progress_schema import progress_schema
-
         return progress_schema(cls)
 
 
@@ -61,8 +61,6 @@ class Report(msgspec.Struct, frozen=True):
 
 def copy_for_masking(envelope: Envelope) -> bytes:
     """The value of `Report.envelope`; empty if the arguments are too large."""
-    from .argument_reprs import envelope_for_masking  # most workers never need it
-
     size = len(memoryview(envelope.args)) + len(memoryview(envelope.kwargs))
     return envelope_for_masking(envelope) if size <= MAX_ARGUMENT_BYTES else b""
 

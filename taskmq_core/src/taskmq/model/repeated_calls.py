@@ -17,6 +17,7 @@ from taskmq.transport import Enqueued, Transport
 
 from . import progress
 from .ids import new_id
+from .rescheduling import submitted_eta
 
 __all__ = [
     "Enqueue",
@@ -108,8 +109,6 @@ def may_reuse_id(job: JobRecord, call: Envelope) -> bool:
 
 def is_same_call(job: JobRecord, call: Envelope) -> bool:
     """Whether the job was stored by this very call."""
-    from .rescheduling import submitted_eta  # most submits repeat nothing
-
     stored = try_load(job.envelope)
     if stored is None:
         return call.enqueued_at <= job.enqueued_at

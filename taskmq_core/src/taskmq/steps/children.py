@@ -92,7 +92,8 @@ class Children:
     def _result_types(self, step: Step) -> list[object]:
         count = len(step.children)
         if self._only is not None or not step.tasks:  # version 0.2.0 recorded no tasks
-            hints: list[object] = [call.task.result_type for call in self._calls()] if count else []
+            calls = self._calls() if count else []
+            hints: list[object] = [call.task._taskmq_spec.result_type for call in calls]
             return hints if len(hints) == count else [None] * count
         hints = list(map(self._front_end.child_result_type, step.tasks))
         return hints * count if len(hints) == 1 else hints

@@ -14,6 +14,7 @@ from taskmq._active_context import running_job
 from taskmq.errors import TransportBusy, TransportUnavailable
 
 from .bounded_waits import long_wait
+from .thread_names import is_background_thread
 
 if TYPE_CHECKING:
     from taskmq.records import Failure
@@ -139,8 +140,6 @@ def thread_owners() -> list[RunningJob]:
     thread = threading.current_thread()
     if not process_jobs or thread is threading.main_thread():
         return []
-    from .thread_names import is_background_thread  # needed only in workers
-
     if is_background_thread(thread.name):
         return []
     return [job for jobs in list(process_jobs.values()) for job in list(jobs.values())]

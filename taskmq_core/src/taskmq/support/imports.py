@@ -10,6 +10,8 @@ from typing import Any, NamedTuple
 
 from taskmq.errors import ConfigError
 
+from .warn_once import warn_once
+
 __all__ = ["Library", "import_optional", "import_task_module", "missing_driver", "requiring"]
 
 DRIVERS = {
@@ -85,8 +87,6 @@ class Library(NamedTuple):
         """
         missing = [name for owner, name in needs if not _has(owner, name)]
         if missing:
-            from .warn_once import warn_once
-
             advice = self._advice(", ".join(missing))
             warn_once("private name", feature, f"{feature} is turned off. {advice}")
         return not missing

@@ -13,6 +13,8 @@ from typing import Any
 from asgiref.sync import SyncToAsync, sync_to_async
 from django.db.transaction import Atomic
 
+from taskmq.support.django_private import is_from_test_case
+
 from .base import (
     Answer,
     AtomicFunction,
@@ -48,8 +50,6 @@ def open_transactions() -> list[Any]:
 
 
 def _is_from_test_case(block: object) -> bool:
-    from taskmq.support.django_private import is_from_test_case  # most submits have no block
-
     return block is not None and is_from_test_case(block)
 
 

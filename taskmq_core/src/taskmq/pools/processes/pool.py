@@ -93,7 +93,7 @@ class ProcessPool:
             events=app.emitter.active,
             shared=app.transport.capabilities.shared,
         )
-        default = app._default_start_method
+        default = app._front_end.default_start_method
         wanted = setting.config.start_method or (default() if default else None)
         self._method = choose_method(wanted)
         # First, so that it does not inherit the descriptors below.

@@ -87,7 +87,7 @@ class Fetcher:
         self.resume_at = 0.0
         self.stall_detector = StallDetector()
         self.counts = SettlementCounts()
-        self.time_limits = TimeLimits(app._limits_left_to_workers())
+        self.time_limits = TimeLimits(app._front_end.limits_left_to_workers())
         self.rates: Mapping[str, Limit] = {}
         """See `Reservation.rates`."""
         self.has_added_jobs = False
