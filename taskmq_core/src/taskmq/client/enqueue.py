@@ -7,7 +7,6 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from taskmq.config import Config
-from taskmq.context import active_context
 from taskmq.envelope import Envelope, Sealed, is_debounced
 from taskmq.errors import (
     ConfigError,
@@ -23,6 +22,7 @@ from taskmq.model.payload_references import OFFLOADED
 from taskmq.model.repeated_calls import after_lost_reply, retry_conflict, reuse_ids
 from taskmq.model.wrapper_checks import refuse_bypass
 from taskmq.support.active_job import retry_in_job
+from taskmq.transactions.base import note_write_in_job
 from taskmq.transport import (
     Enqueued,
     TransactionalDocuments,
@@ -178,8 +178,7 @@ def _enqueue_within(
     documents: Sequence[DocumentChange] = ()
     if isinstance(connection, WithDocuments):
         connection, documents = connection
-    if (job := active_context.get()) is not None and job.journal is not None:
-        job.journal.commits.watch.note_write(connection)
+    note_write_in_job(connection)
     if to.outbox is None:
         return _store_within(to, sealed, documents, connection)
     try:

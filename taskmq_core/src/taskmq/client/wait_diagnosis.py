@@ -15,16 +15,15 @@ from taskmq.admin.control import paused_workflows
 from taskmq.admin.diagnosis import Finding, Situation, diagnose
 from taskmq.admin.jobs import dependencies_of
 from taskmq.admin.steps import steps_of
-from taskmq.context import active_context
 from taskmq.records import JobFilter, JobRecord
 from taskmq.states import TERMINAL, JobState
-from taskmq.support.active_job import without_retries
+from taskmq.support.active_job import active_context, without_retries
 from taskmq.support.deadlines import anew
 from taskmq.support.urls import normalized, sqlite_path, without_passwords
 from taskmq.support.warn_once import warn_once
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from .store_access import StoreAccess
 
 __all__ = ["warn_if_stuck", "why_unfinished"]
 
@@ -51,10 +50,10 @@ class _Snapshot:
     details: dict[str, tuple[JobRecord, Situation]] = field(default_factory=dict)
 
 
-_snapshots: WeakKeyDictionary[App, _Snapshot] = WeakKeyDictionary()
+_snapshots: WeakKeyDictionary[StoreAccess, _Snapshot] = WeakKeyDictionary()
 
 
-def why_unfinished(app: App, job: JobRecord, timeout: float) -> str:
+def why_unfinished(app: StoreAccess, job: JobRecord, timeout: float) -> str:
     """The reasons as one line, or an empty string if the store cannot be read in time."""
     found = _inspect(app, job, MAX_AGE if timeout < POLLING_TIMEOUT else timeout)
     if found is None:
@@ -69,7 +68,7 @@ def why_unfinished(app: App, job: JobRecord, timeout: float) -> str:
     return f"job {blocker.id} ({blocker.task}) comes before it and is {blocker.state}: {reasons}"
 
 
-def warn_if_stuck(app: App, job: JobRecord) -> None:
+def warn_if_stuck(app: StoreAccess, job: JobRecord) -> None:
     """Warn if the job needs a slot of the worker whose task waits for it, or has no worker because
     no store is set."""
     if job.state is JobState.RUNNING or (found := _inspect(app, job, MAX_AGE)) is None:
@@ -94,7 +93,9 @@ def warn_if_stuck(app: App, job: JobRecord) -> None:
 
 
 @without_retries()
-def _inspect(app: App, job: JobRecord, max_age: float) -> tuple[JobRecord, Situation] | None:
+def _inspect(
+    app: StoreAccess, job: JobRecord, max_age: float
+) -> tuple[JobRecord, Situation] | None:
     """The job that has to move first, and the state of the store around it."""
     if not job.queue:  # the record was made up from a Celery result backend
         return None
@@ -125,7 +126,7 @@ def _inspect(app: App, job: JobRecord, max_age: float) -> tuple[JobRecord, Situa
     return job, replace(situation, now=app.clock.now())
 
 
-def _details(app: App, job: JobRecord, situation: Situation) -> tuple[JobRecord, Situation]:
+def _details(app: StoreAccess, job: JobRecord, situation: Situation) -> tuple[JobRecord, Situation]:
     store = app.transport
     if job.state is JobState.WAITING:
         needed = store.get(dependencies_of(job)[:MAX_DEPENDENCIES])
@@ -140,7 +141,7 @@ def _details(app: App, job: JobRecord, situation: Situation) -> tuple[JobRecord,
     return job, situation
 
 
-def _text(app: App, finding: Finding) -> str:
+def _text(app: StoreAccess, finding: Finding) -> str:
     if finding.code != "no_worker":
         return finding.text
     url = app.config.transport

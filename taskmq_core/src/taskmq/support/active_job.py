@@ -68,9 +68,10 @@ class _Log(Protocol):
 
 
 class RunningJob(Protocol):
-    """What decides how long a job's store call may wait. `taskmq.context` has this module's
-    variables with the type of the whole context."""
+    """The part of a job's context that its waits for the store need. `taskmq.context` has this
+    module's variables with the type of the whole context."""
 
+    worker: str
     cancelled: bool
     lease_lost: bool
     has_ended: bool
@@ -78,6 +79,8 @@ class RunningJob(Protocol):
 
     @property
     def app(self) -> _App: ...
+    @property
+    def task(self) -> str: ...
     @property
     def log(self) -> _Log: ...
     def remaining(self) -> float | None: ...

@@ -23,6 +23,7 @@ __all__ = [
     "Transaction",
     "active_context",
     "current_caller",
+    "note_write_in_job",
     "running_step",
 ]
 
@@ -69,6 +70,12 @@ def running_step() -> str | None:
     """The key of the step that the caller is inside."""
     context = active_context.get()
     return None if context is None or context.journal is None else context.journal.running_step
+
+
+def note_write_in_job(connection: object) -> None:
+    """Tell the running job's steps, if any, that taskmq writes in this connection's transaction."""
+    if (context := active_context.get()) is not None and context.journal is not None:
+        context.journal.commits.watch.note_write(connection)
 
 
 class Answer(enum.Enum):
