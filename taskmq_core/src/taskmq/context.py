@@ -382,17 +382,22 @@ class TaskContext(StepMethods):
     def call_with_variables(self, hook: Callable[..., object], *args: object) -> None:
         """Call a hook as part of this job. The saved variables are set in the caller's context,
         not in a copy, because the hook may reset a token from before the task."""
+        tokens = self._set_variables()
+        try:
+            hook(*args)
+        finally:
+            for token in tokens:
+                token.var.reset(token)
+
+    def _set_variables(self) -> list[Token[Any]]:
+        """The first half of `call_with_variables`. The caller resets the tokens."""
         self.has_ended = True
         tokens: list[Token[Any]] = [active_context.set(self)]
         if saved := self.variables:
             tokens += [
                 key.set(value) for key, value in saved.items() if key.get(saved) is not value
             ]
-        try:
-            hook(*args)
-        finally:
-            for token in tokens:
-                token.var.reset(token)
+        return tokens
 
     def with_trace(self, call: Call[Any]) -> Call[Any]:
         """Add this job's trace to the call, unless the call has its own."""

@@ -32,6 +32,7 @@ from .support.celery_words import advice
 
 if TYPE_CHECKING:
     from .app import App
+    from .context import TaskContext
 
 __all__ = [
     "DEFAULT_METHODS",
@@ -73,7 +74,7 @@ class LoopForm(Protocol):
     ) -> Any:
         """The body. Only what it awaits through ``interruptible`` can be cancelled."""
 
-    async def call_hook(self, hook: Callable[[], object]) -> None:
+    async def call_hook(self, context: TaskContext, hook: Callable[[], object]) -> None:
         """Call one of the task's plain hooks, which may block."""
 
 
@@ -120,7 +121,7 @@ class TaskSpec:
 
     # -- running -----------------------------------------------------------------------------
 
-    @property
+    @cached_property
     def body(self) -> Callable[..., Any]:
         """The callable that a job runs."""
         return self.entry or self.run
@@ -145,6 +146,11 @@ class TaskSpec:
     def runs_coroutine(self) -> bool:
         """Whether the user's function is ``async def``, even if a plain body calls it."""
         return self.is_async if self.find_is_async is None else self.find_is_async()
+
+    @cached_property
+    def is_bare(self) -> bool:
+        """Whether an event loop awaits `body` itself, without injection or another form."""
+        return self.injection is None and self.on_loop is None
 
     @cached_property
     def hooks(self) -> frozenset[str]:

@@ -17,6 +17,7 @@ from taskmq.model.routes import (
 
 if TYPE_CHECKING:
     from taskmq.model.policy import TaskPolicy
+    from taskmq.tasks import Task
 
 __all__ = ["Route", "Router", "Routing", "check_router"]
 
@@ -72,6 +73,13 @@ class Routing:
                 queue = route.get("queue") if isinstance(route, Mapping) else route
                 if queue:
                     yield queue
+
+    def usual_queue(self, task: Task[..., Any], default: str) -> str | None:
+        """The queue of a task's calls without options; ``None`` if a function chooses it."""
+        if task.policy.queue is not None:
+            return task.policy.queue
+        call = self.apply_mappings(Call(task))
+        return None if call is None else call.with_.queue or default
 
     def _routers_of(self, own: Router | None) -> Iterator[Any]:
         return flatten_routers(self._routers if own is None else [own, *self._routers])

@@ -7,12 +7,9 @@ runs it alone. So only a job's own run can cost it an attempt.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from contextvars import copy_context
-from dataclasses import dataclass
-from functools import partial
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn
 
 from taskmq.batching import BatchCall, active_batch, batch_policy_of
 from taskmq.context import CoroutineContext, TaskContext, active_context
@@ -21,19 +18,17 @@ from taskmq.errors import Interrupted, JobCancelled, MessageError, ReleaseJob, R
 from taskmq.middleware import Run
 from taskmq.model.deliveries import BatchDelivery
 from taskmq.model.failures import text_of
-from taskmq.support.to_thread import in_thread
-from taskmq.transport import Defer, Delivery, Release, Settlement
+from taskmq.transport import Delivery, Release, Settlement
 
-from .dual_task import Interrupter
-from .executor import Attempt, Executor, Outcome, interruptible, run_to_completion
+from .attempts import Attempt, Outcome, Started
+from .callers import Caller
+from .executor import Executor
 from .task_mistakes import warn_of_unused_ending
 
 if TYPE_CHECKING:
     from taskmq.app import App
 
 __all__ = ["BatchExecutor", "BatchOutcome", "executor_class"]
-
-T = TypeVar("T")
 
 logger = logging.getLogger("taskmq.executor")
 
@@ -51,11 +46,10 @@ def executor_class(app: App) -> type[Executor]:
     return BatchExecutor if any(map(batch_policy_of, app.tasks)) else Executor
 
 
-@dataclass(slots=True)
-class _Job:
-    attempt: Attempt
+class _Job(NamedTuple):
+    started: Started
     run: Run
-    """Has the job's context and arguments, with or without middleware."""
+    """Every job of a batch has one. It keeps the traceback of an error that jobs share."""
 
 
 class _CallContext(TaskContext):
@@ -74,13 +68,14 @@ class _CoroutineCallContext(_CallContext, CoroutineContext):
     __slots__ = ()
 
 
+CALL_CONTEXTS: dict[type[TaskContext], type[TaskContext]] = {
+    TaskContext: _CallContext,
+    CoroutineContext: _CoroutineCallContext,
+}
+
+
 class BatchExecutor(Executor):
     """An executor that also takes a `BatchDelivery`."""
-
-    def execute(self, delivery: Delivery) -> Outcome:
-        if type(delivery) is not BatchDelivery:
-            return super().execute(delivery)
-        return copy_context().run(self._run_batch, delivery)
 
     def admit(self, delivery: Delivery) -> Attempt | Outcome:
         """The jobs of a batch are admitted when it runs, because that may block."""
@@ -91,11 +86,6 @@ class BatchExecutor(Executor):
         except MessageError:
             return Outcome(Release(delivery))
         return Attempt(delivery, envelope, self._app.tasks[envelope.task], (), {})
-
-    def run(self, attempt: Attempt) -> Outcome:
-        if type(attempt.delivery) is not BatchDelivery:
-            return super().run(attempt)
-        return self._run_batch(attempt.delivery)
 
     def conclude(
         self,
@@ -109,57 +99,36 @@ class BatchExecutor(Executor):
         _log_split(load(delivery.envelope).task, len(delivery.jobs), cause)
         return Outcome(Release(delivery), runtime)
 
-    async def run_async(self, attempt: Attempt, interrupter: Interrupter) -> Outcome:
-        batch, task = attempt.delivery, attempt.task
+    async def _perform(self, attempt: Attempt, caller: Caller) -> Outcome:
+        batch = attempt.delivery
         if type(batch) is not BatchDelivery:
-            return await super().run_async(attempt, interrupter)
+            return await super()._perform(attempt, caller)
         ended: list[Outcome] = []
-        jobs = self._begin_jobs(await in_thread(self._admit_jobs, batch, ended), ended)
+        attempts = await caller.block(self._admit_jobs, batch, ended)
+        jobs = [job for each in attempts if (job := await self._begin_job(each, caller, ended))]
         if not jobs:
             return _outcome_of(batch, ended, 0.0)
-        kind = _CoroutineCallContext if len(jobs) > 1 else CoroutineContext
-        context = self._context_of_call(kind, jobs[0].attempt)
+        first = jobs[0]
+        kind = CALL_CONTEXTS[caller.context_class] if len(jobs) > 1 else caller.context_class
+        # It describes the first job, but is not cancelled with it: the other jobs need the call.
+        context = self._context(kind, first.started.attempt)
         call = _call_of(context, jobs)
         started, error = self._clock.monotonic(), None
         try:
             with _active(call):
-                body = partial(interruptible, task, context, interrupter)
-                await self._middleware.around_async(jobs[0].run, body)
+                returned = caller.around(self._middleware, first.run, context, is_batch=True)
+                if caller.awaits or first.started.spec.is_async:
+                    await caller.finish(returned, context)
         except KeyboardInterrupt:
             raise
         except BaseException as raised:
-            error = interrupter.explain(raised)
+            error = caller.explain(raised)
         runtime = self._clock.monotonic() - started
-        settlements = self._settle_jobs(jobs, call, error)
-        if self._offload is not None or any(job.attempt.envelope.dedup for job in jobs):
-            settlements = await in_thread(self._store_ends, jobs, settlements)
-        ended += self._end_jobs(jobs, settlements, runtime)
-        return _outcome_of(batch, ended, runtime)
-
-    def _run_batch(self, batch: BatchDelivery) -> Outcome:
-        ended: list[Outcome] = []
-        jobs = self._begin_jobs(self._admit_jobs(batch, ended), ended)
-        if not jobs:
-            return _outcome_of(batch, ended, 0.0)
-        first = jobs[0].attempt
-        kind = _CallContext if len(jobs) > 1 else TaskContext
-        call = _call_of(self._context_of_call(kind, first), jobs)
-        started, error = self._clock.monotonic(), None
-        try:
-            with _active(call):
-                body = self._body(first.task, first.envelope.timeout)
-                if first.task._taskmq_spec.is_async:
-                    run_to_completion(self._middleware.around_async(jobs[0].run, body), self._app)
-                else:
-                    self._middleware.around(jobs[0].run, body)
-        except KeyboardInterrupt:
-            raise
-        except BaseException as raised:
-            error = raised
-        runtime = self._clock.monotonic() - started
-        self.check_time_limits(call.context, runtime)
-        settlements = self._store_ends(jobs, self._settle_jobs(jobs, call, error))
-        ended += self._end_jobs(jobs, settlements, runtime)
+        if not caller.awaits:
+            self.check_time_limits(context, runtime)
+        settlements = await self._settle_jobs(jobs, call, error, caller)
+        for job, settlement in zip(jobs, settlements, strict=True):
+            ended.append(await self._end(job.started, settlement, runtime, caller))
         return _outcome_of(batch, ended, runtime)
 
     # -- before the call ---------------------------------------------------------------------
@@ -168,114 +137,80 @@ class BatchExecutor(Executor):
         """Return the jobs that can run, and add the outcomes of the others to ``ended``."""
         attempts = []
         for delivery in batch.jobs:
-            admitted = super().admit(delivery)
+            admitted = self._admission.admit(delivery)
             if isinstance(admitted, Outcome):
                 ended.append(admitted)
             elif not _has_one_item(admitted):
                 ended.append(Outcome(Release(delivery)))  # alone, it is parked like any other job
-            elif admitted.envelope.dedup and (refused := self._claim(delivery, admitted.envelope)):
+            elif admitted.envelope.dedup and (
+                refused := self._admission.claim(delivery, admitted.envelope)
+            ):
                 ended.append(refused)
             else:
                 attempts.append(admitted)
         return attempts
 
-    def _begin_jobs(self, attempts: Sequence[Attempt], ended: list[Outcome]) -> list[_Job]:
-        """Call the hooks that precede each job. A job fails alone if one of them raises."""
-        jobs = []
-        for attempt in attempts:
-            task = attempt.task
-            context = self._begin(TaskContext, attempt.delivery, attempt.envelope)
-            job = _Job(attempt, Run(context, task, list(attempt.args), dict(attempt.kwargs)))
-            try:
-                if task._taskmq_spec.hooks or self._middleware.wraps_runs:
-                    _in_context(context, self._before_run, job.run)
-            except KeyboardInterrupt:
-                raise
-            except BaseException as error:
-                settlements = self._store_ends([job], [self._settle(job, error)])
-                ended += self._end_jobs([job], settlements, 0.0)
-            else:
-                jobs.append(job)
-        return jobs
-
-    def _before_run(self, run: Run) -> None:
-        run.task.before_start(run.context)
-        for middleware in self._middleware:
-            middleware.before_run(run)
-
-    def _context_of_call(self, kind: Callable[..., Any], first: Attempt) -> Any:
-        """Describes the first job, but is not cancelled with it: the other jobs need the call."""
-        return kind(
-            self._app,
-            first.delivery,
-            first.envelope,
-            worker=self._worker,
-            clock=self._clock,
-            extend=self._extend,
-            is_stopping=self.is_stopping,
-        )
+    async def _begin_job(
+        self, attempt: Attempt, caller: Caller, ended: list[Outcome]
+    ) -> _Job | None:
+        """Call the hooks that precede a job. If one raises, the job fails alone, and its outcome is
+        added to ``ended``."""
+        started = self._begin(attempt, caller)
+        if started.run is None:
+            args, kwargs = list(attempt.args), dict(attempt.kwargs)
+            started.run = Run(started.context, attempt.task, args, kwargs)
+        job = _Job(started, started.run)
+        token = active_context.set(started.context)
+        try:
+            if "before_start" in started.spec.hooks:
+                await caller.before_start(started)
+            for middleware in self._middleware:
+                middleware.before_run(job.run)
+        except KeyboardInterrupt:
+            raise
+        except BaseException as error:
+            settlement = await self._settle(job, caller.explain(error), caller)
+            ended.append(await self._end(started, settlement, 0.0, caller))
+            return None
+        finally:
+            active_context.reset(token)
+        return job
 
     # -- after the call ----------------------------------------------------------------------
 
-    def _settle_jobs(
-        self, jobs: Sequence[_Job], call: BatchCall, error: BaseException | None
+    async def _settle_jobs(
+        self, jobs: Sequence[_Job], call: BatchCall, error: BaseException | None, caller: Caller
     ) -> list[Settlement]:
         """Choose each job's settlement. `Release` means that it must run alone."""
         _share_variables(jobs)
         for job in jobs:
             job.run.context.failures_read.update(call.context.failures_read)
         if error is None and call.results is not None:
-            if call.context.intended_ending is not None and self._app.explains_mistakes:
+            if call.context.intended_ending is not None and self._app._front_end.explains_mistakes:
                 warn_of_unused_ending(call.context, call.results)
             results = dict(zip(_distinct(jobs), call.results, strict=True))
-            return [self._settle(job, results[_item_key(job)]) for job in jobs]
+            return [await self._settle(job, results[_item_key(job)], caller) for job in jobs]
         if error is not None and (len(jobs) == 1 or isinstance(error, RetryJob | ReleaseJob)):
-            return [self._settle(job, error) for job in jobs]
+            return [await self._settle(job, error, caller) for job in jobs]
         with _active(call):  # so that the log is masked
-            _log_split(jobs[0].attempt.task.name, len(jobs), error)
-        return [Release(job.attempt.delivery) for job in jobs]
+            _log_split(jobs[0].run.task.name, len(jobs), error)
+        for job in jobs:
+            self.running.pop(job.run.context.id, None)
+        return [Release(job.run.context.delivery) for job in jobs]
 
-    def _settle(self, job: _Job, result: Any) -> Settlement:
-        attempt, run = job.attempt, job.run
-        about = attempt.delivery, attempt.envelope, attempt.task, run.context
-        if not isinstance(result, BaseException):
-            run.result = result
-            try:
-                return _in_context(run.context, self._outcomes.on_result, result, *about)
-            except Exception as error:
-                result = error
-        # Passing `run` keeps the traceback, which several jobs may share.
-        return _in_context(run.context, self._outcomes.on_raise, result, *about, run)
-
-    def _store_ends(self, jobs: Sequence[_Job], settlements: list[Settlement]) -> list[Settlement]:
-        """Offload large results and close dedup claims. Both may block."""
-        stored = []
-        for job, settlement in zip(jobs, settlements, strict=True):
-            envelope = job.attempt.envelope
-            try:
-                final = self._offload_result(settlement, envelope)
-            except Exception as error:
-                final = self._settle(job, error)
-            self.running.pop(envelope.id, None)
-            if envelope.dedup is not None:
-                self._dedup.close(final, envelope, lost=job.run.context.lease_lost)
-            stored.append(final)
-        return stored
-
-    def _end_jobs(
-        self, jobs: Sequence[_Job], settlements: Sequence[Settlement], runtime: float
-    ) -> list[Outcome]:
-        outcomes = []
-        for job, settlement in zip(jobs, settlements, strict=True):
-            delivery, envelope, task = job.attempt.delivery, job.attempt.envelope, job.attempt.task
-            self.running.pop(delivery.job_id, None)
-            reported = Defer(delivery, 0.0) if type(settlement) is Release else settlement
-            if self._middleware.wraps_runs:
-                self._outcomes.after_run(job.run, reported)
-            if task._taskmq_spec.hooks or self._emitter.active:
-                self._notify(reported, delivery, envelope, task, job.run.context, runtime)
-            outcomes.append(Outcome(settlement, runtime, envelope))
-        return outcomes
+    async def _settle(self, job: _Job, result: Any, caller: Caller) -> Settlement:
+        """``result`` is a value, or the job's exception."""
+        token = active_context.set(job.run.context)
+        try:
+            if not isinstance(result, BaseException):
+                try:
+                    return await self._returned(job.started, result, caller)
+                except Exception as error:
+                    result = error
+            return await self._raised(job.started, result, caller)
+        finally:
+            active_context.reset(token)
+            self.running.pop(job.run.context.id, None)
 
 
 def _share_variables(jobs: Sequence[_Job]) -> None:
@@ -311,7 +246,7 @@ def _distinct(jobs: Sequence[_Job]) -> dict[object, _Job]:
 
 def _item_key(job: _Job) -> object:
     """Debounced jobs keep their own items, because the later arguments must not be dropped."""
-    envelope = job.attempt.envelope
+    envelope = job.run.context.envelope
     unique = envelope.unique
     return envelope.id if unique is None or unique.debounce else (unique.key,)
 
@@ -324,14 +259,6 @@ def _active(call: BatchCall) -> Iterator[None]:
     finally:
         active_batch.reset(batch_token)
         active_context.reset(context_token)
-
-
-def _in_context(context: TaskContext, function: Callable[..., T], *args: Any) -> T:
-    token = active_context.set(context)
-    try:
-        return function(*args)
-    finally:
-        active_context.reset(token)
 
 
 def _outcome_of(batch: BatchDelivery, ended: Sequence[Outcome], runtime: float) -> BatchOutcome:

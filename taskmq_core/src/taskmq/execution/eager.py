@@ -10,6 +10,7 @@ import threading
 from typing import TYPE_CHECKING
 
 from taskmq.clock import Clock
+from taskmq.context import active_context
 from taskmq.middleware import Middleware, Run
 from taskmq.model.deliveries import INDEFINITELY
 from taskmq.plugins import open_transport
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
 
 __all__ = ["EagerRunner", "SkippingClock"]
 
+WORKER = "eager"
 LEASE = 1e9
 """Seconds. A clock skip must not expire the lease of a job that is waiting further up the stack."""
 
@@ -65,7 +67,7 @@ class EagerRunner:
     def __init__(self, app: App, clock: SkippingClock) -> None:
         self._app = app
         self._clock = clock
-        self._executor = Executor(app, worker="eager")
+        self._executor = Executor(app, worker=WORKER)
         self._thread = threading.local()
         self._failures: _Failures | None = None
         if app.config.eager_propagates:
@@ -82,7 +84,7 @@ class EagerRunner:
         """Run to the end. Without ``eager_nested``, a submit from inside a task only queues its
         job, and the outer call runs it."""
         is_nested = getattr(self._thread, "busy", False)
-        if is_nested and not self._app.config.eager_nested:
+        if (is_nested or self._is_on_loop_of_job()) and not self._app.config.eager_nested:
             return
         self._thread.busy = True
         failures = self._failures or _Failures()
@@ -98,6 +100,15 @@ class EagerRunner:
         if error is not None:
             raise error
 
+    def _is_on_loop_of_job(self) -> bool:
+        """A framework may run an async job's loop beside the thread that has submitted it."""
+        context = active_context.get()
+        if context is None or context.app is not self._app or context.worker != WORKER:
+            return False
+        from taskmq.support.event_loops import running_loop  # loads asyncio
+
+        return running_loop() is not None
+
     def finish(self, transport: Transport, job_id: str) -> None:
         """Run jobs until this one finishes or none is left, for a task that awaits a result."""
         while self._unfinished(transport, job_id) and self._step(transport):
@@ -110,7 +121,7 @@ class EagerRunner:
     def _step(self, transport: Transport) -> bool:
         """Run one job, or skip ahead to the next due one. Returns false if there is none."""
         queues = {stats.queue: 1 for stats in transport.stats()}
-        reservation = Reservation(queues=queues, worker="eager", lease=LEASE, limit=1)
+        reservation = Reservation(queues=queues, worker=WORKER, lease=LEASE, limit=1)
         exchange = transport.exchange((), reservation)
         for delivery in exchange.deliveries:
             transport.settle([self._executor.execute(delivery).settlement])

@@ -50,7 +50,7 @@ def hook_job(app: App, job: Dropped) -> Sealed | None:
 def call_on_failure(own: TaskContext, job_id: str) -> None:
     """The body of the built-in job. A dead letter that was replayed or deleted needs no hook."""
     app = own.app
-    if not app._has_native_tasks:
+    if not app._front_end.has_native_tasks:
         return
     try:
         (job,) = app.transport.get([job_id])

@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from taskmq.context import CoroutineContext
     from taskmq.injection import Injection
 
-    from .dual_task import Interrupter
+    from .attempts import Interrupter
 
 __all__ = ["await_injected", "call_injected"]
 

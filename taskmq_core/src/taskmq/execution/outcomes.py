@@ -1,6 +1,6 @@
 """Turn a task's result or exception into a settlement.
 
-The hooks `on_success`, `on_failure`, `on_retry` and `on_lost` are called here.
+The hooks `on_success`, `on_failure`, `on_retry` and `on_lost` are chosen here.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ from taskmq.errors import (
 )
 from taskmq.model.deliveries import UNDECRYPTABLE, ParkWithoutKey, ReleaseInPlace
 from taskmq.model.failures import describe, forget_frames, text_of
+from taskmq.model.ordered_children import as_children
 from taskmq.model.unstarted_results import LAZY_TYPES, refuse_unstarted
 from taskmq.records import Failure
 from taskmq.retry import DEFAULT_RETRY, Retry, policy_of_job
@@ -49,6 +50,7 @@ from taskmq.transport import (
     Settlement,
 )
 
+from .task_hooks import call_hook
 from .task_mistakes import warn_of_called_policy, warn_of_unused_ending
 
 if TYPE_CHECKING:
@@ -62,7 +64,6 @@ __all__ = [
     "OUTAGE_DELAY",
     "Killed",
     "OutcomeResolver",
-    "call_delayed_hooks",
     "call_hook",
     "reported_error",
     "state_after",
@@ -104,7 +105,7 @@ class OutcomeResolver:
         context: TaskContext,
     ) -> Settlement:
         """The settlement of a task that returned a value, an extension or a replacement."""
-        if context.intended_ending is not None and self._app.explains_mistakes:
+        if context.intended_ending is not None and self._app._front_end.explains_mistakes:
             warn_of_unused_ending(context, () if isinstance(result, ControlSignal) else (result,))
         try:
             if type(result) in LAZY_TYPES:
@@ -243,7 +244,7 @@ class OutcomeResolver:
         task: Task[..., Any],
         context: TaskContext,
     ) -> Settlement:
-        if type(error) is TypeError and self._app.explains_mistakes:
+        if type(error) is TypeError and self._app._front_end.explains_mistakes:
             warn_of_called_policy(task.name, error)
         policy = _retry_of(task, envelope)
         if isinstance(error, HardTimeLimit) and not self._app.config.retry_hard_timeouts:
@@ -281,7 +282,7 @@ class OutcomeResolver:
         return replace(settlement, has_called_hook=True), JobState.FAILED
 
     def _failure_of(self, error: BaseException, context: TaskContext) -> Failure:
-        failure = self._app.failure_of(error, context.envelope)
+        failure = self._app._front_end.failure_of(error, context.envelope)
         if not (context.failures_read or context.delivery.losses):
             return failure
         from .run_secrets import without_other_secrets  # most jobs never need it
@@ -292,8 +293,6 @@ class OutcomeResolver:
         """Seal the jobs that a task adds to its workflow. Raises `EncodeError` and
         `PayloadUnavailable`. Queue capacity is ignored: a worker that waited for room could
         deadlock."""
-        from taskmq.model.ordered_children import as_children  # most jobs add none
-
         app = self._app
         pending = added.pending or app.middleware.pending(app.before_submit(added.calls))
         try:
@@ -327,8 +326,8 @@ class OutcomeResolver:
             if type(result.data) is not bytes or not _is_codec_name(result.codec):
                 raise EncodeError("a Payload needs the name of a codec, and bytes")
             return result
-        if self._app.eager_result_codec is not None and self._app.is_eager:
-            return self._codecs.encode(result, self._app.eager_result_codec)
+        if self._app._front_end.eager_result_codec is not None and self._app.is_eager:
+            return self._codecs.encode(result, self._app._front_end.eager_result_codec)
         if (check := task._taskmq_spec.result_check) is None:
             return self._codecs.encode(result, envelope.codec)
         # The job has run, so a result of the wrong type is stored all the same.
@@ -355,31 +354,6 @@ def reported_error(run: Run, settlement: Settlement) -> BaseException | None:
     if run.error is None and isinstance(settlement, DeadLetter):  # its result was refused
         return EncodeError(settlement.failure.message)
     return run.error
-
-
-def call_delayed_hooks(run: Run) -> None:
-    """Call the hooks that have waited for the outcome to be published."""
-    hooks, run.context.delayed_hooks = run.context.delayed_hooks, None
-    for hook, value in hooks or ():
-        call_hook(run.task, hook, run.context, value)
-
-
-def call_hook(task: Task[..., Any], hook: str, context: TaskContext, value: Any) -> None:
-    if hook not in task._taskmq_spec.hooks:
-        return
-    if context.delayed_hooks is not None:
-        context.delayed_hooks.append((hook, value))
-        return
-    if hook == "after_return":  # A converted app's middleware may have called it.
-        if context.has_called_after_return:
-            return
-        context.has_called_after_return = True
-    try:
-        context.call_with_variables(getattr(task, hook), context, value)
-    except KeyboardInterrupt:
-        raise
-    except BaseException:  # a control signal or SystemExit has no meaning any more at this point
-        logger.exception("%s of task %s failed (job %s)", hook, task.name, context.id)
 
 
 def state_after(settlement: Settlement) -> JobState:

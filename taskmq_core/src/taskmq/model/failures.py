@@ -13,6 +13,7 @@ MAX_TRACEBACK = 64 * 1024
 MAX_MESSAGE = 16 * 1024
 MAX_ARGUMENT = 1000
 MAX_ARGUMENTS = 100
+CALLERS = "taskmq.execution.callers"
 
 
 def describe(error: BaseException) -> Failure:
@@ -68,8 +69,10 @@ def text_of(value: object) -> str:
 
 def _traceback(error: BaseException) -> str:
     frames = error.__traceback__
-    # Omit the frame that caught the exception.
+    # Omit the frame that caught the exception, and those between it and the task.
     inner = (frames.tb_next if frames else None) or frames
+    while inner and inner.tb_next and inner.tb_frame.f_globals.get("__name__") == CALLERS:
+        inner = inner.tb_next
     try:
         return "".join(traceback.format_exception(type(error), error, inner))
     except Exception:  # reading an attribute of the exception failed

@@ -35,6 +35,7 @@ from taskmq.execution.executor import (
     internal_error_outcome,
     runs_on_loop,
 )
+from taskmq.execution.frameworks import pool_loop
 from taskmq.support.renewing_executor import RenewingExecutor
 from taskmq.transport import Delivery
 
@@ -228,7 +229,7 @@ class AsyncioPool(InProcess):
         spent = 0.0
         job: Attempt | Delivery | None = first or self._next()
         while job is not None:
-            variables = Context()
+            variables = self._new_context()
             step = variables.run(self._begin, job, canceller)
             if isinstance(step, Outcome):
                 self._done(step)
@@ -264,13 +265,10 @@ class AsyncioPool(InProcess):
             if isinstance(admitted, Outcome):
                 return admitted
             attempt = admitted
-        if attempt.task._taskmq_spec.is_async:
-            coroutine = self._executor.run_async(attempt, canceller)
-        elif runs_on_loop(task := attempt.task):
-            coroutine = task.around_attempt(self._executor.run_async(attempt, canceller))
-        else:
-            self._threads.run(partial(self._run_sync, attempt))
+        if not runs_on_loop(attempt.task):
+            self._run_plain(partial(self._run_sync, attempt))
             return None
+        coroutine = self._executor.run_async(attempt, canceller)
         try:
             return attempt.delivery, coroutine, coroutine.send(None)
         except StopIteration as end:
@@ -360,14 +358,24 @@ class AsyncioPool(InProcess):
         if isinstance(attempt, Outcome):
             self._done(attempt)
             self._free_slot()
-        elif attempt.task._taskmq_spec.is_async or runs_on_loop(attempt.task):
+        elif runs_on_loop(attempt.task):
             self._start_runner(attempt)
         else:
-            self._threads.run(partial(self._run_sync, attempt))
+            self._run_plain(partial(self._run_sync, attempt))
+
+    def _new_context(self) -> Context:
+        """The context variables with which a job starts."""
+        return Context()
+
+    def _run_plain(self, job: Callable[[], None]) -> None:
+        """Give a plain job a thread."""
+        self._threads.run(job)
 
     def _run_sync(self, attempt: Attempt) -> None:
+        variables = self._new_context()
+        variables.run(pool_loop.set, self._loop)
         try:
-            outcome = Context().run(self._executor.run, attempt)
+            outcome = variables.run(self._executor.run, attempt)
         except BaseException as error:  # do not let an interrupt end this thread
             outcome = internal_error_outcome(attempt.delivery, error)
         self._done(outcome)

@@ -10,7 +10,14 @@ from contextlib import AbstractAsyncContextManager
 from contextvars import Context, copy_context
 from typing import Any, Generic, TypeVar
 
-__all__ = ["ContextOnLoop", "LoopThread", "can_wait_for", "run_coroutine"]
+__all__ = [
+    "ContextOnLoop",
+    "LoopThread",
+    "can_wait_for",
+    "captured",
+    "run_coroutine",
+    "running_loop",
+]
 
 T = TypeVar("T")
 
@@ -86,7 +93,7 @@ class ContextOnLoop(Generic[T]):
                 self.exited.set_exception(raised)
 
 
-def _running_loop() -> asyncio.AbstractEventLoop | None:
+def running_loop() -> asyncio.AbstractEventLoop | None:
     """The loop of this thread, if a task of it is running. Greenlets share their thread's loop."""
     try:
         loop = asyncio.get_running_loop()
@@ -97,20 +104,25 @@ def _running_loop() -> asyncio.AbstractEventLoop | None:
 
 def can_wait_for(loop: asyncio.AbstractEventLoop) -> bool:
     """Whether this thread can block on ``loop`` without a deadlock."""
-    return loop.is_running() and loop is not _running_loop()
+    return loop.is_running() and loop is not running_loop()
 
 
-def run_coroutine(coroutine: Coroutine[Any, Any, T], loop: asyncio.AbstractEventLoop | None) -> T:
-    """Run a coroutine to its end: on ``loop`` if this thread can wait for it, else on a new one."""
+def run_coroutine(
+    coroutine: Coroutine[Any, Any, T],
+    loop: asyncio.AbstractEventLoop | None,
+    run_new: Callable[[Coroutine[Any, Any, T]], T] = asyncio.run,
+) -> T:
+    """Run a coroutine to its end: on ``loop`` if this thread can wait for it, else on a new one.
+    ``run_new`` starts that loop in a thread that has none."""
     if loop is not None and can_wait_for(loop):
-        return asyncio.run_coroutine_threadsafe(_captured(coroutine), loop).result()()
-    if _running_loop() is None:
-        return asyncio.run(coroutine)
+        return asyncio.run_coroutine_threadsafe(captured(coroutine), loop).result()()
+    if running_loop() is None:
+        return run_new(coroutine)
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(copy_context().run, asyncio.run, coroutine).result()
 
 
-async def _captured(coroutine: Coroutine[Any, Any, T]) -> Callable[[], T]:
+async def captured(coroutine: Coroutine[Any, Any, T]) -> Callable[[], T]:
     """Keep the coroutine's exception away from the loop, which ``SystemExit`` would stop."""
     outcome: Future[T] = Future()
     try:

@@ -11,13 +11,15 @@ a private store and a fake clock.
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import threading
 import time
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict
+from functools import partial
 from typing import Any, Literal
 
 from taskmq.app import App
@@ -26,7 +28,9 @@ from taskmq.config import Config
 from taskmq.durations import Duration
 from taskmq.errors import ConfigError, UnknownTask
 from taskmq.execution.eager import EagerRunner, SkippingClock
+from taskmq.execution.frameworks import DEFAULT, framework_of
 from taskmq.records import JobFilter, JobRecord
+from taskmq.support.event_loops import running_loop
 from taskmq.support.units import to_seconds
 from taskmq.tasks import Task
 from taskmq.transport import Reservation, Transport
@@ -36,11 +40,14 @@ from taskmq.worker import Worker, WorkerReport
 from .clock import FakeClock, fake_clock_of
 from .crash import CrashingTransport, CrashPoints, WorkerCrashed
 from .faults import FaultyTransport, Plan
+from .loop_worker import LoopOfTest, in_new_thread, wait_for
 
 __all__ = ["CrashAt", "WorkerDriver", "eager", "isolated", "set_eager", "worker_for"]
 
 CrashAt = Mapping["str | Task[..., Any]", "int | Collection[int]"]
 """The delivery numbers that crash the worker, by task: ``{"flaky": 2}``, ``{flaky: (1, 2)}``."""
+
+Work = Callable[[LoopOfTest | None], WorkerReport]
 
 WORKER_NUMBERS = itertools.count(1)
 MAX_LISTED_JOBS = 1_000_000
@@ -50,7 +57,7 @@ MAX_LISTED_JOBS = 1_000_000
 def worker_for(
     app: App,
     *,
-    pool: Literal["solo", "threads", "asyncio"] = "solo",
+    pool: Literal["solo", "threads", "asyncio"] | None = None,
     concurrency: int | None = None,
     crash_at: CrashAt | None = None,
     fail_at: CrashAt | None = None,
@@ -58,8 +65,9 @@ def worker_for(
 ) -> Iterator[WorkerDriver]:
     """Create a test worker on the app's store. It runs jobs only when asked to.
 
-    With the ``solo`` pool, tasks run one at a time in the test's own thread, so breakpoints work
-    and the order is deterministic. ``concurrency`` defaults to the app's.
+    By default, plain tasks run one at a time in the test's own thread, so breakpoints work and the
+    order is deterministic. If the app has ``async def`` tasks, they run concurrently on an event
+    loop, as in a real worker. ``concurrency`` defaults to the app's.
 
     ``crash_at={"flaky": 2}`` crashes the worker after the second run of a ``flaky`` job, before it
     is settled. The next worker gets the job once its lease expires. ``fail_at`` is an alias.
@@ -73,7 +81,7 @@ def worker_for(
     """
     app.load()
     config = app.config.replace(
-        pool=pool,
+        pool=pool or "solo",
         concurrency=concurrency or app.config.concurrency,
         # These pools cannot enforce hard limits, and tests do not need them.
         unsupported_limits="warn",
@@ -81,7 +89,7 @@ def worker_for(
     points = _crash_points(app, {**(fail_at or {}), **(crash_at or {})})
     if points:
         config = config.replace(prefetch=config.concurrency)  # so that a crash loses few other jobs
-    yield WorkerDriver(app, config, points, faults)
+    yield WorkerDriver(app, config, points, faults, chooses_pool=pool is None)
 
 
 class WorkerDriver:
@@ -90,8 +98,17 @@ class WorkerDriver:
     ``crashes`` counts the crashes so far.
     """
 
-    def __init__(self, app: App, config: Config, points: CrashPoints, faults: Plan | None) -> None:
+    def __init__(
+        self,
+        app: App,
+        config: Config,
+        points: CrashPoints,
+        faults: Plan | None,
+        *,
+        chooses_pool: bool = False,
+    ) -> None:
         self.crashes = 0
+        self._chooses_pool = chooses_pool
         self._app = app
         self._config = config
         self._points = points
@@ -104,11 +121,19 @@ class WorkerDriver:
         clock, jobs due within ``timeout`` seconds are. A fake clock moves only by `advance`.
         Raises ``TimeoutError`` if jobs are still running after ``timeout`` seconds.
         """
+        return self._drive(partial(self._run_until_idle, timeout))
+
+    async def arun_until_idle(self, timeout: Duration | None = None) -> WorkerReport:
+        """`run_until_idle` for an async test. Async tasks run on the test's event loop, so they can
+        use its clients and connections."""
+        return await self._adrive(partial(self._run_until_idle, timeout))
+
+    def _run_until_idle(self, timeout: Duration | None, loop: LoopOfTest | None) -> WorkerReport:
         timeout = to_seconds("timeout", timeout)
         deadline = None if timeout is None else time.monotonic() + timeout
         reports: list[WorkerReport] = []
         while True:
-            reports.append(self._run_worker(deadline))
+            reports.append(self._run_worker(deadline, loop))
             if self._is_anything_ready() or self._wait_until_due(deadline):
                 continue
             if not self._is_anything_ready():  # a job may have come due between the two checks
@@ -120,6 +145,13 @@ class WorkerDriver:
         This includes retries that become due within ``seconds``. Raises ``TypeError`` if the
         app's clock is not a `FakeClock`.
         """
+        return self._drive(partial(self._advance, seconds))
+
+    async def aadvance(self, seconds: Duration) -> WorkerReport:
+        """`advance` for an async test, like `arun_until_idle`."""
+        return await self._adrive(partial(self._advance, seconds))
+
+    def _advance(self, seconds: Duration, loop: LoopOfTest | None) -> WorkerReport:
         clock = fake_clock_of(self._app.clock)
         if clock is None:
             raise TypeError(
@@ -128,12 +160,12 @@ class WorkerDriver:
                 "isolated(app) or freeze_time()"
             )
         end = clock.now() + to_seconds("seconds", seconds)
-        reports = [self.run_until_idle()]
+        reports = [self._run_until_idle(None, loop)]
         while (due := self._next_due_at()) is not None and due <= end:
             clock.advance(max(0.0, due - clock.now()))
-            reports.append(self.run_until_idle())
+            reports.append(self._run_until_idle(None, loop))
         clock.advance(max(0.0, end - clock.now()))
-        reports.append(self.run_until_idle())
+        reports.append(self._run_until_idle(None, loop))
         return _sum(reports)
 
     @property
@@ -148,14 +180,34 @@ class WorkerDriver:
 
     # -- one worker ----------------------------------------------------------------------------
 
-    def _run_worker(self, deadline: float | None) -> WorkerReport:
+    def _drive(self, work: Work) -> WorkerReport:
+        # A framework such as Django cannot run plain jobs in the thread of an async test.
+        leaves_thread = running_loop() is not None and framework_of(self._app) is not DEFAULT
+        if self._chooses_pool and (leaves_thread or self._has_async_tasks()):
+            return wait_for(self._adrive(work), self._app)
+        return work(None)
+
+    async def _adrive(self, work: Work) -> WorkerReport:
+        """Do the work beside the running loop."""
+        loop = await LoopOfTest.current(self._app)
+        if self._config.pool == "asyncio" or (self._chooses_pool and self._has_async_tasks()):
+            return await asyncio.wrap_future(in_new_thread(partial(work, loop)))
+        if loop.in_thread is not None:
+            report: WorkerReport = await loop.in_thread(partial(work, None))
+            return report
+        return await asyncio.wrap_future(in_new_thread(partial(loop.variables.run, work, None)))
+
+    def _has_async_tasks(self) -> bool:
+        return any(task._taskmq_spec.is_async for task in self._app.tasks)
+
+    def _run_worker(self, deadline: float | None, loop: LoopOfTest | None) -> WorkerReport:
         left = None if deadline is None else max(0.0, deadline - time.monotonic())
         with _transport_of(self._app, self._wrapped_transport()):
-            worker = Worker(
+            worker = (Worker if loop is None else loop.worker_class())(
                 self._app,
                 queues=sorted(self._queues()),
                 name=f"test-worker-{next(WORKER_NUMBERS)}",
-                config=self._config,
+                config=self._config if loop is None else self._config.replace(pool="asyncio"),
             )
             try:
                 return worker.run_until_idle(left)

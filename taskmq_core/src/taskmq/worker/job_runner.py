@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import TYPE_CHECKING
 
 from taskmq.app import App
 from taskmq.batching import batch_policy_of
 from taskmq.config import Config
 from taskmq.errors import ConfigError
+from taskmq.execution.batches import BatchExecutor
 from taskmq.execution.dedup import Dedup
 from taskmq.execution.executor import Executor
+from taskmq.execution.unsuitable_tasks import unsuitable_tasks
 from taskmq.hooks import WorkerHook
 from taskmq.pools import Pool, RunningJob, Setting
 from taskmq.pools.green import GreenPool
@@ -47,6 +49,7 @@ class JobRunner:
         config: Config,
         *,
         name: str,
+        queues: Collection[str],
         inbox: Inbox,
         hooks: Sequence[WorkerHook],
         extend: Callable[[Delivery], bool],
@@ -56,11 +59,7 @@ class JobRunner:
         self._app, self._hooks = app, hooks
         self.dedup = Dedup(app, lease=config.lease)
         self.has_batches = any(map(batch_policy_of, app.tasks))
-        executor = Executor
-        if self.has_batches:
-            from taskmq.execution.batches import BatchExecutor  # imported only if needed
-
-            executor = BatchExecutor
+        executor = BatchExecutor if self.has_batches else Executor
         self.executor = executor(app, worker=name, extend=extend, dedup=self.dedup)
         self.executor.is_stopping = lambda: inbox.stop
         self.executor.loop_time_left = lambda: inbox.limit_loops(
@@ -80,7 +79,7 @@ class JobRunner:
             )
         for hook in hooks:
             hook.validate(app)
-        self._check_tasks(config)
+        self._check_tasks(config, queues)
         self.lifespans = Lifespans(app, () if self.pool.has_children else hooks)
         remote = self.pool.remote
         self.running: Mapping[str, RunningJob] = self.executor.running if remote is None else remote
@@ -93,7 +92,9 @@ class JobRunner:
     @property
     def terminates_jobs(self) -> bool:
         """Whether ``terminate`` does more in this pool than a plain revocation."""
-        ends_coroutines = self.pool.runs_coroutines and not self._app.interrupts_coroutines
+        ends_coroutines = (
+            self.pool.runs_coroutines and not self._app._front_end.interrupts_coroutines
+        )
         return self.controls_slots or ends_coroutines
 
     def prepare(self) -> None:
@@ -120,34 +121,29 @@ class JobRunner:
             except Exception:
                 logger.exception("%s of the worker hook failed", name)
 
-    def _check_tasks(self, config: Config) -> None:
-        """Raise `ConfigError` if the pool cannot run a task or enforce its limit."""
-        app, pool, unlimited = self._app, self.pool, []
-        shared = app.transport.capabilities.shared
+    def _check_tasks(self, config: Config, queues: Collection[str]) -> None:
+        """Raise `ConfigError` if the pool cannot run a task of these queues, or enforce its limit.
+        Jobs of the other tasks that it cannot run are parked if they arrive."""
+        app, pool = self._app, self.pool
         for task in app.tasks:
-            if task._taskmq_spec.injection is not None:
-                task._taskmq_spec.injection.check_supplied()
-            if task._taskmq_spec.is_async and not pool.runs_coroutines:
-                raise ConfigError(
-                    f"task {task.name!r} is async def, which the {config.pool} pool cannot run: "
-                    "use pool='asyncio', or make it a plain function (asyncio.run inside it works)"
-                )
-            if task.policy.dedup is not None and pool.has_children and not shared:
-                raise ConfigError(
-                    f"task {task.name!r} has a dedup key, and the store {app.store_name} "
-                    f"is local to one process: children of the {config.pool} pool cannot reach it"
-                    " (use another store, e.g. sqlite:///jobs.db, or pool='threads')"
-                )
-            if task.policy.hard_timeout is not None and not self.controls_slots:
-                unlimited.append(task)
+            if (injection := task._taskmq_spec.injection) is not None:
+                injection.check_supplied()
+        refusals = unsuitable_tasks(
+            app,
+            config.pool,
+            runs_coroutines=pool.runs_coroutines,
+            reaches_store=app.transport.capabilities.shared or not pool.has_children,
+            refuses_hard_limits=not self.controls_slots and config.unsupported_limits == "refuse",
+        )
+        self.executor.refuse(refusals)
+        for name, refusal in refusals.items():
+            if app.routing.usual_queue(app.tasks[name], app.config.default_queue) in queues:
+                raise ConfigError(refusal.text)
+        if self.controls_slots or config.unsupported_limits == "refuse":
+            return
+        unlimited = [task for task in app.tasks if task.policy.hard_timeout is not None]
         if not unlimited:
             return
-        if config.unsupported_limits == "refuse":
-            raise ConfigError(
-                f"task {unlimited[0].name!r} has a hard_timeout, and the {config.pool} "
-                "pool cannot kill jobs: use"
-                " pool='processes', or unsupported_limits='warn' to go without the limit"
-            )
         names = ", ".join(repr(task.name) for task in unlimited)
         logger.warning(
             "hard_timeout has NO EFFECT in the %s pool, which cannot kill jobs: "

@@ -19,7 +19,7 @@ from taskmq.errors import ConfigError
 from taskmq.events import WorkerStarted, WorkerStopped
 from taskmq.hooks import RUN_HOOKS, WorkerHook, hooks_of
 from taskmq.model.limits import Rate, check_rate, rate_of
-from taskmq.pools import RunningJob
+from taskmq.pools import Pool, RunningJob, Setting, make_pool
 from taskmq.pools.base import ReportsLater, Suspendable
 from taskmq.support.stall_detection import STUCK_AFTER
 from taskmq.support.units import to_seconds
@@ -360,6 +360,7 @@ class Worker:
             most_taken=max((hook.most_taken for hook in self._hooks_that_take), default=0),
             hooks=self._hooks(),
             stuck_after=self._stuck_after,
+            pools=self._make_pool,
         )
         self._session = session
         self.started_at, began = self.app.clock.now(), time.monotonic()
@@ -386,6 +387,9 @@ class Worker:
         )
         self._report_stop(report)
         return report
+
+    def _make_pool(self, kind: str, slots: int, setting: Setting) -> Pool:
+        return make_pool(kind, slots, setting)
 
     def _announce(self, session: Session) -> None:
         for queue in self.queues:

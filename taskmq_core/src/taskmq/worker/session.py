@@ -106,6 +106,7 @@ class Session:
             app,
             config,
             name=name,
+            queues=tuple(queues),
             inbox=inbox,
             hooks=hooks,
             extend=self._extend,

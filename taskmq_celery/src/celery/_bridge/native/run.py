@@ -16,7 +16,7 @@ from taskmq import ConfigError, JobState, Task
 from taskmq.call import Extension, Replacement
 from taskmq.context import active_context
 from taskmq.errors import RejectJob, RetryJob
-from taskmq.execution.outcomes import call_hook
+from taskmq.execution.task_hooks import call_hook, call_in_thread
 from taskmq.execution.task_mistakes import warn_of_unused_ending
 from taskmq.middleware import Run
 from taskmq.model.unstarted_results import LAZY_TYPES, refuse_unstarted
@@ -78,7 +78,8 @@ class NativeRun:
         context = CeleryContext(task.app, celery_task, job)
         token = active_context.set(context)
         try:
-            task.before_start(context)
+            if "before_start" in task._taskmq_spec.hooks:
+                call_in_thread(task.before_start, context)
             with checking_steps():
                 result = self._call(context, *decode_arguments(task, args, kwargs))
         except exceptions.TaskPredicate:

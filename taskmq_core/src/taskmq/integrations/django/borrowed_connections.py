@@ -229,6 +229,7 @@ class BorrowedConnections:
     def close(self) -> None:
         for loan in self._thread.loans or ():
             _logging_errors(loan.end)
+        self._thread.loans = None
         for connection in used_connections():
             _logging_errors(connection.close)
         for pool in list(self._pools.values()):

@@ -10,14 +10,14 @@ from typing import Any
 from django.conf import settings
 
 from taskmq.app import App
-from taskmq.execution.dual_task import DualTask
-from taskmq.execution.outcomes import call_hook
+from taskmq.execution.task_hooks import call_hook
 from taskmq.hooks import WorkerHook
 from taskmq.middleware import Middleware, Run
 from taskmq.states import JobState
 from taskmq.support.renewing_executor import renewals
 from taskmq.transactions.django_connections import used_connections
 
+from .framework import DjangoFramework, async_scope
 from .job_scope import JobScope, borrowed
 
 __all__ = ["ClosingConnections", "manage_connections"]
@@ -34,6 +34,7 @@ def manage_connections(app: App) -> None:
         upkeep = _Connections()
         app.add_middleware(upkeep)
         app.add_hook(upkeep)
+        app.add_hook(DjangoFramework())
         renewals.add(_close_old)
 
 
@@ -60,8 +61,8 @@ class _Connections(Middleware, WorkerHook):
             _close_old()
 
     def around_async_run(self, run: Run) -> AbstractAsyncContextManager[None]:
-        app, has_own_scope = run.context.app, isinstance(run.task, DualTask)
-        return nullcontext() if app.is_eager or has_own_scope else JobScope(app)
+        has_own_scope = run.task._taskmq_spec.on_loop is not None
+        return nullcontext() if has_own_scope else async_scope(run.context.app)
 
     def on_start(self, worker: object) -> None:
         """Close what importing the tasks has opened, before children are forked."""

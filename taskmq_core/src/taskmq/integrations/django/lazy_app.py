@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Any, TypeVar
 
 import django
+from asgiref.sync import sync_to_async
 from django.apps import apps
 from django.conf import settings
 from django.core.checks import run_checks
@@ -167,6 +168,12 @@ class DjangoApp(LazyApp):
             if connection is None:
                 return self._submit_after_commit(calls, transactions)
         return super().submit_many(calls, connection=connection)
+
+    async def asubmit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
+        if self.is_eager and connection is None:  # The job needs the caller's connections.
+            result: Result[R] = await sync_to_async(self.submit)(call)
+            return result
+        return await super().asubmit(call, connection=connection)
 
     def _submit_after_commit(
         self, calls: Sequence[Call[R]], transactions: Sequence[Any]

@@ -6,19 +6,18 @@ import asyncio
 import inspect
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from asgiref.sync import async_to_sync, sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 from django.tasks import TaskContext as DjangoContext
 
-from taskmq.context import CoroutineContext, TaskContext, current_task
+from taskmq.context import TaskContext, current_task
 from taskmq.errors import SoftTimeLimit
-from taskmq.execution.dual_task import DualTask, Interrupter
 from taskmq.model.failures import describe
 from taskmq.model.policy import TaskPolicy
 from taskmq.support.to_thread import in_thread
-from taskmq.tasks import task_name
+from taskmq.tasks import FunctionTask, task_name
 
 from .job_scope import JobScope
 from .task_calls import CallBuilder, normalized
@@ -32,13 +31,10 @@ from .task_results import (
 )
 from .task_signals import FINISHED, STARTED
 
-if TYPE_CHECKING:
-    from taskmq.execution.executor import Outcome
-
 __all__ = ["TaskAdapter"]
 
 
-class TaskAdapter(DualTask):
+class TaskAdapter(FunctionTask[..., Any]):
     """The taskmq task for ``definition``, a Django task.
 
     The asyncio pool awaits an ``async def`` function; other pools start an event loop for it. A
@@ -57,7 +53,8 @@ class TaskAdapter(DualTask):
         self.__doc__ = definition.func.__doc__
         function = definition.func
         self._taskmq_change(
-            described=partial(function, None) if definition.takes_context else function
+            described=partial(function, None) if definition.takes_context else function,
+            on_loop=_AsyncForm(self) if self.is_awaitable else None,
         )
 
     def _run(self, /, *args: Any, **kwargs: Any) -> Any:
@@ -75,41 +72,6 @@ class TaskAdapter(DualTask):
             mark_successful(result, value, context.clock.now())
             FINISHED.send(result)
         return request.with_value(value)
-
-    async def around_attempt(self, attempt: Awaitable[Outcome]) -> Outcome:
-        """The receivers and the task's ``sync_to_async`` share a thread, also after a failure."""
-        async with JobScope(self.app):
-            return await attempt
-
-    async def arun(
-        self, context: CoroutineContext, interrupter: Interrupter, /, *args: Any, **kwargs: Any
-    ) -> Any:
-        """The timeout covers only the function, so that a slow receiver cannot fail the job."""
-        request, result = request_of(context.headers, args, kwargs), None
-        if self.definition.takes_context or STARTED.is_observed():
-            result = await self._aresult(request, context)
-            await STARTED.asend(result)
-        interrupter.hold(context)
-        try:
-            value = await self._bound(request, result)()
-        finally:
-            interrupter.release()
-        try:
-            value = normalized(value)
-        except SynchronousOnlyOperation:  # a lazy value that runs a query
-            value = await sync_to_async(normalized)(value)
-        if result is not None or FINISHED.is_observed():
-            result = result or await self._aresult(request, context)
-            mark_successful(result, value, context.clock.now())
-            await FINISHED.asend(result)
-        return request.with_value(value)
-
-    async def call_hooks(self, context: TaskContext, hooks: Callable[[], None]) -> None:
-        # Only ``sync_to_async`` can carry the values of an asgiref ``Local`` to another thread.
-        saved, context.variables = context.variables, None
-        for variable, value in (saved or {}).items():
-            variable.set(value)
-        await sync_to_async(hooks)()
 
     def on_failure(self, ctx: TaskContext, error: BaseException) -> None:
         """Send ``task_finished`` after the last attempt, also after a timeout or a crash."""
@@ -129,9 +91,47 @@ class TaskAdapter(DualTask):
     def _result(self, request: Request, context: TaskContext) -> Any:
         return running_result(self.definition, request, context, previous_record(context))
 
-    async def _aresult(self, request: Request, context: TaskContext) -> Any:
+
+class _AsyncForm:
+    """The `LoopForm` of a task whose function is ``async def``."""
+
+    def __init__(self, task: TaskAdapter) -> None:
+        self._task = task
+
+    def around_attempt(self) -> JobScope:
+        """The receivers and the task's ``sync_to_async`` share a thread, also after a failure."""
+        return JobScope(self._task.app)
+
+    async def run(
+        self, interruptible: Callable[[Awaitable[Any]], Awaitable[Any]], /, *args: Any, **kw: Any
+    ) -> Any:
+        """The timeout covers only the function, so that a slow receiver cannot fail the job."""
+        context = current_task()
+        request, result = request_of(context.headers, args, kw), None
+        if self._task.definition.takes_context or STARTED.is_observed():
+            result = await self._result(request, context)
+            await STARTED.asend(result)
+        value = await interruptible(self._task._bound(request, result)())
+        try:
+            value = normalized(value)
+        except SynchronousOnlyOperation:  # a lazy value that runs a query
+            value = await sync_to_async(normalized)(value)
+        if result is not None or FINISHED.is_observed():
+            result = result or await self._result(request, context)
+            mark_successful(result, value, context.clock.now())
+            await FINISHED.asend(result)
+        return request.with_value(value)
+
+    async def call_hook(self, context: TaskContext, hook: Callable[[], object]) -> None:
+        # Only ``sync_to_async`` can carry the values of an asgiref ``Local`` to another thread.
+        saved, context.variables = context.variables, None
+        for variable, value in (saved or {}).items():
+            variable.set(value)
+        await sync_to_async(hook)()
+
+    async def _result(self, request: Request, context: TaskContext) -> Any:
         record = await in_thread(previous_record, context) if context.deliveries > 1 else None
-        return running_result(self.definition, request, context, record)
+        return running_result(self._task.definition, request, context, record)
 
 
 async def _until_deadline(call: Callable[[], Awaitable[Any]], context: TaskContext) -> Any:

@@ -29,6 +29,7 @@ from taskmq.events import Event, JobStarted
 from taskmq.execution.batches import BatchOutcome, executor_class
 from taskmq.execution.dedup import Dedup
 from taskmq.execution.executor import Executor, run_one
+from taskmq.execution.unsuitable_tasks import unsuitable_tasks
 from taskmq.model.deliveries import batch_of
 from taskmq.model.job_logs import LogLine
 from taskmq.pools.forking import reset_signals_in_forks
@@ -159,6 +160,15 @@ class Child:
             extend=self._still_held,
             interrupt=self._soft_limit,
             dedup=Dedup(app, lease=settings.config.lease, closes=False),
+        )
+        self._executor.refuse(
+            unsuitable_tasks(
+                app,
+                settings.config.pool,
+                runs_coroutines=False,
+                reaches_store=settings.shared,
+                refuses_hard_limits=False,
+            )
         )
         process_jobs[self] = self._executor.running
         self._is_stopping = False

@@ -35,7 +35,7 @@ class OverrunWatch:
         task, envelope = self._app.tasks.find(context.task), context.envelope
         if task is None or task._taskmq_spec.is_async or context.has_read_deadline:
             return
-        if isinstance(context, CoroutineContext):  # a `DualTask`, which the pool cancels
+        if isinstance(context, CoroutineContext):  # its async form, which the pool cancels
             return
         name = "hard_timeout" if envelope.timeout is None else "timeout"
         limit = envelope.timeout or envelope.hard_timeout

@@ -1,0 +1,241 @@
+"""Decide whether a delivery can run here: decode it, check it, and claim its dedup key.
+
+A delivery that cannot run gets its outcome here. It is dropped, deferred or parked.
+"""
+
+from __future__ import annotations
+
+import logging
+import sys
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
+
+from taskmq.envelope import Envelope, load
+from taskmq.errors import (
+    ConfigError,
+    DecodeError,
+    DecryptionError,
+    MalformedEnvelope,
+    PayloadLost,
+    PayloadUnavailable,
+    StoreFull,
+    TransportError,
+    TransportUnavailable,
+    UnknownTask,
+    UnsupportedVersion,
+)
+from taskmq.events import (
+    JobDeferred,
+)
+from taskmq.model.deliveries import UNDECRYPTABLE
+from taskmq.model.dependency_inputs import inject, require_decrypted
+from taskmq.model.documents import job_kind
+from taskmq.model.failures import describe
+from taskmq.model.options import FROM_READY
+from taskmq.model.payload_references import OFFLOADED
+from taskmq.tasks import Task
+from taskmq.transport import (
+    Ack,
+    DeadLetter,
+    Defer,
+    Delivery,
+    Expire,
+)
+
+from .attempts import Attempt, Outcome
+from .dedup import Dedup, skipped
+from .job_events import JobEvents
+from .merged_expiry import with_stored_expiry
+from .outcomes import OUTAGE_DELAY
+from .ready_times import before_first_run
+from .unsuitable_tasks import NEEDS_ASYNCIO, NEEDS_PROCESSES, NEEDS_STORE, Refusal
+
+if TYPE_CHECKING:
+    from taskmq.app import App
+
+__all__ = ["UNRUNNABLE", "Admission", "never_ran", "park_delay"]
+
+logger = logging.getLogger("taskmq.executor")
+
+UNRUNNABLE: dict[str, Exception] = {
+    "unsupported_version": UnsupportedVersion("no worker here reads envelopes of its version"),
+    "unknown_task": UnknownTask("no worker here has that task"),
+    "undecodable_arguments": DecodeError("no worker here could decode its arguments"),
+    UNDECRYPTABLE: DecryptionError("no worker here has its encryption key, or it is damaged"),
+    "arguments_do_not_fit": TypeError("its arguments fit the task of no worker here"),
+    NEEDS_ASYNCIO: ConfigError("its task is async def, and no worker here has the asyncio pool"),
+    NEEDS_PROCESSES: ConfigError("its task has a hard_timeout, which no worker here can enforce"),
+    NEEDS_STORE: ConfigError("its task has a dedup key, and no child here can reach the store"),
+}
+"""The reasons for parking a job, and the failure that is stored if it stays parked too long."""
+MIN_PARK_DELAY, MAX_PARK_DELAY = 1.0, 30.0
+PARK_DELAY_DIVISOR = 10
+
+
+class Admission:
+    """Checks the deliveries of one app for one worker. Thread-safe."""
+
+    def __init__(self, app: App, events: JobEvents, dedup: Dedup) -> None:
+        self.refusals: Mapping[str, Refusal] = {}
+        """The tasks that the worker's pool cannot run, by name. Their jobs are parked."""
+        self._app = app
+        self._events = events
+        self._dedup = dedup
+        self._clock = app.clock
+        self._find = app.tasks.find
+        self._codecs = app.codecs
+        self._emitter = app.emitter
+        self._middleware = app.middleware
+        self._park_ttl = app.config.park_ttl
+
+    def admit(self, delivery: Delivery) -> Attempt | Outcome:
+        """Decode and check a delivery. Return an `Attempt`, or the `Outcome` if it cannot run."""
+        if "sentry_sdk" in sys.modules:
+            self._app.detect_sentry()
+        try:
+            envelope = load(delivery.envelope)
+        except MalformedEnvelope as error:
+            self._events.dropped(delivery, "malformed")
+            return Outcome(DeadLetter(delivery, "malformed", describe(error)))
+        except UnsupportedVersion:
+            return self.park(delivery, "unsupported_version")
+        if envelope.unique is not None:
+            envelope = with_stored_expiry(self._app, envelope)
+        if envelope.expires_at is not None and self._has_expired(delivery, envelope.expires_at):
+            self._events.dropped(delivery, "expired", envelope)
+            return Outcome(Expire(delivery))
+        if (
+            envelope.after
+            and envelope.headers
+            and (outcome := self._check_times(delivery, envelope))
+        ):
+            return outcome
+        task = self._find(envelope.task) if self._app.foreign is None else self.task_of(envelope)
+        if task is None:
+            return self.park(delivery, "unknown_task", envelope)
+        if self.refusals and (refusal := self.refusals.get(task.name)) is not None:
+            if delivery.parked_at is None:
+                logger.warning("job %s is parked: %s", envelope.id, refusal.text)
+            return self.park(delivery, refusal.reason, envelope)
+        spec = task._taskmq_spec
+        try:
+            if envelope.codec == OFFLOADED:
+                envelope = self._app.fetch(envelope)
+            args: Sequence[Any]
+            args, kwargs = self._app.arguments_of(envelope)
+            if envelope.after:
+                require_decrypted(delivery)
+                args, kwargs = inject(delivery, envelope, self._codecs.decode, args, kwargs)
+            if spec.converter is not None:
+                args, kwargs = spec.converter(args, kwargs)
+            if spec.plain_converter is not None:
+                args, kwargs = spec.plain_converter(args, kwargs)
+            if spec.hooks or spec.injection or self._middleware.wraps_runs:
+                spec.check(args, kwargs)
+        except PayloadLost as error:
+            self._events.dropped(delivery, error.reason, envelope)
+            return Outcome(DeadLetter(delivery, error.reason, describe(error)))
+        except PayloadUnavailable as error:
+            return self._defer_for_outage(delivery, envelope, error)
+        except DecodeError as error:
+            if delivery.parked_at is None:
+                text = str(error)
+                if not isinstance(error, DecryptionError):
+                    text = self._app._masked(text, envelope, delivery, "error")
+                logger.warning("job %s of %s cannot run: %s", envelope.id, envelope.task, text)
+            if isinstance(error, DecryptionError):
+                return self.park(delivery, UNDECRYPTABLE, envelope)
+            return self.park(delivery, "undecodable_arguments", envelope)
+        except TypeError:
+            return self.park(delivery, "arguments_do_not_fit", envelope)
+        return Attempt(delivery, envelope, task, args, kwargs)
+
+    def _check_times(self, delivery: Delivery, envelope: Envelope) -> Outcome | None:
+        """The outcome of a job that has to wait after its dependencies, or has waited too long."""
+        if envelope.headers.keys().isdisjoint(FROM_READY.values()):
+            return None
+        try:
+            store = None if self._app.capabilities is None else self._app.transport
+            settlement = before_first_run(delivery, envelope, store, self._clock.now())
+        except TransportError as error:
+            return self._defer_for_outage(delivery, envelope, error)
+        if isinstance(settlement, Expire):
+            self._events.dropped(delivery, "expired", envelope)
+        return None if settlement is None else Outcome(settlement)
+
+    def _has_expired(self, delivery: Delivery, expires_at: float) -> bool:
+        """The store has removed the expiry of a job that has recorded a step."""
+        if self._clock.now() < expires_at:
+            return False
+        capabilities = self._app.capabilities
+        if capabilities is None or not capabilities.steps:
+            return True
+        try:
+            return not self._app.transport.documents(job_kind(delivery.job_id))
+        except TransportError:
+            return delivery.deliveries == 1
+
+    def task_of(self, envelope: Envelope) -> Task[..., Any] | None:
+        foreign = self._app.foreign
+        return (foreign and foreign.task_for(envelope)) or self._find(envelope.task)
+
+    def claim(self, delivery: Delivery, envelope: Envelope) -> Outcome | None:
+        """Claim the dedup key. Return the job's outcome if it must not run."""
+        try:
+            if self._dedup.claim(delivery, envelope):
+                return None
+        except (StoreFull, TransportUnavailable) as error:
+            return self._defer_for_outage(delivery, envelope, error)
+        except TransportError as error:
+            self._events.dropped(delivery, "dedup_unavailable", envelope)
+            return Outcome(DeadLetter(delivery, "dedup_unavailable", describe(error)))
+        key = self._app._masked(str(envelope.dedup), envelope, delivery)
+        logger.info("job %s skipped: dedup key %r is taken", delivery.job_id, key)
+        self._events.dropped(delivery, "duplicate", envelope)
+        return Outcome(Ack(delivery, skipped(envelope)))
+
+    def _defer_for_outage(
+        self, delivery: Delivery, envelope: Envelope, error: TransportError
+    ) -> Outcome:
+        """Defer a job while a server that it needs is unavailable. The attempt is not counted."""
+        logger.warning("job %s is deferred: %s", delivery.job_id, error)
+        if self._emitter.active:
+            self._events.emit(JobDeferred, delivery, envelope, reason="unavailable", parked=False)
+        return Outcome(Defer(delivery, OUTAGE_DELAY))
+
+    def park(self, delivery: Delivery, reason: str, envelope: Envelope | None = None) -> Outcome:
+        """Park a job until a worker can run it. The last retry is at ``park_ttl`` exactly, so that
+        a worker reports the dead letter before maintenance creates it."""
+        now = self._clock.now()
+        left = self._park_ttl - (0.0 if delivery.parked_at is None else now - delivery.parked_at)
+        if delivery.parked_at is not None and left <= 0:
+            self._events.dropped(delivery, reason, envelope)
+            return Outcome(DeadLetter(delivery, reason, describe(UNRUNNABLE[reason])))
+        delay = min(park_delay(delivery.parked_at, now), max(0.0, left))
+        if envelope and self._emitter.active:
+            self._events.emit(JobDeferred, delivery, envelope, reason=reason, parked=True)
+        return Outcome(Defer(delivery, delay, reason, self._park_ttl))
+
+
+def never_ran(letter: DeadLetter) -> bool:
+    """Whether a dead letter was created without an attempt. The reason is not enough to tell,
+    because a task can reject its job with any reason."""
+    unrunnable = UNRUNNABLE.get(letter.reason)
+    if unrunnable is not None:
+        return letter.failure == describe(unrunnable)
+    if letter.reason != "malformed":
+        return False
+    try:
+        load(letter.delivery.envelope)
+    except MalformedEnvelope:
+        return True
+    except UnsupportedVersion:
+        pass
+    return False
+
+
+def park_delay(parked_at: float | None, now: float) -> float:
+    """Seconds until a parked job is retried: a tenth of its time parked, from 1 to 30."""
+    if parked_at is None:
+        return MIN_PARK_DELAY
+    return min(MAX_PARK_DELAY, max(MIN_PARK_DELAY, (now - parked_at) / PARK_DELAY_DIVISOR))

@@ -1,0 +1,62 @@
+"""How plain and async code of the application call each other."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, nullcontext
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, TypeVar
+
+from taskmq.hooks import WorkerHook
+
+if TYPE_CHECKING:
+    from asyncio import AbstractEventLoop
+
+    from taskmq.app import App
+
+__all__ = ["Framework", "framework_of", "pool_loop", "run_to_completion"]
+
+T = TypeVar("T")
+
+pool_loop: ContextVar[AbstractEventLoop | None] = ContextVar("taskmq_pool_loop", default=None)
+"""The event loop of the asyncio pool, in a plain job that the pool runs in a thread."""
+
+
+class Framework(WorkerHook):
+    """The defaults suit code that does not care about its thread. An integration whose connections
+    belong to threads, as Django's do, adds a subclass to the app's hooks."""
+
+    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine on a new event loop, from a thread that has none."""
+        import asyncio  # costs four MiB, which plain tasks do not need
+
+        return asyncio.run(coroutine)
+
+    def around_plain_hook(self, app: App) -> AbstractContextManager[object]:
+        """Encloses a plain hook that is called on an event loop."""
+        return nullcontext()
+
+    def around_async_hook(self, app: App) -> AbstractAsyncContextManager[object]:
+        """Encloses an ``async def`` hook."""
+        return nullcontext()
+
+    async def sync_thread(self) -> Callable[[Callable[[], Any]], Awaitable[Any]] | None:
+        """For tests: the function that awaits plain code in the one thread where the calling
+        coroutine has its connections, if there is one. Jobs that inherit the caller's context
+        variables then use those connections."""
+        return None
+
+
+DEFAULT = Framework()
+
+
+def framework_of(app: App) -> Framework:
+    return next((hook for hook in app.hooks if isinstance(hook, Framework)), DEFAULT)
+
+
+def run_to_completion(coroutine: Coroutine[Any, Any, T], app: App) -> T:
+    """Run a coroutine from plain code: on the loop of the pool or the web application, so that it
+    can share their connections, or else on a new one."""
+    from taskmq.support.event_loops import run_coroutine  # loads asyncio
+
+    return run_coroutine(coroutine, pool_loop.get() or app.host_loop, framework_of(app).run)

@@ -1,0 +1,130 @@
+"""Let hooks, eager jobs and tests use the ORM from either side of an event loop. See ADR 65."""
+
+from __future__ import annotations
+
+import os
+import threading
+from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
+from contextvars import ContextVar
+from typing import Any, TypeVar
+
+from asgiref.sync import async_to_sync, sync_to_async
+from django.db import connections
+
+from _taskmq_first_use import once
+from taskmq.app import App
+from taskmq.execution.frameworks import Framework
+from taskmq.support.django_private import replace_loop_check
+from taskmq.support.event_loops import captured, running_loop
+from taskmq.transactions.django_connections import used_connections
+
+from .borrowed_connections import DEFAULT_LIMIT
+from .job_scope import JobScope, borrowed
+
+__all__ = ["DjangoFramework", "async_scope"]
+
+T = TypeVar("T")
+
+_callers_connections: ContextVar[Sequence[Any]] = ContextVar("taskmq_connections", default=())
+"""Those of the thread that waits for this coroutine, such as a test's."""
+
+
+class _ThisThread(threading.local):
+    is_in_hook = False
+
+
+_thread = _ThisThread()
+
+
+def async_scope(app: App) -> AbstractAsyncContextManager[None]:
+    """The threads for the ORM calls of a job or a hook. An eager job uses its caller's."""
+    has_own = not app.is_eager or borrowed().waiting_caller() is not None
+    return JobScope(app) if has_own else nullcontext()
+
+
+class DjangoFramework(Framework):
+    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
+        """The calling thread makes the coroutine's ORM calls, so they see its transaction."""
+        token = _callers_connections.set(connections.all())
+        try:
+            outcome: Callable[[], T] = async_to_sync(captured)(coroutine)
+        finally:
+            _callers_connections.reset(token)
+        return outcome()
+
+    def around_async_hook(self, app: App) -> AbstractAsyncContextManager[None]:
+        return async_scope(app)
+
+    @contextmanager
+    def around_plain_hook(self, app: App) -> Iterator[None]:
+        """The hook stays in the loop's thread, because it may use the loop. Like any of its other
+        calls, a query blocks the loop."""
+        is_allowed = _thread.is_in_hook or os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE")
+        if is_allowed or running_loop() is None:
+            yield
+            return
+        _allow_orm_in_hooks()
+        _thread.is_in_hook = True
+        try:
+            with _shared(callers) if (callers := _callers_connections.get()) else _borrowed(app):
+                yield
+        finally:
+            _thread.is_in_hook = False
+
+    async def sync_thread(self) -> Callable[[Callable[[], Any]], Awaitable[Any]]:
+        _callers_connections.set(await sync_to_async(connections.all)())
+        return lambda call: sync_to_async(call)()
+
+
+@once
+def _allow_orm_in_hooks() -> None:
+    def except_in_hooks(find_loop: Callable[[], object]) -> Callable[[], object]:
+        def find() -> object:
+            if _thread.is_in_hook:
+                raise RuntimeError("no running event loop")
+            return find_loop()
+
+        return find
+
+    replace_loop_check(except_in_hooks)
+
+
+@contextmanager
+def _shared(callers: Sequence[Any]) -> Iterator[None]:
+    with _set_aside():
+        for connection in callers:
+            connection.inc_thread_sharing()
+            connections[connection.alias] = connection
+        try:
+            yield
+        finally:
+            for connection in callers:
+                connection.dec_thread_sharing()
+
+
+@contextmanager
+def _borrowed(app: App) -> Iterator[None]:
+    resources = borrowed()
+    resources.limit = app.config.async_connections or DEFAULT_LIMIT
+    with _set_aside():
+        resources.start()
+        try:
+            yield
+        finally:
+            resources.close()
+
+
+@contextmanager
+def _set_aside() -> Iterator[None]:
+    """Hide the connection objects that the job has created on the loop. They are never open."""
+    before = used_connections()
+    for connection in before:
+        del connections[connection.alias]
+    try:
+        yield
+    finally:
+        for connection in used_connections():
+            del connections[connection.alias]
+        for connection in before:
+            connections[connection.alias] = connection
