@@ -10,7 +10,7 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from amqp.exceptions import MessageNacked
 
@@ -18,9 +18,12 @@ from celery._bridge.publishing.republishing import resuming
 from celery._bridge.publishing.route import as_messages, as_steps, is_step, may_repeat
 from celery.exceptions import Reject
 from celery.utils.log import get_logger
-from taskmq.context import active_context
+from taskmq.support.active_job import active_context  # taskmq.context is slow to import
 from taskmq_celery.execution.shutdown_deadline import ShutdownDeadline, is_overdue
 from taskmq_celery.wire.send_time import continuing
+
+if TYPE_CHECKING:
+    from taskmq import TaskContext
 
 __all__ = ("can_requeue", "is_outage", "requeue_on_outage", "reraise_outage")
 
@@ -95,7 +98,7 @@ def requeue_on_outage(request: Any, action: Callable[[], T]) -> T:
                     as_messages(),
                     as_steps(is_step(request), once=once),
                     resuming(published),
-                    continuing(active_context.get()),
+                    continuing(cast("TaskContext | None", active_context.get())),
                 ):
                     return action()
             except Exception as error:
