@@ -105,7 +105,16 @@ def third_party_imports(package: str, *, outside: tuple[str, ...] = ()) -> set[s
     }
     imported = {name for each in modules for name in graph.find_modules_directly_imported_by(each)}
     roots = {name.partition(".")[0] for name in imported}
+    if "typing_extensions" in roots and not imports_at_run_time(package, "typing_extensions"):
+        roots.remove("typing_extensions")  # Type checkers bring their own copy.
     return roots - {package} - sys.stdlib_module_names
+
+
+def imports_at_run_time(package: str, name: str) -> bool:
+    graph = grimp.build_graph(
+        package, include_external_packages=True, exclude_type_checking_imports=True, cache_dir=None
+    )
+    return name in graph.modules
 
 
 def test_the_engine_imports_only_msgspec_outside_its_adapters_and_edges() -> None:

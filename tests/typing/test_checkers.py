@@ -4,18 +4,29 @@ import json
 import re
 import subprocess
 import sys
-from functools import cache
+from collections.abc import Iterator
 from importlib.resources import files
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
+from tests.typing.examples import write_examples
 
 TOP = Path(__file__).parents[2]
 CASES = Path(__file__).parent / "cases"
 EXPECTED = re.compile(r"# E: (?P<mypy>[\w, -]+) \| (?P<pyright>[\w, ]+)$")
-MYPY_LINE = re.compile(r".*?:(?P<line>\d+): error: .*\[(?P<code>[\w-]+)\]$")
+MYPY_LINE = re.compile(r"(?P<path>.*?):(?P<line>\d+): error: (?P<message>.*)\[(?P<code>[\w-]+)\]$")
+READERS_PACKAGE = "myprogram"
+"""A guide imports from it, and it does not exist."""
 
 Errors = dict[int, set[str]]
+
+
+class Finding(NamedTuple):
+    path: Path
+    line: int
+    code: str
+    message: str
 
 
 def expected(case: Path, checker: str) -> Errors:
@@ -27,44 +38,79 @@ def expected(case: Path, checker: str) -> Errors:
     }
 
 
-def mypy(case: Path, python: str) -> Errors:
-    command = [sys.executable, "-m", "mypy", "--strict", "--no-error-summary", "--config-file="]
-    command += ["--python-version", python, "--disable-error-code=unused-coroutine", str(case)]
-    command += ["--cache-dir", str(TOP / ".mypy_cache" / "typing")]
+def mypy(paths: list[Path], python: str) -> Iterator[Finding]:
+    config = Path(__file__).with_name("quick_mypy.ini") if python == "3.10" else ""
+    command = [sys.executable, "-m", "mypy", "--strict", "--no-error-summary"]
+    command += [f"--config-file={config}", "--no-warn-unused-configs"]
+    command += ["--python-version", python, "--disable-error-code=unused-coroutine"]
+    command += ["--cache-dir", str(TOP / ".mypy_cache" / "typing"), *map(str, paths)]
     run = subprocess.run(command, cwd=TOP, capture_output=True, text=True, timeout=110)
     assert run.returncode in (0, 1), run.stdout + run.stderr
-    found: Errors = {}
     for line in run.stdout.splitlines():
         if match := MYPY_LINE.fullmatch(line):
-            found.setdefault(int(match["line"]), set()).add(match["code"])
-    return found
+            yield Finding(TOP / match["path"], int(match["line"]), match["code"], match["message"])
 
 
-@cache
-def pyright(python: str) -> dict[Path, Errors]:
-    """All cases in one run, which reads the engine once."""
-    found: dict[Path, Errors] = {case: {} for case in CASES.glob("*.py")}
+def pyright(paths: list[Path], python: str) -> Iterator[Finding]:
     command = [sys.executable, "-m", "pyright", "--outputjson", "--pythonversion", python]
-    command += ["--pythonpath", sys.executable, *map(str, found)]
+    command += ["--pythonpath", sys.executable, *map(str, paths)]
     run = subprocess.run(command, cwd=CASES, capture_output=True, text=True, timeout=110)
     assert run.returncode in (0, 1), run.stdout + run.stderr
     for each in json.loads(run.stdout)["generalDiagnostics"]:
         if each["severity"] == "error":
-            line = each["range"]["start"]["line"] + 1
-            found[Path(each["file"])].setdefault(line, set()).add(each.get("rule", each["message"]))
-    return found
+            line, message = each["range"]["start"]["line"] + 1, each["message"]
+            yield Finding(Path(each["file"]), line, each.get("rule", message), message)
 
 
-@pytest.mark.parametrize("python", ["3.10", pytest.param("3.13", marks=pytest.mark.extended)])
+@pytest.fixture(scope="module")
+def examples(tmp_path_factory: pytest.TempPathFactory) -> dict[Path, Path]:
+    return write_examples(tmp_path_factory.mktemp("examples").resolve())
+
+
+@pytest.fixture(
+    scope="module",
+    params=[
+        (mypy, "3.10"),
+        pytest.param((mypy, "3.13"), marks=pytest.mark.extended),
+        pytest.param((pyright, "3.10"), marks=pytest.mark.extended),
+        (pyright, "3.13"),
+    ],
+    ids=lambda each: f"{each[0].__name__}-{each[1]}",
+)
+def checked(
+    request: pytest.FixtureRequest, examples: dict[Path, Path]
+) -> tuple[str, list[Finding]]:
+    """A checker's name and findings. All files are in one run, which reads the engine once."""
+    checker, python = request.param
+    return checker.__name__, list(checker([*CASES.glob("*.py"), *examples], python))
+
+
 @pytest.mark.parametrize("case", sorted(CASES.glob("*.py")), ids=lambda case: case.stem)
-def test_mypy(case: Path, python: str) -> None:
-    assert mypy(case, python) == expected(case, "mypy")
+def test_a_checker_reports_exactly_the_announced_errors(checked, case: Path) -> None:
+    checker, findings = checked
+    found: Errors = {}
+    for each in findings:
+        if each.path == case:
+            found.setdefault(each.line, set()).add(each.code)
+    assert found == expected(case, checker)
 
 
-@pytest.mark.parametrize("python", [pytest.param("3.10", marks=pytest.mark.extended), "3.13"])
-@pytest.mark.parametrize("case", sorted(CASES.glob("*.py")), ids=lambda case: case.stem)
-def test_pyright(case: Path, python: str) -> None:
-    assert pyright(python)[case] == expected(case, "pyright")
+def test_each_checker_finds_43_of_50_planted_mistakes(checked) -> None:
+    _, findings = checked
+    case = CASES / "mistakes.py"
+    planted = re.findall(r"  # (?:E: .*|missed)$", case.read_text(), re.MULTILINE)
+    found = {each.line for each in findings if each.path == case}
+    assert (len(found), len(planted)) == (43, 50)
+
+
+def test_the_examples_of_the_guides_have_no_error(checked, examples) -> None:
+    assert len(examples) > 50
+    errors = [
+        f"{examples[each.path].name}:{each.line}: {each.message}"
+        for each in checked[1]
+        if each.path in examples and READERS_PACKAGE not in each.message
+    ]
+    assert not errors, "\n".join(errors)
 
 
 def test_the_engine_says_that_it_is_typed() -> None:

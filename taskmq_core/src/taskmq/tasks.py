@@ -285,7 +285,7 @@ class Task(ReleasedTaskNames, Generic[P, R]):
         calls: Iterable[Call[R] | Sequence[Any]],
         *,
         connection: object | None = None,
-        **options: Any,
+        **options: Unpack[CallOptions],
     ) -> list[Result[R]]:
         """Store many jobs atomically, in order, in one round trip.
 

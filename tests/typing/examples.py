@@ -1,0 +1,58 @@
+"""Write the Python examples of the guides as modules that a type checker can read."""
+
+import doctest
+import re
+import symtable
+from pathlib import Path
+
+TOP = Path(__file__).parents[2]
+PAGES = [
+    TOP / "README.md",
+    *sorted(TOP.glob("docs/tutorial/*.md")),
+    *sorted(TOP.glob("docs/howto/*.md")),
+]
+BLOCK = re.compile(r"^```(?:python|pycon)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+FILE = re.compile(r"# (\w+)\.py\b")
+SETTINGS = (
+    "# mypy: allow-untyped-defs, allow-incomplete-defs, allow-untyped-calls, allow-any-generics, "
+    "implicit-reexport, no-warn-return-any"
+)
+"""Short examples leave out annotations, which only the strict mode demands."""
+
+
+def write_examples(folder: Path) -> dict[Path, Path]:
+    """A package for each page, and a module for each block. Returns the page of each module."""
+    return {module: page for page in PAGES for module in _write_page(page, folder)}
+
+
+def _write_page(page: Path, folder: Path) -> list[Path]:
+    """The lines keep their numbers. A block imports the names of earlier blocks that it needs."""
+    package = folder / f"page_{page.stem.replace('-', '_')}"
+    package.mkdir(parents=True, exist_ok=True)
+    (package / "__init__.py").touch()
+    text, modules, owners = page.read_text(), [], {}
+    for block in BLOCK.finditer(text):
+        line, source = text.count("\n", 0, block.start(1)), _statements(block[1])
+        for module in modules:
+            source = source.replace(f"from {module.stem} import", f"from .{module.stem} import")
+        symbols = symtable.symtable(source, str(page), "exec").get_symbols()
+        own = {each.get_name() for each in symbols if each.is_assigned() or each.is_imported()}
+        imports = [
+            f"from .{owner} import {name}" for name, owner in owners.items() if name not in own
+        ]
+        file = FILE.match(source)
+        module = package / f"{file[1] if file else f'line_{line}'}.py"
+        module.write_text(f"{SETTINGS}\n{'; '.join(imports)}" + "\n" * (line - 1) + source)
+        modules.append(module)
+        owners.update(dict.fromkeys(sorted(own), module.stem))
+    return modules
+
+
+def _statements(block: str) -> str:
+    """The code of a block, without the prompts and output of an interactive session."""
+    if not block.startswith(">>>"):
+        return block
+    source = ""
+    for example in doctest.DocTestParser().get_examples(block):
+        source += "\n" * (example.lineno - source.count("\n")) + example.source
+    return source
