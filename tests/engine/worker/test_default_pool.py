@@ -43,3 +43,50 @@ def test_an_app_without_async_tasks_keeps_the_threads_pool():
 def test_a_named_pool_that_cannot_run_a_task_refuses(config):
     with mixed_app(config) as app, pytest.raises(ConfigError, match="'later' is async def"):
         Worker(app).run_until_idle(PATIENCE)
+
+
+def app_with_two_queues(url="memory://"):
+    app = App(Config(transport=url), router={"routed": "io"})
+
+    async def later():
+        return "async"
+
+    app.task(name="later", queue="io")(later)
+    app.task(name="routed")(later)
+    app.task(name="limited", queue="heavy", hard_timeout=60)(lambda: "limited")
+    return app
+
+
+def run_pool(app, pool, queue):
+    config = app.config.replace(pool=pool, concurrency=1)
+    return Worker(app, queues=[queue], config=config).run_until_idle(PATIENCE)
+
+
+@pytest.mark.parametrize(
+    ("pool", "queue", "text"),
+    [("threads", "io", "is async def"), ("asyncio", "heavy", "has a hard_timeout")],
+)
+def test_a_pool_refuses_the_tasks_of_its_own_queues(pool, queue, text):
+    with app_with_two_queues() as app, pytest.raises(ConfigError, match=text):
+        run_pool(app, pool, queue)
+
+
+@pytest.mark.parametrize(
+    ("pool", "task", "reason", "right_pool"),
+    [
+        ("solo", "later", "needs_asyncio_pool", "asyncio"),
+        ("threads", "routed", "needs_asyncio_pool", "asyncio"),
+        ("processes", "later", "needs_asyncio_pool", "asyncio"),
+        ("asyncio", "limited", "needs_processes_pool", "processes"),
+    ],
+)
+def test_a_job_that_reaches_the_wrong_pool_waits_for_the_right_one(
+    tmp_path, pool, task, reason, right_pool
+):
+    with app_with_two_queues(f"sqlite:///{tmp_path}/jobs.db") as app:
+        app.config = app.config.replace(start_method="fork")
+        job = app.tasks[task].submit(queue="default")
+        run_pool(app, pool, "default")
+        assert (job.state, job.record.parked_reason) == (JobState.QUEUED, reason)
+        run_pool(app, right_pool, "default")
+        assert job.state is JobState.SUCCEEDED

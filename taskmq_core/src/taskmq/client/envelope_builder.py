@@ -30,6 +30,7 @@ from taskmq.model.payload_references import OFFLOADED
 from taskmq.model.task_limits import depends_on_arguments
 
 from .job_limits import dedup_of, limits_of_call
+from .unique_calls import unique_of
 
 if TYPE_CHECKING:
     from taskmq.payloads import Offload
@@ -202,8 +203,6 @@ class EnvelopeBuilder:
             if expires_at is not None and not isinstance(expires, datetime.datetime):
                 headers[FROM_READY["expires"]], expires_at = expires_at - now, None
         if policy.unique is not None or options.unique is not None:
-            from .unique_calls import unique_of  # most programs have no unique tasks
-
             unique, eta = unique_of(call, config, eta, expires_at, now)
         pattern = Envelope(
             v=VERSION,

@@ -58,7 +58,7 @@ def _rules_of(queue: str, declared: QueueConfig) -> QueueRules:
 
 def _declaration_of(app: App, task: Task[..., Any], queues: dict[str, QueueRules]) -> Declaration:
     """Raises `ConfigError` with the reason if SQL cannot build the task's jobs."""
-    if not app._has_native_tasks:
+    if not app._front_end.has_native_tasks:
         raise ConfigError("it is a Celery task")
     if type(task)._unique_key is not Task._unique_key:
         raise ConfigError("Python code computes its unique key")

@@ -66,7 +66,7 @@ def celery_apply(call: Call[Any], *, throw: bool | None = None) -> InlineResult:
     3
     """
     app, last = call.task.app, _LastRun()
-    app._refresh_settings()
+    app._front_end.refresh_settings()
     config = Config(eager=True, default_queue=app.config.default_queue, id_format="uuid")
     with App(config, middleware=(last, *app.middleware), clock=app.clock) as private:
         private.tasks.add(call.task)

@@ -89,8 +89,8 @@ class SignalMiddleware(Middleware):
         self.handlers: dict[str, list[tuple[Callable[..., Any], object]]] = {
             signal: [] for signal in UNAVAILABLE
         }
-        if app._outcome_publisher is not None:
-            app._outcome_publisher.observers.append(self._observes)
+        if app._front_end.outcome_publisher is not None:
+            app._front_end.outcome_publisher.observers.append(self._observes)
 
     def _observes(self, task: Task[..., Any], state: JobState) -> bool:
         connected = (*self.handlers[SIGNAL_OF[state]], *self.handlers["task_postrun"])
@@ -131,7 +131,9 @@ class SignalMiddleware(Middleware):
                 self._publish(signal, call, context.id)
             self._send("task_retry", run, request=context, reason=error, einfo=_ErrorInfo(error))
         if not run.killed:
-            if self._app._outcome_publisher is not None:  # a converted app has Celery's order
+            if (
+                self._app._front_end.outcome_publisher is not None
+            ):  # a converted app has Celery's order
                 call_hook(run.task, "after_return", context, state)
             outcome = {"retval": run.result if error is None else error}
             name = NAMES.get(state, "IGNORED")

@@ -24,6 +24,7 @@ from taskmq._extension_points import LOAD_HOOKS
 from taskmq.app import App
 from taskmq.hooks import PROCESS_HOOKS, Worker, WorkerHook, WorkerReport
 from taskmq.logs import LogFile
+from taskmq.support.log_file import for_process
 
 from .task_logging import TASK_LOGGER
 
@@ -214,7 +215,5 @@ def _is_child(app: App) -> bool:
 def _log_settings(level: int, log_format: str) -> dict[str, Any]:
     path = None
     if LogFile.current is not None:
-        from taskmq.support.log_file import for_process  # imported only if configured
-
         path = for_process(LogFile.current.template)
     return {"loglevel": level, "logfile": path, "format": log_format, "colorize": False}

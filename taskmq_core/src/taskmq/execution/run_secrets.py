@@ -29,7 +29,7 @@ def running_jobs() -> Sequence[MaskedJob]:
     """For the native job of this thread or coroutine, or all that may have started this thread."""
     context = active_context.get()
     owners = thread_owners() if context is None else [context]
-    if not owners or not owners[0].app._masks_logs:
+    if not owners or not owners[0].app._front_end.masks_logs:
         return ()
     if len(owners) == 1:
         return jobs_of(owners[0])
@@ -64,7 +64,7 @@ def _of_runs(contexts: Iterable[TaskContext]) -> Iterator[str]:
 
 def _failed_jobs(context: TaskContext) -> Sequence[MaskedJob]:
     known, failures, losses = context.masked_jobs, context.failures_read, context.delivery.losses
-    if not (failures or losses) or not context.app._masks_logs:
+    if not (failures or losses) or not context.app._front_end.masks_logs:
         return ()
     if "failed" not in known:
         failures.update({key: each.failure for key, each in (losses or {}).items() if each.failure})

@@ -116,7 +116,9 @@ class GreenPool(InProcess):
         soft, hard = limits_of(delivery.envelope)[1]
         errors: dict[float, BaseException] = {}
         if soft:
-            errors[soft] = self._setting.app.soft_limit_error(f"timeout of {soft:g} s is over")
+            errors[soft] = self._setting.app._front_end.soft_limit_error(
+                f"timeout of {soft:g} s is over"
+            )
         if hard:
             errors[hard] = Killed(HardTimeLimit(f"hard_timeout of {hard:g} s is over", hard))
         return [

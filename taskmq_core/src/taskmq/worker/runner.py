@@ -393,7 +393,11 @@ class Worker:
 
     def _announce(self, session: Session) -> None:
         for queue in self.queues:
-            if self.app.explains_mistakes and "*" in queue and queue not in self.app.queues():
+            if (
+                self.app._front_end.explains_mistakes
+                and "*" in queue
+                and queue not in self.app.queues()
+            ):
                 logger.warning(
                     "the queue name %r is not a pattern: only a queue with exactly this name is "
                     "consumed. To share workers between tenants, use one queue and fair_key",

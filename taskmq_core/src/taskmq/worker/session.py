@@ -22,10 +22,13 @@ from taskmq.pools.base import CanBlock
 from taskmq.pools.forking import reset_signals_in_forks
 from taskmq.records import Dropped, WorkerRecord
 from taskmq.support.deadlines import within
+from taskmq.support.idle import IdleGate
 from taskmq.support.stall_detection import STORE_TIMEOUT, STUCK_AFTER
 from taskmq.transport import Delivery, Release, Settled, Settlement, keeps_jobs
 
 from .dispatcher import HookDeliveries, Take
+from .flow.autoscale import INTERVAL, Autoscale
+from .flow.batches import BatchCollector
 from .flow.pauses import Pauses
 from .flow.prefetch import Prefetch
 from .flow.rate_limits import Throttle
@@ -51,10 +54,7 @@ from .timing import REAL, Timing
 
 if TYPE_CHECKING:
     from taskmq.outbox import Relay
-    from taskmq.support.idle import IdleGate
 
-    from .flow.autoscale import Autoscale
-    from .flow.batches import BatchCollector
 
 __all__ = ["Session"]
 
@@ -189,8 +189,6 @@ class Session:
         )
 
     def _batch_collector(self, timing: Timing) -> BatchCollector:
-        from .flow.batches import BatchCollector  # imported only if needed
-
         return BatchCollector(
             self._app.tasks,
             reads_headers=self._app.middleware.reads_headers,
@@ -221,8 +219,6 @@ class Session:
         interval = self._config.idle_interval
         if interval is None:
             return None
-        from taskmq.support.idle import IdleGate  # imported only if configured
-
         return IdleGate(interval, self._activity)
 
     def _periodic_checks(self) -> PeriodicRunner:
@@ -233,7 +229,7 @@ class Session:
         periodic.every(CHECK_INTERVAL, self.keeper.check)
         if isinstance(self.pool, CanBlock):
             periodic.every(CHECK_INTERVAL, self.pool.blocked_for)
-        if app.explains_mistakes and not runner.controls_slots:
+        if app._front_end.explains_mistakes and not runner.controls_slots:
             overruns = OverrunWatch(app, config.pool, runner.executor.running)
             runner.executor.check_time_limits = overruns.check
             periodic.every(CHECK_INTERVAL, overruns.check_running)
@@ -249,8 +245,6 @@ class Session:
         if app.spool is not None:
             periodic.every(SPOOL_INTERVAL, app.spool.look)
         if config.autoscale is not None:
-            from .flow.autoscale import INTERVAL, Autoscale  # imported only if configured
-
             periodic.every(INTERVAL, partial(self._scale, Autoscale(*config.autoscale)))
         return periodic
 

@@ -84,7 +84,7 @@ def test_async_tasks_share_a_bounded_number_of_connections(project, postgres_url
         INSTALLED_APPS=["django.contrib.auth", "django.contrib.contenttypes", "shop"],
         DATABASE=database_at(postgres_url),
     )
-    project.pass_cases("cases_async.py")
+    project.pass_cases("cases_hooks.py", "cases_async.py")
 
 
 def test_the_query_log_of_debug_mode_is_cleared_between_jobs(tmp_path):

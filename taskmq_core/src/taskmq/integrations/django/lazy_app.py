@@ -31,6 +31,7 @@ from taskmq.support.overrides import loop_safe
 from taskmq.transactions.watch import atomic_block
 
 from .extension import ExtensionConfig
+from .task_logging import TaskLogLevel
 from .transactions import after_commit, can_store_jobs, open_transactions
 
 __all__ = ["DjangoApp"]
@@ -103,8 +104,6 @@ class DjangoApp(LazyApp):
         included = list(self._read_include())
         self.include(*included)
         if backends := self._task_backends():
-            from .task_logging import TaskLogLevel  # only for projects with such a backend
-
             self.add_hook(TaskLogLevel())
         for backend in backends:
             backend.discover(
@@ -164,7 +163,7 @@ class DjangoApp(LazyApp):
         self, calls: Sequence[Call[R]], *, connection: object | None = None
     ) -> list[Result[R]]:
         if self.is_atomic and connection is None and (transactions := open_transactions()):
-            connection = self.implicit_connection()
+            connection = self._front_end.implicit_connection()
             if connection is None:
                 return self._submit_after_commit(calls, transactions)
         return super().submit_many(calls, connection=connection)

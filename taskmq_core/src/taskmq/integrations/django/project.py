@@ -71,5 +71,5 @@ def _configured_app() -> DjangoApp:
         atomic=True,
     )
     # A new child process cannot import the project's modules before Django is set up.
-    app.child_factory = lambda: (ENTRY_POINT, None)
+    app._front_end.child_factory = lambda: (ENTRY_POINT, None)
     return app

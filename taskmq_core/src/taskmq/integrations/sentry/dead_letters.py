@@ -37,7 +37,7 @@ REMEMBERED = 1000
 
 
 class DeadLetterReporter:
-    """See `App._report_endings`. It runs in the worker's loop, and never raises."""
+    """See `FrontEnd.report_endings`. It runs in the worker's loop, and never raises."""
 
     def __init__(self, app: App) -> None:
         self._app = app

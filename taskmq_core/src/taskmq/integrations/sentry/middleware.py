@@ -45,7 +45,7 @@ def attach(app: App) -> bool:
     with _attaching:
         if not any(isinstance(each, SentryMiddleware) for each in app.middleware):
             app.add_middleware(SentryMiddleware())
-            app._report_endings = _dead_letter_reporter(app)
+            app._front_end.report_endings = _dead_letter_reporter(app)
         scrub_client()
     ignore_logger(logs.logger.name)  # it logs the same failures, without their local variables
     return True
@@ -162,7 +162,7 @@ def _dead_letter_reporter(app: App) -> Callable[[Sequence[Settlement | Dropped]]
     def report(endings: Sequence[Settlement | Dropped]) -> None:
         from .dead_letters import DeadLetterReporter
 
-        app._report_endings = DeadLetterReporter(app)
-        app._report_endings(endings)
+        app._front_end.report_endings = DeadLetterReporter(app)
+        app._front_end.report_endings(endings)
 
     return report

@@ -84,7 +84,7 @@ class Child:
         self._running: Work | None = None
         self._exit_reason = ""
         self._terminated = False
-        self._soft_limit = SoftLimit(settings.app.soft_limit_error)
+        self._soft_limit = SoftLimit(settings.app._front_end.soft_limit_error)
         self._sending = threading.RLock()  # a signal handler may log during a send
         self._executor: Executor
 

@@ -78,7 +78,7 @@ def _importable(name: str) -> str:
 
 def hello_for(settings: ChildSettings) -> Hello:
     """Build the first message for a new process. Raises `ConfigError`."""
-    factory = settings.app.child_factory
+    factory = settings.app._front_end.child_factory
     spec, argument = factory() if factory else (spec_of(settings.app), None)
     return Hello(
         spec=spec,

@@ -100,10 +100,18 @@ class ProcessPool:
         server = ForkServerClient(self._child_settings, self._method)
         self._selector = selectors.DefaultSelector()
         self._respawner = Respawner(
-            server, children, self._dispatcher, self._selector, overlap=app.overlaps_children
+            server,
+            children,
+            self._dispatcher,
+            self._selector,
+            overlap=app._front_end.overlaps_children,
         )
         self._terminator = Terminator(
-            children, self._dispatcher, self._kill, app.hard_limit_grace, app._kills_after_sigterm
+            children,
+            self._dispatcher,
+            self._kill,
+            app._front_end.hard_limit_grace,
+            app._front_end.kills_after_sigterm,
         )
         self._replies = ReplyReader(
             self._dispatcher,
@@ -218,7 +226,7 @@ class ProcessPool:
     def terminate(self, job_id: str) -> None:
         """Kill the child that runs this job, whose outcome is then `taskmq.transport.Revoke`."""
         if (job := self.remote.get(job_id)) is not None:
-            signum = self._app.termination_signal(job.delivery)
+            signum = self._app._front_end.termination_signal(job.delivery)
             with self._changing():
                 self._terminator.terminate(job_id, signum or signal.SIGKILL)
 
@@ -290,7 +298,7 @@ class ProcessPool:
                 else:
                     self._serve(key.data, mask)
             self._terminator.enforce_deadlines()
-            if self._app.kills_jobs_without_lease:
+            if self._app._front_end.kills_jobs_without_lease:
                 self._terminator.kill_jobs_without_lease()
             if self._signals.due_at is not None and time.monotonic() >= self._signals.due_at:
                 self._signals.forward()
@@ -355,7 +363,7 @@ class ProcessPool:
                 child.pid = message.pid
                 child.channel.close_child_fds()
                 if child.number > self._initial_slots:
-                    self._terminator.limit_start(child, self._app.child_start_timeout)
+                    self._terminator.limit_start(child, self._app._front_end.child_start_timeout)
             elif isinstance(message, Signalled):
                 self._signals.receive(message.signum)
             else:
@@ -408,7 +416,7 @@ class ProcessPool:
         """Kill all children, whose exits can no longer be observed, and start a new fork server."""
         self._selector.unregister(self._respawner.fork_server.socket)
         self._respawner.fork_server.close()
-        survives = self._app.survives_fork_server or self._setting.is_stopping()
+        survives = self._app._front_end.survives_fork_server or self._setting.is_stopping()
         if self._respawner.fork_server.was_killed and not survives:
             logger.critical("the parent of the pool's children got SIGKILL; killing the worker too")
             os.kill(os.getpid(), signal.SIGKILL)

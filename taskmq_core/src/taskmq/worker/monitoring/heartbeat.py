@@ -13,6 +13,7 @@ import msgspec
 
 from taskmq.admin.process_liveness import mark_of_this_process
 from taskmq.app import App
+from taskmq.client.task_declarations import declarations_of
 from taskmq.clock import SystemClock
 from taskmq.config import Config
 from taskmq.errors import TransportError, TransportUnavailable
@@ -95,8 +96,6 @@ class Heartbeat:
 
     def _declare_tasks(self, store: TaskDeclarations) -> None:
         def describe() -> dict[str, bytes]:
-            from taskmq.client.task_declarations import declarations_of  # only for such a store
-
             return declarations_of(self._app)
 
         try:

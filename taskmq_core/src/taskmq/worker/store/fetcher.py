@@ -19,6 +19,8 @@ from taskmq.errors import (
 from taskmq.events import JobDropped, TransportFailed
 from taskmq.execution.dedup import is_final
 from taskmq.execution.executor import never_ran
+from taskmq.execution.failure_hooks import hook_job
+from taskmq.model.kept_arguments import with_kept_arguments
 from taskmq.model.limits import Limit
 from taskmq.records import Dropped
 from taskmq.support.stall_detection import LoopPhase, StallDetector
@@ -135,8 +137,6 @@ class Fetcher:
         if len(settlements) > 1:
             settlements, self.unsent = split_by_size(settlements)
         if max_bytes := self._app.config.keep_arguments:
-            from taskmq.model.kept_arguments import with_kept_arguments  # only with the setting
-
             settlements = [with_kept_arguments(each, max_bytes) for each in settlements]
         self.sending, self.has_added_jobs = settlements, False
         if settlements:
@@ -229,8 +229,8 @@ class Fetcher:
         self.counts.kinds.update(map(type, done))
         if set(map(type, done)) != {Ack}:
             self.queue_hooks_for(done)
-        if self._app._report_endings is not None:
-            self._app._report_endings(done)
+        if self._app._front_end.report_endings is not None:
+            self._app._front_end.report_endings(done)
         if self._on_settled is not None:
             self._on_settled(done)
         if self._on_dropped is not None:
@@ -265,8 +265,8 @@ class Fetcher:
                     for job in dropped
                 )
             )
-        if self._app._report_endings is not None:
-            self._app._report_endings(dropped)
+        if self._app._front_end.report_endings is not None:
+            self._app._front_end.report_endings(dropped)
         self._notify_dropped(dropped)
 
     def _notify_dropped(self, dropped: Sequence[Dropped]) -> None:
@@ -281,10 +281,8 @@ class Fetcher:
     def _queue_failure_hooks(self, ended: Sequence[Dropped]) -> None:
         """Store the jobs before a delivery starts, which may kill this worker too. After an error,
         the next exchange tries again."""
-        if not (self._app._has_native_tasks and keeps_jobs(self._transport)):
+        if not (self._app._front_end.has_native_tasks and keeps_jobs(self._transport)):
             return
-        from taskmq.execution.failure_hooks import hook_job  # most workers never need it
-
         try:
             self._hook_jobs += filter(None, (hook_job(self._app, job) for job in ended))
             if self._hook_jobs:

@@ -8,6 +8,7 @@ from datetime import timedelta
 
 import django
 import pytest
+from django.core.management import call_command
 from django.db import transaction
 from django.tasks import TaskResultStatus, default_task_backend, signals, task, task_backends
 from django.tasks.exceptions import (
@@ -218,3 +219,14 @@ def test_a_step_returns_the_result_of_an_enqueue_in_every_run():
     assert result.attempts == 1  # a suspension is no attempt
     finish(tasks.record.get_result(result_id))
     assert (args, priority, tasks.ran.count("step")) == (["step"], 5, 1)
+
+
+@pytest.mark.parametrize("user", ["ann", "unknown"])
+def test_positional_arguments_have_the_names_of_the_function(user, caplog, capsys):
+    result = tasks.log_in.enqueue(user, "plum-tree-88")
+    found = app.jobs(task=tasks.log_in.module_path, arguments={"user": user})
+    assert [job.id for job in found] == [result.id]
+    call_command("taskmq", "inspect", finish(result).id)
+    shown = capsys.readouterr().out + caplog.text
+    assert user in shown
+    assert "plum-tree-88" not in shown

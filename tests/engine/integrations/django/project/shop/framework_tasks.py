@@ -92,3 +92,9 @@ async def scripted(name):
 @task(backend="retrying", takes_context=True)
 async def async_flaky(context, succeeds_at):
     return flaky.func(context, succeeds_at)
+
+
+@task(takes_context=True)
+def log_in(context, user, password):
+    if user == "unknown":
+        raise ValueError(f"refused {user}:{password}")

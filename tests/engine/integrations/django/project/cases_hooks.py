@@ -1,0 +1,116 @@
+"""Hooks of async tasks use the ORM, and jobs in tests see the test's transaction."""
+
+import asyncio
+
+import pytest
+from asgiref.sync import async_to_sync
+from django.core.exceptions import SynchronousOnlyOperation
+from django.db import connection, transaction
+from shop.models import Order
+
+from taskmq import App, Config, current_task
+from taskmq.testing import eager, worker_for
+from taskmq.worker import Worker
+
+
+@pytest.fixture
+def app():
+    Order.objects.all().delete()
+    with App(Config(transport="memory://", concurrency=4, async_connections=2)) as app:
+        yield app
+
+
+def counting_tasks(app, seen):
+    """Each place notes how many orders it sees."""
+
+    def count(*_):
+        seen.append(Order.objects.count())
+
+    async def acount(*_):
+        seen.append(await Order.objects.acount())
+
+    @app.task(before_start=count, on_success=acount, after_return=count)
+    async def with_both():
+        await acount()
+        await current_task().astep("count", count)
+
+    return [
+        with_both,
+        app.task(name="async", on_success=count)(acount),
+        app.task(name="plain", on_success=acount)(count),
+    ]
+
+
+def test_a_plain_hook_has_the_orm_and_the_loop_and_runs_once(app):
+    calls, errors = [], []
+
+    def record(task, ctx, *_):
+        calls.append(asyncio.get_running_loop())
+        with transaction.atomic():
+            Order.objects.create()
+
+    @app.task(before_start=record, on_failure=record, after_return=record)
+    async def fail():
+        try:
+            Order.objects.count()
+        except SynchronousOnlyOperation as error:
+            errors.append(error)
+            raise
+
+    fail.submit_many([()] * 10)
+    assert Worker(app).run_until_idle(60).processed == 10
+    assert (len(calls), Order.objects.count(), len(errors)) == (30, 30, 10)
+    with connection.cursor() as cursor:
+        cursor.execute("SELECT sessions FROM pg_stat_database WHERE datname = current_database()")
+        assert cursor.fetchone()[0] < 10  # The hooks have shared connections.
+
+
+def test_a_worker_gives_every_hook_the_orm(app):
+    seen = []
+    Order.objects.create()
+    for task in counting_tasks(app, seen):
+        task.delay()
+    assert Worker(app).run_until_idle(60).succeeded == 3
+    assert seen == [1] * 9
+
+
+@pytest.mark.parametrize("way", ["eager", "worker", "async test", "async test that blocks"])
+def test_jobs_see_the_open_transaction_of_a_test(app, way):
+    seen = []
+    tasks = counting_tasks(app, seen)
+    with transaction.atomic(), worker_for(app) as worker:
+        Order.objects.create()
+        if way == "eager":
+            with eager(app):
+                for task in tasks:
+                    task.delay()
+        else:
+            for task in tasks:
+                task.delay()
+
+            async def blocking():
+                worker.run_until_idle(60)
+
+            if way == "worker":
+                worker.run_until_idle(60)
+            else:
+                async_to_sync(worker.arun_until_idle if way == "async test" else blocking)()
+        transaction.set_rollback(True)
+    assert seen == [1] * 9
+
+
+def test_a_job_that_an_eager_async_job_submits_runs_after_it(app):
+    order = []
+    child = app.task(name="child")(lambda: order.append(Order.objects.count()))
+
+    @app.task
+    async def parent():
+        child.delay()
+        await child.adelay()
+        order.append("parent")
+
+    with transaction.atomic(), eager(app):
+        Order.objects.create()
+        parent.delay()
+        transaction.set_rollback(True)
+    assert order == ["parent", 1, 1]
