@@ -5,7 +5,7 @@ import pytest
 
 pytestmark = pytest.mark.unit
 
-MAX_CYCLE = 55
+MAX_CYCLE = 48
 """`App`, `Task`, `Call`, `Result` and the context name each other, so one cycle is unavoidable. To
 keep a module out of it, give it values or a protocol in place of these classes."""
 

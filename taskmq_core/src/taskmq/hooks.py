@@ -8,12 +8,12 @@ from contextlib import AbstractAsyncContextManager
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from ._extension_points import RUN_HOOKS
+from .model.deliveries import Outcome
 from .records import Dropped
 from .transport import Delivery, Settlement
 
 if TYPE_CHECKING:
     from .app import App
-    from .execution.executor import Outcome
     from .worker.monitoring.report import WorkerReport
 else:
     WorkerReport = Any  # The worker imports this module.

@@ -43,7 +43,8 @@ def _call(name: str, task: Task[..., Any], *args: App) -> object:
 def _bind(task: Task[..., Any], app: App) -> None:
     if not is_free_for(task, app):
         raise ConfigError(f"task {task.name!r} belongs to another app already")
-    if (base := task._taskmq_spec.celery_base) is not None:
+    base = task._taskmq_spec.celery_base
+    if base is not None and not app._front_end.runs_celery_bases:
         raise ConfigError(
             f"task {task.name!r}: base={base.__name__} is a Celery class, which "
             "needs a Celery app. Derive it from taskmq.Task"

@@ -66,6 +66,9 @@ class FrontEnd:
     converts_plain_arguments = True
     """Whether ``"3"`` becomes 3 for an ``int`` parameter. Celery passes values unchanged."""
 
+    runs_celery_bases = False
+    """Whether a task's ``base=`` can be a Celery class."""
+
     def refresh_settings(self) -> None:
         """Apply changed settings before a submit."""
 

@@ -27,7 +27,7 @@ from taskmq.errors import (
 from taskmq.events import (
     JobDeferred,
 )
-from taskmq.model.deliveries import UNDECRYPTABLE
+from taskmq.model.deliveries import UNDECRYPTABLE, Outcome
 from taskmq.model.dependency_inputs import inject, require_decrypted
 from taskmq.model.documents import job_kind
 from taskmq.model.failures import describe
@@ -42,7 +42,7 @@ from taskmq.transport import (
     Expire,
 )
 
-from .attempts import Attempt, Outcome
+from .attempts import Attempt
 from .dedup import Dedup, skipped
 from .job_events import JobEvents
 from .merged_expiry import with_stored_expiry

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 import msgspec
 
 from taskmq.envelope import Envelope
-from taskmq.transport import Delivery, Settlement
+from taskmq.transport import Delivery
 
 if TYPE_CHECKING:
     from taskmq.context import CoroutineContext, TaskContext
@@ -16,16 +16,7 @@ if TYPE_CHECKING:
     from taskmq.task_spec import TaskSpec
     from taskmq.tasks import Task
 
-__all__ = ["Attempt", "Interrupter", "Outcome", "Started", "runs_on_loop"]
-
-
-class Outcome(msgspec.Struct, frozen=True, gc=False):
-    """How a delivery ended. ``runtime`` is the seconds spent in the task; 0 if it never ran."""
-
-    settlement: Settlement
-    runtime: float = 0.0
-    envelope: Envelope | None = None
-    """The decoded envelope, if the task ran in this process."""
+__all__ = ["Attempt", "Interrupter", "Started", "runs_on_loop"]
 
 
 class Attempt(msgspec.Struct):

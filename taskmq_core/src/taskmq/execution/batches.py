@@ -16,11 +16,11 @@ from taskmq.context import CoroutineContext, TaskContext, active_context
 from taskmq.envelope import load
 from taskmq.errors import Interrupted, JobCancelled, MessageError, ReleaseJob, RetryJob, TaskmqError
 from taskmq.middleware import Run
-from taskmq.model.deliveries import BatchDelivery
+from taskmq.model.deliveries import BatchDelivery, Outcome
 from taskmq.model.failures import text_of
 from taskmq.transport import Delivery, Release, Settlement
 
-from .attempts import Attempt, Outcome, Started
+from .attempts import Attempt, Started
 from .callers import Caller
 from .executor import Executor
 from .task_mistakes import warn_of_unused_ending

@@ -31,6 +31,7 @@ from taskmq.events import (
     JobStarted,
 )
 from taskmq.middleware import Run
+from taskmq.model.deliveries import Outcome
 from taskmq.model.failures import forget_frames
 from taskmq.states import JobState
 from taskmq.task_spec import LoopForm
@@ -44,7 +45,7 @@ from taskmq.transport import (
 )
 
 from .admission import UNRUNNABLE, Admission, never_ran, park_delay
-from .attempts import Attempt, Interrupter, Outcome, Started, runs_on_loop
+from .attempts import Attempt, Interrupter, Started, runs_on_loop
 from .callers import Caller, LoopCaller, ThreadCaller, call_within, run_now
 from .dedup import Dedup
 from .frameworks import run_to_completion

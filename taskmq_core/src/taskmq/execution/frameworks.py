@@ -26,11 +26,11 @@ class Framework(WorkerHook):
     """The defaults suit code that does not care about its thread. An integration whose connections
     belong to threads, as Django's do, adds a subclass to the app's hooks."""
 
-    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
-        """Run a coroutine on a new event loop, from a thread that has none."""
-        import asyncio  # costs four MiB, which plain tasks do not need
+    def run(self, coroutine: Coroutine[Any, Any, T], loop: AbstractEventLoop | None) -> T:
+        """Block until a coroutine has ended, on ``loop`` if possible, or else on a new one."""
+        from taskmq.support.event_loops import run_coroutine  # asyncio costs four MiB
 
-        return asyncio.run(coroutine)
+        return run_coroutine(coroutine, loop)
 
     def around_plain_hook(self, app: App) -> AbstractContextManager[object]:
         """Encloses a plain hook that is called on an event loop."""
@@ -57,6 +57,4 @@ def framework_of(app: App) -> Framework:
 def run_to_completion(coroutine: Coroutine[Any, Any, T], app: App) -> T:
     """Run a coroutine from plain code: on the loop of the pool or the web application, so that it
     can share their connections, or else on a new one."""
-    from taskmq.support.event_loops import run_coroutine  # loads asyncio
-
-    return run_coroutine(coroutine, pool_loop.get() or app.host_loop, framework_of(app).run)
+    return framework_of(app).run(coroutine, pool_loop.get() or app.host_loop)

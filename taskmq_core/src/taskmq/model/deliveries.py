@@ -9,7 +9,7 @@ from enum import Enum
 import msgspec
 
 from taskmq.codec import Payload
-from taskmq.envelope import Sealed
+from taskmq.envelope import Envelope, Sealed
 from taskmq.errors import ReleaseJob
 from taskmq.model.limits import Limit
 from taskmq.records import Dropped, Failure, JobRecord, Loss, Readied
@@ -36,6 +36,7 @@ __all__ = [
     "Expire",
     "LeaseStatus",
     "Nack",
+    "Outcome",
     "ParkWithoutKey",
     "Release",
     "ReleaseInPlace",
@@ -379,3 +380,12 @@ class Exchange(msgspec.Struct, frozen=True, kw_only=True):
     next_due_at: float | None = None
     waiting_priority: int | None = None
     is_throttled: bool = False
+
+
+class Outcome(msgspec.Struct, frozen=True, gc=False):
+    """How a delivery ended. ``runtime`` is the seconds spent in the task; 0 if it never ran."""
+
+    settlement: Settlement
+    runtime: float = 0.0
+    envelope: Envelope | None = None
+    """The decoded envelope, if the task ran in this process."""

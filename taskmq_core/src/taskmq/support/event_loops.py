@@ -107,17 +107,12 @@ def can_wait_for(loop: asyncio.AbstractEventLoop) -> bool:
     return loop.is_running() and loop is not running_loop()
 
 
-def run_coroutine(
-    coroutine: Coroutine[Any, Any, T],
-    loop: asyncio.AbstractEventLoop | None,
-    run_new: Callable[[Coroutine[Any, Any, T]], T] = asyncio.run,
-) -> T:
-    """Run a coroutine to its end: on ``loop`` if this thread can wait for it, else on a new one.
-    ``run_new`` starts that loop in a thread that has none."""
+def run_coroutine(coroutine: Coroutine[Any, Any, T], loop: asyncio.AbstractEventLoop | None) -> T:
+    """Run a coroutine to its end: on ``loop`` if this thread can wait for it, else on a new one."""
     if loop is not None and can_wait_for(loop):
         return asyncio.run_coroutine_threadsafe(captured(coroutine), loop).result()()
     if running_loop() is None:
-        return run_new(coroutine)
+        return asyncio.run(coroutine)
     with ThreadPoolExecutor(1) as thread:
         return thread.submit(copy_context().run, asyncio.run, coroutine).result()
 

@@ -16,7 +16,6 @@ from taskmq.execution.executor import Executor
 from taskmq.execution.frameworks import DEFAULT, framework_of
 from taskmq.pools import Pool, Setting
 from taskmq.pools.aio import AsyncioPool
-from taskmq.support.event_loops import run_coroutine
 from taskmq.worker import Worker
 
 __all__ = ["LoopOfTest", "in_new_thread", "wait_for"]
@@ -74,7 +73,7 @@ def wait_for(coroutine: Coroutine[Any, Any, T], app: App) -> T:
     """Run a coroutine on a new loop, and meanwhile the plain jobs of its worker in this thread."""
     framework = framework_of(app)
     if framework is not DEFAULT:  # It brings plain calls back to this thread itself.
-        return run_coroutine(coroutine, None, framework.run)
+        return framework.run(coroutine, None)
     calls: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
 
     def in_this_thread(call: Callable[[], Any]) -> Awaitable[Any]:

@@ -52,6 +52,7 @@ class _NativeTasksFrontEnd(FrontEnd):
     awaits_sentry = False  # Sentry's Celery integration reports these jobs
     converts_plain_arguments = False
     masks_logs = False
+    runs_celery_bases = True
 
     def celery_settings(self) -> Conf:
         conf: Conf = self.app.celery_app.conf
@@ -121,7 +122,7 @@ class EngineApp(App):
         """As with ``@app.task``, every Celery app that is finalized later can run the task too."""
         if self.tasks.find(getattr(task, "name", "")) is task:
             return task
-        registered = self._register_natively(task)
+        registered = super().register(task)
         add_celery_methods(registered)
         app = self.celery_app
         connect_on_app_finalize(partial(register_counterpart, task=registered))
@@ -130,16 +131,6 @@ class EngineApp(App):
         else:
             app._pending.append(PromiseProxy(register_counterpart, (app, registered)))
         return registered
-
-    def _register_natively(self, task: Any) -> Any:
-        """The engine refuses a Celery base class, which only the counterpart can have."""
-        if not isinstance(task, Task) or (base := task._taskmq_spec.celery_base) is None:
-            return super().register(task)
-        task._taskmq_change(celery_base=None)
-        try:
-            return super().register(task)
-        finally:
-            task._taskmq_change(celery_base=base)
 
     def schedule(self, *schedules: Schedule, default_tz: str = "UTC") -> None:
         """Add native schedules to ``beat_schedule``."""

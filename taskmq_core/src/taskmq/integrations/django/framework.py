@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import os
 import threading
+from asyncio import AbstractEventLoop
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from concurrent.futures import Executor
 from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
 from typing import Any, TypeVar
 
-from asgiref.sync import async_to_sync, sync_to_async
+from asgiref.sync import AsyncToSync, async_to_sync, sync_to_async
 from django.db import connections
 
 from _taskmq_first_use import once
@@ -44,8 +46,14 @@ def async_scope(app: App) -> AbstractAsyncContextManager[None]:
 
 
 class DjangoFramework(Framework):
-    def run(self, coroutine: Coroutine[Any, Any, T]) -> T:
-        """The calling thread makes the coroutine's ORM calls, so they see its transaction."""
+    def run(self, coroutine: Coroutine[Any, Any, T], loop: AbstractEventLoop | None) -> T:
+        """The calling thread makes the coroutine's ORM calls, so they see its transaction. Inside
+        ``sync_to_async`` it must, since they are sent to it."""
+        is_inside_asgiref = bool(_callers_connections.get())
+        if running_loop() is not None:  # an async test, whose own thread waits beside its loop
+            return super().run(_with_caller(coroutine, borrowed().waiting_caller()), loop)
+        if loop is not None and not is_inside_asgiref:
+            return super().run(coroutine, loop)
         token = _callers_connections.set(connections.all())
         try:
             outcome: Callable[[], T] = async_to_sync(captured)(coroutine)
@@ -75,6 +83,13 @@ class DjangoFramework(Framework):
     async def sync_thread(self) -> Callable[[Callable[[], Any]], Awaitable[Any]]:
         _callers_connections.set(await sync_to_async(connections.all)())
         return lambda call: sync_to_async(call)()
+
+
+async def _with_caller(coroutine: Coroutine[Any, Any, T], caller: Executor | None) -> T:
+    """asgiref does not let another thread inherit the executor of ``sync_to_async``."""
+    if caller is not None:
+        AsyncToSync.executors.current = caller
+    return await coroutine
 
 
 @once

@@ -42,12 +42,13 @@ def counting_tasks(app, seen):
 
 
 def test_a_plain_hook_has_the_orm_and_the_loop_and_runs_once(app):
-    calls, errors = [], []
+    calls, errors, drivers = [], [], []
 
     def record(task, ctx, *_):
         calls.append(asyncio.get_running_loop())
         with transaction.atomic():
             Order.objects.create()
+        drivers.append(connection.connection)
 
     @app.task(before_start=record, on_failure=record, after_return=record)
     async def fail():
@@ -60,9 +61,7 @@ def test_a_plain_hook_has_the_orm_and_the_loop_and_runs_once(app):
     fail.submit_many([()] * 10)
     assert Worker(app).run_until_idle(60).processed == 10
     assert (len(calls), Order.objects.count(), len(errors)) == (30, 30, 10)
-    with connection.cursor() as cursor:
-        cursor.execute("SELECT sessions FROM pg_stat_database WHERE datname = current_database()")
-        assert cursor.fetchone()[0] < 10  # The hooks have shared connections.
+    assert all(each.closed for each in drivers)
 
 
 def test_a_worker_gives_every_hook_the_orm(app):
