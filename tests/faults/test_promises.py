@@ -188,6 +188,7 @@ def test_a_worker_exits_after_its_grace_period_and_long_jobs_run_elsewhere_at_on
     assert started_again < 1.0 + SLACK
 
 
+@pytest.mark.extended  # A speed; the pool's own tests show that coroutines overlap.
 def test_200_coroutines_that_sleep_for_a_second_take_less_than_three(
     fleet: Any, measured: Measured
 ) -> None:

@@ -7,6 +7,7 @@ delays.
 from __future__ import annotations
 
 import threading
+from functools import partial
 from typing import TYPE_CHECKING
 
 from taskmq.clock import Clock
@@ -16,9 +17,11 @@ from taskmq.model.deliveries import INDEFINITELY
 from taskmq.plugins import open_transport
 from taskmq.states import TERMINAL, JobState
 from taskmq.support.bounded_waits import long_wait
+from taskmq.support.to_thread import after_submit, in_thread
 from taskmq.transport import Reservation, Transport
 
 from .executor import Executor
+from .frameworks import framework_of
 
 if TYPE_CHECKING:
     from taskmq.app import App
@@ -83,6 +86,9 @@ class EagerRunner:
     def run(self, transport: Transport) -> None:
         """Run to the end. Without ``eager_nested``, a submit from inside a task only queues its
         job, and the outer call runs it."""
+        if (steps := after_submit.get()) is not None:
+            steps.append(partial(self._arun, transport))
+            return
         is_nested = getattr(self._thread, "busy", False)
         if (is_nested or self._is_on_loop_of_job()) and not self._app.config.eager_nested:
             return
@@ -99,6 +105,11 @@ class EagerRunner:
             error, failures.first = failures.first, outer
         if error is not None:
             raise error
+
+    async def _arun(self, transport: Transport) -> None:
+        """Run the jobs of an async submit in the thread that has the caller's connections."""
+        await in_thread(self._app.load)  # It adds the framework.
+        await framework_of(self._app).call(partial(self.run, transport))
 
     def _is_on_loop_of_job(self) -> bool:
         """A framework may run an async job's loop beside the thread that has submitted it."""

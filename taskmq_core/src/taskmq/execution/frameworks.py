@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Callable, Coroutine
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, nullcontext
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from taskmq.hooks import WorkerHook
+from taskmq.support.to_thread import in_thread
 
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
@@ -40,11 +41,12 @@ class Framework(WorkerHook):
         """Encloses an ``async def`` hook."""
         return nullcontext()
 
-    async def sync_thread(self) -> Callable[[Callable[[], Any]], Awaitable[Any]] | None:
-        """For tests: the function that awaits plain code in the one thread where the calling
-        coroutine has its connections, if there is one. Jobs that inherit the caller's context
-        variables then use those connections."""
-        return None
+    async def call(self, function: Callable[[], T]) -> T:
+        """Await plain code in the thread that has the calling coroutine's connections."""
+        return await in_thread(function)
+
+    async def share_connections(self) -> None:
+        """For tests: jobs that inherit the caller's context variables use its connections."""
 
 
 DEFAULT = Framework()

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from contextvars import copy_context
+from collections.abc import Awaitable, Callable
+from contextvars import ContextVar, copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
@@ -14,10 +14,21 @@ if TYPE_CHECKING:
     import asyncio
     from concurrent.futures import Executor, Future
 
-__all__ = ["has_transaction_thread", "in_job_thread", "in_thread", "submit_in_thread"]
+__all__ = [
+    "after_submit",
+    "has_transaction_thread",
+    "in_job_thread",
+    "in_thread",
+    "submit_in_thread",
+]
 
 P = ParamSpec("P")
 R = TypeVar("R")
+
+after_submit: ContextVar[list[Callable[[], Awaitable[None]]] | None] = ContextVar(
+    "taskmq_after_submit", default=None
+)
+"""During `submit_in_thread`: what its caller awaits afterwards, such as running eager jobs."""
 
 
 async def in_thread(function: Callable[P, R], *args: P.args, **kwargs: P.kwargs) -> R:
@@ -77,14 +88,26 @@ async def submit_in_thread(
     If the running job has a transaction open in a job thread, the submit runs there and follows it.
     After this returns or is cancelled, no more statements are sent on an async connection.
     """
+    steps: list[Callable[[], Awaitable[None]]] = []
+    token = after_submit.set(steps)
+    try:
+        result = await _submit(partial(submit, *args, **kwargs), connection)
+    finally:
+        after_submit.reset(token)
+    for step in steps:
+        await step()
+    return result
+
+
+async def _submit(submit: Callable[..., R], connection: object | None) -> R:
     if connection is None:
         if (thread := _transaction_thread()) is not None:
-            return await _await_call(thread.submit, partial(submit, *args, **kwargs))
-        return await in_thread(submit, *args, **kwargs)
+            return await _await_call(thread.submit, submit)
+        return await in_thread(submit)
     from .async_bridge import BridgedConnection
     from .async_drivers import async_driver, is_async_connection
 
     if not is_async_connection(connection):
-        return await in_thread(submit, *args, connection=connection, **kwargs)
+        return await in_thread(submit, connection=connection)
     bridge = BridgedConnection(await async_driver(connection))
-    return await bridge.serve(partial(submit, *args, connection=bridge, **kwargs))
+    return await bridge.serve(partial(submit, connection=bridge))

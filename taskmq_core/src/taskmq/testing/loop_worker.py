@@ -37,7 +37,9 @@ class LoopOfTest:
 
     @classmethod
     async def current(cls, app: App) -> LoopOfTest:
-        return cls(await framework_of(app).sync_thread() or _waiting_thread.get())
+        framework = framework_of(app)
+        await framework.share_connections()
+        return cls(_waiting_thread.get() if framework is DEFAULT else framework.call)
 
     def worker_class(self) -> type[Worker]:
         """Its workers use this loop. Run them in another thread."""

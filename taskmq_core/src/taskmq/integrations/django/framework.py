@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import threading
 from asyncio import AbstractEventLoop
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterator, Sequence
 from concurrent.futures import Executor
 from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
 from contextvars import ContextVar
@@ -80,9 +80,12 @@ class DjangoFramework(Framework):
         finally:
             _thread.is_in_hook = False
 
-    async def sync_thread(self) -> Callable[[Callable[[], Any]], Awaitable[Any]]:
-        _callers_connections.set(await sync_to_async(connections.all)())
-        return lambda call: sync_to_async(call)()
+    async def call(self, function: Callable[[], T]) -> T:
+        result: T = await sync_to_async(function)()
+        return result
+
+    async def share_connections(self) -> None:
+        _callers_connections.set(await self.call(connections.all))
 
 
 async def _with_caller(coroutine: Coroutine[Any, Any, T], caller: Executor | None) -> T:

@@ -6,10 +6,9 @@ import logging
 import os
 import sys
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any, TypeVar
+from typing import Any, ClassVar, TypeVar
 
 import django
-from asgiref.sync import sync_to_async
 from django.apps import apps
 from django.conf import settings
 from django.core.checks import run_checks
@@ -18,7 +17,7 @@ from django.utils.module_loading import autodiscover_modules
 
 from taskmq import Config
 from taskmq.call import Call
-from taskmq.client.front_end import AfterCommit
+from taskmq.client.front_end import AfterCommit, FrontEnd
 from taskmq.client.function_tasks import TaskBase
 from taskmq.client.prepared_submit import PreparedSubmit
 from taskmq.client.routing import Router
@@ -41,6 +40,34 @@ R = TypeVar("R")
 logger = logging.getLogger("taskmq.django")
 
 
+class _DjangoFrontEnd(FrontEnd):
+    app: DjangoApp
+
+    def implicit_connection(self) -> object | None:
+        """The connection of the only open ``atomic()`` block, if jobs can be written through it."""
+        transactions = open_transactions() if self.app.is_atomic else []
+        is_usable = len(transactions) == 1 and can_store_jobs(transactions[0], self.app)
+        return transactions[0] if is_usable else None
+
+    def signal_transaction(self) -> AfterCommit | None:
+        return atomic_block() if self.app.is_atomic else None
+
+    def handle_state(self, value: object) -> list[Any] | None:
+        if not self.app._task_backends():
+            return super().handle_state(value)
+        from .task_results import result_state  # needs Django 6
+
+        return result_state(value) or super().handle_state(value)
+
+    def handle_from(self, state: list[Any]) -> object:
+        if state[0] == "job":
+            return super().handle_from(state)
+        from .task_results import result_from  # needs Django 6
+
+        adapter: Any = self.app.tasks[state[1]]
+        return result_from(adapter.definition, state)
+
+
 class DjangoApp(LazyApp):
     """The app of a Django project. It takes every app-less ``@task``.
 
@@ -56,6 +83,8 @@ class DjangoApp(LazyApp):
 
     >>> app = DjangoApp(lambda: Config(transport=settings.TASKMQ_URL))
     """
+
+    _front_end_class: ClassVar[type[FrontEnd]] = _DjangoFrontEnd
 
     def __init__(
         self,
@@ -128,30 +157,6 @@ class DjangoApp(LazyApp):
         declared = [queue for each in self._task_backends() for queue in sorted(each.queues)]
         return tuple(dict.fromkeys((*own, *declared)))
 
-    def implicit_connection(self) -> object | None:
-        """The connection of the only open ``atomic()`` block, if jobs can be written through it."""
-        transactions = open_transactions() if self.is_atomic else []
-        is_usable = len(transactions) == 1 and can_store_jobs(transactions[0], self)
-        return transactions[0] if is_usable else None
-
-    def signal_transaction(self) -> AfterCommit | None:
-        return atomic_block() if self.is_atomic else None
-
-    def handle_state(self, value: object) -> list[Any] | None:
-        if not self._task_backends():
-            return super().handle_state(value)
-        from .task_results import result_state  # needs Django 6
-
-        return result_state(value) or super().handle_state(value)
-
-    def handle_from(self, state: list[Any]) -> object:
-        if state[0] == "job":
-            return super().handle_from(state)
-        from .task_results import result_from  # needs Django 6
-
-        adapter: Any = self.tasks[state[1]]
-        return result_from(adapter.definition, state)
-
     @loop_safe  # an event loop has no transaction
     def submit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
         if self.is_atomic and connection is None and open_transactions():
@@ -167,12 +172,6 @@ class DjangoApp(LazyApp):
             if connection is None:
                 return self._submit_after_commit(calls, transactions)
         return super().submit_many(calls, connection=connection)
-
-    async def asubmit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
-        if self.is_eager and connection is None:  # The job needs the caller's connections.
-            result: Result[R] = await sync_to_async(self.submit)(call)
-            return result
-        return await super().asubmit(call, connection=connection)
 
     def _submit_after_commit(
         self, calls: Sequence[Call[R]], transactions: Sequence[Any]

@@ -12,6 +12,7 @@ from flask import Flask, current_app, has_app_context
 from werkzeug.local import LocalProxy
 
 from taskmq import App, Config, ConfigError, Middleware
+from taskmq.client.front_end import FrontEnd
 from taskmq.client.function_tasks import TaskBase
 from taskmq.client.routing import Routing
 from taskmq.codec import Codec
@@ -29,6 +30,10 @@ T = TypeVar("T")
 NOT_INITIALIZED = "the TaskMQ extension has no Flask app yet: call init_app(app) first"
 
 
+class _FlaskFrontEnd(FrontEnd):
+    reads_settings_later = True
+
+
 class TaskMQ(App):
     """A taskmq app that is a Flask extension. It takes every app-less ``@task``.
 
@@ -42,7 +47,7 @@ class TaskMQ(App):
     ...     return app
     """
 
-    reads_settings_later = True
+    _front_end_class = _FlaskFrontEnd
 
     def __init__(
         self,

@@ -113,3 +113,19 @@ def test_a_job_that_an_eager_async_job_submits_runs_after_it(app):
         parent.delay()
         transaction.set_rollback(True)
     assert order == ["parent", 1, 1]
+
+
+def test_eager_jobs_of_an_async_test_see_its_transaction(app):
+    seen = []
+    tasks = counting_tasks(app, seen)
+
+    async def async_test():
+        await tasks[0].adelay()
+        await tasks[1].asubmit()
+        await tasks[2].asubmit_many([()])
+
+    with transaction.atomic(), eager(app):
+        Order.objects.create()
+        async_to_sync(async_test)()
+        transaction.set_rollback(True)
+    assert seen == [1] * 9
