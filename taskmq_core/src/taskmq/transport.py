@@ -137,7 +137,7 @@ from .model.deliveries import (
     Settlement,
 )
 from .model.documents import Document, DocumentChange
-from .model.wrapper_checks import defines, refuse_bypass, would_bypass
+from .model.wrapper_checks import defines, warn_of_bypass, would_bypass
 from .records import (
     JobFilter,
     JobRecord,
@@ -695,8 +695,8 @@ def checkpoints_of(transport: Transport) -> Checkpoints:
             "steps and signals need a job store that supports them: SQLite, Redis or PostgreSQL. "
             "Beside a broker, name one with state="
         )
-    refuse_bypass(transport, "checkpoint")
-    refuse_bypass(transport, "wake")
+    warn_of_bypass(transport, "checkpoint")
+    warn_of_bypass(transport, "wake")
     return cast("Checkpoints", transport)
 
 

@@ -7,7 +7,7 @@ from contextlib import closing
 import pytest
 from msgspec.structs import replace
 
-from taskmq import App, Config, ConfigError, StoreWrapper, transport
+from taskmq import App, Config, ConfigError, StoreWrapper, current_task, transport
 from taskmq.admin.move import Mover
 from taskmq.clock import SystemClock
 from taskmq.model.forwarding import ForwardingTransport
@@ -16,6 +16,7 @@ from taskmq.model.scans import JobScan, scan_of
 from taskmq.model.wrapper_checks import SAME_DATA
 from taskmq.plugins import open_transport
 from taskmq.testing import TransportWrapper
+from taskmq.worker import Worker
 
 pytestmark = pytest.mark.unit
 
@@ -65,6 +66,20 @@ def wrap(request, store):
     return lambda *changes: type("Own", (*changes, request.param), {})(store)
 
 
+@pytest.fixture
+def own(store):
+    return lambda *changes: type("Own", (*changes, StoreWrapper), {})(store)
+
+
+def test_a_released_wrapper_that_only_observes_keeps_its_steps_and_is_warned(store, caplog):
+    wrapper = type("Observer", (OwnDocuments, Delegating), {})(store)
+    with App(Config(), transport=wrapper) as app:
+        job = app.task(name="steps")(lambda: current_task().step("one", lambda: 1)).delay()
+        Worker(app).run_until_idle(60)
+        assert job.get(0) == 1
+    assert "Observer defines write() and documents(), which checkpoint() would" in caplog.text
+
+
 def test_a_search_reads_through_the_wrappers_find(wrap):
     with App(Config(), transport=wrap(Compression)) as app:
         job = app.call("send", to="ann").submit()
@@ -73,18 +88,18 @@ def test_a_search_reads_through_the_wrappers_find(wrap):
 
 
 @pytest.mark.parametrize("outer", [lambda wrapper: wrapper, ForwardingTransport])
-def test_a_transaction_does_not_store_a_job_behind_the_wrapper(wrap, outer, store, connection):
-    app = App(Config(), transport=outer(wrap(Compression)))
+def test_a_transaction_does_not_store_a_job_behind_the_wrapper(own, outer, store, connection):
+    app = App(Config(), transport=outer(own(Compression)))
     with connection, pytest.raises(ConfigError, match=r"Own defines enqueue\(\), which enqueue_w"):
         app.call("send").submit(connection=connection)
     assert store.stats() == []
 
 
-def test_the_store_does_not_rewrite_the_wrappers_envelopes(wrap):
+def test_the_store_does_not_rewrite_the_wrappers_envelopes(own):
     with pytest.raises(ConfigError, match="reschedule"):
-        transport.reschedule(wrap(Compression), "job", 0.0)
+        transport.reschedule(own(Compression), "job", 0.0)
     with pytest.raises(ConfigError, match=r"reroute|another queue"):
-        transport.reroute(wrap(Compression), [])
+        transport.reroute(own(Compression), [])
 
 
 @pytest.mark.parametrize(
@@ -96,9 +111,9 @@ def test_the_store_does_not_rewrite_the_wrappers_envelopes(wrap):
         ("create_within", ([], None)),
     ],
 )
-def test_documents_are_not_written_behind_the_wrapper(wrap, method, arguments):
+def test_documents_are_not_written_behind_the_wrapper(own, method, arguments):
     with pytest.raises(ConfigError, match=r"Own defines write\(\)"):
-        getattr(ForwardingTransport(wrap(OwnDocuments)), method)(*arguments)
+        getattr(ForwardingTransport(own(OwnDocuments)), method)(*arguments)
 
 
 def test_prefetched_messages_are_not_read_behind_the_wrapper():

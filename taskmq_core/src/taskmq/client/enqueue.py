@@ -20,7 +20,7 @@ from taskmq.model.documents import DocumentChange
 from taskmq.model.earlier_jobs import outside_ids, with_stored_ids
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.model.repeated_calls import after_lost_reply, retry_conflict, reuse_ids
-from taskmq.model.wrapper_checks import refuse_bypass
+from taskmq.model.wrapper_checks import warn_of_bypass
 from taskmq.support.active_job import retry_in_job
 from taskmq.transactions.base import note_write_in_job
 from taskmq.transport import (
@@ -199,9 +199,9 @@ def _store_within(
     connection: object,
 ) -> list[Enqueued]:
     store = to.transport
-    refuse_bypass(store, "enqueue_within")
+    warn_of_bypass(store, "enqueue_within")
     if documents:
-        refuse_bypass(store, "create_within")
+        warn_of_bypass(store, "create_within")
     if not known_capabilities(store).transactional or not isinstance(store, TransactionalProducer):
         raise ConfigError(
             f"connection= needs a store in a database (sqlite://, postgresql://) or an outbox: "

@@ -9,8 +9,9 @@ from __future__ import annotations
 from inspect import getattr_static
 
 from taskmq.errors import ConfigError
+from taskmq.support.warn_once import warn_once
 
-__all__ = ["defines", "refuse_bypass", "would_bypass"]
+__all__ = ["defines", "refuse_bypass", "warn_of_bypass", "would_bypass"]
 
 SAME_DATA = {
     "scan": ("find",),
@@ -41,11 +42,21 @@ def would_bypass(transport: object, method: str, base: type = object) -> bool:
     return all(defines(transport, each, base) for each in SAME_DATA[method])
 
 
-def refuse_bypass(transport: object, method: str, base: type = object) -> None:
+def refuse_bypass(transport: object, method: str, base: type) -> None:
     """Raise `ConfigError` if `would_bypass`."""
     if would_bypass(transport, method, base):
-        changed = " and ".join(f"{each}()" for each in SAME_DATA[method])
-        raise ConfigError(
-            f"the store wrapper {type(transport).__name__} defines {changed}, which {method}() "
-            f"would bypass. Define {method}() there too, with the same change to the data"
-        )
+        raise ConfigError(_advice(transport, method))
+
+
+def warn_of_bypass(transport: object, method: str) -> None:
+    """For a wrapper with ``__getattr__``. It may only observe the data, and then works as it is."""
+    if would_bypass(transport, method):
+        warn_once("bypass", f"{type(transport).__name__}.{method}", _advice(transport, method))
+
+
+def _advice(transport: object, method: str) -> str:
+    changed = " and ".join(f"{each}()" for each in SAME_DATA[method])
+    return (
+        f"the store wrapper {type(transport).__name__} defines {changed}, which {method}() "
+        f"would bypass. Define {method}() there too, with the same change to the data"
+    )

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from weakref import WeakSet
 
 from taskmq.errors import ConfigError
-from taskmq.model.wrapper_checks import would_bypass
+from taskmq.model.wrapper_checks import warn_of_bypass
 from taskmq.support.active_job import injected_values
 from taskmq.support.urls import sqlite_path
 from taskmq.transactions.base import Answer, CommitState, PendingCommit, Transaction
@@ -122,8 +122,8 @@ class Commits:
         """Add a record to the transaction. False if another run has recorded the step, and ``None``
         if the store is not in this database. Raises `TransportError`."""
         store = self._app.transport
-        may_join = self._may_join(transaction) and not would_bypass(store, "checkpoint_within")
-        if may_join and isinstance(store, TransactionalCheckpoints):
+        if self._may_join(transaction) and isinstance(store, TransactionalCheckpoints):
+            warn_of_bypass(store, "checkpoint_within")
             with suppress(ConfigError):
                 return store.checkpoint_within(self._job_id, key, data, connection)
         self._other_databases.add(transaction.database)
