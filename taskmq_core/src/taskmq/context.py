@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Callable, Iterable, Mapping
-from contextvars import ContextVar, Token, copy_context
+from contextvars import Context, ContextVar, Token, copy_context
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from msgspec.structs import replace
@@ -98,6 +98,7 @@ class TaskContext(StepMethods):
     __slots__ = (
         "_deadline",
         "_extend",
+        "_hook_variables",
         "_is_stopping",
         "app",
         "cancelled",
@@ -144,6 +145,8 @@ class TaskContext(StepMethods):
         self._deadline = None if envelope.timeout is None else self.started_at + envelope.timeout
         self.has_read_deadline = False
         self.has_called_after_return = False
+        self._hook_variables: Context | None = None
+        """The context in which a plain task's async hooks run."""
         self.has_ended = False
         """The task is over, and its hooks run. The deadline does not apply to them."""
         self.delayed_hooks: list[tuple[str, object]] | None = None

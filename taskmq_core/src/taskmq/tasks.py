@@ -16,7 +16,7 @@ from __future__ import annotations
 import logging
 import sys
 import warnings
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import (
@@ -71,6 +71,16 @@ ORDER_OPTIONS = ("ordered", "hold_on_dead_letter")
 NONE_GIVEN = (None,) * 7
 
 logger = logging.getLogger("taskmq.app")
+
+
+class _Nothing:
+    """What the default hooks return, so that an async hook can await ``super()``."""
+
+    def __await__(self) -> Generator[None, None, None]:
+        yield from ()
+
+
+NOTHING = _Nothing()
 
 
 @explain_attributes("task")
@@ -136,27 +146,33 @@ class Task(ReleasedTaskNames, Generic[P, R]):
         """The task's body."""
         raise NotImplementedError(f"{type(self).__name__} must define run()")
 
-    def before_start(self, ctx: TaskContext) -> Awaitable[None] | None:
+    def before_start(self, ctx: TaskContext) -> Any:
         """Called before the body, in the same thread."""
+        return NOTHING
 
-    def on_success(self, ctx: TaskContext, result: R) -> Awaitable[None] | None:
+    def on_success(self, ctx: TaskContext, result: R) -> Any:
         """Called after the body returns, before the result is stored."""
+        return NOTHING
 
-    def on_failure(self, ctx: TaskContext, error: BaseException) -> Awaitable[None] | None:
+    def on_failure(self, ctx: TaskContext, error: BaseException) -> Any:
         """Called after the last attempt has failed, before the job becomes a dead letter. If the
         job's worker was lost, or the job could not start, a worker of its queue calls it later."""
+        return NOTHING
 
-    def on_retry(self, ctx: TaskContext, error: BaseException | None) -> Awaitable[None] | None:
+    def on_retry(self, ctx: TaskContext, error: BaseException | None) -> Any:
         """Called after a failed attempt that will be retried. ``error`` is ``None`` if the task
         requested the retry without one."""
+        return NOTHING
 
-    def on_lost(self, ctx: TaskContext, error: BaseException) -> Awaitable[None] | None:
+    def on_lost(self, ctx: TaskContext, error: BaseException) -> Any:
         """Called in the worker process after the job's process died; ``error`` is a `WorkerLost`.
         The job runs again unless it has reached ``max_deliveries`` or ``redeliver_on_crash`` is
         off; then `on_failure` is called too."""
+        return NOTHING
 
-    def after_return(self, ctx: TaskContext, state: JobState) -> Awaitable[None] | None:
+    def after_return(self, ctx: TaskContext, state: JobState) -> Any:
         """Called last, for every outcome. ``state`` is about to be stored."""
+        return NOTHING
 
     # -- calling ---------------------------------------------------------------------------
 
@@ -248,11 +264,11 @@ class Task(ReleasedTaskNames, Generic[P, R]):
     def submit_call(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
         """Store a call of this task. `delay`, `submit`, `Call.submit` and their async forms all go
         through this method, so one patch of it in a test catches them."""
-        return self.app.submit(call, connection=connection)
+        return (self._app or self.app).submit(call, connection=connection)
 
     def _asubmit_call(self, call: Call[R], connection: object | None) -> Awaitable[Result[R]]:
         if are_loop_safe(self.submit_call):
-            return self.app.asubmit(call, connection=connection)
+            return (self._app or self.app).asubmit(call, connection=connection)
         return submit_in_thread(self.submit_call, call, connection=connection)
 
     def _unique_key(self, call: Call[R]) -> str | None:

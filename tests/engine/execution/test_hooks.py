@@ -6,7 +6,7 @@ import sys
 import threading
 
 import pytest
-from tests.waiting import PATIENCE
+from tests.waiting import PATIENCE, wait_for
 
 from taskmq import App, Config, Retry, Task, batch, current_task
 from taskmq.testing import eager, worker_for
@@ -154,3 +154,61 @@ def test_stop_iteration_from_a_plain_task_is_its_error(app):
     job = app.task(name="empty")(lambda: next(iter(()))).delay()
     Worker(app).run_until_idle(PATIENCE)
     assert job.record.failure.type == "builtins.StopIteration"
+
+
+@pytest.mark.parametrize("pool", ["solo", "threads"])
+def test_the_async_hooks_of_plain_tasks_share_one_loop_that_ends_with_the_worker(app, pool):
+    loops = set()
+
+    async def note(*_):
+        loops.add(asyncio.get_running_loop())
+
+    app.task(on_success=note)(plain).submit_many([(1,)] * 6)
+    Worker(app, config=app.config.replace(pool=pool)).run_until_idle(PATIENCE)
+    (loop,) = loops
+    wait_for(loop.is_closed)
+
+
+@pytest.mark.parametrize("way", ["worker", "eager"])
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_variable_from_an_async_before_start_reaches_the_body(app, way, is_async):
+    tenant, seen = contextvars.ContextVar("tenant", default="nobody"), []
+
+    class ForTenant(Task):
+        async def before_start(self, ctx):
+            await super().before_start(ctx)
+            self.token = tenant.set("acme")
+
+        async def after_return(self, ctx, state):
+            tenant.reset(self.token)
+            seen.append(tenant.get())
+
+    def note():
+        seen.append(tenant.get())
+
+    async def anote():
+        note()
+
+    task = app.task(base=ForTenant)(anote if is_async else note)
+    assert (run(app, way, task.delay), seen) == ("SUCCEEDED", ["acme", "nobody"])
+    assert tenant.get() == "nobody"
+
+
+@pytest.mark.parametrize("way", ["eager", "test worker"])
+def test_an_async_caller_lends_its_loop(app, way):
+    loops = []
+
+    async def note(*_):
+        loops.append(asyncio.get_running_loop())
+
+    async def async_test():
+        task = app.task(on_success=note)(plain)
+        if way == "eager":
+            with eager(app):
+                await task.adelay(1), await app.task(note).adelay()
+        else:
+            with worker_for(app) as worker:
+                await task.adelay(1), await task.adelay(1), await worker.arun_until_idle()
+        assert loops == [asyncio.get_running_loop()] * 2
+
+    asyncio.run(async_test())

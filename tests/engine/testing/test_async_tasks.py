@@ -77,3 +77,17 @@ def test_timeouts_and_crashes_apply_to_async_tasks(app):
         hang.delay(True)
         with pytest.raises(TimeoutError):
             worker.run_until_idle(0.05)
+
+
+def test_a_block_has_one_loop(app):
+    loops = set()
+
+    @app.task
+    async def note():
+        loops.add(asyncio.get_running_loop())
+
+    with worker_for(app) as worker:
+        for _ in range(2):
+            note.delay()
+            assert worker.run_until_idle(PATIENCE).succeeded == 1
+    assert len(loops) == 1

@@ -21,7 +21,7 @@ from taskmq.task_spec import TaskSpec
 from .attempts import Interrupter, Started
 from .frameworks import run_to_completion
 from .injected_calls import await_injected, call_injected
-from .task_hooks import await_hook, call_hook, call_in_thread, call_on_loop
+from .task_hooks import await_hook, call_hook, call_in_thread, start_on_loop
 
 __all__ = ["Caller", "LoopCaller", "ThreadCaller", "run_now"]
 
@@ -161,7 +161,7 @@ class LoopCaller(msgspec.Struct):
         return error if self.interrupter is None else self.interrupter.explain(error)
 
     async def before_start(self, job: Started) -> None:
-        coroutine = call_on_loop(job.attempt.task.before_start, job.context)
+        coroutine = await start_on_loop(job.attempt.task.before_start, job.context)
         if coroutine is not None:
             await self.finish(coroutine, job.context, is_bare=True)
 

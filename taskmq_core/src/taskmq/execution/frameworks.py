@@ -15,12 +15,21 @@ if TYPE_CHECKING:
 
     from taskmq.app import App
 
-__all__ = ["Framework", "framework_of", "pool_loop", "run_to_completion"]
+__all__ = [
+    "DEFAULT",
+    "Framework",
+    "caller_loop",
+    "framework_of",
+    "run_to_completion",
+    "worker_loops",
+]
 
 T = TypeVar("T")
 
-pool_loop: ContextVar[AbstractEventLoop | None] = ContextVar("taskmq_pool_loop", default=None)
-"""The event loop of the asyncio pool, in a plain job that the pool runs in a thread."""
+caller_loop: ContextVar[AbstractEventLoop | None] = ContextVar("taskmq_caller_loop", default=None)
+"""The event loop of the coroutine that awaits this plain code, such as an async test."""
+worker_loops: list[tuple[App, Callable[[], AbstractEventLoop]]] = []
+"""For each worker in this process: the loop of its pool and its lifespans, started on demand."""
 
 
 class Framework(WorkerHook):
@@ -37,13 +46,23 @@ class Framework(WorkerHook):
         """Encloses a plain hook that is called on an event loop."""
         return nullcontext()
 
+    def awaiting_connections(self) -> AbstractAsyncContextManager[object]:
+        """Encloses `around_plain_hook`, once no other thread uses the hook's connections."""
+        return nullcontext()
+
     def around_async_hook(self, app: App) -> AbstractAsyncContextManager[object]:
         """Encloses an ``async def`` hook."""
         return nullcontext()
 
     async def call(self, function: Callable[[], T]) -> T:
         """Await plain code in the thread that has the calling coroutine's connections."""
-        return await in_thread(function)
+        import asyncio
+
+        token = caller_loop.set(asyncio.get_running_loop())
+        try:
+            return await in_thread(function)
+        finally:
+            caller_loop.reset(token)
 
     async def share_connections(self) -> None:
         """For tests: jobs that inherit the caller's context variables use its connections."""
@@ -57,6 +76,9 @@ def framework_of(app: App) -> Framework:
 
 
 def run_to_completion(coroutine: Coroutine[Any, Any, T], app: App) -> T:
-    """Run a coroutine from plain code: on the loop of the pool or the web application, so that it
-    can share their connections, or else on a new one."""
-    return framework_of(app).run(coroutine, pool_loop.get() or app.host_loop)
+    """Run a coroutine from plain code. Clients and connections belong to one loop, so it uses that
+    of the web application, the caller or the worker. Without those it gets a new one."""
+    loop = app.host_loop or caller_loop.get()
+    if loop is None and not app.is_eager:
+        loop = next((find() for each, find in worker_loops[::-1] if each is app), None)
+    return framework_of(app).run(coroutine, loop)

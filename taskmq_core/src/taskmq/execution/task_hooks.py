@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Coroutine
+from contextvars import Context, ContextVar, copy_context
 from inspect import iscoroutine, iscoroutinefunction
 from typing import TYPE_CHECKING, Any
 
@@ -14,7 +15,7 @@ from .frameworks import framework_of, run_to_completion
 if TYPE_CHECKING:
     from taskmq.tasks import Task
 
-__all__ = ["await_hook", "call_hook", "call_in_thread", "call_on_loop", "has_async_hooks"]
+__all__ = ["await_hook", "call_hook", "call_in_thread", "has_async_hooks", "start_on_loop"]
 
 logger = logging.getLogger("taskmq.executor")
 
@@ -50,7 +51,7 @@ async def await_hook(task: Task[..., Any], hook: str, context: TaskContext, valu
         return
     tokens = context._set_variables()
     try:
-        if (coroutine := call_on_loop(getattr(task, hook), context, value)) is not None:
+        if (coroutine := await start_on_loop(getattr(task, hook), context, value)) is not None:
             await coroutine
     except KeyboardInterrupt:
         raise
@@ -64,31 +65,51 @@ async def await_hook(task: Task[..., Any], hook: str, context: TaskContext, valu
 def call_in_thread(hook: Callable[..., object], context: TaskContext, *values: object) -> None:
     """Call a hook, and block until its coroutine, if it has one, has ended."""
     if isinstance(context, CoroutineContext):
-        coroutine = call_on_loop(hook, context, *values)
+        with framework_of(context.app).around_plain_hook(context.app):
+            returned = hook(context, *values)
     else:
-        coroutine = _coroutine_of(hook(context, *values), context)
-    if coroutine is not None:
-        run_to_completion(coroutine, context.app)
+        returned = hook(context, *values)
+    if iscoroutine(returned):  # not an asyncio.Task that a plain hook has started
+        changes = run_to_completion(_for_thread(returned, context), context.app)
+        if not context.has_ended:  # The body gets what `before_start` has set.
+            for variable, value in changes:
+                variable.set(value)
 
 
-def call_on_loop(
+async def start_on_loop(
     hook: Callable[..., object], context: TaskContext, *values: object
 ) -> Coroutine[Any, Any, None] | None:
     """Call a hook in the event loop's thread. Returns what remains to be awaited."""
+    framework = framework_of(context.app)
     if iscoroutinefunction(hook):
-        return _coroutine_of(hook(context, *values), context)
-    with framework_of(context.app).around_plain_hook(context.app):
-        return _coroutine_of(hook(context, *values), context)
-
-
-def _coroutine_of(returned: object, context: TaskContext) -> Coroutine[Any, Any, None] | None:
-    """A plain hook may return an ``asyncio.Task`` that it has started. That is not awaited."""
+        return _within_framework(hook(context, *values), context)
+    async with framework.awaiting_connections():
+        with framework.around_plain_hook(context.app):
+            returned = hook(context, *values)
     return _within_framework(returned, context) if iscoroutine(returned) else None
 
 
 async def _within_framework(coroutine: Coroutine[Any, Any, Any], context: TaskContext) -> None:
     async with framework_of(context.app).around_async_hook(context.app):
         await coroutine
+
+
+async def _for_thread(
+    coroutine: Coroutine[Any, Any, Any], context: TaskContext
+) -> list[tuple[ContextVar[Any], object]]:
+    """Await a hook for a job in another thread, and return the variables that it has set. All hooks
+    of the job have one ``Context``, so that one can reset the token of another."""
+    from taskmq.support.event_loops import in_context  # loads asyncio
+
+    if context._hook_variables is None:
+        context._hook_variables = Context()
+    own = context._hook_variables
+    async with framework_of(context.app).around_async_hook(context.app):
+        for variable, value in copy_context().items():
+            own.run(variable.set, value)
+        before = own.copy()
+        await in_context(own, coroutine)
+    return [(key, value) for key, value in own.items() if before.get(key, before) is not value]
 
 
 def _is_repeated(hook: str, context: TaskContext) -> bool:

@@ -35,7 +35,6 @@ from taskmq.execution.executor import (
     internal_error_outcome,
     runs_on_loop,
 )
-from taskmq.execution.frameworks import pool_loop
 from taskmq.support.renewing_executor import RenewingExecutor
 from taskmq.transport import Delivery
 
@@ -372,10 +371,8 @@ class AsyncioPool(InProcess):
         self._threads.run(job)
 
     def _run_sync(self, attempt: Attempt) -> None:
-        variables = self._new_context()
-        variables.run(pool_loop.set, self._loop)
         try:
-            outcome = variables.run(self._executor.run, attempt)
+            outcome = self._new_context().run(self._executor.run, attempt)
         except BaseException as error:  # do not let an interrupt end this thread
             outcome = internal_error_outcome(attempt.delivery, error)
         self._done(outcome)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable, Coroutine
+import types
+from collections.abc import Callable, Coroutine, Generator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import AbstractAsyncContextManager
 from contextvars import Context, copy_context
@@ -15,6 +16,7 @@ __all__ = [
     "LoopThread",
     "can_wait_for",
     "captured",
+    "in_context",
     "run_coroutine",
     "running_loop",
 ]
@@ -27,7 +29,10 @@ class LoopThread:
 
     def __init__(self) -> None:
         self.loop = asyncio.new_event_loop()
+        is_running = threading.Event()
+        self.loop.call_soon(is_running.set)
         threading.Thread(target=self._run, name="taskmq-event-loop", daemon=True).start()
+        is_running.wait()
 
     def _run(self) -> None:
         try:
@@ -125,3 +130,20 @@ async def captured(coroutine: Coroutine[Any, Any, T]) -> Callable[[], T]:
     except BaseException as error:
         outcome.set_exception(error)
     return outcome.result
+
+
+@types.coroutine
+def in_context(variables: Context, coroutine: Coroutine[Any, Any, T]) -> Generator[Any, Any, T]:
+    """Await a coroutine with these context variables, in the calling asyncio task."""
+    step: Callable[[Any], Any] = coroutine.send
+    value: Any = None
+    while True:
+        try:
+            awaited = variables.run(step, value)
+        except StopIteration as end:
+            result: T = end.value
+            return result
+        try:
+            step, value = coroutine.send, (yield awaited)
+        except BaseException as error:
+            step, value = coroutine.throw, error

@@ -13,9 +13,10 @@ from typing import Any, TypeVar
 
 from taskmq.app import App
 from taskmq.execution.executor import Executor
-from taskmq.execution.frameworks import DEFAULT, framework_of
+from taskmq.execution.frameworks import DEFAULT, caller_loop, framework_of
 from taskmq.pools import Pool, Setting
 from taskmq.pools.aio import AsyncioPool
+from taskmq.support.event_loops import can_wait_for, run_coroutine
 from taskmq.worker import Worker
 
 __all__ = ["LoopOfTest", "in_new_thread", "wait_for"]
@@ -34,6 +35,7 @@ class LoopOfTest:
         self.loop = asyncio.get_running_loop()
         self.in_thread = in_thread
         self.variables = copy_context()
+        self.variables.run(caller_loop.set, self.loop)
 
     @classmethod
     async def current(cls, app: App) -> LoopOfTest:
@@ -71,8 +73,10 @@ class _Pool(AsyncioPool):
         call.add_done_callback(self._calls.discard)
 
 
-def wait_for(coroutine: Coroutine[Any, Any, T], app: App) -> T:
-    """Run a coroutine on a new loop, and meanwhile the plain jobs of its worker in this thread."""
+def wait_for(
+    coroutine: Coroutine[Any, Any, T], app: App, find_loop: Callable[[], asyncio.AbstractEventLoop]
+) -> T:
+    """Run a coroutine beside this thread, and meanwhile the plain jobs of its worker in it."""
     framework = framework_of(app)
     if framework is not DEFAULT:  # It brings plain calls back to this thread itself.
         return framework.run(coroutine, None)
@@ -83,9 +87,11 @@ def wait_for(coroutine: Coroutine[Any, Any, T], app: App) -> T:
         calls.put(partial(_complete, future, call))
         return asyncio.wrap_future(future)
 
+    host = app.host_loop
+    loop = host if host is not None and can_wait_for(host) else find_loop()
     variables = copy_context()
     variables.run(_waiting_thread.set, in_this_thread)
-    outcome = in_new_thread(partial(variables.run, asyncio.run, coroutine))
+    outcome = in_new_thread(partial(variables.run, run_coroutine, coroutine, loop))
     outcome.add_done_callback(lambda _: calls.put(None))
     while (call := calls.get()) is not None:
         call()

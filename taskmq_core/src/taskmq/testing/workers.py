@@ -30,7 +30,7 @@ from taskmq.errors import ConfigError, UnknownTask
 from taskmq.execution.eager import EagerRunner, SkippingClock
 from taskmq.execution.frameworks import DEFAULT, framework_of
 from taskmq.records import JobFilter, JobRecord
-from taskmq.support.event_loops import running_loop
+from taskmq.support.event_loops import LoopThread, running_loop
 from taskmq.support.units import to_seconds
 from taskmq.tasks import Task
 from taskmq.transport import Reservation, Transport
@@ -89,7 +89,11 @@ def worker_for(
     points = _crash_points(app, {**(fail_at or {}), **(crash_at or {})})
     if points:
         config = config.replace(prefetch=config.concurrency)  # so that a crash loses few other jobs
-    yield WorkerDriver(app, config, points, faults, chooses_pool=pool is None)
+    driver = WorkerDriver(app, config, points, faults, chooses_pool=pool is None)
+    try:
+        yield driver
+    finally:
+        driver._close_loop()
 
 
 class WorkerDriver:
@@ -109,6 +113,7 @@ class WorkerDriver:
     ) -> None:
         self.crashes = 0
         self._chooses_pool = chooses_pool
+        self._loop_thread: LoopThread | None = None
         self._app = app
         self._config = config
         self._points = points
@@ -184,7 +189,7 @@ class WorkerDriver:
         # A framework such as Django cannot run plain jobs in the thread of an async test.
         leaves_thread = running_loop() is not None and framework_of(self._app) is not DEFAULT
         if self._chooses_pool and (leaves_thread or self._has_async_tasks()):
-            return wait_for(self._adrive(work), self._app)
+            return wait_for(self._adrive(work), self._app, self._loop)
         return work(None)
 
     async def _adrive(self, work: Work) -> WorkerReport:
@@ -196,6 +201,16 @@ class WorkerDriver:
             report: WorkerReport = await loop.in_thread(partial(work, None))
             return report
         return await asyncio.wrap_future(in_new_thread(partial(loop.variables.run, work, None)))
+
+    def _loop(self) -> asyncio.AbstractEventLoop:
+        """One loop for the whole block, since clients and connections belong to their first."""
+        self._loop_thread = self._loop_thread or LoopThread()
+        return self._loop_thread.loop
+
+    def _close_loop(self) -> None:
+        if self._loop_thread is not None:
+            self._loop_thread.close()
+            self._loop_thread = None
 
     def _has_async_tasks(self) -> bool:
         return any(task._taskmq_spec.is_async for task in self._app.tasks)

@@ -34,9 +34,9 @@ class AsyncCeleryJob(CeleryJob):
     """Awaits a `TaskRun`. Reports that write to the backend are made in the run's threads."""
 
     # The engine must see no hooks, or it would call them a second time, outside those threads.
-    on_failure = Task.on_failure  # type: ignore[assignment]  # the default does nothing
-    on_lost = Task.on_lost  # type: ignore[assignment]  # the same
-    after_return = Task.after_return  # type: ignore[assignment]  # the same
+    on_failure = Task.on_failure
+    on_lost = Task.on_lost
+    after_return = Task.after_return
 
     def __init__(self, app: Celery, name: str) -> None:
         super().__init__(app, name)

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import threading
 from asyncio import AbstractEventLoop
-from collections.abc import Callable, Coroutine, Iterator, Sequence
-from concurrent.futures import Executor
-from contextlib import AbstractAsyncContextManager, contextmanager, nullcontext
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
+from concurrent.futures import Executor, Future
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, contextmanager, nullcontext
 from contextvars import ContextVar
 from typing import Any, TypeVar
 
@@ -49,10 +50,11 @@ class DjangoFramework(Framework):
     def run(self, coroutine: Coroutine[Any, Any, T], loop: AbstractEventLoop | None) -> T:
         """The calling thread makes the coroutine's ORM calls, so they see its transaction. Inside
         ``sync_to_async`` it must, since they are sent to it."""
-        is_inside_asgiref = bool(_callers_connections.get())
+        has_transaction = any(each.in_atomic_block for each in used_connections())
+        needs_this_thread = has_transaction or bool(_callers_connections.get())
         if running_loop() is not None:  # an async test, whose own thread waits beside its loop
             return super().run(_with_caller(coroutine, borrowed().waiting_caller()), loop)
-        if loop is not None and not is_inside_asgiref:
+        if loop is not None and not needs_this_thread:
             return super().run(coroutine, loop)
         token = _callers_connections.set(connections.all())
         try:
@@ -63,6 +65,9 @@ class DjangoFramework(Framework):
 
     def around_async_hook(self, app: App) -> AbstractAsyncContextManager[None]:
         return async_scope(app)
+
+    def awaiting_connections(self) -> AbstractAsyncContextManager[None]:
+        return _idle_caller() if _callers_connections.get() else nullcontext()
 
     @contextmanager
     def around_plain_hook(self, app: App) -> Iterator[None]:
@@ -81,7 +86,14 @@ class DjangoFramework(Framework):
             _thread.is_in_hook = False
 
     async def call(self, function: Callable[[], T]) -> T:
-        result: T = await sync_to_async(function)()
+        def marked() -> T:
+            token = _callers_connections.set(connections.all())
+            try:
+                return function()
+            finally:
+                _callers_connections.reset(token)
+
+        result: T = await sync_to_async(marked)()
         return result
 
     async def share_connections(self) -> None:
@@ -93,6 +105,27 @@ async def _with_caller(coroutine: Coroutine[Any, Any, T], caller: Executor | Non
     if caller is not None:
         AsyncToSync.executors.current = caller
     return await coroutine
+
+
+@asynccontextmanager
+async def _idle_caller() -> AsyncIterator[None]:
+    """Occupy the caller's thread, where another job could be inside a transaction."""
+    is_idle: Future[None] = Future()
+    is_over = threading.Event()
+
+    def wait() -> None:
+        if is_idle.set_running_or_notify_cancel():
+            is_idle.set_result(None)
+            is_over.wait()
+
+    waiting = asyncio.ensure_future(sync_to_async(wait)())
+    try:
+        idle = asyncio.wrap_future(is_idle)
+        await asyncio.wait([waiting, idle], return_when=asyncio.FIRST_COMPLETED)
+        yield
+    finally:
+        is_over.set()
+    await waiting
 
 
 @once

@@ -1,6 +1,7 @@
 """Hooks of async tasks use the ORM, and jobs in tests see the test's transaction."""
 
 import asyncio
+import threading
 
 import pytest
 from asgiref.sync import async_to_sync
@@ -129,3 +130,24 @@ def test_eager_jobs_of_an_async_test_see_its_transaction(app):
         async_to_sync(async_test)()
         transaction.set_rollback(True)
     assert seen == [1] * 9
+
+
+def test_a_hooks_row_does_not_join_the_transaction_of_another_job_in_a_test(app):
+    is_inside, has_returned = threading.Event(), threading.Event()
+
+    @app.task(on_success=lambda *_: Order.objects.create())
+    async def first():
+        await asyncio.to_thread(is_inside.wait, 60)
+        asyncio.get_running_loop().call_soon(has_returned.set)
+
+    @app.task
+    @transaction.atomic
+    def second():
+        is_inside.set()
+        has_returned.wait(60)
+        raise ValueError("rolled back")
+
+    with worker_for(app) as worker:
+        first.delay(), second.delay()
+        worker.run_until_idle(60)
+    assert Order.objects.count() == 1
