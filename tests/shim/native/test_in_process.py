@@ -320,3 +320,26 @@ def test_native_hooks_run_after_the_call_method_of_a_celery_class(app):
 
     assert fail.delay("k").failed()
     assert seen == ["rollback", ((["k"], {}), True)]
+
+
+def test_async_hooks_of_a_native_task_are_awaited(app):
+    seen = []
+
+    async def guard(task, ctx):
+        raise PermissionError
+
+    async def note(task, ctx, error):
+        seen.append(type(error))
+
+    task = app.engine.task(before_start=guard, on_failure=note, name="hooks.guarded")(seen.clear)
+    assert (task.delay().failed(), seen) == (True, [PermissionError])
+
+
+def test_options_is_the_native_method_unless_a_celery_base_has_its_own(app):
+    class Configured(Task):
+        options = {"a": 1}  # noqa: RUF012
+
+    own = app.engine.task(base=Configured, name="options.own")(lambda: 1)
+    plain = app.engine.task(name="options.plain")(lambda number: number)
+    assert own.options == {"a": 1}
+    assert plain.options(queue="mail").delay(2).get() == 2

@@ -10,6 +10,7 @@ from celery._bridge.engine import engine_for
 from taskmq import App, Envelope, JobState, Task, TaskContext, Transport
 from taskmq.context import active_context, current_task
 from taskmq.errors import HardTimeLimit, WorkerLost
+from taskmq.execution.task_hooks import call_in_thread
 from taskmq_celery.codec import PREFIX, JsonCodec
 from taskmq_celery.message import MESSAGE
 
@@ -110,7 +111,8 @@ class _InEngine(Task[..., Any]):
     def on_failure(self, ctx: TaskContext, error: BaseException) -> None:
         self._job.on_failure(self._context(ctx), error)
         if self._native is not None and isinstance(error, HardTimeLimit | WorkerLost):
-            self._native.on_failure(ctx, error)  # Its process has died before it could call this.
+            # Its process has died before it could call this.
+            call_in_thread(self._native.on_failure, ctx, error)
 
     def after_return(self, ctx: TaskContext, state: JobState) -> None:
         self._job.after_return(self._context(ctx), state)

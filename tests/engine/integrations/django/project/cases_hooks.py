@@ -10,6 +10,7 @@ from django.db import connection, transaction
 from shop.models import Order
 
 from taskmq import App, Config, current_task
+from taskmq.support.django_private import replace_loop_check
 from taskmq.testing import eager, worker_for
 from taskmq.worker import Worker
 
@@ -151,3 +152,9 @@ def test_a_hooks_row_does_not_join_the_transaction_of_another_job_in_a_test(app)
         first.delay(), second.delay()
         worker.run_until_idle(60)
     assert Order.objects.count() == 1
+
+
+def test_without_djangos_private_check_a_warning_names_the_feature(monkeypatch, caplog):
+    monkeypatch.delattr("django.utils.asyncio.get_running_loop")
+    replace_loop_check(pytest.fail)
+    assert "plain hook of an async task" in caplog.text
