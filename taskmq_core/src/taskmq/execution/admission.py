@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from taskmq.envelope import Envelope, load
@@ -53,7 +53,7 @@ from .unsuitable_tasks import NEEDS_ASYNCIO, NEEDS_PROCESSES, NEEDS_STORE, Refus
 if TYPE_CHECKING:
     from taskmq.app import App
 
-__all__ = ["UNRUNNABLE", "Admission", "never_ran", "park_delay"]
+__all__ = ["UNRUNNABLE", "Admission", "never_ran"]
 
 logger = logging.getLogger("taskmq.executor")
 
@@ -68,19 +68,24 @@ UNRUNNABLE: dict[str, Exception] = {
     NEEDS_STORE: ConfigError("its task has a dedup key, and no child here can reach the store"),
 }
 """The reasons for parking a job, and the failure that is stored if it stays parked too long."""
-MIN_PARK_DELAY, MAX_PARK_DELAY = 1.0, 30.0
-PARK_DELAY_DIVISOR = 10
 
 
 class Admission:
     """Checks the deliveries of one app for one worker. Thread-safe."""
 
-    def __init__(self, app: App, events: JobEvents, dedup: Dedup) -> None:
+    def __init__(
+        self,
+        app: App,
+        events: JobEvents,
+        dedup: Dedup,
+        park_delay: Callable[[float | None, float], float],
+    ) -> None:
         self.refusals: Mapping[str, Refusal] = {}
         """The tasks that the worker's pool cannot run, by name. Their jobs are parked."""
         self._app = app
         self._events = events
         self._dedup = dedup
+        self._park_delay = park_delay
         self._clock = app.clock
         self._find = app.tasks.find
         self._codecs = app.codecs
@@ -211,7 +216,7 @@ class Admission:
         if delivery.parked_at is not None and left <= 0:
             self._events.dropped(delivery, reason, envelope)
             return Outcome(DeadLetter(delivery, reason, describe(UNRUNNABLE[reason])))
-        delay = min(park_delay(delivery.parked_at, now), max(0.0, left))
+        delay = min(self._park_delay(delivery.parked_at, now), max(0.0, left))
         if envelope and self._emitter.active:
             self._events.emit(JobDeferred, delivery, envelope, reason=reason, parked=True)
         return Outcome(Defer(delivery, delay, reason, self._park_ttl))
@@ -232,10 +237,3 @@ def never_ran(letter: DeadLetter) -> bool:
     except UnsupportedVersion:
         pass
     return False
-
-
-def park_delay(parked_at: float | None, now: float) -> float:
-    """Seconds until a parked job is retried: a tenth of its time parked, from 1 to 30."""
-    if parked_at is None:
-        return MIN_PARK_DELAY
-    return min(MAX_PARK_DELAY, max(MIN_PARK_DELAY, (now - parked_at) / PARK_DELAY_DIVISOR))
