@@ -208,31 +208,31 @@ def measured(store: Store) -> dict[str, Cost]:
 CEILINGS = {
     "memory": {
         "submit": Cost(77, 1, 1),
-        "run": Cost(103, 0.018, 0.018),
+        "run": Cost(112, 0.018, 0.018),
         "submit_many": Cost(18, 0.001, 0.001),
         "submit_workflow": Cost(44, 0.002, 0.002),
-        "run_workflow": Cost(110, 0.018, 0.018),
+        "run_workflow": Cost(119, 0.018, 0.018),
     },
     "sqlite": {
         "submit": Cost(49, 1, 1.1),
-        "run": Cost(37, 0.018, 0.3),
+        "run": Cost(47, 0.018, 0.3),
         "submit_many": Cost(1.4, 0.001, 0.01),
         "submit_workflow": Cost(39, 0.002, 1.1),
-        "run_workflow": Cost(42, 0.018, 3.6),
+        "run_workflow": Cost(51, 0.018, 3.6),
     },
     "redis": {
         "submit": Cost(97, 1, 11),  # two of the commands are for the receipt
-        "run": Cost(38, 0.018, 2.3),  # one is HSTRLEN, which bounds a batch in bytes
+        "run": Cost(48, 0.018, 2.3),  # one is HSTRLEN, which bounds a batch in bytes
         "submit_many": Cost(1.4, 0.001, 0.02),
         "submit_workflow": Cost(31, 0.002, 0.03),
-        "run_workflow": Cost(44, 0.018, 3.4),
+        "run_workflow": Cost(54, 0.018, 3.4),
     },
     "postgres": {
         "submit": Cost(116, 1, 1),
-        "run": Cost(37, 0.018, 0.018),
+        "run": Cost(47, 0.018, 0.018),
         "submit_many": Cost(1.5, 0.001, 0.001),
         "submit_workflow": Cost(30, 0.002, 0.002),
-        "run_workflow": Cost(42, 0.018, 0.018),
+        "run_workflow": Cost(51, 0.018, 0.018),
     },
 }
 

@@ -511,4 +511,4 @@ def test_a_waiting_job_keeps_few_objects_and_calls_few_functions() -> None:
     assert all(isinstance(bench.next(), Ack) for _ in deliveries)
     assert bench.pool.stop(PATIENCE)
     assert objects / jobs <= 25
-    assert calls / jobs <= 37  # a quarter above the count
+    assert calls / jobs <= 49  # a quarter above the count

@@ -42,7 +42,9 @@ class Caller(Protocol):
     ) -> Any:
         """Call `body` inside the middleware, which its timeout does not interrupt."""
 
-    async def finish(self, returned: Any, context: TaskContext, *, is_bare: bool = False) -> Any:
+    def finish(
+        self, returned: Any, context: TaskContext, *, is_bare: bool = False
+    ) -> Awaitable[Any]:
         """The value of a coroutine from `body` or `around`. ``is_bare`` says that it is the task's
         own, with no injection or middleware around it."""
 
@@ -143,19 +145,18 @@ class LoopCaller(msgspec.Struct):
         body = self.body(spec, context)
 
         def call(*args: Any, **kwargs: Any) -> Awaitable[Any]:
-            return self.finish(body(*args, **kwargs), context, is_bare=spec.is_bare)
+            return self.finish(body(*args, **kwargs), context, is_bare=True)
 
-        return (chain.around_async if is_batch else chain.arun)(run, call)
+        return (chain.around_async if is_batch else chain.arun)(run, call if spec.is_bare else body)
 
-    async def finish(self, returned: Any, context: TaskContext, *, is_bare: bool = False) -> Any:
+    def finish(
+        self, returned: Any, context: TaskContext, *, is_bare: bool = False
+    ) -> Awaitable[Any]:
         # What is not bare holds the interrupter itself, for a part of its time.
-        if not is_bare or self.interrupter is None or not isinstance(context, CoroutineContext):
-            return await returned
-        self.interrupter.hold(context)
-        try:
-            return await returned
-        finally:
-            self.interrupter.release()
+        if is_bare and self.interrupter is not None and isinstance(context, CoroutineContext):
+            return _interruptible(self.interrupter, context, returned)
+        awaitable: Awaitable[Any] = returned
+        return awaitable
 
     def explain(self, error: BaseException) -> BaseException:
         return error if self.interrupter is None else self.interrupter.explain(error)
@@ -174,3 +175,13 @@ class LoopCaller(msgspec.Struct):
 
     async def block(self, function: Callable[..., T], *args: Any) -> T:
         return await in_thread(function, *args)
+
+
+async def _interruptible(
+    interrupter: Interrupter, context: CoroutineContext, body: Awaitable[T]
+) -> T:
+    interrupter.hold(context)
+    try:
+        return await body
+    finally:
+        interrupter.release()

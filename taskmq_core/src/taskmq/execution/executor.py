@@ -241,7 +241,8 @@ class Executor:
             settlement = await caller.block(self._offload_result, settlement, envelope)
         if job.run is not None:
             job.run.result = result
-            await self._announce(job, job.run, settlement, caller)
+            if context.delayed_hooks or job.is_published:
+                await self._announce(job, job.run, settlement, caller)
         return settlement
 
     async def _raised(self, job: Started, error: BaseException, caller: Caller) -> Settlement:
@@ -282,7 +283,8 @@ class Executor:
                 self._outcomes.after_run(job.run, reported)
             elif job.run.error is not None:
                 forget_frames(job.run.error)
-            await caller.hook(job, "after_return", state_after(reported))
+            if "after_return" in job.spec.hooks:
+                await caller.hook(job, "after_return", state_after(reported))
         emitter = self._emitter
         if emitter.active and (type(reported) is not Ack or emitter.wants_successes()):
             reason = "lease_lost" if context.lease_lost else "revoked"
