@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
 from typing import Any
 
@@ -33,9 +32,10 @@ def is_from_test_case(block: object) -> bool:
     return DJANGO.supports(feature, (block, name)) and bool(DJANGO.get(block, name))
 
 
-def replace_loop_check(wrap: Callable[[Callable[[], object]], Callable[[], object]]) -> None:
-    """Wrap the function by which the ORM finds a running event loop, and then refuses to run."""
-    module = sys.modules.get("django.utils.asyncio")
+def replace_loop_check(
+    module: object, wrap: Callable[[Callable[[], object]], Callable[[], object]]
+) -> None:
+    """Wrap the function of ``django.utils.asyncio`` by which the ORM finds a running event loop."""
     name = "get_running_loop"
     if DJANGO.supports("Using the ORM in a plain hook of an async task", (module, name)):
         setattr(module, name, wrap(DJANGO.get(module, name)))

@@ -14,6 +14,7 @@ from typing import Any, TypeVar
 
 from asgiref.sync import AsyncToSync, async_to_sync, sync_to_async
 from django.db import connections
+from django.utils import asyncio as async_checks
 
 from _taskmq_first_use import once
 from taskmq.app import App
@@ -138,7 +139,7 @@ def _allow_orm_in_hooks() -> None:
 
         return find
 
-    replace_loop_check(except_in_hooks)
+    replace_loop_check(async_checks, except_in_hooks)
 
 
 @contextmanager

@@ -154,7 +154,6 @@ def test_a_hooks_row_does_not_join_the_transaction_of_another_job_in_a_test(app)
     assert Order.objects.count() == 1
 
 
-def test_without_djangos_private_check_a_warning_names_the_feature(monkeypatch, caplog):
-    monkeypatch.delattr("django.utils.asyncio.get_running_loop")
-    replace_loop_check(pytest.fail)
+def test_without_djangos_private_check_a_warning_names_the_feature(caplog):
+    replace_loop_check(object(), pytest.fail)
     assert "plain hook of an async task" in caplog.text
