@@ -17,6 +17,7 @@ from taskmq.execution.frameworks import DEFAULT, caller_loop, framework_of
 from taskmq.pools import Pool, Setting
 from taskmq.pools.aio import AsyncioPool
 from taskmq.support.event_loops import can_wait_for, run_coroutine
+from taskmq.support.store_threads import run_call
 from taskmq.worker import Worker
 
 __all__ = ["LoopOfTest", "in_new_thread", "wait_for"]
@@ -106,8 +107,5 @@ def in_new_thread(call: Callable[[], T]) -> Future[T]:
 
 
 def _complete(future: Future[T], call: Callable[[], T]) -> None:
-    if future.set_running_or_notify_cancel():
-        try:
-            future.set_result(call())
-        except BaseException as error:
-            future.set_exception(error)
+    report = run_call(call, future)
+    report()

@@ -23,8 +23,7 @@ from taskmq.support.django_private import replace_loop_check
 from taskmq.support.event_loops import captured, running_loop
 from taskmq.transactions.django_connections import used_connections
 
-from .borrowed_connections import DEFAULT_LIMIT
-from .job_scope import JobScope, borrowed
+from .job_scope import JobScope, borrowed, borrowed_for
 
 __all__ = ["DjangoFramework", "async_scope"]
 
@@ -157,8 +156,7 @@ def _shared(callers: Sequence[Any]) -> Iterator[None]:
 
 @contextmanager
 def _borrowed(app: App) -> Iterator[None]:
-    resources = borrowed()
-    resources.limit = app.config.async_connections or DEFAULT_LIMIT
+    resources = borrowed_for(app)
     with _set_aside():
         resources.start()
         try:

@@ -17,7 +17,7 @@ from taskmq.support.job_threads import JobThreads, job_threads
 
 from .borrowed_connections import DEFAULT_LIMIT, BorrowedConnections
 
-__all__ = ["JobScope", "borrowed"]
+__all__ = ["JobScope", "borrowed", "borrowed_for"]
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -27,6 +27,13 @@ R = TypeVar("R")
 def borrowed() -> BorrowedConnections:
     """The connections that the job threads of this process share."""
     return BorrowedConnections()
+
+
+def borrowed_for(app: App) -> BorrowedConnections:
+    """`borrowed`, with the app's limit."""
+    resources = borrowed()
+    resources.limit = app.config.async_connections or DEFAULT_LIMIT
+    return resources
 
 
 class _MainThread(Executor):
@@ -55,9 +62,7 @@ class JobScope:
     """
 
     def __init__(self, app: App, *, is_thread_sensitive: bool = True) -> None:
-        resources = borrowed()
-        resources.limit = app.config.async_connections or DEFAULT_LIMIT
-        self._threads = JobThreads(resources)
+        self._threads = JobThreads(borrowed_for(app))
         self._main = _MainThread(self._threads)
         self._is_thread_sensitive = is_thread_sensitive
         self._context_token: Token[ThreadSensitiveContext] | None = None
