@@ -272,3 +272,31 @@ def test_list_names_a_queue_that_the_workers_do_not_serve(run):
     Worker(the_app(), hook=ListWhenReady()).run_until_idle(timeout=30)
     notes = [line for line in listed[0].splitlines() if line.startswith("No worker")]
     assert notes == ["No worker serves the queue 'night' of 'late': add it to --queues"]
+
+
+def test_add_names_a_queue_that_the_workers_do_not_serve(run):
+    printed = {}
+
+    class AddWhenReady(WorkerHook):
+        def on_ready(self, worker):
+            for queue in ("night", "email"):
+                options = ("--every", "1h", "--queue", queue)
+                printed[queue] = run("schedule", "add", queue, "tasks.send", *options).out
+
+    Worker(the_app(), hook=AddWhenReady()).run_until_idle(timeout=30)
+    assert "No worker serves the queue 'night' of 'night'" in printed["night"]
+    assert "No worker" not in printed["email"]
+
+
+def test_list_shows_a_schedule_without_a_job_while_a_worker_runs(run):
+    the_app().schedule(cron("tasks.missing", "@daily", name="broken"))
+    Scheduler(the_app(), program="tasks:app").run_once()
+    listed = []
+
+    class ListWhenReady(WorkerHook):
+        def on_ready(self, worker):
+            listed.append(run("schedule", "list"))
+
+    Worker(the_app(), hook=ListWhenReady()).run_until_idle(timeout=30)
+    assert listed[0].code == 0
+    assert "DISABLED" in listed[0].out

@@ -71,6 +71,10 @@ def _why_not_running(app: App, infos: list[ScheduleInfo]) -> Iterator[str]:
     """Schedules that are not stored yet, and those whose runs no worker would take."""
     if unstored := {each.name for each in app.schedules} - {info.name for info in infos}:
         yield f"Not stored until a worker or taskmq beat starts: {', '.join(sorted(unstored))}"
+    yield from _unserved_queues(app, infos)
+
+
+def _unserved_queues(app: App, infos: list[ScheduleInfo]) -> Iterator[str]:
     served = {queue for worker in app.workers() for queue in worker.queues}
     for info in infos:
         template = None if info.entry is None else info.entry.template  # none if it is disabled
@@ -126,12 +130,14 @@ def add_schedule(arguments: argparse.Namespace) -> int:
     made = _schedule(arguments, app)
     refuse_plaintext(app)
     Schedules(app).add(made, replace=arguments.replace)
-    following = Schedules(app).get(made.name).next_run
-    if following is not None:
-        summary = f"next run {_in_zone(following)}"
+    info, printer = Schedules(app).get(made.name), Printer()
+    if info.next_run is not None:
+        summary = f"next run {_in_zone(info.next_run)}"
     else:
         summary = "due at once" if isinstance(made.rule, At) else "never due"
-    Printer().line(f"schedule {made.name!r} is stored: {summary}")
+    printer.line(f"schedule {made.name!r} is stored: {summary}")
+    for note in _unserved_queues(app, [info]):
+        printer.line(note)
     return Exit.OK
 
 
