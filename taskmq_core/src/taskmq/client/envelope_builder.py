@@ -32,6 +32,7 @@ from taskmq.model.task_limits import TEMPLATES, depends_on_arguments
 
 from .job_limits import dedup_of, limits_of_call
 from .named_calls import DeclarationCache, DeclaredTask, NamedTask, StandIn
+from .unannotated_arguments import warn_of_unannotated
 from .unique_calls import unique_of
 
 if TYPE_CHECKING:
@@ -64,12 +65,15 @@ class EnvelopeBuilder:
         self.new_id = new_uuid if uses_uuids else new_id
         self._new_ids = new_uuids if uses_uuids else new_ids
         self._patterns: dict[str, Pattern] = {}
+        self._submitted_tasks: set[str] = set()
 
     def seal(self, call: Call[Any], now: float) -> Sealed:
         """The envelope of a call, checked against the size limit. Large arguments are in the
         payload store then, if the app has one."""
         pattern = self._pattern(call, now)
         own = self._arguments(call, call.with_.codec or call.task.policy.codec)
+        if call.task.name not in self._submitted_tasks:
+            self._check_first(call)
         if call.after or call.feeds:
             own["after"], own["feeds"] = (*call.after, *pattern.envelope.after), call.feeds
         job_id = call.id or call.with_.id or self.new_id(now)
@@ -116,9 +120,19 @@ class EnvelopeBuilder:
             fresh = self._new_ids(now, len(ids))
             ids = [given or new for given, new in zip(ids, fresh, strict=True)]
         envelopes = self._envelopes(calls, ids, pattern, now)
+        if first.task.name not in self._submitted_tasks:
+            self._check_first(first)
         if self._offload is not None:
             envelopes = [self._offload.send(envelope) for envelope in envelopes]
         return seal_alike(envelopes, self._config.max_message_bytes, pattern, capacity)
+
+    def _check_first(self, call: Call[Any]) -> None:
+        """Only a task's first call is checked, because the check visits every nested value."""
+        if len(self._submitted_tasks) >= MAX_PATTERNS:
+            self._submitted_tasks.clear()
+        self._submitted_tasks.add(call.task.name)
+        if type(call.task) not in (NamedTask, StandIn):  # Their parameters are unknown here.
+            warn_of_unannotated(call, _in_final_positions(call))
 
     def _envelopes(
         self, calls: Sequence[Call[Any]], ids: Sequence[Any], pattern: Envelope, now: float
