@@ -199,6 +199,24 @@ def test_a_paused_broker_does_not_duplicate_a_successor(rabbitmq_url, proxy, dep
     assert site.notes().count("after 2") == 1
 
 
+@pytest.mark.extended_cases("*eventlet*")
+@pytest.mark.parametrize("pool", ["gevent", "eventlet"])
+@pytest.mark.parametrize("how", ["closed", "reset"])
+def test_a_green_worker_reconnects(site, server, start_service, deploy, pool, how):
+    proxy = start_service(services.Proxy, server)
+    site = deploy(proxy.through(site.url))
+    worker = site.worker("-P", pool)
+    site.send("note", "before"), site.notes(1)
+    if how == "closed":
+        server.evaluate('rabbit_networking:close_all_user_connections(<<"guest">>, <<"drill">>)')
+    else:
+        proxy.reset()
+    worker.wait_for("Connection to broker lost")
+    site.send("note", "after")
+    wait_for(lambda: "after" in site.notes())
+    assert worker.stop() == 0
+
+
 def test_revoke_survives_a_cut_connection(rabbitmq_url, proxy, deploy):
     site = deploy(proxy.through(rabbitmq_url))
     site.app.control.revoke("one")

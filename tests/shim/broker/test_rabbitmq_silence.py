@@ -59,7 +59,7 @@ def test_a_worker_without_heartbeats_recovers(deploy, proxy, rabbitmq_url, pool)
     assert "the broker sent part of a message" in worker.output
 
 
-@pytest.mark.extended
+@pytest.mark.extended_cases("prefork", "eventlet")
 @pytest.mark.parametrize("pool", ["prefork", "gevent", "eventlet"])
 def test_a_worker_recovers_with_tls(deploy, start_service, pool):
     keys, port = start_service(services.Redis, tls=True), services.free_port()

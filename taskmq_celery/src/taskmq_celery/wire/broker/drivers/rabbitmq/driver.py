@@ -93,9 +93,7 @@ class RabbitMQDriver(Driver):
         self._consumers = Consumers(self.app, connection, expects_quorum="quorum" in self.learned)
         self._wake_reader, self._wake_writer = socket.socketpair()
         self._wake_writer.setblocking(False)
-        self._selector = selectors.DefaultSelector()
-        for source in (self._wake_reader, connection.connection.sock):
-            self._selector.register(source, selectors.EVENT_READ)
+        self._sockets = self._wake_reader, connection.connection.sock
         self._is_open = True
 
     def subscribe(self, queues: Mapping[str, Any]) -> None:
@@ -127,9 +125,15 @@ class RabbitMQDriver(Driver):
 
     def wait(self, timeout: float) -> None:
         timeout = 0.0 if self._holding.arrived else self._consumers.longest_wait(timeout)
-        for key, _ in self._selector.select(timeout):
-            if key.fileobj is self._wake_reader:
-                self._wake_reader.recv(4096)
+        # py-amqp closes its socket when the connection fails, and gevent aborts the process if a
+        # selector still watches it. So no selector outlives a wait.
+        with selectors.DefaultSelector() as selector:
+            for sock in self._sockets:
+                if sock.fileno() >= 0:
+                    selector.register(sock, selectors.EVENT_READ)
+            ready = selector.select(timeout)
+        if any(key.fileobj is self._wake_reader for key, _ in ready):
+            self._wake_reader.recv(4096)
 
     def wake(self) -> None:
         if self._is_open:
@@ -387,7 +391,6 @@ class RabbitMQDriver(Driver):
             self._reader.close()
             self._writer.close()
         if self._is_open:
-            self._selector.close()
             self._wake_reader.close()
             self._wake_writer.close()
 
