@@ -120,13 +120,13 @@ def imports_at_run_time(package: str, name: str) -> bool:
 def test_the_engine_imports_only_msgspec_outside_its_adapters_and_edges() -> None:
     adapters_and_edges = (
         "taskmq.cli.web",
-        "taskmq.compat.start_method",
         "taskmq.encryption.cipher",
         "taskmq.integrations",
         "taskmq.model.progress_schema",
         "taskmq.observability",
         "taskmq.steps.queries.django",
         "taskmq.steps.queries.sqlalchemy",
+        "taskmq.support.start_method",
         "taskmq.testing.pytest_plugin",
         "taskmq.transactions.django",
         "taskmq.transactions.django_connections",

@@ -215,3 +215,18 @@ def test_a_worker_gets_remote_commands_once_it_is_ready(site, server):
     site.program.environment.update(CELERY_BROKER_URL=server.url)
     site.worker("-P", "solo", "--without-mingle", "--without-gossip")
     assert site.notes(1) == ["1"]
+
+
+@pytest.mark.real_start
+def test_a_worker_does_not_load_the_code_of_converted_apps_or_workflows(site):
+    """They would add about 17 MiB to a prefork worker."""
+    site.tasks("""
+        import sys
+
+        @app.task(name="loaded")
+        def loaded(*names):
+            return [name for name in names if name in sys.modules]
+    """)
+    site.worker("-P", "prefork", "-c", "1")
+    names = "taskmq.app", "taskmq.compat", "taskmq.schedule", "taskmq.workflow"
+    assert site.app().send_task("loaded", names).get(timeout=PATIENCE) == ["taskmq.app"]

@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Any
 from celery._bridge.control.inspection import Inspection
 from celery._bridge.execution.custom_strategies import TakenJobs
 from taskmq import App, Config, Rate
-from taskmq.compat.start_method import start_method_of_billiard
 from taskmq.errors import ConfigError, TransportError
 from taskmq.hooks import MOST_HELD
 from taskmq.pools.green import LIBRARIES, is_patched
 from taskmq.support.environment import variable_value
+from taskmq.support.start_method import start_method_of_billiard
 from taskmq.worker import Worker, WorkerHook, WorkerReport
 from taskmq_celery.configuration.switches import is_on
 from taskmq_celery.configuration.worker_rates import tasks_with_native_rates

@@ -25,6 +25,7 @@ from taskmq.lazy_app import LazyApp
 from taskmq.records import Failure
 from taskmq.result import Result
 from taskmq.schedule import Schedule
+from taskmq.support.start_method import start_method_of_billiard
 from taskmq.tasks import FunctionTask
 from taskmq.tasks import Task as NativeTask
 from taskmq.transport import Transport
@@ -53,7 +54,6 @@ from .schedules import Named, celery_schedules, periodic_entry
 from .send_task import send_known_task
 from .settings import CelerySettings
 from .signature import Signature
-from .start_method import start_method_of_billiard
 from .usage_warnings import warn_of_form
 
 __all__ = ["ConvertedApp"]
