@@ -406,8 +406,12 @@ def test_a_loop_that_is_closed_without_a_shutdown_is_freed(site, caplog):
         warnings.simplefilter("ignore", ResourceWarning)
         loop.close()
         loop = weakref.ref(loop)
-        gc.collect()
-    assert loop() is None
+
+        def is_freed():  # a store thread holds the loop until its call to wake it has returned
+            gc.collect()
+            return loop() is None
+
+        wait_for(is_freed, "the end of the loop")
     wait_for(lambda: site.proxy.connections == 1)
     assert not caplog.text
 
