@@ -13,7 +13,6 @@ from importlib import import_module
 from typing import Any
 
 from celery import signals
-from celery._bridge.app.release_differences import warn_of_differences
 from celery._bridge.execution.coroutines import is_async_task
 from celery.app import trace
 from celery.concurrency.thread import PreforkSubstitute
@@ -219,7 +218,6 @@ class Worker(WorkController):
 
     def _log_differences(self) -> None:
         """Log each option or setting that is ignored or works differently here."""
-        warn_of_differences(self.app)
         if self.unpatched_pool:
             logger.warning(NOT_PATCHED, self.unpatched_pool, self.concurrency)
         if self.pool_cls is PreforkSubstitute:
