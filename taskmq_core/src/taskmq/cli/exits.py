@@ -26,6 +26,7 @@ from taskmq.errors import (
     UnknownWorkflow,
 )
 from taskmq.support.imports import missing_driver
+from taskmq.support.supervision import PartFailed
 from taskmq.support.text import printable
 
 __all__ = ["CommandFailed", "Exit", "exit_for", "one_line"]
@@ -67,6 +68,7 @@ _CODES: tuple[tuple[type[BaseException], Exit], ...] = (
     (RecursionError, Exit.USAGE),
     (StepError, Exit.USAGE),
     (SignalTimeout, Exit.FAILED),
+    (PartFailed, Exit.FAILED),
     (UnknownTask, Exit.UNKNOWN),
     (UnknownSchedule, Exit.UNKNOWN),
     (UnknownWorkflow, Exit.UNKNOWN),

@@ -18,6 +18,7 @@ from typing import TypeVar
 from taskmq.execution.executor import Outcome
 from taskmq.records import Dropped
 from taskmq.support.bounded_waits import Wakeup
+from taskmq.support.supervision import PartFailed
 from taskmq.transport import Delivery, Listener, Release, Reserver, Settlement, WorkerQueues
 
 from .leases.withdrawal import Recall
@@ -75,8 +76,11 @@ class Inbox:
         self._wakeup.set()
 
     def fail(self, error: Exception) -> None:
-        """Request a graceful shutdown, after which the worker raises ``error``."""
-        self.failure, self.stop = error, True
+        """Request a shutdown, after which the worker raises the first such ``error``. Running
+        jobs finish first, unless they depend on a part that has died."""
+        self.failure, self.stop = self.failure or error, True
+        if isinstance(error, PartFailed) and not error.can_drain:
+            self.stop_now = True
         self.wake()
 
     def signal_change(self) -> None:

@@ -1,0 +1,13 @@
+"""The engine's supervision of threads, for the parts of Celery's worker."""
+
+from __future__ import annotations
+
+from taskmq.support.supervision import (
+    PartFailed,
+    SupervisedThread,
+    report_failure,
+    supervised,
+    supervising,
+)
+
+__all__ = ["PartFailed", "SupervisedThread", "report_failure", "supervised", "supervising"]
