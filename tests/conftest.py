@@ -243,6 +243,12 @@ def real_celery() -> Path:
         unavailable(f"the real Celery cannot be installed: {error}")
 
 
+@pytest.fixture
+def as_celery_5_7(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The shim follows Celery 5.7, in this process and in those that the test starts."""
+    monkeypatch.setenv("TASKMQ_REPLACES", "5.7")
+
+
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """One line for all the tests that were skipped for want of a server."""
     programs: Counter[str] = Counter()

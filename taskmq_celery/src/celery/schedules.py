@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, ClassVar, NamedTuple
 
-from _taskmq_releases import Choice, follows_5_6, names_5_7
+from _taskmq_releases import Choice, follows_5_6, follows_5_7
 from celery._state import get_current_app, known_settings
 from celery.exceptions import ImproperlyConfigured
 from celery.utils.time import (
@@ -147,7 +147,7 @@ class schedule(BaseSchedule):  # noqa: N801  # Celery's name
             start = self.maybe_make_aware(last_run_at)
             end = start + self.run_every  # the same local time, in the zone of the last run
             if end.utcoffset() != start.utcoffset() and follows_5_6(
-                self.app.conf, Choice.DAILY_INTERVALS, repr(self)
+                self.app.conf, Choice.DAILY_INTERVALS
             ):
                 return to_utc(end) - to_utc(now)
         return remaining(last, self.run_every, now, self.relative)
@@ -288,7 +288,7 @@ class crontab(BaseSchedule):  # noqa: N801  # Celery's name
         self.day_of_month = self._expand_cronspec(self._orig_day_of_month, 31, 1)
         self.month_of_year = self._expand_cronspec(self._orig_month_of_year, 12, 1)
         longest = max((monthrange(LEAP_YEAR, each)[1] for each in self.month_of_year), default=0)
-        if min(self.day_of_month, default=32) > longest and names_5_7(known_settings):
+        if min(self.day_of_month, default=32) > longest and follows_5_7(known_settings):
             raise ValueError(
                 f"Invalid crontab: day_of_month {day_of_month!r} never occurs in month_of_year "
                 f"{month_of_year!r}."
@@ -429,8 +429,7 @@ def _zone_of(rule: crontab, now: datetime.datetime) -> datetime.tzinfo:
     """The zone in which a crontab's fields count. ``now`` is from its own clock."""
     if rule.nowfun is None or now.tzinfo is None or now.tzinfo is rule.tz:
         return rule.tz
-    subject = repr(rule) if now.utcoffset() != localize(now, rule.tz).utcoffset() else None
-    return now.tzinfo if follows_5_6(rule.app.conf, Choice.CRONTAB_ZONE, subject) else rule.tz
+    return now.tzinfo if follows_5_6(rule.app.conf, Choice.CRONTAB_ZONE) else rule.tz
 
 
 SOLAR_EVENTS: dict[str, tuple[str, str, bool]] = {

@@ -6,8 +6,9 @@ checked against. It has its own module because reading it is slower than importi
 
 from __future__ import annotations
 
-from importlib import metadata
 from typing import NamedTuple
+
+from _taskmq_releases import reported_version
 
 __all__ = ("VERSION", "VERSION_BANNER", "__version__", "version_info", "version_info_t")
 
@@ -24,21 +25,12 @@ class version_info_t(NamedTuple):  # noqa: N801  # Celery's name
     serial: str
 
 
-def _installed() -> str:
-    try:
-        release, label, _ = metadata.version("celery").partition("+taskmq")
-    except metadata.PackageNotFoundError:
-        return "5.6.3+taskmq"
-    # Programs split this at dots, so the taskmq release after the label is left out.
-    return release + label
-
-
 def _parts(text: str) -> version_info_t:
     release, _, local = text.partition("+")
     major, minor, micro = (int(part) for part in release.split(".")[:3])
     return version_info_t(major, minor, micro, f"+{local}" if local else "", "")
 
 
-__version__ = _installed()
+__version__ = reported_version()
 VERSION = version_info = _parts(__version__)
 VERSION_BANNER = f"{__version__} ({SERIES})"

@@ -8,28 +8,14 @@ are never reached, because every plain name has a default.
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Callable, Collection, Mapping
 
-from . import Choice, Difference
-
-__all__ = [
-    "NOT_FOUND",
-    "WrittenSettings",
-    "from_environment",
-    "lookup_difference",
-    "namespace_prefix",
-]
+__all__ = ["NOT_FOUND", "WrittenSettings", "from_environment", "namespace_prefix"]
 
 NOT_FOUND = object()
 FROM_ENVIRONMENT = ("broker_url", "broker_read_url", "broker_write_url", "result_backend")
 RESULT_BACKEND = "CELERY_RESULT_BACKEND"
 """The one old name that counts under any namespace."""
-SECRET_NAME = re.compile(
-    "api|token|(?<!routing_)key(?!prefix)|secret|pass|signature|^args$", re.IGNORECASE
-)
-MAX_SHOWN = 200
-"""The characters of a value that a warning shows."""
 
 
 def from_environment(name: str) -> str | None:
@@ -40,29 +26,6 @@ def from_environment(name: str) -> str | None:
 def namespace_prefix(namespace: str | None) -> str:
     """``CELERY_`` for the namespace ``CELERY`` or ``CELERY_``."""
     return f"{namespace.rstrip('_')}_" if namespace else ""
-
-
-def lookup_difference(key: str, name: str, before: object, now: object) -> Difference:
-    """The setting ``name``, which the program spells ``key``, with its value in each release."""
-    values = {"before": _shown(name, before), "now": _shown(name, now)}
-    return Difference(Choice.SETTING_LOOKUP, key, values)
-
-
-def _shown(name: str, value: object) -> str:
-    text = "no value" if value is NOT_FOUND else repr(_masked(name, value))
-    return text if len(text) <= MAX_SHOWN else f"{text[:MAX_SHOWN]}..."
-
-
-def _masked(name: object, value: object) -> object:
-    from taskmq.support.urls import without_passwords  # loads the engine
-
-    if isinstance(name, str) and value and SECRET_NAME.search(name):
-        return "***"
-    if isinstance(value, Mapping):
-        return {key: _masked(key, each) for key, each in value.items()}
-    if isinstance(value, (list, tuple)):
-        return [_masked(None, each) for each in value]
-    return without_passwords(value) if isinstance(value, str) else value
 
 
 class WrittenSettings:

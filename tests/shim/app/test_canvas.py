@@ -202,6 +202,7 @@ def test_stamping_a_group_from_a_generator_keeps_its_place_in_a_chain(add: Any) 
 
 
 @pytest.mark.parametrize(("count", "shown"), [(0, "add(9)"), (1, "add(0) | add(9)")])
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_a_generator_group_in_a_chain_is_simplified_by_its_size(
     add: Any, count: int, shown: str
 ) -> None:

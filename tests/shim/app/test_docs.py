@@ -145,17 +145,17 @@ def test_beat_sends_the_entry(program: Any, has_leader: bool) -> None:
 @pytest.mark.parametrize(
     ("setting", "command"), [("swap.md", "swap.md"), ("releases.md", "settings.md")]
 )
-def test_doctor_stops_asking_for_the_release(program: Any, setting: str, command: str) -> None:
+def test_doctor_says_which_release_applies(program: Any, setting: str, command: str) -> None:
     def report(settings: str) -> str:
-        program.add_to_tasks(f"app.conf.task_time_limit = 60  # differs by release\n{settings}")
+        program.add_to_tasks(settings)
         doctor = start(program, command)
         doctor.wait(30)
         assert doctor.exit_code() == 0
         return doctor.output
 
     (source,) = blocks(setting)
-    assert "taskmq_replaces" in report("")
-    assert "taskmq_replaces" not in report(source)
+    assert "behaves as Celery 5.6" in report("")
+    assert "behaves as Celery 5.4" in report(source)
 
 
 def test_the_probes_answer(program: Any) -> None:

@@ -159,6 +159,7 @@ def test_a_patched_tracer_is_used(app: Any, monkeypatch: pytest.MonkeyPatch) -> 
     assert built == [(f.name, True)]
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_what_is_linked_to_a_canvas_is_called_once(eager: Any) -> None:
     called = []
 
@@ -181,6 +182,7 @@ def test_what_is_linked_to_a_canvas_is_called_once(eager: Any) -> None:
 
 
 @pytest.mark.parametrize(("end", "state"), [(Ignore, "IGNORED"), (Reject, "REJECTED")])
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_an_eager_chain_stops_at_a_task_that_does_not_succeed(
     eager: Any, end: type[Exception], state: str
 ) -> None:

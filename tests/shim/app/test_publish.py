@@ -171,6 +171,7 @@ def test_routes_choose_the_queue(make_app: MakeApp, routes: Any, queue: str) -> 
     assert envelope(app, app.send_task("feeds.pull", queue="asked")).queue == "asked"
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_a_route_may_bring_further_options(make_app: MakeApp) -> None:
     app = make_app(task_routes={"a": {"queue": "q", "priority": 7}}, task_default_priority=2)
     assert envelope(app, app.send_task("a")).priority == 7
@@ -246,6 +247,7 @@ def test_a_custom_task_id_can_be_reused(app: Any, add: Any, work: Any) -> None:
     assert result.get() == 3
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_send_task_takes_the_options_of_a_registered_task(make_app: MakeApp) -> None:
     app = make_app()
     app.task(name="report", queue="slow", time_limit=30, expires=60, lazy=False)(lambda: None)
@@ -280,6 +282,7 @@ def test_an_unsupported_option_gives_a_one_line_error(
     assert "\n" not in str(raised.value)
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_a_call_by_name_uses_the_tasks_ignore_result(make_app: MakeApp, work: Any) -> None:
     app = make_app()
     seen: dict[str, Any] = {}

@@ -1,4 +1,4 @@
-"""Results for a program from Celery 5.6, from 5.7, or neither. Databases: test_database_rows.py."""
+"""Results for a program from Celery 5.6 or from 5.7. Databases: test_database_rows.py."""
 
 import json
 import pickle
@@ -10,20 +10,13 @@ import pytest
 from redis import Redis
 from tests.waiting import PATIENCE
 
-import _taskmq_releases
 from celery.app.task import Context
 from celery.backends import cassandra, mongodb
 from celery.backends.encoding import COMPRESSED_PAYLOAD_MAGIC
 from celery.backends.redis import RedisBackend
 from celery.exceptions import ImproperlyConfigured, TaskRevokedError, TimeoutError
 
-each_release = pytest.mark.parametrize("release", ["5.6", "5.7", None])
-
-
-@pytest.fixture
-def has_warned(caplog, monkeypatch):
-    monkeypatch.setattr(_taskmq_releases, "_warned", {})
-    return lambda subject="": subject in caplog.text and "taskmq_replaces" in caplog.text
+each_release = pytest.mark.parametrize("release", ["5.6", "5.7"])
 
 
 @each_release
@@ -41,9 +34,8 @@ def test_compression(make_app, redis_url, work, release):
     assert make_app(taskmq_replaces="5.6", **settings).backend.get_result(result.id) == 1
 
 
-def test_an_unknown_compression_method_is_reported_and_not_applied(make_app, tmp_path):
-    with pytest.warns(UserWarning, match="'zip9' in result_compression"):
-        backend = make_app(backend=f"file://{tmp_path}", result_compression="zip9").backend
+def test_an_unknown_compression_method_is_not_applied(make_app, tmp_path):
+    backend = make_app(backend=f"file://{tmp_path}", result_compression="zip9").backend
     assert backend.encode([1]) == "[1]"
 
 
@@ -57,7 +49,7 @@ WAITS = {
 @each_release
 @pytest.mark.parametrize("wait", WAITS)
 @pytest.mark.parametrize("backend", ["rpc://", "cache+memory://", "db+sqlite:///{}/r.db", "redis"])
-def test_a_zero_timeout(make_app, request, tmp_path, work, has_warned, release, wait, backend):
+def test_a_zero_timeout(make_app, request, tmp_path, work, release, wait, backend):
     url = request.getfixturevalue("redis_url") if backend == "redis" else backend.format(tmp_path)
     app = make_app(backend=url, taskmq_replaces=release)
     result = app.task(name="one", shared=False)(lambda: 1).delay()
@@ -74,23 +66,21 @@ def test_a_zero_timeout(make_app, request, tmp_path, work, has_warned, release, 
     else:
         with pytest.raises(TimeoutError):
             WAITS[wait](app, result, **options)
-    assert has_warned("timeout=0") == (release is None)
 
 
-def test_a_zero_timeout_for_a_finished_task_is_silent(make_app, work, has_warned):
+def test_a_zero_timeout_for_a_finished_task_gives_its_value(make_app, work):
     app = make_app()
     result = app.task(name="one", shared=False)(lambda: 1).delay()
     work(app)
-    assert (result.get(timeout=0), has_warned()) == (1, False)
+    assert result.get(timeout=0) == 1
 
 
 @each_release
-def test_revoking_an_eager_result(make_app, has_warned, release):
+def test_revoking_an_eager_result(make_app, release):
     result = make_app(taskmq_replaces=release).task(name="one", shared=False)(lambda: 1).apply()
     result.revoke()
     assert result.state == "REVOKED"
     assert type(result.result) is (int if release == "5.6" else TaskRevokedError)
-    assert has_warned() == (release is None)
 
 
 @each_release
@@ -108,9 +98,7 @@ def test_rpc_replies(make_app, rabbitmq_url, release):
 
 @each_release
 @pytest.mark.parametrize("redelivered", [False, True])
-def test_a_write_after_a_success_in_mongodb(
-    make_app, monkeypatch, has_warned, release, redelivered
-):
+def test_a_write_after_a_success_in_mongodb(make_app, monkeypatch, release, redelivered):
     stored = {"_id": "t", "status": "SUCCESS"}
 
     def replace_one(query, document, upsert):
@@ -125,11 +113,10 @@ def test_a_write_after_a_success_in_mongodb(
         "t", {}, "SEEN", request=Context(delivery_info={"redelivered": redelivered})
     )
     assert stored["status"] == ("SEEN" if release == "5.6" and not redelivered else "SUCCESS")
-    assert has_warned() == (release is None and not redelivered)
 
 
 @each_release
-def test_a_write_after_a_success_in_cassandra(make_app, monkeypatch, has_warned, release):
+def test_a_write_after_a_success_in_cassandra(make_app, monkeypatch, release):
     driver = Mock()
     session = driver.cluster.Cluster().connect()
     session.execute().one.return_value = ["SUCCESS"]
@@ -138,7 +125,6 @@ def test_a_write_after_a_success_in_cassandra(make_app, monkeypatch, has_warned,
     backend = cassandra.CassandraBackend(["127.0.0.1"], "space", "table", app=app)
     backend.store_result("t", {}, "SEEN")
     assert ("SEEN" in session.execute.call_args.args[1]) == (release == "5.6")
-    assert has_warned() == (release is None)
 
 
 @pytest.mark.parametrize(
@@ -149,12 +135,12 @@ def test_a_write_after_a_success_in_cassandra(make_app, monkeypatch, has_warned,
         ("5.6", "pymemcache", "pymemcache"),
         ("5.7", "pymemcache pylibmc", "pymemcache"),
         ("5.7", "pylibmc", "pylibmc"),
-        (None, "pymemcache pylibmc", "pymemcache"),
+        (None, "pymemcache pylibmc", "pylibmc"),
         (None, "memcache", "memcache"),
         (None, "", None),
     ],
 )
-def test_the_memcached_library(make_app, monkeypatch, has_warned, release, installed, used):
+def test_the_memcached_library(make_app, monkeypatch, release, installed, used):
     parts = ("pymemcache.client.base", "pymemcache.client.hash", "pymemcache.client.retrying")
     for name in ("pylibmc", "memcache", "pymemcache", *parts):
         library, module = name.partition(".")[0], ModuleType(name)
@@ -166,7 +152,6 @@ def test_the_memcached_library(make_app, monkeypatch, has_warned, release, insta
             app.backend.get("key")
     else:
         assert app.backend.client == used
-    assert has_warned() == (release is None and " " in installed)
 
 
 def test_a_redis_subclass_may_have_the_signatures_of_celery_5_6(make_app, redis_url):

@@ -143,6 +143,7 @@ def test_a_crontab_computes_its_next_run(
         ((10, 26, 23, 0), (10, 26, 0, 30), "1:30:00"),
     ],
 )
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_a_crontab_uses_the_apps_time_zone(
     at: Make, now: tuple[int, ...], last: tuple[int, ...], left: str
 ) -> None:

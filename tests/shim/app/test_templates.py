@@ -138,12 +138,14 @@ def test_a_template_follows_changes_to_its_inputs(
     assert [seen(), seen()] == [value, value]
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_a_call_by_name_uses_a_template_too(program: Any) -> None:
     called, named = program.tasks[TASK].delay(1), program.send_task("elsewhere", (1,))
     assert "ignore_result" not in stored(program, called).headers
     assert stored(program, named).headers["ignore_result"] is None  # the worker decides
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_a_configuration_source_is_read_for_each_call(make_app: Callable[..., Any]) -> None:
     settings = SimpleNamespace(task_default_priority=1, task_default_queue="one")
     app = make_app()

@@ -161,7 +161,7 @@ def test_a_base_exception_passes_through(
             ["on_retry KeyError('k')", "task_retry", "task_postrun RETRY"],
         ),
         (Ignore(), ["task_postrun IGNORED"]),
-        (Reject("why"), ["task_failure", "task_postrun REJECTED"]),
+        (Reject("why"), ["task_postrun REJECTED"]),
     ],
 )
 def test_hooks_and_signals_run_in_order(

@@ -62,6 +62,7 @@ def test_reject_goes_to_the_dead_letters(app: Any) -> None:
     assert record(app, sent).dead_reason == "rejected"
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_error_callbacks_are_called_for_a_task_that_is_rejected(app: Any) -> None:
     told: list[tuple[str, str]] = []
 

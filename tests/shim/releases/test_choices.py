@@ -1,7 +1,6 @@
 """Each choice of `taskmq_replaces`: one program on Celery 5.6 and 5.7, and on the shim as each."""
 
 import json
-import re
 from collections import defaultdict
 from pathlib import Path
 
@@ -71,9 +70,8 @@ ONLY_ON_5_7 = {
 ON_THE_SHIM = {
     "5.6": ({"TASKMQ_REPLACES": "5.6"}, 0),
     "5.7": ({"TASKMQ_REPLACES": "5.7"}, 1),
-    "unset": ({"TASKMQ_REPLACES": ""}, 1),
+    "unset": ({"TASKMQ_REPLACES": ""}, 0),
 }
-WARNING = re.compile(r": Celery 5\.6 ([^;]+); taskmq")
 
 
 def expected(table, column):
@@ -82,7 +80,7 @@ def expected(table, column):
 
 def run_locally(launcher, env):
     done = launcher.run_python(HERE / "local_program.py", env=env, check=True)
-    return json.loads(done.stdout), done.stderr
+    return json.loads(done.stdout)
 
 
 def run_with_worker(launcher, env):
@@ -98,34 +96,21 @@ def run_with_worker(launcher, env):
         notes[subject].add(text)
     seen = json.loads(done.stdout)
     seen |= {name: sorted(notes[name]) for name in WITH_WORKER.keys() - seen.keys()}
-    return seen, done.stderr, worker.output
+    return seen
 
 
 @pytest.mark.extended_cases("5.7.0-*")
 @pytest.mark.parametrize(("release", "column"), [(CELERY_5_6, 0), (CELERY_5_7, 1)])
 def test_celery_does_what_the_table_of_local_choices_says(launcher, release, column):
-    seen, _ = run_locally(launcher, {"PYTHONPATH": str(celery_folder(release))})
+    seen = run_locally(launcher, {"PYTHONPATH": str(celery_folder(release))})
     assert seen == expected(LOCAL, column)
 
 
 @pytest.mark.parametrize("replaces", ON_THE_SHIM)
 def test_the_shim_follows_the_named_release_without_a_worker(launcher, replaces):
     env, column = ON_THE_SHIM[replaces]
-    seen, warnings = run_locally(launcher, env)
+    seen = run_locally(launcher, env)
     assert seen == expected(LOCAL, column)
-    assert sorted(WARNING.findall(warnings)) == (
-        [
-            "calls an eager chain's link after every step",
-            "connects a method to a signal for its first instance only",
-            "continues an eager chain after Ignore or Reject",
-            "follows the time zone of nowfun",
-            "gives [] for an empty group in a chain",
-            "ignores the options that are set on a map",
-            "keeps the local time across a daylight-saving change",
-        ]
-        if replaces == "unset"
-        else []
-    )
 
 
 @pytest.mark.extended
@@ -135,14 +120,14 @@ def test_the_shim_follows_the_named_release_without_a_worker(launcher, replaces)
 )
 def test_celery_does_what_the_table_of_worker_choices_says(launcher, redis_url, release, column):
     env = {"PYTHONPATH": str(celery_folder(release)), "BROKER": redis_url, "BACKEND": redis_url}
-    seen, _, _ = run_with_worker(launcher, env)
+    seen = run_with_worker(launcher, env)
     assert seen == expected(WITH_WORKER, column) | (ONLY_ON_5_7 if column else {})
 
 
 @pytest.mark.parametrize(
     ("replaces", "broker", "wire"),
     [
-        ("5.6", "redis", "auto"),
+        ("5.7", "redis", "auto"),
         ("5.6", "rabbitmq", "auto"),
         ("unset", "redis", "auto"),
         pytest.param("5.6", "redis", "celery", marks=pytest.mark.extended),
@@ -155,33 +140,8 @@ def test_the_shim_follows_the_named_release_with_a_worker(
     env, column = ON_THE_SHIM[replaces]
     url = request.getfixturevalue(f"{broker}_url")
     env = {**env, "BROKER": url, "BACKEND": redis_url, "TASKMQ_WIRE": wire}
-    seen, in_producer, in_worker = run_with_worker(launcher, env)
+    seen = run_with_worker(launcher, env)
     assert seen == expected(WITH_WORKER, column)
-
-    if replaces != "unset":
-        assert not WARNING.findall(in_producer + in_worker)
-        return
-    limits = [
-        "leaves these 500 s to each worker, where --soft-time-limit overrides them",
-        "leaves these 600 s to each worker, where --time-limit overrides them",
-    ]
-    assert sorted(WARNING.findall(in_producer)) == [
-        "delays the chord's body",
-        "gives [] for an empty group in a chain",
-        "ignores the registered task's options in send_task",
-        *limits,
-    ]
-    # Each process warns once, and either child of the pool may get a task.
-    by_process = re.findall(rf"WARNING/([\w-]+)\] .*{WARNING.pattern}", in_worker)
-    assert len(set(by_process)) == len(WARNING.findall(in_worker))
-    assert sorted(set(WARNING.findall(in_worker))) == [
-        "calls neither on_failure nor after_return at a hard time limit",
-        "calls no error callback of a group's tasks if the group before it fails",
-        "calls on_failure and the error callbacks if on_success or after_return raises",
-        *limits,
-        "marks a running task as REVOKED at once",
-        "stores no state and calls no error callback after Reject",
-    ]
 
 
 STORED_FORMATS = """

@@ -1,4 +1,4 @@
-"""How `taskmq_replaces` is given, and what a program hears while it is unset."""
+"""How `taskmq_replaces` is given, and what applies while it is unset."""
 
 import pickle
 from contextlib import nullcontext
@@ -9,7 +9,6 @@ from zoneinfo import ZoneInfo
 
 import pytest
 
-import _taskmq_releases
 from _taskmq_releases import Choice, follows_5_6
 from celery import Celery, shared_task
 from celery._bridge.control.doctor import examine
@@ -27,16 +26,8 @@ either_app = pytest.mark.parametrize("kind", [Celery, ConvertedApp])
 
 
 @pytest.fixture(autouse=True)
-def nothing_warned_yet(monkeypatch):
+def no_variable(monkeypatch):
     monkeypatch.delenv("TASKMQ_REPLACES", raising=False)
-    monkeypatch.setattr(_taskmq_releases, "_warned", {})
-
-
-@pytest.fixture
-def warnings(caplog):
-    return lambda: [
-        each.getMessage() for each in caplog.records if each.name == "taskmq.celery_releases"
-    ]
 
 
 def new_app(source, kind=Celery, **options):
@@ -53,7 +44,7 @@ def tokyo():
 
 @pytest.mark.parametrize(
     ("value", "is_old"),
-    [("5.6", True), ("5.6.3", True), (5.4, True), ("4.4.7", True), ("5.7", False), ("", False)],
+    [("5.6", True), ("5.6.3", True), (5.4, True), ("4.4.7", True), ("5.7", False), ("", True)],
 )
 def test_a_release_before_5_7_follows_5_6(value, is_old):
     assert follows_5_6({"taskmq_replaces": value}, Choice.EMPTY_GROUPS) is is_old
@@ -92,78 +83,39 @@ def test_the_release_is_read_from_each_place(kind, place, monkeypatch):
 
 
 @either_app
-def test_unset_keeps_the_released_values_and_warns_once(kind, warnings):
-    app = new_app(FORGOTTEN, kind)
-    job = app.task(name="job")(lambda: None)
-    for _ in range(2):
-        job.delay()
-        app.conf.result_expires = 60
-    assert app.conf.task_default_queue == "forgotten"
-    (warning,) = warnings()
-    assert warning.startswith("CELERY_DEFAULT_QUEUE: Celery 5.6 uses 'celery'; taskmq uses 'forg")
-    assert 'app.conf.taskmq_replaces = "5.6"' in warning
+def test_unset_reads_settings_as_5_6(kind):
+    conf = new_app(FORGOTTEN, kind, broker="memory://leftover").conf
+    assert (conf.task_default_queue, conf.broker_url) == ("celery", "memory://")
 
 
-def test_a_forgotten_eager_mode_is_reported_although_nothing_is_published(warnings):
-    app = new_app({"CELERY_ALWAYS_EAGER": True})
-    assert app.task(name="job")(lambda: 1).delay().get() == 1
-    assert [each.split(":")[0] for each in warnings()] == ["CELERY_ALWAYS_EAGER"]
+@pytest.mark.parametrize(
+    ("installed", "named", "queue"),
+    [("5.7.0", "", "forgotten"), ("5.7.0", "5.6", "celery"), ("5.6.3", "", "celery")],
+)
+def test_unset_follows_the_reported_version(launcher, installed, named, queue):
+    metadata = launcher.folder / f"celery-{installed}.dist-info" / "METADATA"
+    metadata.parent.mkdir()
+    metadata.write_text(f"Metadata-Version: 2.1\nName: celery\nVersion: {installed}+taskmq.0.6.0\n")
+    program = f"""
+        import celery, json
+        app = celery.Celery()
+        app.config_from_object({FORGOTTEN}, namespace="CELERY")
+        print(json.dumps([celery.__version__, app.conf.task_default_queue]))
+    """
+    env = {"PYTHONPATH": str(launcher.folder), "TASKMQ_REPLACES": named}
+    assert launcher.ask(program, env=env) == [f"{installed}+taskmq", queue]
 
 
-def test_settings_that_mean_the_same_cause_no_warning(warnings, monkeypatch):
-    monkeypatch.setenv("CELERY_RESULT_BACKEND", "cache+memory://")
-    same = {"CELERY_BROKER_URL": "memory://", "BROKER_URL": "memory://", "CELERY_TIMEZONE": "UTC"}
-    app = new_app(
-        {**same, "CELERY_RESULT_BACKEND": "rpc://", "CELERY_ALWAYS_EAGER": False},
-        broker="memory://",
-        backend="cache+memory://",
-    )
-    job = app.task(name="job")(lambda: None)
-    job.delay()
-    app.send_task("job")
-    assert warnings() == []
-
-
-def test_a_task_is_sent_although_the_settings_cannot_be_compared(caplog):
-    entry = {"task": "job", "schedule": crontab(nowfun=lambda: 1 / 0)}
-    app = new_app({"CELERY_TASK_ALWAYS_EAGER": True, "CELERY_BEAT_SCHEDULE": {"broken": entry}})
-    assert app.task(name="job")(lambda: 1).delay().get() == 1
-    assert "Cannot compare the settings" in caplog.text
-
-
-def test_a_warning_shows_no_secret(warnings):
-    source = {
-        "CELERY_BROKER_URL": "memory://",
-        "CELERY_REDIS_PASSWORD": "hunter1",
-        "CELERY_REDBEAT_REDIS_URL": ["redis://:hunter2@one"],
-        "CELERY_RESULT_BACKEND_TRANSPORT_OPTIONS": {"sentinel_kwargs": {"password": "hunter3"}},
-    }
-    app = new_app(source, redbeat_redis_url="redis://:hunter5@two")
-    app.conf["redis_password"] = "hunter4"  # noqa: S105  # made up
-    app.conf.result_backend_transport_options = {}
-    app.send_task("job")
-    assert len(warnings()) == 3
-    assert "hunter" not in "".join(warnings())
-
-
-def test_doctor_starts_with_the_differences_until_the_release_is_named(tmp_path):
-    source = {
-        **FORGOTTEN,
-        "CELERY_TASK_TIME_LIMIT": 30,
-        "CELERY_RESULT_BACKEND": f"db+sqlite:///{tmp_path}/results.db",
-        "CELERY_RESULT_COMPRESSION": "gzip",
-        "CELERY_BEAT_SCHEDULE": {"open": {"task": "job", "schedule": crontab(nowfun=tokyo)}},
-    }
-    assert [each.subject for each in examine(new_app(source))[:5]] == [
-        "CELERY_DEFAULT_QUEUE",
-        "CELERY_TASK_TIME_LIMIT",
-        "CELERY_RESULT_BACKEND",
-        "CELERY_RESULT_COMPRESSION",
-        "schedule open",
-    ]
-    for release in "5.6", "5.7":
-        findings = examine(new_app(source, taskmq_replaces=release))
-        assert not [each for each in findings if "taskmq_replaces" in each.text]
+@pytest.mark.parametrize(
+    ("named", "text"),
+    [
+        ("", "behaves as Celery 5.6, because the installed version is 5.6.3+taskmq"),
+        ("5.4.0", "behaves as Celery 5.4, because taskmq_replaces names it"),
+    ],
+)
+def test_doctor_starts_with_the_release_that_applies(named, text):
+    first = examine(new_app(FORGOTTEN, taskmq_replaces=named))[0]
+    assert (first.level, first.subject, first.text.split(";")[0]) == ("ok", "release", text)
 
 
 def test_doctor_reports_a_value_that_names_no_release():
@@ -244,7 +196,7 @@ def test_own_limits_that_conflict_are_refused_as_in_the_release(release, is_refu
 
 
 def test_a_global_hard_limit_does_not_cut_a_later_soft_one_short():
-    app = new_app({"CELERY_TASK_TIME_LIMIT": 3})
+    app = new_app({"CELERY_TASK_TIME_LIMIT": 3}, taskmq_replaces="5.7")
     options = app.task(name="job", soft_time_limit=20)(lambda: None)._get_exec_options()
     assert (options["time_limit"], options["soft_time_limit"]) == (20, 20)
 
@@ -286,7 +238,7 @@ def test_an_annotation_may_have_only_annotate_any():
 
 
 @pytest.mark.system
-def test_worker_and_beat_start_and_warn_once(launcher, redis_url):
+def test_worker_and_beat_start_despite_what_only_5_7_refuses(launcher, redis_url):
     launcher.write(f"""
         import logging
         from celery import Celery, signals
@@ -312,16 +264,13 @@ def test_worker_and_beat_start_and_warn_once(launcher, redis_url):
             app.send_task("other", queue="unread")
     """)
     command = "-m", "celery", "-A", "proj"
-    worker = launcher.python(*command, "worker", "-c", "2", "-n", "w@%%h", "--without-mingle")
+    worker = launcher.python(*command, "worker", "-c", "2", "--without-mingle")
     beat = launcher.python(*command, "beat")
     for _ in range(3):
         worker.wait_for("succeeded")
     for process in beat, worker:
         process.stop()
-        assert process.output.count("CELERY_DEFAULT_QUEUE: Celery 5.6 uses") == 1
         assert "A setup_logging receiver failed" in process.output
-    assert "w@%h ready" in worker.output
-    assert "--hostname w@%%h: Celery 5.6 expands" in worker.output
 
 
 @pytest.mark.system

@@ -50,8 +50,8 @@ class Release:
 
     @property
     def follows_56(self) -> bool:
-        """Whether ``taskmq_replaces`` selects the behaviour of Celery 5.6."""
-        return self.is_before("5.7")
+        """Whether taskmq behaves as Celery 5.6, which it also does if no release is named."""
+        return not self.series or self.is_before("5.7")
 
 
 def release_of(evidence: Iterable[Evidence], path: str) -> Release:

@@ -14,8 +14,8 @@ from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
 DEAD = (
-    "{0} has no effect: under a namespace, Celery before 5.7 ignores this name, and so does taskmq "
-    "with taskmq_replaces. Remove it, or rename it to {1} if it should apply"
+    "{0} has no effect: under a namespace, Celery before 5.7 ignores this name, and so does "
+    "taskmq. Remove it, or rename it to {1} if it should apply"
 )
 
 
@@ -31,10 +31,9 @@ class OldSettings(PythonRule):
         "without a namespace. Imports of a renamed setting are updated too.",
         risk="Modules that also hold other settings, and Django settings read without a "
         "namespace, need --unsafe, because code that looks them up by name at run time "
-        "would break. Under a namespace Celery ignored the old names before 5.7, so they stay "
-        "if the project comes from such a release, and need --unsafe otherwise. Removing an old "
-        "name that is set beside "
-        "the current one also needs --unsafe. Names in strings, such as environment variables, "
+        "would break. Under a namespace Celery ignored the old names before 5.7, so they stay, "
+        "unless the project comes from 5.7; then they need --unsafe. Removing an old "
+        "name that is set beside the current one also needs --unsafe. Names in strings, such as environment variables, "
         "are not changed.",
         examples=(
             Example(

@@ -24,11 +24,11 @@ class UnknownRelease(PythonRule):
     targets = frozenset({Target.SHIM})
     words = ("Celery", "config_from_object", "current_app")
     page = Page(
-        why="Without taskmq_replaces, an app mostly behaves as on Celery 5.7. The release is "
+        why="Without taskmq_replaces, an app behaves as on Celery 5.6. The release is "
         "unknown if nothing pins it, if a range allows both 5.6 and 5.7, or if the project "
         "already requires taskmq. `celery --version` in the deployment prints it.",
-        risk="Nothing is changed. A project that already runs on taskmq keeps its behaviour with "
-        '"5.7"; run `celery doctor` before you name an earlier release.',
+        risk="Nothing is changed. A project that runs on taskmq 0.5 or earlier keeps its "
+        'behaviour with "5.7".',
         examples=(
             Example(
                 "app.py",
@@ -55,7 +55,7 @@ class UnknownRelease(PythonRule):
             advice = f'add {name} = "5.6" to {path}, with the Celery release that you run'
             if release.is_on_taskmq:
                 advice = (
-                    f'add {name} = "5.7" to {path} to keep what it does on taskmq today, or name '
+                    f'add {name} = "5.7" to {path} to keep what it did on taskmq 0.5, or name '
                     "the Celery release that it ran on"
                 )
             why = "this app lacks the setting" if release.series else release.why

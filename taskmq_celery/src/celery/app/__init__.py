@@ -6,7 +6,7 @@ from collections.abc import Callable
 from typing import Any
 
 import taskmq_celery  # noqa: F401  # keeps the old paths of moved modules importable
-from _taskmq_releases import names_5_7
+from _taskmq_releases import follows_5_7
 from celery import _state
 from celery._state import app_or_default, disable_trace, enable_trace
 from celery.local import Proxy
@@ -113,7 +113,7 @@ def shared_task(*args: Any, **kwargs: Any) -> Any:
         def decorate(function: Callable[..., Any]) -> Any:
             name, inner = options.get("name"), None
             if id(function) in _shared:  # decorated twice: this task calls the inner one
-                if names_5_7(_state.known_settings):
+                if follows_5_7(_state.known_settings):
                     raise TypeError("shared_task is applied more than once to one function")
                 _, function, inner = _shared[id(function)]
 

@@ -26,7 +26,6 @@ from _taskmq_first_use import SetupLock, cached_property
 from _taskmq_releases import Choice, follows_5_6
 from celery import _providers
 from celery._bridge.app.connections import Connected
-from celery._bridge.app.release_differences import warn_of_differences
 from celery._bridge.execution.coroutines import in_thread
 from celery._bridge.publishing.message_builder import INDEPENDENT
 from celery._bridge.publishing.reply_queues import reply_queue_name
@@ -86,13 +85,11 @@ def _declared_options(task: Any) -> dict[str, Any]:
     return {name: value for name, value in found.items() if value is not None}
 
 
-def _options_by_name(app: Celery, name: str, given: Mapping[str, Any]) -> dict[str, Any]:
+def _options_by_name(app: Celery, name: str) -> dict[str, Any]:
     """The default options of a call that names its task."""
-    conf, declared = app.conf, _declared_options(app._tasks.get(name))
-    usual = {"serializer": conf.task_serializer, "ignore_result": False} if declared else {}
-    differs = any(key not in given and each != usual.get(key) for key, each in declared.items())
-    if not follows_5_6(conf, Choice.SEND_TASK_OPTIONS, f"task {name}" if differs else None):
-        return declared
+    conf = app.conf
+    if not follows_5_6(conf, Choice.SEND_TASK_OPTIONS):
+        return _declared_options(app._tasks.get(name))
     return {"ignore_result": False} if follows_5_6(conf, Choice.SEND_TASK_RESULT) else {}
 
 
@@ -449,9 +446,8 @@ class Celery(Configured, Connected, Declared, Subscriptable):
             warnings.warn(
                 AlwaysEagerIgnored("task_always_eager has no effect on send_task"), stacklevel=2
             )
-        warn_of_differences(self)
         has_taskmq_options = self._has_taskmq_options(name, task_type)  # it may register the task
-        if task_type is None and (declared := _options_by_name(self, name, options)):
+        if task_type is None and (declared := _options_by_name(self, name)):
             expires = declared.get("expires") if expires is None else expires
             time_limit = time_limit or declared.get("time_limit")
             soft_time_limit = soft_time_limit or declared.get("soft_time_limit")

@@ -16,7 +16,6 @@ from kombu.utils.uuid import uuid
 
 from _taskmq_releases import Choice, follows_5_6
 from celery import states
-from celery._bridge.app.release_differences import warn_of_differences
 from celery._bridge.execution.context import Context
 from celery._bridge.execution.coroutines import current_run, defer_if_on_loop, in_thread
 from celery._bridge.execution.eager import eager_request
@@ -447,7 +446,6 @@ class Task(Subscriptable):
         retry runs immediately.
         """
         app = self._get_app()
-        warn_of_differences(app)
         args, kwargs = args or (), kwargs or {}
         task_id = task_id or uuid()
         throw = app.either("task_eager_propagates", throw)

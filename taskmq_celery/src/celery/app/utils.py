@@ -17,14 +17,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from _taskmq_first_use import SetupLock
-from _taskmq_releases import SETTING, VARIABLE, Choice, Difference, follows_5_6
-from _taskmq_releases.lookup import (
-    NOT_FOUND,
-    WrittenSettings,
-    from_environment,
-    lookup_difference,
-    namespace_prefix,
-)
+from _taskmq_releases import SETTING, VARIABLE, Choice, follows_5_6
+from _taskmq_releases.lookup import NOT_FOUND, WrittenSettings, namespace_prefix
 from celery._bridge.app.redact import MASK, sanitize_url, without_secrets
 from celery._bridge.app.url_passwords import with_escaped_passwords
 from celery.utils.imports import appstr
@@ -239,19 +233,6 @@ class Settings(MutableMapping[str, Any]):
 
     def _source_keys(self) -> list[str]:
         return [] if self._source is None else self._source.keys()
-
-    def _read_otherwise_by_5_6(self) -> Iterator[Difference]:
-        """Each setting to which Celery 5.6 gives another value."""
-        self.load()
-        known = [key for key in self._source_keys() if key in NEW_NAMES or key in SETTINGS]
-        keys = {self._name(key): key for key in (*self._written.values, *known)}
-        for name, key in keys.items():
-            found = self._given_in_5_6(name), self._given_since_5_7(name)
-            if name.startswith("taskmq_") or from_environment(name) or found[0] is found[1]:
-                continue
-            before, now = (self._default(name) if each is _MISSING else each for each in found)
-            if before != now:
-                yield lookup_difference(key, name, before, now)
 
     def _default(self, name: str) -> Any:
         for defaults in self._extra_defaults:

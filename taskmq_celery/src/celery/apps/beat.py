@@ -9,7 +9,6 @@ import sys
 from typing import TYPE_CHECKING, Any
 
 from celery import beat, platforms
-from celery._bridge.app.release_differences import warn_of_differences
 from celery._bridge.control.health import STARTING, Health
 from celery._state import get_current_app
 from celery.beat.service import Service
@@ -121,7 +120,6 @@ class Beat:
             if not self.quiet:
                 print(self.banner(service), flush=True)  # noqa: T201  # command-line output
             self.setup_logging()
-            warn_of_differences(self.app)
             if self.socket_timeout:
                 logger.debug("Setting default socket timeout to %r", self.socket_timeout)
                 socket.setdefaulttimeout(self.socket_timeout)

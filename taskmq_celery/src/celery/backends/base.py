@@ -27,7 +27,7 @@ from kombu.serialization import prepare_accept_content
 from kombu.serialization import registry as serializer_registry
 from kombu.utils.functional import LRUCache
 
-from _taskmq_releases import Choice, follows_5_6, names_5_7
+from _taskmq_releases import Choice, follows_5_6, follows_5_7
 from celery import states as states
 from celery._bridge.app.redact import mask_url
 from celery._state import get_current_task
@@ -228,14 +228,7 @@ class Backend(Chords):
         try:
             get_compression_encoder(compression)
         except KeyError:
-            if names_5_7(self.app.conf):
-                raise ImproperlyConfigured(f"Unknown compression method: {compression!r}") from None
-            warnings.warn(
-                f"Unknown compression method {compression!r} in result_compression: results are "
-                "stored uncompressed. Name one of kombu's methods, such as 'gzip'.",
-                stacklevel=3,
-            )
-            return None
+            raise ImproperlyConfigured(f"Unknown compression method: {compression!r}") from None
         return compression
 
     def _ensure_not_eager(self) -> None:

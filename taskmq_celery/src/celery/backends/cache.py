@@ -119,7 +119,7 @@ def import_best_memcache() -> tuple[bool, Any, Any]:
     return False, import_module("pymemcache"), bytes_to_str
 
 
-def _legacy_library(conf: Any, servers: Any = (), options: Any = ()) -> Any:
+def _legacy_library(conf: Any, options: Any = ()) -> Any:
     """pylibmc or python-memcached, if one of them is to be used instead of pymemcache.
 
     They read each other's values, but each assigns keys to several servers in its own way.
@@ -129,8 +129,7 @@ def _legacy_library(conf: Any, servers: Any = (), options: Any = ()) -> Any:
         return library
     if "username" in options:  # pymemcache cannot log in
         return library
-    subject = "result_backend" if len(servers or ()) > 1 else None
-    return library if follows_5_6(conf, Choice.MEMCACHED_CLIENT, subject) else None
+    return library if follows_5_6(conf, Choice.MEMCACHED_CLIENT) else None
 
 
 def _legacy_factory(library: Any) -> Any:
@@ -236,7 +235,7 @@ class CacheBackend(KeyValueStoreBackend):
             raise ImproperlyConfigured(UNKNOWN_BACKEND.format(self.backend, known)) from None
         library = None
         if factory is get_memcache_client and self.backend != "pymemcache":
-            library = _legacy_library(conf, self.servers, self.options)
+            library = _legacy_library(conf, self.options)
         chosen: Any = factory() if library is None else (_legacy_factory(library), bytes_to_str)
         self._make_client, self.key_t = chosen  # type: ignore[method-assign]  # a plain function
         self._encode_prefixes()

@@ -18,7 +18,7 @@ from celery.utils.log import get_logger
 
 from .base import BaseBackend
 from .drivers import optional_module, require
-from .overwrites import SuccessOverwrites, replaces_success, warn_of_kept_success
+from .overwrites import SuccessOverwrites, replaces_success
 
 __all__ = ("CassandraBackend",)
 
@@ -187,7 +187,6 @@ class CassandraBackend(SuccessOverwrites, BaseBackend):
         # Read only the state: another worker's payload may not be decodable here.
         row = None if replaces_success(self.app.conf, state, request) else self._row(task_id)
         if row and row[0] == states.SUCCESS:
-            warn_of_kept_success(self.app.conf, task_id, state, request)
             return
         payloads = (result, traceback, self.current_task_children(request))
         value, trace, children = (ensure_bytes(self.encode(each)) for each in payloads)

@@ -250,8 +250,7 @@ class Chords(Records):
                 for step in (message_steps(self.app, member)[:1] if is_canvas(member) else [member])
                 for task in last_tasks(step)
             }
-            subject = f"group {frozen.id}" if any(errbacks_by_id.values()) else None
-            if follows_5_6(self.app.conf, Choice.GROUP_BODY_ERRBACKS, subject):
+            if follows_5_6(self.app.conf, Choice.GROUP_BODY_ERRBACKS):
                 errbacks_by_id = {}
             for result in frozen.results:
                 member_errbacks = errbacks_by_id.get(result.id, [])

@@ -25,6 +25,8 @@ class KeyValueRecords(Records):
     task_keyprefix: Any = "celery-task-meta-"
     group_keyprefix: Any = "celery-taskset-meta-"
     chord_keyprefix: Any = "chord-unlock-"
+    _slash_prefix: str | None = None
+    """A global prefix that ends in a slash, if this release appends ``_`` to it."""
     _pause: Callable[[float, float | None, float], float]
 
     def _add_global_keyprefix(self) -> None:
@@ -35,8 +37,9 @@ class KeyValueRecords(Records):
         conf, separators = self.app.conf, ":_-./"
         if follows_5_6(conf, Choice.KEY_PREFIX_SEPARATOR):
             separators = ""
-        elif prefix[-1] == "/" and follows_5_6(conf, Choice.KEY_PREFIX_SLASH, "global_keyprefix"):
+        elif prefix[-1] == "/" and follows_5_6(conf, Choice.KEY_PREFIX_SLASH):
             separators = ":_-."
+            self._slash_prefix = prefix
         if prefix[-1] not in separators:
             prefix += "_"
         for name in ("task_keyprefix", "group_keyprefix", "chord_keyprefix"):
@@ -98,10 +101,23 @@ class KeyValueRecords(Records):
         text = id if isinstance(id, (str, bytes)) else str(id)
         return prefix + self.key_t(text) + self.key_t(key)
 
+    def _spellings(self, key: Any) -> list[Any]:
+        """The key, and the one that a process which follows 5.7 has used, if that differs."""
+        if self._slash_prefix is None:
+            return [key]
+        prefix = self._slash_prefix
+        return [key, key.replace(self.key_t(f"{prefix}_"), self.key_t(prefix), 1)]
+
+    def _find_payload(self, key: Any) -> Any:
+        payload = self.get(key)
+        if payload or self._slash_prefix is None:
+            return payload
+        return self.get(self._spellings(key)[1])
+
     def _strip_prefix(self, key: Any) -> str:
         """The task or group id in a record's key. Any other key is returned as text."""
         key = self.key_t(key)
-        for prefix in (self.task_keyprefix, self.group_keyprefix):
+        for prefix in (*self._spellings(self.task_keyprefix), self.group_keyprefix):
             if key.startswith(prefix):
                 key = key[len(prefix) :]
                 break
@@ -132,16 +148,17 @@ class KeyValueRecords(Records):
         return result
 
     def _get_task_meta_for(self, task_id: str) -> dict[str, Any]:
-        payload = self.get(self.get_key_for_task(task_id))
+        payload = self._find_payload(self.get_key_for_task(task_id))
         if not payload:
             return {"status": states.PENDING, "result": None}
         return self.decode_result(payload)
 
     def task_result_exists(self, task_id: str) -> bool:
-        return bool(self.get(self.get_key_for_task(task_id)))
+        return bool(self._find_payload(self.get_key_for_task(task_id)))
 
     def _forget(self, task_id: str) -> Any:
-        self.delete(self.get_key_for_task(task_id))
+        for key in self._spellings(self.get_key_for_task(task_id)):
+            self.delete(key)
 
     def _save_group(self, group_id: str, result: Any) -> Any:
         self._set_with_state(
@@ -152,10 +169,11 @@ class KeyValueRecords(Records):
         return result
 
     def _delete_group(self, group_id: str) -> Any:
-        self.delete(self.get_key_for_group(group_id))
+        for key in self._spellings(self.get_key_for_group(group_id)):
+            self.delete(key)
 
     def _restore_group(self, group_id: str) -> Any:
-        payload = self.get(self.get_key_for_group(group_id))
+        payload = self._find_payload(self.get_key_for_group(group_id))
         if not payload:
             return None
         meta = self.decode(payload)
@@ -205,7 +223,8 @@ class KeyValueRecords(Records):
                 yield task_id, meta
         polls, waited, timeout = 0, 0.0, effective_timeout(self, timeout)
         while pending:
-            keys = [self.get_key_for_task(each) for each in pending]
+            own = map(self.get_key_for_task, pending)
+            keys = [key for each in own for key in reversed(self._spellings(each))]  # the last wins
             found = self._mget_to_results(self.mget(keys), keys, READY_STATES)
             self._cache.update(found)
             pending.difference_update(found)

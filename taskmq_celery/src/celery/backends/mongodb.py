@@ -15,7 +15,7 @@ from celery.exceptions import ImproperlyConfigured
 from celery.result import result_from_tuple
 
 from .base import BaseBackend
-from .overwrites import SuccessOverwrites, replaces_success, warn_of_kept_success
+from .overwrites import SuccessOverwrites, replaces_success
 
 
 def _optional_names(module: str, *names: str) -> tuple[Any, ...]:
@@ -210,8 +210,6 @@ class MongoBackend(SuccessOverwrites, BaseBackend):
                 continue
             except InvalidDocument as error:
                 raise EncodeError(error) from error
-        else:
-            warn_of_kept_success(self.app.conf, task_id, state, request)
         return result
 
     def _get_task_meta_for(self, task_id: str) -> dict[str, Any]:

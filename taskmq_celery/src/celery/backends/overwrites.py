@@ -10,7 +10,7 @@ from _taskmq_releases import Choice, follows_5_6
 from celery import states
 from celery._state import get_current_task
 
-__all__ = ("SuccessOverwrites", "replaces_success", "warn_of_kept_success")
+__all__ = ("SuccessOverwrites", "replaces_success")
 
 
 class SuccessOverwrites:
@@ -26,12 +26,6 @@ class SuccessOverwrites:
 def replaces_success(conf: Any, state: str | None, request: Any) -> bool:
     """Whether to write ``state`` although the task has succeeded."""
     return follows_5_6(conf, Choice.RESULT_OVERWRITE) and not _would_lose_success(state, request)
-
-
-def warn_of_kept_success(conf: Any, task_id: str, state: str | None, request: Any) -> None:
-    """Report a write that was dropped, if the program does not name its release."""
-    if not _would_lose_success(state, request):
-        follows_5_6(conf, Choice.RESULT_OVERWRITE, f"state {state} of task {task_id}")
 
 
 def _would_lose_success(state: str | None, request: Any) -> bool:

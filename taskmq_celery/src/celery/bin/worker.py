@@ -69,7 +69,7 @@ def _as_the_release_reads(ctx: click.Context | None, option: str, text: str | No
     if ctx is None or not isinstance(text, str) or "%%" not in text:
         return text
     choice = releases.Choice.DOUBLED_PERCENT
-    is_literal = releases.follows_5_6(ctx.obj.app.conf, choice, f"{option} {text}")
+    is_literal = releases.follows_5_6(ctx.obj.app.conf, choice)
     return re.sub("%(?=%)", "%%", text) if is_literal else text
 
 

@@ -7,7 +7,6 @@ from typing import Any
 from kombu.utils.functional import maybe_list
 
 from _taskmq_releases import Choice, follows_5_6
-from celery._bridge.app.release_differences import warn_of_differences
 from celery._bridge.publishing.route import Form, as_steps, in_messages
 from celery._state import get_current_worker_task
 from celery.result import EagerResult, GroupResult
@@ -34,7 +33,6 @@ def launch(
 ) -> Any:
     """Publish a copy of the canvas, and return its result."""
     canvas = canvas.clone()
-    warn_of_differences(canvas.app)
     pass_countdown_to_bodies(canvas, options)
     form = route_of_canvas(canvas.app, canvas, options).form
     with as_steps(form is Form.STEP):
@@ -104,8 +102,7 @@ def apply_steps(
     if not steps and canvas.tasks:  # only an empty group
         return canvas.tasks[-1].apply(**options)
     conf, last = canvas.app.conf, None
-    subject = "a chain with a link" if links and len(steps) > 1 else None
-    links_each = follows_5_6(conf, Choice.EAGER_CHAIN_LINKS, subject)
+    links_each = follows_5_6(conf, Choice.EAGER_CHAIN_LINKS)
     for position, step in enumerate(steps, 1):
         task = step.clone(given, kwargs)
         if links_each or position == len(steps):
@@ -113,8 +110,7 @@ def apply_steps(
         result = task.apply(() if last is None else (last.get(),), **options)
         first_of(result).parent, last = last, result
         is_stopped = isinstance(result, EagerResult) and result.state in STOPPING_STATES
-        subject = f"task {task['task']}" if position < len(steps) else None
-        if is_stopped and not follows_5_6(conf, Choice.EAGER_CHAIN_STOP, subject):
+        if is_stopped and not follows_5_6(conf, Choice.EAGER_CHAIN_STOP):
             break
         given, kwargs = (), None
     return last

@@ -227,9 +227,7 @@ class _chain(Signature):  # noqa: N801  # Celery's name
         return steps, empty
 
     def _keeps_empty_groups(self) -> bool:
-        return follows_5_6(
-            lambda: self.app.conf, Choice.EMPTY_GROUPS, "a chain with an empty group"
-        )
+        return follows_5_6(lambda: self.app.conf, Choice.EMPTY_GROUPS)
 
     def unchain_tasks(self) -> list[Any]:
         """Copies of the tasks, with the chain's links attached to them."""

@@ -155,7 +155,7 @@ class _chord(Signature):  # noqa: N801  # Celery's name
             new_chord.tasks = group(new_chord.tasks, app=self._app, task_id=self.id)
         own = {name: value for name, value in new_chord["options"].items() if name != "task_id"}
         countdown = own.get("countdown") or options.get("countdown")
-        if countdown and delays_bodies(self._get_app(body), body):
+        if countdown and delays_bodies(self._get_app(body)):
             new_chord.body.set(countdown=countdown)
             options.pop("countdown", None)  # only the chord's own delays the header too
         return new_chord.run(
@@ -233,7 +233,7 @@ class _chord(Signature):  # noqa: N801  # Celery's name
         if self.body is None:
             return header
         self.body = maybe_signature(self.body, app=self._app)
-        if (countdown := self["options"].get("countdown")) and delays_bodies(self.app, self.body):
+        if (countdown := self["options"].get("countdown")) and delays_bodies(self.app):
             self.body.set(countdown=countdown)
         if self._is_lazy and self.body.subtask_type is None:  # it is being applied
             group_id = group_id or header.id  # a body finds its header's results by request.group

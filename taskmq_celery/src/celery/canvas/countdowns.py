@@ -16,9 +16,9 @@ if TYPE_CHECKING:
 __all__ = ("delays_bodies", "pass_countdown_to_bodies")
 
 
-def delays_bodies(app: Celery, body: Signature) -> bool:
+def delays_bodies(app: Celery) -> bool:
     """Whether the countdown of a chord is for its body."""
-    return follows_5_6(app.conf, Choice.CHORD_COUNTDOWN, f"the chord before {body['task']}")
+    return follows_5_6(app.conf, Choice.CHORD_COUNTDOWN)
 
 
 def pass_countdown_to_bodies(canvas: Any, options: dict[str, Any]) -> None:
@@ -28,7 +28,7 @@ def pass_countdown_to_bodies(canvas: Any, options: dict[str, Any]) -> None:
         return
     delayed = list(_delayed_parts(canvas))
     body = next((part for part, is_body in delayed if is_body), None)
-    if body is not None and delays_bodies(canvas.app, body):
+    if body is not None and delays_bodies(canvas.app):
         options.pop("countdown", None)
         canvas["options"].pop("countdown", None)
         for part, _ in delayed:

@@ -250,8 +250,7 @@ class group(Signature):  # noqa: N801  # Celery's name
     def __or__(self, other: Any) -> Any:
         # A generator is never assumed to be empty.
         is_empty = isinstance(other, group) and type(other.tasks) in (list, tuple) and not other
-        subject = "a chain with an empty group"
-        if is_empty and not follows_5_6(lambda: self.app.conf, Choice.EMPTY_GROUPS, subject):
+        if is_empty and not follows_5_6(lambda: self.app.conf, Choice.EMPTY_GROUPS):
             return self
         if isinstance(other, Signature):
             return Signature.TYPES["chord"](self, body=other, app=self._app)

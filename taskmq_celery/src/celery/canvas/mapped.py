@@ -61,7 +61,7 @@ class _basemap(Signature):  # noqa: N801  # Celery's name
         """Send it to a worker, routed like the mapped task."""
         _, given, options = self._merge(None, None, opts)
         task, own = given["task"], options.keys() - opts.keys() - KEPT_OPTIONS
-        if own and follows_5_6(self.app.conf, Choice.MAP_OPTIONS, f"a map of {task['task']}"):
+        if own and follows_5_6(self.app.conf, Choice.MAP_OPTIONS):
             options = {name: value for name, value in options.items() if name not in own}
         options = {"route_name": task["task"], **options}
         return self.type.apply_async((), {"task": task, "it": list(given["it"])}, **options)

@@ -113,7 +113,7 @@ class EagerResult(AsyncResult):
     def revoke(self, *args: Any, **kwargs: Any) -> None:
         """Make the state ``REVOKED``."""
         self._state = states.REVOKED
-        if not follows_5_6(self._conf, Choice.EAGER_REVOKE, f"result {self.id}"):
+        if not follows_5_6(self._conf, Choice.EAGER_REVOKE):
             self._result = TaskRevokedError("revoked")
             self._traceback = None
 

@@ -18,7 +18,7 @@ from celery.exceptions import ImproperlyConfigured, TimeoutError
 from .blocking import assert_may_await, assert_will_not_block
 from .bulk import read_together
 from .relatives import ResultBase, leaves
-from .timeouts import effective_timeout, warning_of_zero_timeout
+from .timeouts import effective_timeout
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -314,7 +314,7 @@ class ResultSet(ResultBase):
             interval=interval,
             disable_sync_subtasks=disable_sync_subtasks,
         )
-        with warning_of_zero_timeout(self, timeout), waiting(self.backend, timeout):
+        with waiting(self.backend, timeout):
             finished = self.iter_native(timeout, interval, no_ack, on_message, on_interval)
             return self._collect(finished, join_nested, callback, propagate=propagate)
 

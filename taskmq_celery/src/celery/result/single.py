@@ -22,7 +22,7 @@ from celery.utils.time import maybe_iso8601
 from .blocking import assert_may_await, assert_will_not_block
 from .bulk import asks_engine, read_together
 from .relatives import Relatives, ResultBase, leaves
-from .timeouts import effective_timeout, warning_of_zero_timeout
+from .timeouts import effective_timeout
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -134,7 +134,7 @@ class AsyncResult(Relatives, Subscriptable):
             assert_will_not_block()
         checks_parents = follow_parents and propagate and self.parent is not None
         timeout = effective_timeout(self, timeout)
-        with warning_of_zero_timeout(self, timeout), waiting(self.backend, timeout) as time_left:
+        with waiting(self.backend, timeout) as time_left:
             if checks_parents:
                 self._maybe_reraise_parent_error()
                 on_interval = _chain_callbacks(on_interval, self._maybe_reraise_parent_error)

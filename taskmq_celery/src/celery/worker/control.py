@@ -389,7 +389,7 @@ def _mark_running(state: Any, task_ids: set[str]) -> None:
     for job in [each.job for each in _inspection(state).active() if each.job.id in task_ids]:
         if not getattr(app.backend, "written_by_worker", False):
             return
-        if follows_5_6(app.conf, Choice.REVOKING_RUNNING_TASKS, f"task {job.name}"):
+        if follows_5_6(app.conf, Choice.REVOKING_RUNNING_TASKS):
             try:
                 if app.backend.get_state(job.id) not in states.READY_STATES:
                     app.backend.mark_as_revoked(job.id, "revoked")

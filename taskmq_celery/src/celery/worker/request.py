@@ -25,7 +25,6 @@ from celery._bridge.execution.callbacks import call_errbacks
 from celery._bridge.execution.outcomes import exception_info, send_failure
 from celery.app import trace
 from celery.app.task import Context
-from celery.app.trace import task_has_custom
 from celery.exceptions import (
     Ignore,
     InvalidTaskError,
@@ -483,9 +482,7 @@ class Request(PooledRequest):
             lambda: send_failure(task, self._context, exc),
             lambda: task.after_return(FAILURE, exc, self.id, args, kwargs, einfo),
         ]
-        has_hooks = any(task_has_custom(task, each) for each in ("on_failure", "after_return"))
-        subject = f"task {self.name}" if has_hooks else None
-        if follows_5_6(self.app.conf, Choice.HARD_LIMIT_HOOKS, subject):
+        if follows_5_6(self.app.conf, Choice.HARD_LIMIT_HOOKS):
             hooks = hooks[1:2]  # only the signal
         for hook in hooks:
             try:

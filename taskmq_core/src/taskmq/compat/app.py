@@ -40,7 +40,6 @@ from .config import (
     config_of,
     is_celery_installed,
     limits_of_workers,
-    warn_of_differences,
     warnings_about,
 )
 from .control import CeleryControl
@@ -220,7 +219,6 @@ class ConvertedApp(LazyApp):
         with self._reading:
             self._on_change()
             self._watched_values = self.conf.watched_values()
-            warn_of_differences(self.conf)
 
     def _open(self) -> Transport:
         if self.is_eager and self._front_end.eager_result_codec is None:

@@ -60,9 +60,7 @@ def _follows_5_6(work: Composition, choice: Choice) -> bool:
         settings = None if call is None else call.task.app._front_end.celery_settings()
     except TaskNotBound:  # The workflow may be submitted to a named app.
         return False
-    if call is None or settings is None:
-        return False
-    return follows_5_6(settings, choice, f"the workflow of {call.task.name}")
+    return settings is not None and follows_5_6(settings, choice)
 
 
 def _calls(step: Step) -> Iterator[Call[Any]]:

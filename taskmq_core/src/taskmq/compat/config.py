@@ -10,13 +10,7 @@ from datetime import timedelta
 from importlib.util import find_spec
 from typing import Any
 
-from _taskmq_releases import (
-    Choice,
-    follows_5_6,
-    is_unset,
-    time_limit_differences,
-    warn_if_unset,
-)
+from _taskmq_releases import Choice, follows_5_6
 from taskmq.config import Config
 from taskmq.errors import ConfigError
 from taskmq.support.environment import variable_value
@@ -30,7 +24,6 @@ __all__ = [
     "config_of",
     "is_celery_installed",
     "limits_of_workers",
-    "warn_of_differences",
     "warnings_about",
 ]
 
@@ -107,13 +100,6 @@ def _time_limits(conf: CelerySettings) -> tuple[float | None, float | None]:
 def limits_of_workers(conf: CelerySettings) -> tuple[float | None, float | None] | None:
     """The soft and the hard time limit, if the settings leave them to workers."""
     return _time_limits(conf) if follows_5_6(conf, Choice.GLOBAL_TIME_LIMITS) else None
-
-
-def warn_of_differences(conf: CelerySettings) -> None:
-    """Log each setting that would mean something else on Celery 5.6, once."""
-    if is_unset(conf):
-        for difference in (*conf._read_otherwise_by_5_6(), *time_limit_differences(conf)):
-            warn_if_unset(conf, difference)
 
 
 def _start_method(conf: CelerySettings) -> object:

@@ -161,7 +161,7 @@ def _schedule(
         if _is_never_due(when):
             logger.warning("schedule %r never runs: its day does not occur in its month", name)
             return None
-        return cron(entry["task"], when, **_own_zone(name, entry["schedule"], conf), **fields)
+        return cron(entry["task"], when, **_own_zone(entry["schedule"], conf), **fields)
     if isinstance(when, datetime.timedelta):
         return every(entry["task"], seconds=when.total_seconds(), from_last_run=True, **fields)
     if isinstance(when, int | float):
@@ -181,12 +181,12 @@ def _is_never_due(expression: str) -> bool:
     return bool(days and lengths) and max(lengths) < min(days) <= DAY.last
 
 
-def _own_zone(name: str, when: object, conf: Conf | None) -> dict[str, Any]:
+def _own_zone(when: object, conf: Conf | None) -> dict[str, Any]:
     """The option ``tz`` for a ``crontab`` whose ``nowfun`` decides the zone, as in Celery 5.6."""
     zone = when.nowfun().tzinfo if isinstance(when, HasClock) and when.nowfun else None
     if zone is None or conf is None or str(zone) == str(conf.get("timezone") or "UTC"):
         return {}
-    if not follows_5_6(conf, Choice.CRONTAB_ZONE, f"schedule {name}"):
+    if not follows_5_6(conf, Choice.CRONTAB_ZONE):
         return {}
     return {"tz": str(zone)}
 

@@ -50,8 +50,7 @@ def send_known_task(
 def _without_task_options(app: ConvertedApp, call: Call[Any]) -> Call[Any]:
     """Before 5.7, only routes and the call's own options decide where and when it runs."""
     name, policy, given = call.task.name, call.task.policy, call.with_
-    differs = policy.queue or policy.priority or policy.expires is not None
-    if not follows_5_6(app.conf, Choice.SEND_TASK_OPTIONS, f"task {name}" if differs else None):
+    if not follows_5_6(app.conf, Choice.SEND_TASK_OPTIONS):
         return call
     routed = app.routing.apply(Call(NamedTask(name), call.args, call.kwargs, given)).with_
     call = call.options(

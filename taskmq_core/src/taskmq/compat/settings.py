@@ -11,14 +11,8 @@ from collections.abc import Callable, Iterator, Mapping, MutableMapping
 from pathlib import Path
 from typing import Any
 
-from _taskmq_releases import SETTING, VARIABLE, Choice, Difference, follows_5_6
-from _taskmq_releases.lookup import (
-    NOT_FOUND,
-    WrittenSettings,
-    from_environment,
-    lookup_difference,
-    namespace_prefix,
-)
+from _taskmq_releases import SETTING, VARIABLE, Choice, follows_5_6
+from _taskmq_releases.lookup import NOT_FOUND, WrittenSettings, from_environment, namespace_prefix
 from taskmq.errors import ConfigError
 
 from .setting_names import HONOURED, NEW_NAMES, old_name
@@ -89,15 +83,6 @@ class CelerySettings(MutableMapping[str, Any]):
     def _given_in_5_6(self, name: str) -> Any:
         source, old = self._loaded(), old_name(name) if name.islower() else None
         return self._written.find(name, old, self._prefix, lambda key, _: _read(source, key))
-
-    def _read_otherwise_by_5_6(self) -> Iterator[Difference]:
-        """Each translated setting to which Celery 5.6 gives another value."""
-        for name, key in {name: key for key, name in reversed(self.written().items())}.items():
-            if name in HONOURED and not from_environment(name):
-                found = self._given_in_5_6(name), self._given_since_5_7(name)
-                before, now = (HONOURED[name] if each is ABSENT else each for each in found)
-                if before != now:
-                    yield lookup_difference(key, name, before, now)
 
     @property
     def source(self) -> object:

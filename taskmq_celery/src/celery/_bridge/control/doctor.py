@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from kombu.utils.uuid import uuid
 
-from celery._bridge.app.release_differences import differences_of
+from _taskmq_releases import SETTING, named_release, release_of, reported_version
 from celery._bridge.engine import engine_for
 from celery._bridge.publishing.hooks import task_hooks
 from celery._bridge.publishing.route import Form, Route, route_of
@@ -42,7 +42,9 @@ Check = Callable[[Any], Iterator[Finding]]
 
 def examine(app: Celery) -> list[Finding]:
     """Import the app's tasks and connect to its broker and backend. Publishes no task."""
-    findings = _run(app, "settings", _settings)
+    findings = _run(app, "release", _release)
+    if findings[0].level != "error":
+        findings += _run(app, "settings", _settings)
     if all(each.level != "error" for each in findings):
         findings += _run(app, "tasks", _tasks)
         findings += _run(app, "wire", _routes)
@@ -62,9 +64,15 @@ def _run(app: Celery, subject: str, check: Check) -> list[Finding]:
     return findings
 
 
+def _release(app: Celery) -> Iterator[Finding]:
+    major, minor = release_of(app.conf)
+    reason = f"{SETTING} names it"
+    if named_release(app.conf) is None:
+        reason = f"the installed version is {reported_version()}; {SETTING} can name another"
+    yield Finding("ok", "release", f"behaves as Celery {major}.{minor}, because {reason}")
+
+
 def _settings(app: Celery) -> Iterator[Finding]:
-    for each in differences_of(app):
-        yield Finding("warning", each.subject, each.describe())
     conf, mode = app.conf, mode_of(app)
     check_settings(conf)
     if mode.needs_store_without_lua:

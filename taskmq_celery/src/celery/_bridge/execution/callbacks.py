@@ -204,8 +204,7 @@ def call_unreached(
         if done := set.intersection(*called) if called else None:
             left = [each for n, each in enumerate(request["errbacks"]) if n not in done]
             request = {**request, "errbacks": left}
-        subject = f"task {request['task']}"
-        if joins == JOIN_MEMBER and follows_5_6(app.conf, Choice.GROUP_BODY_ERRBACKS, subject):
+        if joins == JOIN_MEMBER and follows_5_6(app.conf, Choice.GROUP_BODY_ERRBACKS):
             request = {**request, "errbacks": []}
         call_errbacks_of(app, request, error)
 

@@ -407,7 +407,7 @@ class Tracer:
 
     def _only_rejects(self) -> bool:
         """Whether `Reject` leaves the task without an outcome, since a broker may return it."""
-        return follows_5_6(self.app.conf, Choice.REJECTED_TASKS, f"task {self.name}")
+        return follows_5_6(self.app.conf, Choice.REJECTED_TASKS)
 
     def _stores_start(self, context: Any) -> bool:
         return self._stores(context) and not self.eager and not self.task._keeps_state()
@@ -430,7 +430,7 @@ class Tracer:
             if self.eager:
                 raise
             self.module.log_hook_failure(self.name, context, hook, exc)
-            if follows_5_6(self.app.conf, Choice.FAILING_HOOKS, f"task {self.name}"):
+            if follows_5_6(self.app.conf, Choice.FAILING_HOOKS):
                 self._report_hook_error(context, exc)
 
     def _report_hook_error(self, context: Any, exc: Exception) -> None:

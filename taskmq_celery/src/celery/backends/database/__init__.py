@@ -46,7 +46,7 @@ from .models import OPTIONAL, Task, TaskExtended, TaskSet
 from .pickles import _PlainDataUnpickler as _PlainDataUnpickler
 from .pickles import is_pickle, load_any, load_group, load_plain
 from .row_format import Serialized, set_app
-from .session import ADDED_LATER, SessionManager
+from .session import ADDED_LATER, SessionManager, column_names
 
 __all__ = ("DatabaseBackend",)
 
@@ -123,6 +123,7 @@ class DatabaseBackend(SuccessOverwrites, BaseBackend):
 
     task_cls: Any = Task
     taskset_cls: Any = TaskSet
+    _column_names: set[str] | None = None
 
     def __init__(
         self,
@@ -363,6 +364,8 @@ class DatabaseBackend(SuccessOverwrites, BaseBackend):
                 task.status = states.PENDING
                 task.result = None
             data = task.to_dict()
+            if self._may_be_5_7_row(data["result"]):
+                data.update(self._fields_of_5_7(session, task_id))
         if self._is_payload(data["result"]):
             data["result"] = self._decode_stored_result(data["result"])
         for name in ("args", "kwargs", "children"):
@@ -372,6 +375,23 @@ class DatabaseBackend(SuccessOverwrites, BaseBackend):
         if stamps:
             data.update(self._stamps(stamps))
         return self.meta_from_decoded(data)
+
+    def _may_be_5_7_row(self, stored: Any) -> bool:
+        """Whether a process that stores pickles has read a row that may be in 5.7's format."""
+        is_alike = self.serializer == "pickle"
+        return self._stores_pickles and (is_alike or isinstance(stored, Serialized))
+
+    def _fields_of_5_7(self, session: Any, task_id: str) -> dict[str, Any]:
+        columns = self._columns_of_5_7(session)
+        row = columns and session.query(*columns).filter(self.task_cls.task_id == task_id).first()
+        return {name: value for name, value in row._asdict().items() if value} if row else {}
+
+    def _columns_of_5_7(self, session: Any) -> list[Any]:
+        """The columns that the table has if a process that follows 5.7 has used it."""
+        if self._column_names is None:
+            self._column_names = column_names(session.connection(), self.task_cls.__table__)
+        found = self._column_names.intersection(ADDED_LATER)
+        return [getattr(self.task_cls, name) for name in found if hasattr(self.task_cls, name)]
 
     def _stamps(self, payload: Any) -> dict[str, Any]:
         try:
@@ -438,9 +458,11 @@ class DatabaseBackend(SuccessOverwrites, BaseBackend):
             data = group and group.to_dict()
         if not data:
             return None
-        if not self._is_payload(data["result"]):
+        stored = data["result"]
+        if self._is_payload(stored):
+            stored = self._decode_stored_result(stored, load_group)
+        elif not (self._may_be_5_7_row(stored) and isinstance(stored, tuple)):
             return data
-        stored = self._decode_stored_result(data["result"], load_group)
         if isinstance(stored, (list, tuple)):
             stored = result_from_tuple(stored, self.app)
         return {**data, "result": stored}
@@ -466,6 +488,8 @@ class DatabaseBackend(SuccessOverwrites, BaseBackend):
         session = self.ResultSession()
         with session_cleanup(session):
             expired = session.query(tasks).filter(tasks.date_done < self._task_date(lifetime))
+            if self._stores_pickles and self._columns_of_5_7(session):  # 5.7's dates are in UTC
+                expired = expired.filter(tasks.date_done < _seconds_ago(lifetime))
             for batch in in_batches(needed):
                 renewed = expired.filter(tasks.task_id.in_(batch))
                 renewed.update({"date_done": self._task_date(0)}, synchronize_session=False)

@@ -34,6 +34,11 @@ def _after_fork_cleanup_session(session: SessionManager) -> None:
     session._after_fork()
 
 
+def column_names(bind: Any, table: Any) -> set[str]:
+    """The columns that a table has in the database."""
+    return {each["name"] for each in inspect(bind).get_columns(table.name, table.schema)}
+
+
 class SessionManager:
     """Keeps one engine per database. ``engine_callback`` is called with each new engine."""
 
@@ -116,9 +121,7 @@ class SessionManager:
             for table in ResultModelBase.metadata.sorted_tables:
                 if not inspector.has_table(table.name, schema=table.schema):
                     continue
-                existing = {
-                    each["name"] for each in inspector.get_columns(table.name, table.schema)
-                }
+                existing = column_names(engine, table)
                 for column in table.columns:
                     if column.name in ADDED_LATER and column.name not in existing:
                         self._add_column(engine, table, column)

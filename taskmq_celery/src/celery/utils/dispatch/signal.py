@@ -189,9 +189,7 @@ def _without_repeated_methods(
         for key, method in methods
         if first[key] is not method and not method.__module__.startswith(OWN_PACKAGES)
     ]
-    if repeated and follows_5_6(
-        known_settings, Choice.METHOD_RECEIVERS, f"receiver {repeated[0].__qualname__}"
-    ):
+    if repeated and follows_5_6(known_settings, Choice.METHOD_RECEIVERS):
         return [each for each in receivers if not any(each is method for method in repeated)]
     return receivers
 
