@@ -166,9 +166,7 @@ class StartupOptions:
             name = error.args[0] if error.args else ""
             raise ImproperlyConfigured(UNKNOWN_QUEUE.format(list(include), name)) from None
         if exclude and not include:
-            added = sorted(queues.keys() - queues._known - set(exclude))
-            subject = f"queue {added[0]}" if added else None
-            if follows_5_6(self.app.conf, Choice.ADDED_QUEUES, subject):
+            if follows_5_6(self.app.conf, Choice.ADDED_QUEUES):
                 queues.select(list(queues))
         queues.deselect(list(exclude or ()))
         if self.app.conf.worker_direct:

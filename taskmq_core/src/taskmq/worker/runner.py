@@ -23,6 +23,7 @@ from taskmq.model.limits import Rate, check_rate, rate_of
 from taskmq.pools import Pool, RunningJob, Setting, make_pool
 from taskmq.pools.base import ReportsLater, Suspendable
 from taskmq.support.stall_detection import STUCK_AFTER
+from taskmq.support.supervision import supervising
 from taskmq.support.units import to_seconds
 from taskmq.support.validation import limits_in_order
 from taskmq.transport import Delivery, Settlement
@@ -341,6 +342,7 @@ class Worker:
             raise RuntimeError(f"worker {self.name} is already running; create another Worker")
         try:
             with ExitStack() as stack:
+                stack.enter_context(supervising(self._inbox.fail))
                 self.app.load()
                 enforces_limits = self._choose_pool(owns_process=is_service or self._is_command)
                 created = [create(self.config, stack) for create in RUN_HOOKS]
