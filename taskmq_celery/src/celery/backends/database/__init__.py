@@ -38,6 +38,7 @@ except ImportError:
     ) from None
 
 from sqlalchemy.exc import DatabaseError, InterfaceError, InvalidRequestError, StatementError
+from sqlalchemy.exc import TimeoutError as PoolTimeout
 from sqlalchemy.orm import undefer_group
 from sqlalchemy.orm.attributes import flag_modified, set_committed_value
 from sqlalchemy.orm.exc import StaleDataError
@@ -215,7 +216,7 @@ class DatabaseBackend(SuccessOverwrites, BaseBackend):
     # -- retries -----------------------------------------------------------------------------
 
     def exception_safe_to_retry(self, exc: BaseException) -> bool:
-        return isinstance(exc, RETRYABLE_DB_ERRORS)
+        return isinstance(exc, (*RETRYABLE_DB_ERRORS, PoolTimeout))
 
     def on_backend_retryable_error(self, exc: BaseException) -> None:
         self.session_manager.invalidate(self.url)

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import time
+import weakref
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from kombu.utils.compat import register_after_fork  # type: ignore[attr-defined]  # not exported
 from sqlalchemy import create_engine, inspect, text
+from sqlalchemy.engine import make_url
 from sqlalchemy.exc import DatabaseError
 from sqlalchemy.orm import declarative_base, sessionmaker
 from sqlalchemy.pool import NullPool
@@ -15,6 +18,7 @@ from sqlalchemy.pool import NullPool
 from celery.utils.log import get_logger
 from celery.utils.time import get_exponential_backoff_interval
 
+from .engines import close_after_use, closes_after_use, shared_engine, with_bounded_pool
 from .row_format import set_app, stores_pickles
 
 __all__ = ("SessionManager",)
@@ -61,15 +65,31 @@ class SessionManager:
         self._engines, self._sessions = {}, {}
 
     def get_engine(self, dburi: str, **kwargs: Any) -> Any:
-        """The engine for a database. Connections are pooled only in child processes."""
-        if dburi in self._engines:
-            return self._engines[dburi]
-        if self.forked:
-            engine = create_engine(dburi, **kwargs)
-        else:
-            usable = {name: kwargs[name] for name in kwargs if not _is_pool_option(name)}
-            engine = create_engine(dburi, poolclass=NullPool, **usable)
-        self._engines[dburi] = engine
+        """The engine for a database. The backends of one app share it, except on SQLite."""
+        if dburi not in self._engines:
+            if self._app is None or make_url(dburi).get_backend_name() == "sqlite":
+                self._engines[dburi] = self._own_engine(dburi, kwargs)
+            else:
+                key = weakref.ref(self._app), id(self.engine_callback), self.forked, dburi, kwargs
+                create = partial(self._bounded_engine, dburi, kwargs)
+                self._engines[dburi] = shared_engine(key, create)
+        return self._engines[dburi]
+
+    def _own_engine(self, dburi: str, options: dict[str, Any]) -> Any:
+        """As in Celery, connections are pooled only in child processes."""
+        if not self.forked:
+            options = {name: options[name] for name in options if not _is_pool_option(name)}
+            options["poolclass"] = NullPool
+        return self._announced(create_engine(dburi, **options))
+
+    def _bounded_engine(self, dburi: str, options: dict[str, Any]) -> Any:
+        """Connections stay open only in child processes, or if the options ask for that."""
+        engine = create_engine(dburi, **with_bounded_pool(options))
+        if not (self.forked or options.keys() & {"pool", "pool_size", "poolclass"}):
+            close_after_use(engine)
+        return self._announced(engine)
+
+    def _announced(self, engine: Any) -> Any:
         if self._app is not None:
             set_app(self._app, engine.dialect)
         if self.engine_callback is not None:
@@ -89,7 +109,7 @@ class SessionManager:
         """Forget the engine of a database, and close its connections."""
         self._sessions.pop(dburi, None)
         engine = self._engines.pop(dburi, None)
-        if engine is not None:
+        if engine is not None and not closes_after_use(engine):  # a new pool would double the limit
             engine.dispose()
 
     def prepare_models(self, engine: Any) -> None:
