@@ -24,6 +24,7 @@ from celery.utils.text import pluralize
 from taskmq_celery import kombu_private
 from taskmq_celery.configuration.broker_urls import carries_control
 from taskmq_celery.configuration.switches import is_exclusive, is_on
+from taskmq_celery.wire.transient_queues import ListenerQueue
 
 if TYPE_CHECKING:
     from .base import Celery
@@ -101,7 +102,8 @@ class Mailbox(pidbox.Mailbox):
         queue.durable = self.queue_durable
         queue.exclusive = self.queue_exclusive
         queue.auto_delete = not self.queue_durable
-        return queue
+        is_chosen = self._app.conf.value_set_for("control_queue_exclusive")
+        return queue if is_chosen else ListenerQueue(**queue.as_dict())
 
     uses_pool = True
     """False to publish on the connection that it is bound to."""

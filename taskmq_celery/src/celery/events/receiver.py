@@ -17,6 +17,7 @@ from celery._state import app_or_default
 from celery.exceptions import ImproperlyConfigured
 from celery.utils.time import adjust_timestamp, utcoffset
 from taskmq_celery.configuration.switches import is_exclusive
+from taskmq_celery.wire.transient_queues import ListenerQueue
 
 from .event import EVENT_EXCHANGE_NAME, get_exchange
 
@@ -81,7 +82,8 @@ class EventReceiver(ConsumerMixin):
                 "an event queue is either exclusive or durable: change event_queue_exclusive or "
                 "event_queue_durable"
             )
-        self.queue = Queue(
+        is_chosen = queue_exclusive is not None or conf.value_set_for("event_queue_exclusive")
+        self.queue = (Queue if is_chosen else ListenerQueue)(
             f"{self.queue_prefix}.{self.node_id}",
             exchange=self.exchange,
             routing_key=routing_key,
