@@ -16,9 +16,11 @@ from celery.canvas.route import route_of_canvas
 from taskmq.support.urls import without_passwords
 from taskmq_celery.configuration.checks import PREFORK_ONLY, check_settings, unused_settings
 from taskmq_celery.configuration.engine_config import is_wanted
+from taskmq_celery.configuration.requirements import unmet_requirements
 from taskmq_celery.wire.kombu_connection import checks_certificate
 from taskmq_celery.wire.mode import Mode, first_url, mode_of
 from taskmq_celery.wire.policy import at_most_once_tasks
+from taskmq_celery.wire.queue_names import QueueNames
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -43,6 +45,7 @@ Check = Callable[[Any], Iterator[Finding]]
 def examine(app: Celery) -> list[Finding]:
     """Import the app's tasks and connect to its broker and backend. Publishes no task."""
     findings = _run(app, "release", _release)
+    findings += _run(app, "requirements", _requirements)
     if findings[0].level != "error":
         findings += _run(app, "settings", _settings)
     if all(each.level != "error" for each in findings):
@@ -70,6 +73,15 @@ def _release(app: Celery) -> Iterator[Finding]:
     if named_release(app.conf) is None:
         reason = f"the installed version is {reported_version()}; {SETTING} can name another"
     yield Finding("ok", "release", f"behaves as Celery {major}.{minor}, because {reason}")
+
+
+def _requirements(app: Celery) -> Iterator[Finding]:
+    for package, requirement in unmet_requirements():
+        text = (
+            f"{package} requires {requirement}, so its next install would put Celery back. Upgrade "
+            "it, or build taskmq with a version that it accepts in TASKMQ_CELERY_VERSION"
+        )
+        yield Finding("warning", "requirements", text)
 
 
 def _settings(app: Celery) -> Iterator[Finding]:
@@ -157,7 +169,7 @@ def _broker(app: Celery) -> Iterator[Finding]:
             with connect() as connection:
                 connection.ensure_connection(max_retries=len(connection.alt), interval_start=0)
                 url = connection.as_uri() + (" with TLS" if connection.ssl else "")
-    depths = engine_for(app).transport.stats(list(app.amqp.queues))
+    depths = engine_for(app).transport.stats(sorted(QueueNames(app).all()))
     yield Finding("ok", "broker", f"connected to {url}")
     for each in depths:
         counts = f"{each.ready} ready, {each.delayed} delayed, {each.dead} dead letters"
