@@ -29,6 +29,9 @@ def signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -
 
 def annotations_of(function: Callable[..., Any]) -> dict[str, Any]:
     """A copy of the annotations by name. Strings stay strings."""
-    if sys.version_info >= (3, 14):
-        return inspect.get_annotations(function, format=Format.FORWARDREF)
-    return inspect.get_annotations(function)
+    try:
+        if sys.version_info >= (3, 14):
+            return inspect.get_annotations(function, format=Format.FORWARDREF)
+        return inspect.get_annotations(function)
+    except ValueError:  # the attribute is no dict, as on a mock
+        return {}

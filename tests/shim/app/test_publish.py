@@ -9,6 +9,7 @@ import datetime
 import re
 from collections.abc import Callable
 from typing import Any
+from unittest.mock import MagicMock
 
 import pytest
 from kombu.entity import Exchange, Queue
@@ -17,6 +18,7 @@ from kombu.exceptions import EncodeError
 from celery import signals
 from celery._bridge.engine import engine_for
 from celery.exceptions import AlwaysEagerIgnored, ImproperlyConfigured, QueueNotFound
+from taskmq.compat import ConvertedApp
 from taskmq.envelope import Envelope, load
 
 pytestmark = pytest.mark.unit
@@ -300,3 +302,45 @@ def test_a_call_by_name_uses_the_tasks_ignore_result(make_app: MakeApp, work: An
     assert [seen[one.id] for one in sent] == [True, False, True]
     assert [one.state for one in sent] == ["PENDING", "SUCCESS", "PENDING"]
     signals.before_task_publish.disconnect(see)
+
+
+@pytest.mark.parametrize("url", ["memory://localhost/", "memory:///", "memory://a:b@host:1//?x=1"])
+def test_the_address_of_a_memory_broker_is_ignored(make_app: MakeApp, work: Any, url: str) -> None:
+    app = make_app(broker=url)
+    result = app.task(name="one")(lambda: 1).delay()
+    work(app)
+    assert result.get(timeout=1) == 1
+    converted = ConvertedApp("shop", broker=url)
+    assert converted.task(name="one")(lambda: 1).delay().state == "QUEUED"
+
+
+def test_a_mock_can_be_a_tasks_function(app: Any, work: Any) -> None:
+    function = MagicMock(__name__="f", __qualname__="f", __annotations__=[], return_value=3)
+    result = app.task(name="mocked")(function).delay(1)
+    work(app)
+    assert result.get(timeout=1) == 3
+    function.assert_called_once_with(1)
+
+
+def test_publish_signals_show_a_job_in_protocol_1(make_app: MakeApp, work: Any) -> None:
+    app, seen = make_app(task_protocol=1), []
+
+    @app.task(name="greet", bind=True)
+    def greet(self: Any, name: str, greeting: str = "Hello") -> str:
+        return f"{greeting} {name} of {self.request.tenant}"
+
+    def before(body: Any, headers: Any, **_: Any) -> None:
+        seen.append((body["task"], body["id"], body["args"], body["retries"], dict(headers)))
+        body["kwargs"]["greeting"], headers["tenant"] = "Hi", "acme"
+
+    def after(body: Any, **_: Any) -> None:
+        seen.append(body["id"])
+
+    signals.before_task_publish.connect(before)
+    signals.after_task_publish.connect(after)
+    result = greet.apply_async(("Ann",), task_id="t", headers={"trace": 1})
+    signals.before_task_publish.disconnect(before)
+    signals.after_task_publish.disconnect(after)
+    work(app)
+    assert seen == [("greet", "t", ("Ann",), 0, {"trace": 1}), "t"]
+    assert result.get(timeout=1) == "Hi Ann of acme"

@@ -10,6 +10,7 @@ import pytest
 
 from celery import signals
 from celery.utils.dispatch import Signal
+from celery.utils.dispatch.signal import NONE_ID, _make_id
 
 pytestmark = pytest.mark.unit
 
@@ -144,3 +145,13 @@ def test_every_signal_has_its_name() -> None:
     for name in signals.__all__:
         assert getattr(signals, name).name == name
     assert repr(signals.task_received) == "<Signal: task_received providing_args={'request'}>"
+
+
+def test_a_program_can_copy_the_receivers_of_one_task_to_another(signal: Signal, app: Any) -> None:
+    old, new = (app.task(name=name)(lambda: None) for name in ("old", "new"))
+    signal.connect(lambda **_: "own", sender=old, weak=False)
+    signal.connect(lambda **_: "any", weak=False)
+    assert [key[1] for key, _ in signal.receivers] == [_make_id(old), NONE_ID]
+    (identity, _), receiver = signal.receivers[0]
+    signal.receivers.append(((identity, _make_id(new)), receiver))
+    assert [response for _, response in signal.send(new)] == ["any", "own"]

@@ -93,6 +93,8 @@ def broker_url(
             "CELERY_BROKER_URL, to e.g. redis://localhost:6379/0 or sqlite:////var/lib/app/jobs.db "
             f"(there are: {', '.join(f'{name}://' for name in STORES)})"
         )
+    if native == "memory":  # as in kombu, its address means nothing
+        return "memory://"
     if native == "sqlite":
         return f"sqlite://{unquote(rest)}"
     if native in ("redis", "rediss", "unix"):

@@ -45,6 +45,8 @@ def store_url(conf: CelerySettings) -> str:
         if not _is_engine_url(url):
             urls = [_redis_url(each, options, conf.broker_use_ssl) for each in urls]
         return ";".join(urls)
+    if scheme == "memory":  # as in kombu, its address means nothing
+        return "memory://"
     if scheme in RABBITMQ:
         return _rabbitmq_url(url, options.get("state"), conf.broker_use_ssl)
     if scheme.removeprefix("sqla+") == "sqlite":

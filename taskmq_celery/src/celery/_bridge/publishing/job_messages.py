@@ -97,10 +97,10 @@ def job_message(
         headers["kwargsrepr"] = headers["kwargsrepr"] or saferepr(body[1])
         given_policy = routing.get("retry_policy")
         _send_signal(
+            app,
             signals.before_task_publish,
             message,
             body=body,
-            headers=headers,
             properties=properties,
             declare=[amqp.queues[queue]],
             retry_policy=policy_for_signal(conf, given_policy, policy_with(conf, given_policy)),
@@ -114,10 +114,10 @@ def job_message(
     return message
 
 
-def published(message: Message) -> Message:
+def published(app: Celery, message: Message) -> Message:
     """Send ``after_task_publish``, before the next message sends ``before_task_publish``."""
     if signals.after_task_publish.receivers:
-        _send_signal(signals.after_task_publish, message, headers=message.headers)
+        _send_signal(app, signals.after_task_publish, message)
     return message
 
 
@@ -134,11 +134,26 @@ def _is_ignored(ignored: bool | None, task: Any) -> bool:
     return bool(ignored)
 
 
-def _send_signal(signal: Signal, message: Message, **fields: Any) -> None:
+def _send_signal(app: Celery, signal: Signal, message: Message, **fields: Any) -> None:
+    """Show a job as a message of ``task_protocol``. Headers that a receiver adds are kept."""
+    headers = message.headers
     fields.setdefault("body", (message.args, message.kwargs, dict.fromkeys(EMBEDDED)))
+    if app.conf.task_protocol == 1:
+        fields["body"] = _protocol_1_body(app, message, fields["body"][2])
+        own = app.amqp.as_task_v2(message.id, message.task).headers.keys()
+        headers = {name: value for name, value in headers.items() if name not in own}
     signal.send(
         sender=message.task,
         exchange=message.properties.get("exchange", ""),
         routing_key=message.properties.get("routing_key", message.queue),
+        headers=headers,
         **fields,
     )
+    message.headers.update(headers)
+
+
+def _protocol_1_body(app: Celery, message: Message, embedded: Mapping[str, Any]) -> dict[str, Any]:
+    template, headers = app.amqp.as_task_v1(message.id, message.task).body, message.headers
+    known = {**headers, **embedded, "taskset": headers["group"]}
+    body = {name: known.get(name, default) for name, default in template.items()}
+    return {**body, "args": message.args, "kwargs": message.kwargs}

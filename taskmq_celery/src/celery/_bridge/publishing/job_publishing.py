@@ -76,7 +76,7 @@ def publish_job(app: Celery, name: str, args: Any, kwargs: Any, options: dict[st
         publish_patched(app, head, head.headers, store)
     else:
         store(head)
-    task_id = published(head).headers["id"]
+    task_id = published(app, head).headers["id"]
     return Sent(merged_into or task_id, head.ignore_result)
 
 
@@ -164,7 +164,7 @@ def _new_graph(
     app: Celery, starts: Callable[..., str], taken: frozenset[str] = frozenset()
 ) -> Graph:
     def build(signature: Any, place: Place) -> Message:
-        return published(_successor_message(app, signature, place))
+        return published(app, _successor_message(app, signature, place))
 
     return Graph(
         build,

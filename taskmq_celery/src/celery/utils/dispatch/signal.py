@@ -15,6 +15,7 @@ import weakref
 from collections.abc import Callable, Iterable
 from functools import partial, wraps
 from inspect import Parameter
+from types import MethodType
 from typing import Any, NamedTuple
 
 from kombu.utils.functional import retry_over_time
@@ -31,6 +32,8 @@ logger = logging.getLogger(__name__)
 Receiver = Callable[..., Any]
 Key = tuple[Any, Any]
 
+NONE_ID = id(None)
+"""The sender's key in ``Signal.receivers``, for a receiver that listens to every sender."""
 RETRY_SLEEP = 1.0
 MAX_RETRY_SLEEP = 30.0
 OWN_PACKAGES = ("celery.", "taskmq.", "taskmq_celery.")
@@ -82,7 +85,7 @@ class Signal:
         retry: bool = False,
     ) -> Receiver:
         _require_keywords(receiver)
-        key = _key(receiver, sender, dispatch_uid)
+        key = _make_lookup_key(receiver, sender, dispatch_uid)
         held: Any = receiver
         if retry:
             held, weak = _with_retries(receiver), False
@@ -103,7 +106,7 @@ class Signal:
         dispatch_uid: Any = None,
     ) -> bool:
         """Disconnect a receiver, and return whether it was connected."""
-        key = _key(receiver, sender, dispatch_uid)
+        key = _make_lookup_key(receiver, sender, dispatch_uid)
         with self.lock:
             alive = _alive(self.receivers or [])
             remaining = [each for each in alive if each[0] != key]
@@ -145,7 +148,7 @@ class Signal:
         self.receivers[:] = receivers
 
     def _live_receivers(self, sender: Any) -> list[Receiver]:
-        wanted = {id(None), _sender_key(sender)}
+        wanted = {NONE_ID, _make_id(sender)}
         found, methods, has_dead = [], [], False
         for (identity, sender_key), held in list(self.receivers or ()):
             receiver = _dereference(held)
@@ -169,14 +172,14 @@ class Signal:
     __str__ = __repr__
 
 
-def _key(receiver: Receiver | None, sender: Any, dispatch_uid: Any) -> Key:
+def _make_lookup_key(receiver: Receiver | None, sender: Any, dispatch_uid: Any) -> Key:
     if dispatch_uid:
-        return dispatch_uid, _sender_key(sender)
+        return dispatch_uid, _make_id(sender)
     receiver = getattr(receiver, "persistent", receiver)
     owner = getattr(receiver, "__self__", None)
     function = getattr(receiver, "__func__", None)
     identity = id(receiver) if function is None else _Method(id(owner), id(function))
-    return identity, _sender_key(sender)
+    return identity, _make_id(sender)
 
 
 def _without_repeated_methods(
@@ -194,10 +197,13 @@ def _without_repeated_methods(
     return receivers
 
 
-def _sender_key(sender: Any) -> Any:
+def _make_id(sender: Any) -> Any:
     """The key that identifies a sender. A task, its proxy and its name share a key, as do an app
-    and its proxy. The spec tells a native task, which may not have found its app yet."""
-    if isinstance(sender, str):
+    and its proxy. The spec tells a native task, which may not have found its app yet.
+
+    Programs that edit ``Signal.receivers`` import this function and `NONE_ID`.
+    """
+    if isinstance(sender, (str, bytes)):
         return sender
     if isinstance(sender, Proxy):
         sender = sender._get_current_object()
@@ -205,7 +211,7 @@ def _sender_key(sender: Any) -> Any:
         hasattr(sender, "apply_async") or hasattr(type(sender), "_taskmq_spec")
     ):
         return sender.name
-    return id(sender)
+    return id(sender.__func__ if isinstance(sender, MethodType) else sender)
 
 
 def _require_keywords(receiver: Receiver) -> None:
