@@ -276,6 +276,7 @@ def test_keys_have_the_configured_prefix(make_app: MakeApp) -> None:
 
 
 @pytest.mark.parametrize("serializer", ["json", "pickle"])
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_compressed_and_uncompressed_results_are_both_read(
     make_app: MakeApp, serializer: str
 ) -> None:

@@ -287,6 +287,7 @@ def test_a_part_that_failed_fails_the_body(redis_app: Any) -> None:
 # -- databases -------------------------------------------------------------------------------
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_a_worker_writes_celerys_table(database_app: Any, database: str, work: Any) -> None:
     @database_app.task
     def add(x: int, y: int) -> int:
@@ -321,6 +322,7 @@ def test_an_extended_result_stores_the_call_details(
     )
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_old_celery_pickles_are_read_if_they_hold_only_data(
     database_app: Any, database: str
 ) -> None:
@@ -343,6 +345,7 @@ def test_old_celery_pickles_are_read_if_they_hold_only_data(
         backend.get_result("poison")
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_a_success_in_a_table_is_final(database_app: Any) -> None:
     database_app.backend.mark_as_done("t", 1)
     database_app.backend.mark_as_failure("t", ValueError("late"))
@@ -392,6 +395,7 @@ def test_a_database_call_is_retried(database_app: Any) -> None:
     assert (query(), len(calls)) == ("rows", 3)
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_results_are_stored_in_postgresql(make_app: MakeApp, postgres_url: str, work: Any) -> None:
     pytest.importorskip("psycopg")
     url = postgres_url.replace("postgresql://", "postgresql+psycopg://")

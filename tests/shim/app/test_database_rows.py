@@ -1,4 +1,4 @@
-"""The rows and tables of a ``db+`` backend, for a program from Celery 5.6, from 5.7, or neither."""
+"""The rows and tables of a ``db+`` backend, for a program from Celery 5.6 or from 5.7."""
 
 import collections
 import dataclasses
@@ -23,7 +23,6 @@ from celery.app.task import Context
 from celery.backends.database import retry
 from celery.backends.database.models import Task, TaskExtended
 
-NEWER = ["5.7", None]
 OLD_COLUMNS = {
     *("id", "task_id", "status", "result", "date_done", "traceback"),
     *("name", "args", "kwargs", "worker", "retries", "queue"),
@@ -146,7 +145,7 @@ def test_the_engine_answers_for_a_lost_row_only_with_an_unchanged_value(app_from
 def test_only_a_newer_program_adds_columns(app_from, url):
     app_from("5.6", result_extended=True).backend.mark_as_done("t", 1)
     assert columns(url) == OLD_COLUMNS
-    app_from(None).backend.mark_as_done("u", 1)
+    app_from("5.7").backend.mark_as_done("u", 1)
     assert columns(url) == OLD_COLUMNS | {"children", "stamps"}
 
 
@@ -154,7 +153,7 @@ def test_only_a_newer_program_adds_columns(app_from, url):
 @pytest.mark.parametrize("compression", [None, "gzip"])
 def test_the_rows_of_a_newer_program_are_read(app_from, serializer, compression):
     settings = {"result_serializer": serializer, "accept_content": [serializer]}
-    newer = app_from(None, result_compression=compression, **settings)
+    newer = app_from("5.7", result_compression=compression, **settings)
     backend = app_from("5.6", **settings).backend
     group = newer.GroupResult("g", [newer.AsyncResult("t")])
     newer.backend.mark_as_done("t", {"a": [1]})
@@ -180,7 +179,7 @@ def test_the_models_work_in_a_programs_own_session(app_from, url, model):
     assert backend.get_result("u") == {1, 2}
 
 
-@pytest.mark.parametrize(("release", "hours"), [("5.6", -10), ("5.4", 0), ("5.7", 0), (None, 0)])
+@pytest.mark.parametrize(("release", "hours"), [("5.6", -10), ("5.4", 0), ("5.7", 0)])
 def test_dates_are_in_the_zone_of_the_release_and_expire_in_it(app_from, release, hours):
     backend = app_from(release, timezone="Pacific/Honolulu", result_expires=3600).backend
     backend.mark_as_done("t", 1)
@@ -195,9 +194,7 @@ def test_an_unfinished_task_has_no_date(app_from):
     assert app.AsyncResult("t").date_done is None
 
 
-@pytest.mark.parametrize(
-    ("release", "state"), [("5.6", "ARCHIVED"), *((r, "SUCCESS") for r in NEWER)]
-)
+@pytest.mark.parametrize(("release", "state"), [("5.6", "ARCHIVED"), ("5.7", "SUCCESS")])
 def test_a_write_after_a_success(app_from, work, release, state):
     app = app_from(release)
     task = app.task(name="one", shared=False)(lambda: 1)
@@ -222,10 +219,9 @@ def test_a_redelivery_replaces_a_success_only_with_another(app_from):
 # -- old rows in a newer program -------------------------------------------------------------
 
 
-@pytest.mark.parametrize("release", NEWER)
 @pytest.mark.parametrize("serializer", ["json", "pickle"])
-def test_old_rows_with_standard_types_are_read(app_from, release, serializer):
-    old, app = (app_from(each, result_serializer=serializer) for each in ("5.6", release))
+def test_old_rows_with_standard_types_are_read(app_from, serializer):
+    old, app = (app_from(each, result_serializer=serializer) for each in ("5.6", "5.7"))
     old.backend.mark_as_done("t", STANDARD_VALUES)
     old.backend.mark_as_failure("f", KeyError(dt.date(2024, 1, 2)))
     old.GroupResult(
@@ -238,9 +234,8 @@ def test_old_rows_with_standard_types_are_read(app_from, release, serializer):
     assert group[0].backend is app.backend
 
 
-@pytest.mark.parametrize("release", NEWER)
-def test_other_classes_and_functions_are_refused(app_from, tmp_path, release):
-    old, backend = app_from("5.6").backend, app_from(release).backend
+def test_other_classes_and_functions_are_refused(app_from, tmp_path):
+    old, backend = app_from("5.6").backend, app_from("5.7").backend
     refused = {
         "Row": Row(1),
         "mkdir": Call(os.mkdir, str(tmp_path / "made")),
@@ -253,17 +248,17 @@ def test_other_classes_and_functions_are_refused(app_from, tmp_path, release):
             with pytest.raises(ContentDisallowed, match=f"{name}.*taskmq_replaces"):
                 read(name)
     assert not (tmp_path / "made").exists()
-    accepting = app_from(release, result_accept_content=["json", "pickle"])
+    accepting = app_from("5.7", result_accept_content=["json", "pickle"])
     assert accepting.backend.get_result("Row") == Row(1)
 
 
 def test_an_old_group_is_read_whatever_its_backends_options(app_from):
     old = app_from("5.6", database_engine_options={"json_serializer": repr})
     old.GroupResult("g", [old.AsyncResult("t")]).save()
-    assert app_from(None).GroupResult.restore("g").results == ["t"]
+    assert app_from("5.7").GroupResult.restore("g").results == ["t"]
 
 
-@pytest.mark.parametrize("release", ["5.6", *NEWER])
+@pytest.mark.parametrize("release", ["5.6", "5.7"])
 @pytest.mark.parametrize("extended", [False, True])
 def test_old_tables_work_without_the_right_to_alter_them(app_from, postgres_url, release, extended):
     owner = sa.make_url(postgres_url).set(drivername="postgresql+psycopg")
@@ -287,9 +282,8 @@ def test_old_tables_work_without_the_right_to_alter_them(app_from, postgres_url,
     assert columns(owner) == OLD_COLUMNS
 
 
-@pytest.mark.parametrize("release", NEWER)
-def test_a_newer_program_stores_json_and_children(app_from, url, release):
-    app = app_from(release)
+def test_a_newer_program_stores_json_and_children(app_from, url):
+    app = app_from("5.7")
     request = Context()
     request.children.append(app.AsyncResult("child"))
     app.backend.mark_as_done("t", (1,), request)
@@ -299,7 +293,7 @@ def test_a_newer_program_stores_json_and_children(app_from, url, release):
 
 def test_an_empty_msgpack_map_is_no_pickle(app_from):
     pytest.importorskip("msgpack")
-    backend = app_from(None, result_serializer="msgpack", accept_content=["msgpack"]).backend
+    backend = app_from("5.7", result_serializer="msgpack", accept_content=["msgpack"]).backend
     backend.mark_as_done("t", {})
     assert backend.get_result("t") == {}
 

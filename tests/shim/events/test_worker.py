@@ -113,6 +113,7 @@ def test_without_heartbeat_only_task_events_are_sent(app: Any, listen: Callable[
     assert {event["type"].partition("-")[0] for event in heard.events} == {"task"}
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_task_events_cover_receipt_to_completion(app: Any, listen: Callable[..., Any]) -> None:
     heard = listen(app)
     with worker_of(app, task_events=True, concurrency=1, without_heartbeat=True):

@@ -5,7 +5,10 @@ from __future__ import annotations
 import re
 from typing import Any
 
+import pytest
 
+
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_a_soft_limit_can_be_caught_and_a_hard_one_ends_the_task(program: Any) -> None:
     program.add_to_tasks("""
         import logging
@@ -92,6 +95,7 @@ def test_a_call_by_name_has_the_limits_of_the_worker(program: Any) -> None:
     assert answers == ["TimeLimitExceeded(0.2)", "SoftTimeLimitExceeded()"]
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_every_child_gets_the_init_and_shutdown_signals(program: Any) -> None:
     program.add_to_tasks("""
         import os

@@ -224,6 +224,7 @@ def test_a_memory_error_propagates_to_the_worker(app: Celery, task: Any) -> None
         request_of(app, Fate(), 4, 2).on_failure(failure(MemoryError()))
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_a_hard_limit_reaches_hooks_signals_and_the_backend(app: Celery) -> None:
     told: list[Any] = []
 

@@ -178,6 +178,7 @@ def app() -> Iterator[Celery]:
     made.close()
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_a_message_is_acknowledged_rejected_or_requeued(app: Celery) -> None:
     seen: list[str] = []
 

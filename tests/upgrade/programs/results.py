@@ -13,7 +13,8 @@ app.conf.update(accept_content=["json", "pickle"], timezone="Asia/Tokyo", result
 
 
 def write():
-    request = Context(task="add", args=[1, 2], kwargs={}, children=[app.AsyncResult("failed")])
+    request = Context(task="add", args=[1, 2], kwargs={})
+    request.children.append(app.AsyncResult("failed"))
     app.backend.mark_as_done("done", {"total": 3}, request)
     app.backend.mark_as_done("empty", None)
     app.backend.mark_as_failure("failed", KeyError("missing"))

@@ -33,8 +33,8 @@ class OldSettings(PythonRule):
         "namespace, need --unsafe, because code that looks them up by name at run time "
         "would break. Under a namespace Celery ignored the old names before 5.7, so they stay, "
         "unless the project comes from 5.7; then they need --unsafe. Removing an old "
-        "name that is set beside the current one also needs --unsafe. Names in strings, such as environment variables, "
-        "are not changed.",
+        "name that is set beside the current one also needs --unsafe. Names in strings, such as "
+        "environment variables, are not changed.",
         examples=(
             Example(
                 "celeryconfig.py",
