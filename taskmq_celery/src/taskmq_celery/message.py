@@ -108,6 +108,8 @@ NEXT, LINKS = "taskmq_next", "taskmq_links"
 """A native job's successors as signatures: see `celery._bridge.execution.successors`."""
 ROUTES = "taskmq_routes"
 """The routes of the jobs that wait for this one: see `taskmq_celery.graph.routes`."""
+FORWARD = "taskmq_forward"
+"""The queue to which a worker sends the job as a message, instead of running it."""
 EDITS = "taskmq_edits"
 """``request.chain`` and ``request.callbacks`` as the attempt before has left them."""
 EDITED = "an edit of request.chain or request.callbacks"
@@ -143,6 +145,7 @@ JOIN_NESTED = 3
 INTERNAL_HEADERS = frozenset(
     {
         PROPERTIES,
+        FORWARD,
         ERRBACKS,
         RELATIVE,
         CHILDREN,

@@ -21,6 +21,7 @@ from celery._bridge.results import records
 from celery._state import get_current_task, task_join_will_block
 from celery.result.polling import FIRST_PAUSE, SHORT_TIMEOUT, engine_wakeups, pauses
 from celery.utils.log import get_logger
+from taskmq_celery.wire.mode import names_store
 
 from .native import NativeBackend
 from .replies import Inbox, inbox_for
@@ -37,6 +38,11 @@ Meta = dict[str, Any]
 
 BASIC_FIELDS = ("status", "result", "traceback", "children")
 """A reply of Celery 5.6 has only these and the task's id, even with ``result_extended``."""
+
+E_NO_CHORD_SUPPORT = (
+    'The "rpc" result backend does not support chords! A group that is followed by a task is a '
+    "chord too. Set result_backend to Redis or a database."
+)
 
 
 class BacklogLimitExceeded(Exception):
@@ -81,6 +87,10 @@ class RPCBackend(NativeBackend):
 
     def as_uri(self, include_password: bool = True) -> str:
         return "rpc://"
+
+    def ensure_chords_allowed(self) -> None:
+        if not names_store(self.app.conf):
+            raise NotImplementedError(E_NO_CHORD_SUPPORT)
 
     # -- the reply queue ---------------------------------------------------------------------
 

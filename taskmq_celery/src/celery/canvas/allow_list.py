@@ -3,6 +3,7 @@
 It may if the caller knows all its tasks, and every option and setting in play is listed here. The
 lists hold what the comparison with Celery (``make differential``) finds no difference for. Any
 other canvas travels in messages, so an option that is missing here costs speed and nothing else.
+So does a canvas with a queue that no taskmq worker serves.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from _taskmq_releases import Choice, follows_5_6
 from celery._bridge.publishing.hooks import app_hook, task_hook
+from celery._bridge.publishing.served_queues import missing_worker
 from celery.utils.sequences import is_concrete
 from taskmq_celery.codec import JsonCodec
 from taskmq_celery.configuration.catalog import SETTINGS
@@ -77,7 +79,7 @@ DEFAULT_STRATEGY = "celery.worker.strategy:default"
 
 
 def reason_against_workflow(app: Celery, canvas: Mapping[str, Any]) -> str | None:
-    """Describe the first thing about a canvas that is not on the lists."""
+    """Describe the first thing about a canvas that is not on the lists, or a missing worker."""
     if reason := _reason_of_app(app):
         return reason
     checked: set[str] = set()
@@ -93,7 +95,7 @@ def reason_against_workflow(app: Celery, canvas: Mapping[str, Any]) -> str | Non
             checked.add(part["task"])
             if reason := reason_of_task(app, part["task"]):
                 return reason
-    return None
+    return missing_worker(app, canvas)
 
 
 def _reason_of_app(app: Celery) -> str | None:

@@ -10,7 +10,7 @@ from celery._bridge.publishing.route import as_messages
 from taskmq_celery.graph.signatures import CHAIN, CHORD, GROUP, listed, tasks_of
 
 from .message_form import Step, as_one_step, message_steps
-from .route import counts_chords
+from .route import check_chords, counts_chords
 from .signatures import signature
 from .walking import header_of, is_canvas, last_tasks
 
@@ -62,11 +62,12 @@ class _Publisher:
                 self.start(member, [])
         elif step["task"] != CHORD:
             self._send(self._followed_by(step, rest))
-        elif counts_chords(self._app):
+        elif counts_chords(self._app) or not header_of(step):
             self._start_chord(step, self._followed_by(step["kwargs"]["body"], rest))
         else:  # it came from a slow generator, after the route was chosen
             from celery._bridge.publishing.job_publishing import publish_canvas
 
+            check_chords(self._app, step)
             self.renamed |= publish_canvas(self._app, as_one_step([*rest, step]), (), {}, {})
 
     def _followed_by(self, step: Step, rest: list[Step]) -> Any:

@@ -16,25 +16,27 @@ from celery._bridge.publishing.route import (
     in_messages,
     in_steps,
 )
-from taskmq_celery.graph.signatures import GROUP
-from taskmq_celery.wire.mode import Mode, mode_of
+from taskmq_celery.graph.signatures import CHORD, GROUP
+from taskmq_celery.wire.mode import Mode, mode_of, names_store
 
 from .allow_list import reason_against_workflow
-from .walking import available, has_chord, is_canvas
+from .walking import available, has_chord, header_of, is_canvas
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ("counts_chords", "route_of_canvas")
+__all__ = ("check_chords", "counts_chords", "route_of_canvas")
 
 UNCOUNTED_CHORD = Route(Form.JOB, "the result backend cannot join a chord's parts")
 
 
 def route_of_canvas(app: Celery, canvas: Any, options: Mapping[str, Any]) -> Route:
-    """The route of one call of a canvas. Raises `ImproperlyConfigured`."""
+    """The route of one call of a canvas. Raises `ImproperlyConfigured`, and what `check_chords`
+    raises."""
     options = {**canvas["options"], **options}
     with properly_configured():
         mode = mode_of(app)
+    check_chords(app, canvas)
     reason = None if in_steps() else _reason_for_messages(app, mode, canvas, options)
     if reason and _can_join(app, canvas):
         return Route(Form.MESSAGE, reason)
@@ -45,6 +47,13 @@ def route_of_canvas(app: Celery, canvas: Any, options: Mapping[str, Any]) -> Rou
         return Route(Form.JOB, mode.reason)
     with as_steps():
         return Route(Form.STEP, hook) if _can_join(app, canvas) else UNCOUNTED_CHORD
+
+
+def check_chords(app: Celery, canvas: Any) -> None:
+    """Raise ``NotImplementedError`` for a chord that neither the result backend nor a named job
+    store can join."""
+    if not _can_join(app, canvas) and not names_store(app.conf):
+        app.backend.ensure_chords_allowed()
 
 
 def counts_chords(app: Celery) -> bool:
@@ -78,8 +87,12 @@ def _reason_for_messages(
 
 def _can_join(app: Celery, canvas: Any) -> bool:
     """Whether messages can carry the canvas's chords, if it has any."""
+    if counts_chords(app):
+        return True
     parts = available(canvas.tasks) if canvas["task"] == GROUP else [canvas]
-    return counts_chords(app) or not any(map(has_chord, parts))
+    if canvas["task"] == CHORD and not header_of(canvas):  # there is nothing to join
+        parts = [canvas["kwargs"]["body"]]
+    return not any(map(has_chord, parts))
 
 
 def _is_plain(member: Any) -> bool:

@@ -32,6 +32,7 @@ __all__ = [
     "is_signed",
     "mode_of",
     "named_store",
+    "names_store",
     "wire_choice",
 ]
 
@@ -151,6 +152,11 @@ def named_store(conf: Any) -> str | None:
     if isinstance(backend, str) and backend.partition("://")[0] in DATABASE_SCHEMES:
         return backend
     return None
+
+
+def names_store(conf: Any) -> bool:
+    """Whether the settings name a job store, as the broker or beside it."""
+    return not _broker_of_url(conf).has_celery_queues or named_store(conf) is not None
 
 
 def first_url(urls: Any) -> str:

@@ -11,6 +11,8 @@ from kombu.utils.json import dumps
 from msgspec.structs import replace
 
 from celery._bridge.publishing.destinations import destination
+from celery._bridge.publishing.served_queues import with_queue
+from celery._bridge.steps.suspension import has_steps
 from taskmq import Dependency, TaskContext
 from taskmq.client.job_limits import with_current_limits
 from taskmq.envelope import Envelope, Sealed, embed, load
@@ -79,6 +81,8 @@ def retry_envelope(app: Celery, ctx: TaskContext, request: Context, retry: Signa
     if edits := _edits(request, options):
         headers[EDITS] = Segment([edits], []).as_header(ctx.app, ctx.envelope.codec)
     envelope = replace(stored, headers=headers, **fields)
+    if envelope.queue != stored.queue and stored.workflow and not has_steps(app.conf, ctx):
+        envelope = with_queue(app, replace(envelope, queue=stored.queue), envelope.queue)
     if "args" in fields:
         envelope = with_current_limits(ctx.app, stored, envelope)
     return ctx.app.seal_envelope(envelope)

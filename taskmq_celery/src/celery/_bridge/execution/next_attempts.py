@@ -12,7 +12,9 @@ from typing import TYPE_CHECKING
 from kombu.serialization import registry
 
 from celery._bridge.engine import translated
+from celery._bridge.publishing.destinations import destination
 from celery._bridge.publishing.route import STEP
+from celery._bridge.publishing.served_queues import needs_message
 from celery._bridge.publishing.stepwise import capture_step
 from celery._bridge.publishing.stored_messages import next_attempt
 from celery._bridge.steps.suspension import has_steps, is_broker_message, without_ended_expiry
@@ -59,6 +61,8 @@ def envelope_for(
         is_hooked_step = is_hooked and STEP in request.properties
         if (is_listed or needs_broker) and not is_hooked_step and not has_steps(app.conf, ctx):
             return None
+        if _leaves_for_celery(app, ctx, retry):
+            return None
     with translated():
         if is_native and (ctx.envelope.workflow or not is_hooked):
             sealed = retry_envelope(app, ctx, request, retry.sig)
@@ -68,6 +72,14 @@ def envelope_for(
             retry.is_published = True
             return None
     return sealed if "expires" in retry.overrides else without_ended_expiry(ctx, sealed)
+
+
+def _leaves_for_celery(app: Celery, ctx: TaskContext, retry: Retry) -> bool:
+    """Whether the retry names a queue in which only a message would be run."""
+    if "queue" not in retry.overrides:
+        return False
+    queue = destination(app.amqp, retry.sig.options)[0]
+    return needs_message(app, ctx.envelope.task, queue) and not has_steps(app.conf, ctx)
 
 
 def _capture(ctx: TaskContext, retry: Retry) -> tuple[BrokerMessage, str] | None:

@@ -11,13 +11,14 @@ from kombu.utils.json import dumps, loads
 from celery._bridge.publishing.hooks import publish_hook
 from celery._bridge.publishing.job_publishing import graph_of
 from celery._bridge.publishing.route import as_messages, as_steps, is_step
+from celery._bridge.publishing.served_queues import missing_worker
 from celery._bridge.steps.signals import leave_signals
 from celery._bridge.steps.suspension import has_steps
 from celery.backends.added_parts import AFTER_HEADER, record_added
 from celery.canvas import _chain, _chord, group, maybe_signature
 from celery.canvas.allow_list import reason_against_workflow
 from celery.canvas.message_form import derived_id
-from celery.canvas.route import counts_chords
+from celery.canvas.route import check_chords, counts_chords
 from celery.canvas.walking import all_tasks, has_chord, last_tasks
 from celery.exceptions import Ignore, ImproperlyConfigured
 from taskmq import current_task
@@ -58,13 +59,15 @@ class Replaced(Ignore):
 def replacement(task: Any, sig: Any) -> Any:
     """Prepare a canvas to produce the result of the running ``task``.
 
-    Raises `ImproperlyConfigured` for an empty chain.
+    Raises `ImproperlyConfigured` for an empty chain, and what `check_chords` raises.
     """
     request, app = task.request, task.app
     sig = maybe_signature(sig, app=app)
     if _is_empty_chain(sig):
         raise ImproperlyConfigured("Cannot replace with an empty chain")
     sig = with_single_result(app, sig)
+    if not request.is_eager:
+        check_chords(app, sig)
     leaves_workflow = _needs_messages(app, request, sig)
     queue = prepare_to_resume(app, request) if leaves_workflow else None
     if leaves_workflow:
@@ -144,7 +147,8 @@ def _needs_messages(app: Celery, request: Any, sig: Any) -> bool:
     if not counts_chords(app) and has_chord(sig):
         return False
     if is_awaited(request):
-        return any(each["task"] not in app._tasks for each in all_tasks(sig))
+        is_unknown = any(each["task"] not in app._tasks for each in all_tasks(sig))
+        return is_unknown or bool(missing_worker(app, sig))
     return bool(reason_against_workflow(app, sig))
 
 
@@ -157,7 +161,11 @@ def _store_result_of(sig: Any) -> None:
 def _is_replaced_in_engine(app: Celery, request: Any, sig: Any) -> bool:
     if not is_from_message(request):
         additions = vars(request).get(ADDITIONS)
-        return additions is not None and (additions.is_in_workflow or not publish_hook(app, [sig]))
+        if additions is None:
+            return False
+        return additions.is_in_workflow or not (
+            publish_hook(app, [sig]) or missing_worker(app, sig)
+        )
     if is_step(request) or not mode_of(app).advances_canvases_in_broker:
         return False
     return not (request.chain or request.chord or reason_against_workflow(app, sig))

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from celery._bridge.engine import translated
 from celery._bridge.publishing.destinations import destination
+from celery._bridge.publishing.served_queues import with_queue
 from celery.exceptions import Reject
 from taskmq import JobState, TaskContext
 from taskmq.envelope import Envelope, load, seal
@@ -19,7 +20,7 @@ from taskmq.transport import reroute
 from taskmq_celery.execution.own_tasks import OWN_TASKS
 from taskmq_celery.execution.request_state import JOB
 from taskmq_celery.graph.routes import AssumedRoute
-from taskmq_celery.message import JOINS, PRIORITY, PROPERTIES, ROUTES, job_priority
+from taskmq_celery.message import FORWARD, JOINS, PRIORITY, PROPERTIES, ROUTES, job_priority
 from taskmq_celery.wire.priorities import engine_priority
 
 from .outages import requeue_on_outage
@@ -115,10 +116,14 @@ def _move(app: Celery, ctx: TaskContext, assumed: AssumedRoute, result: Any) -> 
                 new = replace(old, queue=ctx.queue)
             else:
                 new = old if result is _FAILED else _routed(app, ctx, assumed, old, result)
-            if (new.queue, new.priority) != (old.queue, old.priority):
+            if _placement(new) != _placement(old):
                 moved.append(seal(new, ctx.app.config.max_message_bytes))
         if moved:
             reroute(ctx.app.transport, moved)
+
+
+def _placement(envelope: Envelope) -> tuple[str, int, str | None]:
+    return envelope.queue, envelope.priority, envelope.headers.get(FORWARD)
 
 
 def _waiting(ctx: TaskContext, assumed: AssumedRoute) -> Iterator[Envelope]:
@@ -142,9 +147,9 @@ def _routed(
     route = _route(app, assumed, args, kwargs)
     delivery = {"exchange": route.exchange, "routing_key": route.routing_key}
     properties = {**envelope.headers.get(PROPERTIES, {}), **delivery}
+    envelope = with_queue(app, envelope, route.queue)
     return replace(
         envelope,
-        queue=route.queue,
         priority=job_priority(engine_priority(app, route.priority)) or 0,
         headers={**envelope.headers, PROPERTIES: properties, PRIORITY: route.priority or 0},
     )

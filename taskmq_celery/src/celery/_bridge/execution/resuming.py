@@ -1,10 +1,11 @@
 """Let a native workflow wait for a task that has left it and travels in a message.
 
-A task leaves when it saves its signature and raises ``Ignore``, or when a replacement or an added
-part is a task that only other workers know. It takes its links and the rest of its chain with it,
-as in Celery. A chord cannot leave the store. So if one waits for the task, a waiter job takes the
-task's place, and the message gets a link and an error callback that signal its end to the waiter.
-Any Celery worker sends those, whatever becomes of the task's result.
+A task leaves when it saves its signature and raises ``Ignore``, when a replacement or an added
+part is a task that only other workers know, or when its new queue has no taskmq worker. It takes
+its links and the rest of its chain with it, as in Celery. A chord cannot leave the store. So if one
+waits for the task, a waiter job takes the task's place, and the message gets a link and an error
+callback that signal its end to the waiter. Any Celery worker sends those, whatever becomes of the
+task's result.
 
 The waiter also reads the result backend, because a revoked task calls neither.
 """
@@ -19,6 +20,7 @@ from kombu.utils.functional import maybe_list
 
 from celery import states
 from celery._bridge.engine import engine_for, translated
+from celery._bridge.publishing.route import as_messages
 from celery.canvas.message_form import derived_id
 from celery.exceptions import ChordError
 from taskmq import TaskContext
@@ -32,7 +34,7 @@ from taskmq_celery.configuration.engine_config import result_ttl
 from taskmq_celery.execution.request_state import ADDITIONS, FOLLOWS, JOB, SUCCESSORS
 from taskmq_celery.execution.result_encoding import ResultEncoder
 from taskmq_celery.graph.signatures import REPORT_TASK
-from taskmq_celery.message import AWAIT_RESULT_TASK, NO_JOB_ID
+from taskmq_celery.message import AWAIT_RESULT_TASK, FORWARD, NO_JOB_ID
 
 from .callbacks import take_over_successors
 from .outages import requeue_on_outage
@@ -44,6 +46,7 @@ if TYPE_CHECKING:
 
 __all__ = (
     "await_result",
+    "forward",
     "ignored_ending",
     "is_awaited",
     "link_reports",
@@ -150,6 +153,14 @@ def _reports(app: Celery, request: Any, task_id: str, queue: str) -> list[Any]:
 def _waiter_id(job_id: str, enqueued_at: float, task_id: str) -> str:
     """The same for each delivery of a job, but new when a frozen canvas is applied again."""
     return derived_id(job_id, enqueued_at, task_id, "waiter")
+
+
+def forward(task: Any, ctx: TaskContext, request: Any) -> Replacement:
+    """Publish a job that has the header `FORWARD`. Raises `Reject` if an outage lasts."""
+    signature = task.signature_from_request(request, queue=ctx.envelope.headers[FORWARD])
+    with as_messages():
+        requeue_on_outage(request, signature.apply_async)
+    return ignored_ending(ctx, task, request.id, vars(request)[ADDITIONS].waiter_queue)
 
 
 def ignored_ending(ctx: TaskContext, task: Any, task_id: str, queue: str | None) -> Replacement:

@@ -66,6 +66,7 @@ from taskmq_celery.graph.segments import Segment
 from taskmq_celery.message import (
     BODY,
     EDITS,
+    FORWARD,
     LINKS,
     MEMBER_TASK,
     MESSAGE,
@@ -78,8 +79,9 @@ from taskmq_celery.message import (
 )
 from taskmq_celery.wire.send_time import continuing
 
+from .context import Context
 from .jobs import job_named
-from .resuming import ignored_ending
+from .resuming import forward, ignored_ending
 from .retry_events import announce_retried, send_retry
 from .successors import Successors
 
@@ -140,6 +142,12 @@ def job_steps(
         request[PREVIOUS_RESULT] = []
     if request["ignore_result"] is None:  # sent by name, without the option
         request["ignore_result"] = bool(celery_task.ignore_result)
+    if FORWARD in ctx.envelope.headers:
+        yield from leave_loop()
+        try:
+            return forward(celery_task, ctx, Context(request, args=args, kwargs=kwargs))
+        except Reject as reject:
+            raise rejection(ctx, reject) from reject
     is_optional = partial(is_only_pickled, celery_task, ctx.envelope)
     encoder = ResultEncoder(ctx, ignored=request["ignore_result"], is_optional=is_optional)
     request[CHECK_RESULT] = encoder.check

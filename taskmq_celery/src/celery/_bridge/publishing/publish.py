@@ -10,10 +10,11 @@ from typing import TYPE_CHECKING, Any
 from celery._bridge.app.configured import properly_configured
 from taskmq_celery.wire.mode import broker_of
 
+from .destinations import destination
 from .hooks import is_observed
 from .message_builder import BuiltMessage, arguments_of
 from .message_publishing import broker_message, send_message
-from .route import Form, compiling, in_steps, route_of
+from .route import Form, captured_steps, compiling, in_steps, route_of
 from .templates import Sent, can_have_template, find_template
 
 if TYPE_CHECKING:
@@ -47,6 +48,8 @@ def publish(amqp: AMQP, name: str, args: Any, kwargs: Any, options: dict[str, An
             store = publish_repeatable_job if may_cache else publish_job
             return store(app, name, args, kwargs, options)
         built = broker_message(app, name, args, kwargs, options)
+        if form is Form.STEP and _needs_message(app, name, options, built):
+            form = Form.MESSAGE
         if form is Form.STEP:
             from .stepwise import send_step
 
@@ -56,6 +59,15 @@ def publish(amqp: AMQP, name: str, args: Any, kwargs: Any, options: dict[str, An
             if may_cache:
                 _keep_template(app, name, options, built)
     return Sent(options["task_id"], bool(options.get("ignore_result")), form is Form.MESSAGE)
+
+
+def _needs_message(app: Celery, name: str, options: dict[str, Any], built: BuiltMessage) -> bool:
+    """Whether no worker would find a step in the store. A captured step is not stored."""
+    from .served_queues import needs_message
+
+    if options["task_id"] in (captured_steps.get() or ()):
+        return False
+    return needs_message(app, name, destination(app.amqp, built.routing)[0])
 
 
 def _keep_template(app: Celery, name: str, options: dict[str, Any], built: BuiltMessage) -> None:

@@ -29,6 +29,7 @@ from .cancelled_queues import CancelledQueues
 from .client import RedisClient, client_of
 from .delayed_tasks import return_at_shutdown
 from .intake import Intake
+from .live_workers import LiveWorkers
 from .prefetch_window import PrefetchWindow
 from .purge import purge_unheld
 from .result_writer import ResultWriter, recent_successes
@@ -83,6 +84,7 @@ class RedisWire(ForwardingTransport):
         self.result_writer = ResultWriter(self.store, options, recent_successes(app.conf))
         self.backlog = Backlog(app, self.store, self.inner, MessageReader(app, checks_bodies=False))
         self.cancelled = CancelledQueues(self.store, app.conf, jobs.exchange)
+        self._live_workers = LiveWorkers(self.store)
         self._app, self._conf, self._client = app, app.conf, client
 
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
@@ -101,14 +103,21 @@ class RedisWire(ForwardingTransport):
         """Apply a worker's `PrefetchWindow`. Raises `taskmq.ConfigError`."""
         self.intake.window = PrefetchWindow(self._app, self.store, slots, multiplier)
 
+    def has_worker(self, task: str, queue: str) -> bool:
+        """Whether a live taskmq worker would run such a job. Raises `TransportError`."""
+        with self._client.publishing:
+            return self._live_workers.can_run(task, queue)
+
     def register(self, worker: WorkerRecord) -> None:
         self.cancelled.worker_id = worker.id
         self.inner.register(worker)
+        self._live_workers.invalidate()
 
     def deregister(self, worker_id: str) -> None:
         """Also return the worker's delayed tasks to their lists. That comes second, so that of
         several workers that stop together, the last one sees that it is the last."""
         self.inner.deregister(worker_id)
+        self._live_workers.invalidate()
         return_at_shutdown(self.store, self._conf, sorted(self.intake.consumed_queues))
 
     def purge_as_celery(self, queue: str) -> int:

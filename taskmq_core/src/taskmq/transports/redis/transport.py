@@ -115,6 +115,11 @@ _decode_reclaimed = msgspec.msgpack.Decoder(tuple[int, list[tuple[str, str, str,
 _decode_worker = msgspec.json.Decoder(WorkerRecord).decode
 
 
+def _worker_of(entry: bytes) -> WorkerRecord:
+    """See register.lua for the format."""
+    return _decode_worker(entry.partition(b"\n")[2])
+
+
 def from_url(url: str, *, clock: Clock) -> RedisTransport:
     """Open the store in a Redis namespace. The first call connects. The Redis reference page
     lists the URL options.
@@ -473,8 +478,12 @@ class RedisTransport(HasLoopIO):
 
     def workers(self) -> list[WorkerRecord]:
         entries = self._server.run("workers", {"sender": self._server.sender()})
-        found = [_decode_worker(entry.partition(b"\n")[2]) for entry in entries]
-        return sorted(found, key=lambda worker: worker.id)
+        return sorted(map(_worker_of, entries), key=lambda worker: worker.id)
+
+    def named_workers(self, ids: Sequence[str]) -> list[WorkerRecord]:
+        """Those of these workers that are registered. Raises `TransportError`."""
+        entries = self._server.ask("HMGET", "workers", *ids) if ids else ()
+        return [_worker_of(entry) for entry in entries if entry]
 
     def unpark(self, tasks: Sequence[str]) -> int:
         return self._count("unpark", tasks=list(tasks))

@@ -79,6 +79,7 @@ class Heartbeat:
         self._stuck = ""
         self._listed: set[tuple[str, float]] = set()
         self._was_busy = False
+        self._has_left = False
         self._list_at = 0.0
 
     def now(self) -> float:
@@ -101,8 +102,17 @@ class Heartbeat:
         self.record = msgspec.structs.replace(self.record, concurrency=slots)
 
     def consume(self, queues: Sequence[str]) -> None:
-        """Set the queues that later heartbeats report."""
+        """Report new queues at once, because producers choose a job's form by them."""
         self.record = msgspec.structs.replace(self.record, queues=tuple(queues))
+        if not self.registered or self._has_left:
+            return
+        try:
+            with within(JOBS_TIMEOUT):
+                self._write(self._current())
+        except TransportError as error:
+            logger.debug("cannot report the new queues before the next heartbeat: %s", error)
+            if self._gate is not None:
+                self._gate.reopen()
 
     def beat(self) -> None:
         """Renew the entry. If the store is unavailable, the next heartbeat retries."""
@@ -144,6 +154,7 @@ class Heartbeat:
 
     def deregister(self) -> None:
         """Remove the entry. If the store is unavailable, the entry is left to go stale."""
+        self._has_left = True
         try:
             self._app.transport.deregister(self.record.id)
         except TransportError as error:
