@@ -67,6 +67,7 @@ def test_celerys_defaults_are_kept(monkeypatch):
         ("app.conf['task_eager_propagates'] = True", "eager_propagates", True),
     ],
 )
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_a_setting_keeps_its_value(lines, name, value):
     assert getattr(loaded(f"{APP}{lines}\n").app.config, name) == value
 
@@ -266,6 +267,7 @@ def start(title):
         assert module.name.delay().get() == title
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_an_app_that_a_factory_configures_later():
     module = loaded(
         f"""{HEAD}import flask
@@ -382,6 +384,7 @@ def test_a_fixture_of_celery_is_marked():
 
 
 @pytest.mark.parametrize("name", ["CELERY_TASK_ALWAYS_EAGER", "CELERY_ALWAYS_EAGER"])
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_eager_mode_follows_an_assignment_to_djangos_settings(tmp_path, name):
     use = f"""from django.conf import settings
 from taskmq import task

@@ -51,7 +51,8 @@ def test_settings_that_allow_the_last_step(settings):
 
 
 def test_an_old_name_is_listed_and_allows_the_last_step():
-    made = plan({"main.py": DJANGO, "settings.py": "BROKER_URL = 'redis://a'\n"})
+    settings = "BROKER_URL = 'redis://a'\nCELERY_TASKMQ_REPLACES = '5.7'\n"
+    made = plan({"main.py": DJANGO, "settings.py": settings})
     assert made.finished
     assert [each.rule for each in made.todo] == ["TMQ030"]
 

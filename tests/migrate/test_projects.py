@@ -120,7 +120,7 @@ def test_a_project_passes_its_tests_on_the_shim(name: str, tmp_path: Path) -> No
     result = run(plan)
     assert not result.failed
     others = [each.rule for each in result.findings if each.status is not Status.CONVERTED]
-    assert others == ([] if "TMQ035" in SITES[name] else ["TMQ036"])  # only `flat` pins a release
+    assert others == ([] if name in ("flat", "with_django") else ["TMQ036"])  # they name a release
     assert _count(result, Status.CONVERTED) == SITES[name]
     assert write(root, result.changes) == []
     assert run(plan).changes == []

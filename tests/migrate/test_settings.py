@@ -62,6 +62,7 @@ def test_a_module_that_holds_more_waits_for_unsafe() -> None:
 
 def test_django_with_a_namespace() -> None:
     files = {
+        "requirements.txt": "celery==5.7.0\n",
         "shop/__init__.py": "",
         "shop/settings/__init__.py": "from .base import *\nCELERY_ALWAYS_EAGER = True\n",
         "shop/settings/base.py": "BROKER_URL = 'a'\nS3_BUCKET = 'mine'\nMY_BROKER_URL = 'b'\n",

@@ -53,7 +53,8 @@ class OldSettings(PythonRule):
                 after="CELERY_WORKER_CONCURRENCY = 4\nCELERY_RESULT_BACKEND = 'rpc://'\n",
                 others={
                     "shop/celery.py": "from celery import Celery\n\napp = Celery()\n"
-                    "app.config_from_object('django.conf:settings', namespace='CELERY')\n"
+                    "app.config_from_object('django.conf:settings', namespace='CELERY')\n",
+                    "requirements.txt": "celery==5.7.0\n",
                 },
             ),
         ),

@@ -41,6 +41,7 @@ class SettingsReaders(PythonRule):
                     "shop/settings.py": "CELERY_ALWAYS_EAGER = True\n",
                     "shop/celery.py": "from celery import Celery\n\napp = Celery()\n"
                     "app.config_from_object('django.conf:settings', namespace='CELERY')\n",
+                    "requirements.txt": "celery==5.7.0\n",
                 },
             ),
         ),

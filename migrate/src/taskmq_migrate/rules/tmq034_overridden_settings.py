@@ -38,6 +38,7 @@ class OverriddenSettings(PythonRule):
                 others={
                     "shop/app.py": "from celery import Celery\n\napp = Celery()\n"
                     "app.config_from_object('django.conf:settings', namespace='CELERY')\n",
+                    "requirements.txt": "celery==5.7.0\n",
                 },
             ),
         ),
