@@ -10,6 +10,7 @@ import hashlib
 import os
 import resource
 import signal
+import threading
 import time
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -22,7 +23,7 @@ from taskmq.errors import TransportUnavailable
 from taskmq.events import Event, TransportFailed
 from taskmq.plugins import open_transport
 from taskmq.testing import TransportWrapper
-from taskmq.transport import LeaseStatus, ReopenSpec, reopen_specs
+from taskmq.transport import Delivery, LeaseStatus, ReopenSpec, reopen_specs
 
 HERE = Path.cwd()
 R = TypeVar("R")
@@ -81,12 +82,18 @@ def hold(name: str, seconds: float) -> int:
 
 @app.task(concurrency_key="one" if app.transport.capabilities.limits else None)
 def exclusive(name: str) -> None:
-    """Holds a concurrency key for a minute, and notes if its job is released meanwhile."""
+    """Holds a concurrency key for a minute, and notes if its job is released meanwhile. It
+    cannot be interrupted."""
+
+    def watch(delivery: Delivery) -> None:
+        while True:
+            if app.transport.check([delivery]) == [LeaseStatus.LOST]:
+                note(name, "released")
+
+    threading.Thread(target=watch, args=[current_task().delivery], daemon=True).start()
+    signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGURG])
     note(name, "started")
-    end, delivery = time.monotonic() + 60, current_task().delivery
-    while time.monotonic() < end:
-        if app.transport.check([delivery]) == [LeaseStatus.LOST]:
-            note(name, "released")
+    time.sleep(60)
 
 
 @app.task

@@ -127,12 +127,14 @@ class TaskContext(StepMethods):
         "has_read_deadline",
         "has_seen_lease_end",
         "is_batch",
+        "is_interrupted",
         "is_reclaimed",
         "journal",
         "masked_jobs",
         "pending_submits",
         "reported_result",
         "started_at",
+        "thread_id",
         "transactions",
         "variables",
         "worker",
@@ -159,6 +161,10 @@ class TaskContext(StepMethods):
         self.cancelled = False
         self.is_reclaimed = False
         """The store has reported that the lease is lost."""
+        self.is_interrupted = False
+        """The worker has interrupted the task, so its result or error does not count."""
+        self.thread_id = 0
+        """The thread that runs the task; 0 on an event loop."""
         self.has_seen_lease_end = False
         """The task's last look at `lease_lost` found that the lease had run out."""
         self._lease_left = lease_left

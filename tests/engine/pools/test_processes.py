@@ -16,9 +16,10 @@ from taskmq import App, Config, ConfigError
 from taskmq.codec import Payload
 from taskmq.envelope import Envelope, Sealed, limits_of, seal
 from taskmq.events import JobStarted
+from taskmq.execution.interruption import is_at_most_once
 from taskmq.pools.processes import wire
 from taskmq.pools.processes.child_settings import spec_of
-from taskmq.pools.processes.child_state import Channel, ChildState, is_at_most_once
+from taskmq.pools.processes.child_state import Channel, ChildState
 from taskmq.pools.processes.control import Command
 from taskmq.pools.processes.dispatcher import MAX_AHEAD, Dispatcher, RuntimeAverage
 from taskmq.pools.processes.forkserver_client import describe_exit

@@ -121,3 +121,37 @@ def test_a_task_that_lost_its_lease_is_cancelled_on_request(deploy):
     site.open_gate()
     assert site.client("result.get(), result.state") == [None, "SUCCESS"]
     assert len(site.notes("gate")) == 2
+
+
+def test_children_see_the_state_of_the_last_pool_restart(deploy):
+    site = deploy("""
+        from celery.worker.control import control_command
+        app.conf.worker_pool_restarts = True
+        mode = "old"
+
+        @control_command(args=[("value", str)])
+        def set_mode(state, value):
+            global mode
+            mode = value
+
+        @app.task(name="read")
+        def read(waits=False):
+            if waits:
+                note("started", os.getpid())
+                wait_at("gate")
+            return mode
+    """)
+    worker = site.worker("-l", "INFO", "-c", "2", "--max-tasks-per-child", "2")
+    site.client("running = read.delay(True)")
+    [child] = site.notes("started", 1)
+    for mode in ("new", "newer"):
+        site.client(
+            f"app.control.broadcast('set_mode', {{'value': {mode!r}}}, reply=True, limit=1)"
+        )
+        site.client("app.control.pool_restart(reply=True, limit=1)")
+        assert site.client("[read.delay().get() for _ in range(3)]") == [mode] * 3
+    site.open_gate()
+    assert site.client("running.get()") == "old"
+    worker.wait_for_output(f"replacing child {child}: the pool is restarted")
+    wait_for(lambda: len(psutil.Process(worker.pid).children()) == 1, "the old fork servers' exit")
+    assert worker.stop() == 0

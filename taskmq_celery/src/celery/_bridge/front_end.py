@@ -61,6 +61,8 @@ class CeleryFrontEnd(FrontEnd):
 
     hard_limit_grace = 0.5
     overlaps_children = False
+    pool_logger = "celery.pool"
+    restarts_fork_server = True
     survives_fork_server = False
 
     @property

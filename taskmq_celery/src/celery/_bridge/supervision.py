@@ -8,6 +8,7 @@ from taskmq.support.supervision import (
     report_failure,
     supervised,
     supervising,
+    watch,
 )
 
-__all__ = ["PartFailed", "SupervisedThread", "report_failure", "supervised", "supervising"]
+__all__ = ["PartFailed", "SupervisedThread", "report_failure", "supervised", "supervising", "watch"]

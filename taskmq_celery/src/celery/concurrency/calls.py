@@ -25,7 +25,8 @@ from billiard.einfo import ExceptionInfo
 from billiard.exceptions import WorkerLostError
 
 from _taskmq_late_binding import monotonic
-from celery._bridge.bounded_waits import reap
+from celery._bridge.bounded_waits import has_exited, reap
+from celery._bridge.supervision import watch
 from celery.utils.log import get_logger
 
 from .base import accepting
@@ -58,6 +59,7 @@ class CallProcesses:
             self._fork_server.close()
             _in_child(lambda: _run_fork_server(child_end, begin, end))
         child_end.close()
+        self._unwatch = watch("the fork server of direct calls", lambda: not has_exited(self._pid))
 
     def submit(
         self,
@@ -141,6 +143,7 @@ class CallProcesses:
         self._close()
 
     def _close(self) -> None:
+        self._unwatch()
         while not self._idle.empty():
             self._idle.get().connection.close()
         # Processes that were forked later have a copy of the socket, so closing it is not enough.

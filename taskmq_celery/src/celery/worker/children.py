@@ -1,7 +1,7 @@
 """Bring a prefork child up to date with its worker.
 
-Children are forked from a process made at start-up, or are new interpreters (``spawn``). So they
-repeat the imports of each ``pool_restart``, and a spawned child loads the app itself.
+A forked child inherits the worker's state as of its start or its last ``pool_restart``. A spawned
+child is a new interpreter: it loads the app itself, and repeats the imports of each restart.
 """
 
 from __future__ import annotations
@@ -126,7 +126,8 @@ class Children:
     def on_child_start(self, index: int, send_to_worker: Callable[[bytes], None] | None) -> None:
         worker = self._worker
         prefork.name_process(worker.pool_start_method, index)
-        if self.folder is not None and (self.folder / "imports").exists():
+        is_spawned = worker.pool_start_method == "spawn"
+        if is_spawned and self.folder is not None and (self.folder / "imports").exists():
             for line in dict.fromkeys((self.folder / "imports").read_text().splitlines()):
                 self._import(*json.loads(line))
         worker.events.start_child(send_to_worker)

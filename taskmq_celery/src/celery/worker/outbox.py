@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from celery._bridge.bounded_waits import Wakeup
+from celery._bridge.supervision import SupervisedThread
 from celery.utils.log import get_logger
 
 __all__ = ("Outbox",)
@@ -59,7 +60,7 @@ class Outbox:
         self._repeated: list[RepeatedCall] = []
         self._lost = 0
         self._closing, self._urgent = threading.Event(), threading.Event()
-        self._thread = threading.Thread(target=self._run, name=name, daemon=True)
+        self._thread = SupervisedThread(self._run, name)
         self._thread.start()
 
     def put(self, event: PendingEvent, *, is_urgent: bool = False) -> None:

@@ -30,7 +30,6 @@ NOT_USED: Mapping[str, str] = {
     "worker_pool_putlocks": _POOL,
     "worker_pool_start_method": _CHILD,
     "worker_proc_alive_timeout": _CHILD,
-    "worker_cancel_long_running_tasks_on_connection_loss": _CHILD,
 }
 """Settings without effect on any broker, each with the reason."""
 PREFORK_ONLY = frozenset(name for name, reason in NOT_USED.items() if reason == _CHILD)

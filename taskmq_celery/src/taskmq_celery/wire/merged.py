@@ -25,6 +25,7 @@ from taskmq.records import (
     Reclaimed,
     WorkerRecord,
 )
+from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import (
     Delivery,
     Exchange,
@@ -368,9 +369,7 @@ class _MergedListener:
         self._lock = threading.Lock()  # a closed listener must not be woken
         self._open: list[Listener] = []
         for other in others:
-            threading.Thread(
-                target=self._run, args=(other,), name="taskmq-listener", daemon=True
-            ).start()
+            SupervisedThread(self._run, "taskmq-listener", (other,)).start()
 
     def _run(self, other: _Secondary) -> None:
         while not self._closed.is_set():

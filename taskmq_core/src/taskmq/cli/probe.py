@@ -23,6 +23,7 @@ from typing import Any
 import msgspec
 
 from taskmq.errors import ConfigError
+from taskmq.support.supervision import SupervisedThread
 from taskmq.support.thread_names import HEALTH_THREAD
 from taskmq.support.validation import parse_address
 from taskmq.worker import Health
@@ -102,9 +103,7 @@ class HealthServer:
                 f"{flag}: cannot listen at {_shown(address)}: {error}. Each process needs its own"
             ) from None
         _listening.add(self._server)
-        self._thread = threading.Thread(
-            target=self._server.serve_forever, name=HEALTH_THREAD, daemon=True
-        )
+        self._thread = SupervisedThread(self._server.serve_forever, HEALTH_THREAD)
 
     def start(self) -> None:
         self._thread.start()

@@ -24,7 +24,10 @@ from typing import TYPE_CHECKING
 
 from taskmq.envelope import load
 from taskmq.errors import MessageError, TransportError
+from taskmq.execution.interruption import UNWIND_GRACE
+from taskmq.pools.thread_interrupts import WAKE_SIGNALS, interrupt_threads
 from taskmq.support.monitoring_agents import flush_agents
+from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import Delivery
 from taskmq.worker import Health, Worker, WorkerHook, WorkerReport
 from taskmq.worker.signals import RepeatFilter
@@ -89,11 +92,9 @@ class WorkerProcess(WorkerHook):
         self._force_at = FOREVER
         self._report_at = FOREVER
         self._previous_fd: int | None = None
-        self._thread = threading.Thread(
-            target=self._watch, name="taskmq-worker_process", daemon=True
-        )
+        self._thread = SupervisedThread(self._watch, "taskmq-worker_process")
         self._exit_lock = threading.Lock()
-        self._is_done = False
+        self._is_done = self._has_waited_for_pool = False
 
     def health(self) -> Health:
         """The worker's health."""
@@ -104,8 +105,14 @@ class WorkerProcess(WorkerHook):
         """Stop the worker on SIGTERM or SIGINT, or at once on SIGQUIT, and answer health probes."""
         self._worker, worker._stuck_after = worker, self._stuck_after
         previous = {number: signal.signal(number, self._trap) for number in SIGNALS}
+        previous |= {number: signal.signal(number, lambda *_: None) for number in WAKE_SIGNALS}
         try:
             yield
+        except Exception as error:
+            if worker.running():  # the worker has failed, and left them behind
+                logger.critical("%s is exiting: %s", worker.name, error)
+                self._exit_if_running(Exit.FAILED, is_running=True)
+            raise
         finally:
             self._stop_thread()
             for number, handler in previous.items():
@@ -126,11 +133,14 @@ class WorkerProcess(WorkerHook):
         """Return the exit code of a run. If jobs are still running, release them and exit the
         process, which is the only way to stop them."""
         code = Exit.INTERRUPTED if self._signals > 1 else Exit.OK
+        self._exit_if_running(code, is_running=bool(report.abandoned))
+        return code
+
+    def _exit_if_running(self, code: int, *, is_running: bool) -> None:
         with self._exit_lock:  # blocks forever if another thread is already exiting the process
             self._is_done = True
-            if report.abandoned:
+            if is_running:
                 self._finish(code)
-        return code
 
     @property
     def _signals(self) -> int:
@@ -237,16 +247,25 @@ class WorkerProcess(WorkerHook):
     def _force(self) -> None:
         """Force the exit of a worker whose thread is blocked by a job."""
         self._force_at = FOREVER
+        is_unwinding = (
+            self._worker.config.pool not in ("solo", "threads") and self._worker.running()
+        )
+        if is_unwinding and not self._has_waited_for_pool:
+            self._has_waited_for_pool = True
+            self._force_at = time.monotonic() + UNWIND_GRACE + IMMEDIATE_STOP_TIMEOUT
+            return
         with self._exit_lock:
             if not self._is_done:
                 self._finish(Exit.INTERRUPTED if self._signals > 1 else Exit.OK)
 
     def _finish(self, code: int) -> None:
-        """Make the final store calls, for a few seconds at most, then exit the process."""
+        """Let the jobs unwind and make the final store calls, for a few seconds at most. Then exit
+        the process."""
+        unwound = interrupt_threads(self._worker.running)
         codes = [int(Exit.FAILED)]
 
         def clean_up() -> None:
-            if self._release_jobs():
+            if self._release_jobs(unwound):
                 codes.append(code)
             for stream in (sys.stdout, sys.stderr):
                 with contextlib.suppress(OSError, ValueError):
@@ -265,9 +284,9 @@ class WorkerProcess(WorkerHook):
         cleanup_thread.join(CLEANUP_TIMEOUT)
         os._exit(codes[-1])
 
-    def _release_jobs(self) -> bool:
+    def _release_jobs(self, unwound: int) -> bool:
         try:
-            count = self._worker.hand_over()
+            count = unwound + self._worker.hand_over()
         except TransportError as error:
             logger.warning(
                 "cannot release the running jobs; they are redelivered when their "

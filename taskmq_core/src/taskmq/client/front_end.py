@@ -163,6 +163,13 @@ class FrontEnd:
     kills_jobs_without_lease = False
     """Whether a job that has lost its lease, and so may run elsewhere, is killed."""
 
+    pool_logger = "taskmq.pools"
+    """The logger that says why a child is replaced."""
+
+    restarts_fork_server = False
+    """Whether the children that follow `Worker.restart_pool` are made from the worker as it is
+    then. They also inherit any lock that one of its threads holds at that moment."""
+
     overlaps_children = True
     """Whether a child's replacement may start, with the same index, before that child exits."""
 

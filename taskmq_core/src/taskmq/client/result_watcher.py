@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, Generic, Protocol, TypeVar
 from taskmq.errors import ResultTimeout, TransportUnavailable, UnknownJob
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL
+from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import Listener, Transport
 
 if TYPE_CHECKING:
@@ -120,7 +121,7 @@ class WaiterThread(ABC, Generic[W]):
                 loop.call_soon_threadsafe(_resolve, batch)
 
     def _start(self) -> None:
-        threading.Thread(target=self._run, name=self.thread_name, daemon=True).start()
+        SupervisedThread(self._run, self.thread_name).start()
         self._is_running = True
 
 

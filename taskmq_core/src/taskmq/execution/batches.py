@@ -24,7 +24,7 @@ from taskmq.errors import (
     TaskmqError,
 )
 from taskmq.middleware import Run
-from taskmq.model.deliveries import BatchDelivery, Outcome
+from taskmq.model.deliveries import BatchDelivery, Outcome, ReleaseInPlace
 from taskmq.model.failures import text_of
 from taskmq.transport import Delivery, Release, Settlement
 
@@ -197,6 +197,9 @@ class BatchExecutor(Executor):
         for job in jobs:
             job.run.context.failures_read.update(call.context.failures_read)
             job.run.context.has_seen_lease_end |= call.context.has_seen_lease_end
+            job.run.context.is_interrupted |= call.context.is_interrupted
+        if any(job.run.context.is_interrupted for job in jobs):
+            error = ReleaseInPlace("interrupted")
         if error is None and call.results is not None:
             error = _unused_signal(call, call.results)
         if error is None and call.results is not None:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from contextlib import AbstractContextManager, suppress
 from contextvars import copy_context
 from functools import partial
+from threading import get_ident
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -52,6 +53,7 @@ from .callers import Caller, LoopCaller, ThreadCaller, call_within, run_now
 from .dedup import Dedup
 from .endings import resolve_ending, signal_in
 from .frameworks import run_to_completion
+from .interruption import interrupted_settlement
 from .job_events import JobEvents
 from .log_interception import intercept_records
 from .outcomes import OutcomeResolver, state_after
@@ -218,6 +220,8 @@ class Executor:
             self._events.emit(JobStarted, delivery, envelope, attempt=delivery.attempt)
         if self.on_start is not None:
             self.on_start(envelope.task)
+        if not caller.awaits:
+            context.thread_id = get_ident()
         self.running[delivery.job_id] = context
         has_middleware = self._middleware.wraps_runs and not spec.applies_middleware
         if not (has_middleware or spec.hooks):
@@ -242,7 +246,7 @@ class Executor:
     async def _returned(self, job: Started, result: object, caller: Caller) -> Settlement:
         """Settle a job whose body has returned. An error of this method goes to `_raised`."""
         attempt, context = job.attempt, job.context
-        if context.has_seen_lease_end:
+        if context.has_seen_lease_end or context.is_interrupted:
             raise _unfinished(attempt.envelope)
         if context.endings and self._app._front_end.resolves_endings:
             result = resolve_ending(context, result)
@@ -264,12 +268,16 @@ class Executor:
         """Settle a job that has raised."""
         attempt, context = job.attempt, job.context
         error = _unfinished(attempt.envelope) if context.has_seen_lease_end else signal_in(error)
+        if is_interrupted := context.is_interrupted:
+            error = ReleaseInPlace("interrupted")
         context.endings.clear()
         if context.journal is not None:
             error = await caller.block(context.journal.close, error)
         settlement = self._outcomes.on_raise(
             error, attempt.delivery, attempt.envelope, attempt.task, context, job.run
         )
+        if is_interrupted:
+            settlement = interrupted_settlement(attempt.delivery)
         if job.run is not None:
             await self._announce(job, job.run, settlement, caller)
         return settlement

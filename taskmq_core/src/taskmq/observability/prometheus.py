@@ -16,6 +16,7 @@ from prometheus_client.exposition import choose_encoder
 from taskmq.app import App
 from taskmq.errors import ConfigError
 from taskmq.hooks import Worker
+from taskmq.support.supervision import watch
 from taskmq.support.to_thread import in_thread
 from taskmq.support.validation import parse_address
 
@@ -74,12 +75,15 @@ class MetricsServer(WorkerMetrics):
         registry = CollectorRegistry()
         registry.register(self)
         registry.register(StoreCollector(worker.app, worker.queues))
-        self._server, _ = start_http_server(self._port, self._host, registry)
+        self._server, thread = start_http_server(self._port, self._host, registry)
+        thread.name = "taskmq-metrics"
+        self._unwatch = watch("its metrics server", thread.is_alive)
         logger.info("serving metrics on %s, port %d", self._host, self._server.server_port)
 
     def close(self) -> None:
         """Stop serving."""
         server, self._server = self._server, None
         if server is not None:
+            self._unwatch()
             server.shutdown()
             server.server_close()

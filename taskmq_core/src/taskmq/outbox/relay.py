@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from taskmq.clock import Clock
 from taskmq.errors import TaskmqError
 from taskmq.spool import Forwarded
+from taskmq.support.supervision import SupervisedThread
 
 from .outbox import Outbox
 
@@ -58,7 +59,7 @@ class Relay:
         self._outbox = outbox
         self._clock = clock
         self._stopping = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="taskmq-outbox", daemon=True)
+        self._thread = SupervisedThread(self._run, "taskmq-outbox")
         self._listener: CommitListener | None = None
         self._relaying = threading.Lock()
         self._has_relayed = False

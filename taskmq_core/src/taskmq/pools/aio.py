@@ -8,7 +8,7 @@ suspend share one. Every job has its own context variables.
 A coroutine is interrupted by cancellation, which raises ``CancelledError`` at its current
 ``await``. Each cause (``timeout``, revocation or a lost lease, the shutdown timeout) cancels it
 once. If the error propagates out of the task, the attempt ends with that cause. A task that
-suppresses it continues, and its result counts.
+suppresses it continues, and its result counts, except at shutdown.
 
 Synchronous tasks run in helper threads, and each occupies a slot like any other job. With a
 ``thread_limit``, the worker submits only as many of them as the `ThreadBudget` allows.
@@ -28,7 +28,6 @@ from contextvars import Context
 from functools import partial
 from typing import Any, cast
 
-from taskmq.errors import ReleaseJob
 from taskmq.execution.executor import (
     Attempt,
     Executor,
@@ -36,10 +35,12 @@ from taskmq.execution.executor import (
     internal_error_outcome,
     runs_on_loop,
 )
+from taskmq.execution.interruption import UNWIND_GRACE
 from taskmq.support.renewing_executor import RenewingExecutor
+from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import Delivery
 
-from .base import Done, Execute, InProcess
+from .base import Done, Execute, InProcess, was_interrupted
 from .cancellation import CoroutineCanceller, call_soon
 from .helper_threads import HelperThreads
 from .thread_budget import ThreadBudget
@@ -49,7 +50,7 @@ __all__ = ["AsyncioPool"]
 logger = logging.getLogger("taskmq.pools")
 
 CLEANUP_TIMEOUT = 0.3
-"""Seconds that coroutines have to clean up when they are cancelled at shutdown."""
+"""Seconds that the background tasks of jobs have to clean up when the loop closes."""
 
 TIME_SLICE = 0.001
 """Seconds of work after which a runner yields to the event loop."""
@@ -123,8 +124,8 @@ class AsyncioPool(InProcess):
             return
         self._loop = loop = self._new_event_loop()
         loop.set_default_executor(RenewingExecutor(thread_name_prefix="asyncio"))
-        self._thread = threading.Thread(
-            target=self._run_thread, args=(loop,), name="taskmq-asyncio", daemon=True
+        self._thread = SupervisedThread(
+            self._run_thread, "taskmq-asyncio", (loop,), can_drain=False
         )
         self._thread.start()
 
@@ -155,7 +156,7 @@ class AsyncioPool(InProcess):
         return 0.0 if pinged_at is None or self._stopping else time.monotonic() - pinged_at
 
     def abort(self) -> list[Delivery]:
-        """Cancel every coroutine, wait briefly, and return the deliveries that stopped.
+        """Cancel every coroutine, wait for them to unwind, and return the deliveries that stopped.
 
         Threads, and coroutines that ignore cancellation, keep running.
         """
@@ -164,7 +165,7 @@ class AsyncioPool(InProcess):
         released: list[Delivery] = []
         ended = threading.Event()
         self._call_soon(partial(self._abort, self._loop, released, ended))
-        ended.wait(CLEANUP_TIMEOUT + 0.1)  # time out if a task blocks the event loop
+        ended.wait(UNWIND_GRACE + CLEANUP_TIMEOUT)  # time out if a task blocks the event loop
         return list(released)  # jobs that stop later are redelivered when their leases expire
 
     def terminate(self, job_id: str) -> None:
@@ -322,7 +323,7 @@ class AsyncioPool(InProcess):
             outcome = internal_error_outcome(delivery, error)
         thrown = None  # break the reference cycle between frame and traceback
         del self._cancellers[task]
-        if isinstance(canceller.ended_by, ReleaseJob) and canceller.released is not None:
+        if canceller.released is not None and was_interrupted(outcome):
             canceller.released.append(delivery)  # `abort` reports it, so it needs no outcome
         else:
             self._done(outcome)
@@ -357,7 +358,7 @@ class AsyncioPool(InProcess):
         for canceller in self._cancellers.values():
             canceller.cancel_for_shutdown(released)
         if self._cancellers:
-            await asyncio.wait(list(self._cancellers), timeout=CLEANUP_TIMEOUT)
+            await asyncio.wait(list(self._cancellers), timeout=UNWIND_GRACE)
 
     # -- helper threads ----------------------------------------------------------------------
 

@@ -7,7 +7,9 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol, runtime_checkable
 
 from taskmq.errors import ConfigError
+from taskmq.execution.batches import BatchOutcome
 from taskmq.execution.executor import Executor, Outcome, internal_error_outcome, run_one
+from taskmq.execution.interruption import interrupted_settlement
 from taskmq.transport import Delivery
 
 from .thread_budget import ThreadBudget
@@ -33,6 +35,7 @@ __all__ = [
     "Suspendable",
     "internal_error_outcome",
     "run_one",
+    "was_interrupted",
 ]
 
 
@@ -142,8 +145,8 @@ class Pool(Protocol):
         """Lend the calling thread to the pool, which returns it when outcomes are ready."""
 
     def abort(self) -> list[Delivery]:
-        """Kill running jobs, if the pool can, and return their deliveries. ``done`` is not
-        called for them.
+        """Interrupt running jobs, if the pool can, and give them `UNWIND_GRACE` to end. Return the
+        deliveries of those that were stopped; ``done`` is not called for them.
         """
 
     def terminate(self, job_id: str) -> None:
@@ -212,6 +215,12 @@ class ReportsLater(Protocol):
 
     def sync(self) -> None:
         """Wait until the starts and ends that were reported so far are recorded."""
+
+
+def was_interrupted(outcome: Outcome) -> bool:
+    """Whether a job, or every job of a batch, was stopped before it had an outcome of its own."""
+    jobs = outcome.jobs if isinstance(outcome, BatchOutcome) else [outcome]
+    return all(job.settlement == interrupted_settlement(job.settlement.delivery) for job in jobs)
 
 
 class InProcess:

@@ -13,13 +13,16 @@ from collections.abc import Sequence
 from importlib import import_module
 from typing import Any
 
+from taskmq.context import TaskContext
 from taskmq.envelope import limits_of
 from taskmq.errors import ConfigError, HardTimeLimit, JobCancelled
 from taskmq.execution.executor import internal_error_outcome, run_one
+from taskmq.execution.interruption import UNWIND_GRACE, is_at_most_once
 from taskmq.execution.outcomes import Killed
+from taskmq.model.deliveries import ReleaseInPlace, jobs_of
 from taskmq.transport import Delivery
 
-from .base import Done, Execute, InProcess, Setting
+from .base import Done, Execute, InProcess, Setting, was_interrupted
 
 __all__ = ["LIBRARIES", "GreenPool", "is_patched"]
 
@@ -53,7 +56,8 @@ class GreenPool(InProcess):
         self.slots = slots
         self._setting = setting
         self._pending: deque[Delivery] = deque()
-        self._greenlets: dict[int, Any] = {}
+        self._greenlets: dict[int, tuple[Delivery, Any]] = {}
+        self._aborted: list[Delivery] | None = None  # while `abort` waits
         self._terminated: set[str] = set()
         self._running = setting.executor.running if setting.executor else {}
         self._idle = threading.Event()
@@ -74,7 +78,22 @@ class GreenPool(InProcess):
         return withdrawn
 
     def turn(self) -> None:
-        """Do nothing: greenlets run whenever the worker's loop waits."""
+        """Stop the jobs that have lost their leases, if the app asks for that. Greenlets run
+        whenever the worker's loop waits."""
+        if not self._setting.app._front_end.kills_jobs_without_lease:
+            return
+        for delivery, _ in self._greenlets.values():
+            is_lost = any(context.is_reclaimed for context in self._contexts(delivery))
+            if is_lost and not is_at_most_once(delivery.envelope):
+                self._spawn(self._unwind, delivery)
+
+    def abort(self) -> list[Delivery]:
+        aborted = self._aborted = []
+        for delivery, _ in self._greenlets.values():
+            self._spawn(self._unwind, delivery)
+        self._idle.wait(UNWIND_GRACE)
+        self._aborted = None
+        return aborted
 
     def resize(self, slots: int) -> None:
         self.slots = slots
@@ -93,7 +112,7 @@ class GreenPool(InProcess):
     def _fill(self) -> None:
         while self._pending and len(self._greenlets) < self.slots:
             delivery = self._pending.popleft()
-            self._greenlets[id(delivery)] = self._spawn(self._run, delivery)
+            self._greenlets[id(delivery)] = delivery, self._spawn(self._run, delivery)
         if self._greenlets:
             self._idle.clear()
         else:
@@ -109,7 +128,10 @@ class GreenPool(InProcess):
             timer.kill()
         del self._greenlets[id(delivery)]
         self._terminated.discard(delivery.job_id)
-        self._done(outcome)
+        if self._aborted is not None and was_interrupted(outcome):
+            self._aborted.append(delivery)
+        else:
+            self._done(outcome)
         self._fill()
 
     def _start_timers(self, delivery: Delivery) -> list[Any]:
@@ -127,4 +149,17 @@ class GreenPool(InProcess):
 
     def _interrupt(self, delivery: Delivery, error: BaseException) -> None:
         if delivery.job_id in self._running and id(delivery) in self._greenlets:
-            self._greenlets[id(delivery)].kill(error)
+            self._greenlets[id(delivery)][1].kill(error)
+
+    def _unwind(self, delivery: Delivery) -> None:
+        """Interrupt a job that is to run again, unless it is already unwinding."""
+        contexts = [each for each in self._contexts(delivery) if not each.is_interrupted]
+        if contexts and delivery.job_id not in self._terminated:
+            for context in contexts:
+                context.is_interrupted = True
+            self._interrupt(delivery, Killed(ReleaseInPlace("interrupted")))
+
+    def _contexts(self, delivery: Delivery) -> list[TaskContext]:
+        """Those of a running job, or of the jobs of a batch."""
+        found = [(job, self._running.get(job.job_id)) for job in jobs_of([delivery])]
+        return [context for job, context in found if context and context.delivery is job]

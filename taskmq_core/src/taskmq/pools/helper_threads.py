@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import queue
-import threading
 from collections.abc import Callable
+
+from taskmq.support.supervision import SupervisedThread
 
 __all__ = ["HelperThreads"]
 
@@ -26,7 +27,7 @@ class HelperThreads:
         if self.busy > self._count and self._count != self._limit:
             self._count += 1
             name = f"taskmq-side-{self._count}"
-            threading.Thread(target=self._run_thread, name=name, daemon=True).start()
+            SupervisedThread(self._run_thread, name, can_drain=False).start()
 
     def stop(self) -> None:
         """Stop the threads once the queued work is done."""

@@ -25,6 +25,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 
 from taskmq.execution.executor import Outcome, internal_error_outcome, run_one
+from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import Delivery
 
 from .base import Done, Execute, InProcess
@@ -75,7 +76,7 @@ class ThreadPool(InProcess):
     def start(self, execute: Execute, done: Done) -> None:
         self._execute, self._done = execute, done
         self._threads = [
-            threading.Thread(target=self._run_slot, name=f"taskmq-slot-{number}", daemon=True)
+            SupervisedThread(self._run_slot, f"taskmq-slot-{number}", can_drain=False)
             for number in range(1, self.slots + 1)
         ]
         for thread in self._threads:
@@ -235,7 +236,7 @@ class LongJobMonitor:
             return
         self._awake = True
         if self._thread is None:
-            self._thread = threading.Thread(target=self._run, name="taskmq-monitor", daemon=True)
+            self._thread = SupervisedThread(self._run, "taskmq-monitor")
             self._thread.start()
         self._requests.put(None)
 

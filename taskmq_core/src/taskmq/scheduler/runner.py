@@ -14,6 +14,7 @@ from taskmq.durations import Duration
 from taskmq.errors import ConfigError, SchemaMismatch, StoreCorrupt, TransportError, UnknownSchedule
 from taskmq.schedule import Schedule
 from taskmq.support.bounded_waits import wait_interruptibly
+from taskmq.support.supervision import SupervisedThread, report_failure
 from taskmq.support.units import to_seconds
 from taskmq.transport import Listener
 
@@ -99,9 +100,7 @@ class Scheduler:
     def start(self) -> None:
         """Run in a new thread. A stopped scheduler can be started again."""
         self._stopping = False
-        self._thread = threading.Thread(
-            target=self._run_in_thread, name="taskmq-scheduler", daemon=True
-        )
+        self._thread = SupervisedThread(self._run_in_thread, "taskmq-scheduler")
         self._thread.start()
 
     def stop(self) -> None:
@@ -189,7 +188,8 @@ class Scheduler:
             try:
                 self.run()
             except FATAL_ERRORS as error:
-                logger.error("the scheduler is stopping: %s", error)
+                if not report_failure("its scheduler", error):
+                    logger.error("the scheduler is stopping: %s", error)
                 return
             except Exception:  # an embedded scheduler must keep running with its worker
                 logger.exception("the scheduler failed and is restarting")

@@ -7,6 +7,7 @@ import threading
 
 from taskmq.app import App
 from taskmq.schedule.source import ScheduleSource
+from taskmq.support.supervision import SupervisedThread
 
 from .leader import RENEW, Leadership
 
@@ -29,7 +30,7 @@ class SourcePoller:
         self._source = source
         self._lead = Leadership(app.transport, app.clock, f"scheduler:{source.name}")
         self._stopping = threading.Event()
-        self._thread = threading.Thread(target=self._run, name=f"taskmq-{source.name}", daemon=True)
+        self._thread = SupervisedThread(self._run, f"taskmq-source-{source.name}")
         self._poll_at = 0.0
         self._failing = False
 

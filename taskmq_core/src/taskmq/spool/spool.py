@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 
 from taskmq.envelope import Sealed
 from taskmq.errors import StoreFull, TransportError, TransportUnavailable, UnknownDependency
+from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import Enqueued
 
 from .file import Batch, SpoolFile
@@ -172,9 +173,7 @@ class Spool:
 
     def _run(self) -> None:
         if self._thread is None:
-            self._thread = threading.Thread(
-                target=self._work, args=[self._closing], name="taskmq-spool", daemon=True
-            )
+            self._thread = SupervisedThread(self._work, "taskmq-spool", [self._closing])
             self._thread.start()
 
     def _work(self, closing: threading.Event) -> None:

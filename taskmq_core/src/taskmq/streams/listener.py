@@ -6,6 +6,7 @@ import threading
 from collections.abc import Sequence
 
 from taskmq.errors import TransportError
+from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import Listener
 
 from .reader import MIN_BACKOFF, Reader
@@ -28,9 +29,7 @@ class StreamListener:
         self._closed = threading.Event()
         self._lock = threading.Lock()  # a closed listener must not be woken
         for reader in readers:
-            threading.Thread(
-                target=self._watch, args=(reader,), name="taskmq-stream", daemon=True
-            ).start()
+            SupervisedThread(self._watch, "taskmq-stream", (reader,)).start()
 
     def _watch(self, reader: Reader) -> None:
         while True:

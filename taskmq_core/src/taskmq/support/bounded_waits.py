@@ -11,7 +11,15 @@ import time
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 
-__all__ = ["Wakeup", "call_or_abandon", "long_wait", "reap", "this_thread", "wait_interruptibly"]
+__all__ = [
+    "Wakeup",
+    "call_or_abandon",
+    "has_exited",
+    "long_wait",
+    "reap",
+    "this_thread",
+    "wait_interruptibly",
+]
 
 logger = logging.getLogger("taskmq.worker")
 
@@ -93,6 +101,14 @@ def wait_interruptibly(wait: Callable[[float | None], bool], timeout: float | No
         if wait(CTRL_C_INTERVAL):
             return True
     return wait(max(0.0, left))
+
+
+def has_exited(pid: int) -> bool:
+    """Whether a child process has exited. It is then reaped."""
+    try:
+        return bool(os.waitpid(pid, os.WNOHANG)[0])
+    except ChildProcessError:  # other code in this process has reaped it
+        return True
 
 
 def reap(pid: int, timeout: float) -> int | None:

@@ -11,6 +11,8 @@ from contextlib import AbstractAsyncContextManager
 from contextvars import Context, copy_context
 from typing import Any, Generic, TypeVar
 
+from taskmq.support.supervision import SupervisedThread
+
 __all__ = [
     "ContextOnLoop",
     "LoopThread",
@@ -31,7 +33,7 @@ class LoopThread:
         self.loop = asyncio.new_event_loop()
         is_running = threading.Event()
         self.loop.call_soon(is_running.set)
-        threading.Thread(target=self._run, name="taskmq-event-loop", daemon=True).start()
+        SupervisedThread(self._run, "taskmq-event-loop", can_drain=False).start()
         is_running.wait()
 
     def _run(self) -> None:

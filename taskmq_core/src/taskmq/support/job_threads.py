@@ -9,6 +9,8 @@ from concurrent.futures import Executor, Future
 from functools import partial
 from typing import Any, ParamSpec, Protocol, TypeVar
 
+from taskmq.support.supervision import SupervisedThread
+
 from .active_job import job_threads
 from .store_threads import EXECUTOR_SIZE, run_call
 
@@ -50,7 +52,7 @@ class _Thread(Executor):
         future: Future[R] = Future()
         with self._changed:
             if self._stopped is None:  # also for a background task that has outlived the job
-                threading.Thread(target=self._run, name="taskmq-job-thread", daemon=True).start()
+                SupervisedThread(self._run, "taskmq-job-thread", can_drain=False).start()
                 self._stopped = Future()
                 self._stopped.set_running_or_notify_cancel()
             self.unfinished += 1

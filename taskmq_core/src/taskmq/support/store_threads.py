@@ -11,6 +11,8 @@ from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
 from typing import TypeVar
 
+from taskmq.support.supervision import SupervisedThread
+
 from .bounded_waits import this_thread
 from .thread_names import CALL_THREAD
 
@@ -63,7 +65,7 @@ class BoundedThreads:
 
     def _add_thread(self) -> None:
         if len(self._calls) > self._idle and self._counted < self.limit:
-            threading.Thread(target=self._run, name=CALL_THREAD, daemon=True).start()
+            SupervisedThread(self._run, CALL_THREAD, can_drain=False).start()
             self._counted += 1
             self._idle += 1
 

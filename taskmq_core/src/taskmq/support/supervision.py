@@ -13,10 +13,19 @@ import os
 import threading
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
+from functools import partial
 
 from taskmq.errors import TaskmqError
 
-__all__ = ["PartFailed", "SupervisedThread", "report_failure", "supervised", "supervising"]
+__all__ = [
+    "PartFailed",
+    "SupervisedThread",
+    "check_watched",
+    "report_failure",
+    "supervised",
+    "supervising",
+    "watch",
+]
 
 logger = logging.getLogger("taskmq.worker")
 
@@ -32,7 +41,9 @@ class PartFailed(TaskmqError):
 
 
 _supervisors: list[Callable[[PartFailed], object]] = []
+_watched: dict[Callable[[], bool], str] = {}
 if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_watched.clear)
     os.register_at_fork(after_in_child=_supervisors.clear)
 
 
@@ -69,6 +80,19 @@ def supervised(part: str, *, can_drain: bool = True) -> Iterator[None]:
     except BaseException as error:  # SystemExit ends a thread silently
         if not report_failure(part, error, can_drain=can_drain):
             raise
+
+
+def watch(part: str, is_alive: Callable[[], bool]) -> Callable[[], object]:
+    """Supervise a process or a library's thread by polling. Call the result before ending it."""
+    _watched[is_alive] = part
+    return partial(_watched.pop, is_alive, None)
+
+
+def check_watched() -> None:
+    """Report the watched parts that have died. A running worker calls this regularly."""
+    for is_alive, part in list(_watched.items()):
+        if not is_alive() and _watched.pop(is_alive, None):
+            report_failure(part, RuntimeError("it has ended"))
 
 
 class SupervisedThread(threading.Thread):

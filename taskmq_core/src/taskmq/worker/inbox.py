@@ -18,7 +18,7 @@ from typing import TypeVar
 from taskmq.execution.executor import Outcome
 from taskmq.records import Dropped
 from taskmq.support.bounded_waits import Wakeup
-from taskmq.support.supervision import PartFailed
+from taskmq.support.supervision import PartFailed, SupervisedThread
 from taskmq.transport import Delivery, Listener, Release, Reserver, Settlement, WorkerQueues
 
 from .leases.withdrawal import Recall
@@ -210,7 +210,7 @@ class WakeupWatcher:
         self._stop = threading.Event()
         self._backoff = Backoff()
         self._waiting = False
-        self._thread = threading.Thread(target=self._run, name="taskmq-wakeups", daemon=True)
+        self._thread = SupervisedThread(self._run, "taskmq-wakeups")
 
     def start(self) -> None:
         """Raises `TransportError`."""

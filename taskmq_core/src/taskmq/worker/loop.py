@@ -19,13 +19,13 @@ from taskmq.app import App
 from taskmq.client.optional_stores import make_cipher
 from taskmq.errors import TransportError
 from taskmq.execution.executor import Outcome
+from taskmq.execution.interruption import interrupted_settlement
 from taskmq.support.bounded_waits import wait_interruptibly
 from taskmq.support.stall_detection import LoopPhase
 from taskmq.transport import Delivery, Exchange, Release
 
 from .dispatcher import BEHIND_LONG_JOBS, STOPPING, Dispatcher, HookDeliveries, has_reclaimed
 from .flow.prefetch import BATCH_WAIT
-from .leases.interrupt import interrupted_settlement
 from .parts import Parts
 from .store.maintenance import Maintenance
 from .store.outcome_journal import OutcomeJournal
@@ -115,14 +115,19 @@ class Loop:
         """See `Dispatcher.interrupted`."""
         return self._dispatcher.interrupted
 
-    def run(self, *, until_idle: bool = False, deadline: float | None = None) -> None:
-        """Run until stopped or, with ``until_idle``, until no work is due.
+    def run(
+        self, *, until_idle: bool = False, deadline: float | None = None, drain: bool = True
+    ) -> None:
+        """Run until stopped or, with ``until_idle``, until no work is due. Without ``drain``, it
+        returns once a shutdown has begun, and a further call waits for the running jobs.
 
         Raises ``TimeoutError`` if the loop is not idle at ``deadline`` (monotonic), and the errors
         of `Fetcher.exchange`.
         """
         while not self._inbox.stop_now:
             if self.step(until_idle=until_idle, deadline=deadline):
+                return
+            if not drain and self._shutdown_deadline is not None:
                 return
             self._wait(deadline)
         self._begin_shutdown()

@@ -7,20 +7,26 @@ import threading
 import time
 from collections.abc import Callable
 
+from taskmq.support.supervision import SupervisedThread, check_watched
+
 __all__ = ["PeriodicRunner"]
 
 logger = logging.getLogger("taskmq.worker")
 
+WATCH_INTERVAL = 0.5
+
 
 class PeriodicRunner:
     """Calls functions at real-time intervals until stopped. An exception is logged, and the
-    function is called again at its next time.
+    function is called again at its next time. It also polls the worker's watched parts.
     """
 
     def __init__(self) -> None:
         self._stop = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="taskmq-ticker", daemon=True)
-        self._callbacks: list[tuple[float, Callable[[], object]]] = []
+        self._thread = SupervisedThread(self._run, "taskmq-ticker", can_drain=False)
+        self._callbacks: list[tuple[float, Callable[[], object]]] = [
+            (WATCH_INTERVAL, check_watched)
+        ]
 
     def every(self, interval: float, callback: Callable[[], object]) -> None:
         """Schedule ``callback`` every ``interval`` seconds, first after one interval. Call this

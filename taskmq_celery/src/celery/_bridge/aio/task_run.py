@@ -20,6 +20,7 @@ from celery._bridge.execution.coroutines import Steps, current_run
 from celery.utils.task_stacks import use_context
 from taskmq import TaskContext
 from taskmq.errors import HardTimeLimit
+from taskmq.execution.interruption import UNWIND_GRACE
 from taskmq.execution.outcomes import Killed
 
 from .body import Body, Ending
@@ -32,6 +33,8 @@ logger = logging.getLogger("celery.worker.request")
 
 CLEANUP_TIMEOUT = 1.0
 """Seconds that a cancelled body has to end. After that its slot is freed without it."""
+END_TIME = 0.25
+"""Seconds for the tracer's steps after an abandoned body."""
 MAX_DEFERRED = 100
 """With this many calls waiting, a new call replaces the last one if they have the same key."""
 
@@ -216,9 +219,11 @@ class TaskRun:
         is_first, self._kill_cause = self._kill_cause is None, cause
         if is_first and self._body is not None:
             self._body.cancel()
-            self._timers.append(self.loop.call_later(CLEANUP_TIMEOUT, self._abandon))
+            # At a shutdown, this run must end while the pool still waits for it.
+            grace = UNWIND_GRACE - END_TIME if self._job.is_interrupted else CLEANUP_TIMEOUT
+            self._timers.append(self.loop.call_later(grace, self._abandon, grace))
 
-    def _abandon(self) -> None:
+    def _abandon(self, grace: float) -> None:
         if self._body is None:
             return
         logger.warning(
@@ -226,7 +231,7 @@ class TaskRun:
             "It must not suppress asyncio.CancelledError.",
             self._job.task,
             self._job.id,
-            CLEANUP_TIMEOUT,
+            grace,
         )
         self._body.cancel()
         self._body_ended(Ending())

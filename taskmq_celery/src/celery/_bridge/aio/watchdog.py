@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from taskmq.pools.cancellation import call_soon
+from taskmq.support.supervision import SupervisedThread
 
 __all__ = ["warning_of_blocks"]
 
@@ -41,7 +42,7 @@ def warning_of_blocks(loop: asyncio.AbstractEventLoop) -> Iterator[None]:
                 reported.add(place)
                 logger.warning(BLOCKED, BLOCKED_AFTER, place)
 
-    threading.Thread(target=watch, name="celery-loop-watchdog", daemon=True).start()
+    SupervisedThread(watch, "celery-loop-watchdog").start()
     try:
         yield
     finally:

@@ -65,6 +65,13 @@ class Inspection:
         """See `taskmq.worker.Worker.sync_pool`."""
         self._worker.sync_pool()
 
+    def lose_lease(self, active: Active) -> None:
+        """Treat a running job as one that the broker has given to another worker."""
+        for job in self._worker.running():
+            if job.delivery.job_id == active.job._envelope.id:
+                job.is_reclaimed, job.cancelled = True, True
+        self._worker.wake()
+
     def active(self) -> list[Active]:
         """The running jobs, oldest first."""
         running = sorted(self._worker.running(), key=lambda each: each.started_at)

@@ -97,17 +97,21 @@ class CeleryJob(taskmq.Task[..., Any]):
         exits: list[SystemExit] = []
         try:
             steps = job_steps(task, ctx, args, kwargs, exits, is_suspendable=is_suspendable)
-            return (yield from steps)
+            ending = yield from steps
+        except (Exception, errors.ControlSignal):
+            ctx.is_interrupted = False  # the tracer has recorded this outcome, so it stands
+            raise
         except SystemExit as error:
-            if ctx.app.child_index is not None and ctx.cancelled:
+            if ctx.is_interrupted or (ctx.app.child_index is not None and ctx.cancelled):
                 raise  # terminated; the worker reports it
             ending = self._exited(task, ctx, error)
             if isinstance(ending, BaseException):
                 raise ending from None
-            return ending
         finally:
             if exits:
                 _act_on_exit(ctx, exits[0])
+        ctx.is_interrupted = False
+        return ending
 
     def _exited(self, task: Any, ctx: taskmq.TaskContext, error: SystemExit) -> object:
         """The ending of a task that raised ``SystemExit`` before it had one."""

@@ -7,6 +7,7 @@ from collections.abc import Callable, Collection, Sequence
 from typing import TYPE_CHECKING, Any
 
 from taskmq.hooks import WorkerHook
+from taskmq.support.supervision import report_failure
 from taskmq_celery.wire.reconnecting import connect_unless
 
 if TYPE_CHECKING:
@@ -77,8 +78,7 @@ class _Link:
         if is_recoverable:
             logger.warning("the connection to Celery's queues failed; reconnecting: %r", error)
         else:
-            logger.critical("stopping, because Celery's queues cannot be read: %r", error)
-            self._worker.stop()
+            report_failure("its reader of Celery's queues", error)
         return is_recoverable
 
     def on_waiting(self, deliveries: Sequence[Delivery]) -> None:

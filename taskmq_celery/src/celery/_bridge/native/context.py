@@ -75,6 +75,14 @@ class CeleryContext(TaskContext):
             self._job.is_reclaimed = value
 
     @property
+    def is_interrupted(self) -> bool:
+        return self._job is not None and self._job.is_interrupted
+
+    @is_interrupted.setter
+    def is_interrupted(self, value: bool) -> None:
+        """Only the worker's own context is ever interrupted."""
+
+    @property
     def journal(self) -> Journal | None:
         return None if self._owner is None else self._owner.journal
 

@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from taskmq.hooks import WorkerHook
+from taskmq.support.supervision import SupervisedThread
 from taskmq_celery.wire.mode import broker_of
 
 if TYPE_CHECKING:
@@ -36,7 +37,7 @@ class RemoteRevocations(WorkerHook):
         self._stopped = stopped = threading.Event()
         tried = threading.Event()
         arguments = (worker, stopped, tried)
-        threading.Thread(target=self._run, args=arguments, name="revocations", daemon=True).start()
+        SupervisedThread(self._run, "revocations", arguments).start()
         tried.wait(START_TIMEOUT)
 
     def on_stop(self, worker: Worker, report: WorkerReport) -> None:

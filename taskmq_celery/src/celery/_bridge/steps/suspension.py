@@ -11,6 +11,8 @@ from taskmq import TaskContext
 from taskmq.context import active_context
 from taskmq.envelope import Envelope, Sealed
 from taskmq.errors import JobSuspended, RejectJob, TransportError
+from taskmq.execution.outcomes import Killed
+from taskmq.model.deliveries import ReleaseInPlace
 from taskmq.model.documents import job_kind
 from taskmq.model.step_records import OUTCOME, SIGNAL
 from taskmq.transport import known_capabilities
@@ -32,10 +34,14 @@ SUSPENDED = "SUSPENDED"
 
 
 def check_steps(raised: BaseException | None = None) -> None:
-    """After a task's body: raise what a step has raised to end the run, even if the body has
-    wrapped or replaced it. A job with too many steps fails with an ordinary exception."""
+    """After a task's body: raise what a step or the worker has raised to end the run, even if the
+    body has wrapped or replaced it. A job with too many steps fails with an ordinary exception."""
     context = active_context.get()
-    if context is None or context.journal is None:
+    if context is None:
+        return
+    if context.is_interrupted:
+        raise Killed(ReleaseInPlace("interrupted"))
+    if context.journal is None:
         return
     context.journal.check_not_suspended()
     cause = None if raised is None else context.journal.cause

@@ -17,6 +17,7 @@ from taskmq.support.stall_detection import (
     LoopPhase,
     StallDetector,
 )
+from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import Ack, Delivery, Exchange, LeaseStatus, Reservation, Settlement
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.polling import lease_settings
@@ -110,7 +111,7 @@ class QueueConsumer:
         self._is_announcing = False
         self.connected_at = self._tick_at = 0.0
         self.stopped = threading.Event()
-        self._thread = threading.Thread(target=self._run, name="taskmq-consumer", daemon=True)
+        self._thread = SupervisedThread(self._run, "taskmq-consumer")
         self._thread.start()
 
     def exchange(self, settlements: Sequence[Settlement], wanted: Reservation | None) -> Exchange:

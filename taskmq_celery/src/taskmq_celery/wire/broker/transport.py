@@ -18,6 +18,7 @@ from taskmq.model.event_source import EventSource
 from taskmq.model.forwarding import ForwardingTransport
 from taskmq.plugins import open_transport
 from taskmq.records import JobFilter, JobRecord, QueueStats
+from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import (
     Capabilities,
     Delivery,
@@ -104,9 +105,7 @@ class QueueTransport(ForwardingTransport):
         consumer = QueueConsumer(self._app, link, self._revocations, self._notify)
         with self._lock:
             self._consumers = {**self._consumers, worker: consumer}
-        threading.Thread(
-            target=self._watch_revocations, args=(consumer,), name="taskmq-revoked", daemon=True
-        ).start()
+        SupervisedThread(self._watch_revocations, "taskmq-revoked", (consumer,)).start()
         return consumer
 
     def prefetched(self, worker: str) -> list[Delivery]:

@@ -12,6 +12,7 @@ from typing import Any
 from kombu.utils.json import dumps
 from kombu.utils.uuid import uuid
 
+from taskmq.support.supervision import SupervisedThread
 from taskmq.transports.redis.lists import Lists
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.kombu_sockets import SubscriptionCheck, socket_options
@@ -46,7 +47,7 @@ class FanoutReader:
                 lists.keys.setdefault(queue.name, f"{lists.prefix}{queue.name}.{uuid()}")
         self._tried, self._closed = threading.Event(), threading.Event()
         self._is_failing = False
-        self._thread = threading.Thread(target=self._run, name="taskmq-fanout", daemon=True)
+        self._thread = SupervisedThread(self._run, "taskmq-fanout")
         if self._queues:
             self._thread.start()
             self._tried.wait(START_TIMEOUT)  # subscribed before the worker reports ready

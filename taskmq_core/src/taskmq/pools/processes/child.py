@@ -35,14 +35,17 @@ from taskmq.execution.unsuitable_tasks import unsuitable_tasks
 from taskmq.hooks import call_hooks, call_start_hooks
 from taskmq.model.deliveries import batch_of
 from taskmq.model.job_logs import LogLine
+from taskmq.pools.base import was_interrupted
 from taskmq.pools.forking import flush_standard_streams, reset_signals_in_forks
 from taskmq.pools.lifespans import Lifespans
 from taskmq.support.active_job import process_jobs
 from taskmq.support.monitoring_agents import flush_agents
+from taskmq.support.supervision import PartFailed, supervising
+from taskmq.support.text import counted
 from taskmq.transport import Delivery
 
 from .child_settings import ChildSettings
-from .control import CONTROL, Command
+from .control import ANY_DELIVERY, CONTROL, Command
 from .exit_flush import wait_for_threads
 from .forkserver import Fds, ignore_terminal_and_terminate
 from .limits import SoftLimit, resident_bytes
@@ -50,6 +53,7 @@ from .renewals import read_renewal
 from .wire import (
     LENGTH,
     RELAYED,
+    RETIRED,
     Broken,
     Ended,
     EventBatch,
@@ -89,7 +93,7 @@ class Child:
         self._running: Work | None = None
         self._begun_seq = 0
         self._exit_reason = ""
-        self._terminated = False
+        self._terminated = self._is_interrupted = False
         self._soft_limit = SoftLimit(
             settings.app._front_end.soft_limit_error, is_final=settings.has_final_timeouts
         )
@@ -113,14 +117,15 @@ class Child:
                 self._socket.sendall(encode([Broken(str(error))]))
             else:
                 self._report(Ready())
-                self._run_jobs()
+                with supervising(self._on_thread_failure):
+                    self._run_jobs()
                 self._flush()  # The last job's outcome must not wait for the shutdown.
             lifespans.stop(self._settings.config.shutdown_timeout)
             call_hooks(hooks, lambda hook: hook.on_child_stop(app))
             flush_agents()
             if not self._exit_reason:  # nothing waits to replace this child
                 wait_for_threads()
-            self._report(Exiting(self._exit_reason or "retired"))
+            self._report(Exiting(self._exit_reason or RETIRED))
             self._flush()
             logging.shutdown()
             sys.stdout.flush()
@@ -203,8 +208,12 @@ class Child:
             self._soft_limit.is_due, self._running = False, work
             self._reports.append(Started(work.seq, time.monotonic()))
             self._flush()
+            if self._is_interrupted:
+                break
             outcome = run_one(execute, batch_of(work.jobs) if work.jobs else work.delivery)
             self._running = None
+            if self._is_interrupted and was_interrupted(outcome):
+                break  # the worker returns the job once this process has exited
             jobs: tuple[tuple[Verdict, float], ...] = ()
             if type(outcome) is BatchOutcome:
                 jobs = tuple((verdict_of(job.settlement), job.runtime) for job in outcome.jobs)
@@ -212,9 +221,14 @@ class Child:
             self._reports.append(Ended(work.seq, verdict, outcome.runtime, jobs))
             done += 1
             if max_jobs is not None and done >= max_jobs:
-                self._exit_reason = f"has run {done} jobs"
+                self._exit_reason = f"it has run {counted(done, 'job')}, its limit"
             elif max_memory is not None and (size := resident_bytes()) > max_memory:
-                self._exit_reason = f"has {size:,} bytes of memory"
+                self._exit_reason = f"it uses {size:,} bytes of memory, over {max_memory:,}"
+
+    def _on_thread_failure(self, failure: PartFailed) -> None:
+        """Exit after the running job."""
+        self._exit_reason = "one of its threads has failed"
+        os.kill(os.getpid(), signal.SIGIO)  # wakes an idle child
 
     def _next(self) -> Work | None:
         """Wait for a token and return its delivery, or ``None`` if the child should exit."""
@@ -290,9 +304,10 @@ class Child:
 
     def _on_terminate(self, number: int, frame: FrameType | None) -> None:
         """Exit after the running job, or at once if that job is being terminated."""
-        if self._terminated:
+        if self._terminated and self._running is not None:
+            self._terminated = False  # a second exception would interrupt its clean-up
             sys.exit(128 + number)
-        self._exit_reason = "received SIGTERM"
+        self._exit_reason = self._exit_reason or "it has received SIGTERM"
 
     def _on_control(self, number: int, frame: FrameType | None) -> None:
         while True:
@@ -310,6 +325,9 @@ class Child:
             self._settings.app.child_index = value
         elif command == Command.STOPPING:
             self._is_stopping = True
+        elif command == Command.INTERRUPT:
+            if seq == ANY_DELIVERY or (work is not None and work.seq == seq):
+                self._interrupt()
         elif work is None or work.seq != seq:
             return
         elif command == Command.CANCEL:
@@ -318,11 +336,20 @@ class Child:
         elif command == Command.SOFT_LIMIT:
             self._soft_limit.expire()
         else:
-            self._terminated = True
             if not work.jobs:
                 self._cancel(work.delivery, lost=False)
-            is_group = command == Command.SIGNAL_GROUP and os.getpgrp() == os.getpid()
-            (os.killpg if is_group else os.kill)(os.getpid(), value)
+            self._signal_task(value, is_group=command == Command.SIGNAL_GROUP)
+
+    def _interrupt(self) -> None:
+        self._is_interrupted, self._exit_reason = True, "its job was interrupted"
+        if self._running is not None:
+            for context in self._executor.running.values():
+                context.is_interrupted = True
+            self._signal_task(signal.SIGTERM, is_group=True)
+
+    def _signal_task(self, number: int, *, is_group: bool) -> None:
+        self._terminated = True
+        (os.killpg if is_group and os.getpgrp() == os.getpid() else os.kill)(os.getpid(), number)
 
     def _cancel(self, delivery: Delivery, lost: bool) -> None:
         context = self._executor.running.get(delivery.job_id)

@@ -19,13 +19,24 @@ from .child import TOKEN
 from .control import CONTROL, Command
 from .forkserver import Fds
 from .subprocesses import Process
-from .wire import Acked, Frames, Hello, KeptOutcome, Report, Retried, Work, decode_reports, encode
+from .wire import (
+    RETIRED,
+    Acked,
+    Frames,
+    Hello,
+    KeptOutcome,
+    Report,
+    Retried,
+    Work,
+    decode_reports,
+    encode,
+)
 
 with contextlib.suppress(ImportError):  # Windows can import this module, but has no process pool
     from fcntl import ioctl
     from termios import FIONREAD
 
-__all__ = ["Channel", "ChildState", "RemoteJob", "is_at_most_once"]
+__all__ = ["Channel", "ChildState", "RemoteJob"]
 
 CHUNK = 256 * 1024
 TOKEN_READ_SIZE = 1024 * TOKEN.size
@@ -231,6 +242,8 @@ class ChildState:
         """The supervisor waits for the socket to become writable."""
         self.exit_reason = ""
         """The reason that the child gave for exiting."""
+        self.retire_reason = ""
+        """Why the worker has asked it to exit, if it is to be replaced."""
         self.outstanding: dict[int, Delivery] = {}
         self.outstanding_bytes = 0  # total envelope size of `outstanding`
         self.dispatched = 0
@@ -261,6 +274,13 @@ class ChildState:
     @property
     def takes_work(self) -> bool:
         return self.ready and not self.retiring
+
+    @property
+    def replacement_reason(self) -> str:
+        """Why a child that has not crashed has exited; empty if it was surplus."""
+        if self.cause is not None:
+            return str(self.cause)
+        return self.retire_reason or ("" if self.exit_reason == RETIRED else self.exit_reason)
 
     @property
     def has_deadlines(self) -> bool:
@@ -321,11 +341,3 @@ class ChildState:
         """When the running job reaches its soft limit (monotonic clock)."""
         limit = self.soft_limits.get(self.current)
         return None if limit is None else self.job_started_at + limit
-
-
-def is_at_most_once(envelope: bytes) -> bool:
-    """Whether an interrupted job must not run again (``ack="on_receipt"``)."""
-    try:
-        return load(envelope).ack == "on_receipt"
-    except (MalformedEnvelope, UnsupportedVersion):
-        return False

@@ -5,10 +5,12 @@ from __future__ import annotations
 import struct
 from enum import IntEnum
 
-__all__ = ["CONTROL", "Command"]
+__all__ = ["ANY_DELIVERY", "CONTROL", "Command"]
 
 CONTROL = struct.Struct("=BII")
 """A `Command`, the sequence number of the delivery that it is for, and a value."""
+ANY_DELIVERY = 0
+"""No delivery has this sequence number."""
 
 
 class Command(IntEnum):
@@ -18,3 +20,4 @@ class Command(IntEnum):
     SET_INDEX = 4  # value: the child's index in the pool
     SIGNAL_GROUP = 5  # like SIGNAL, and to the child's process group if it leads one
     STOPPING = 6  # the worker is shutting down
+    INTERRUPT = 7  # like SIGNAL_GROUP with SIGTERM, but the job runs again

@@ -26,7 +26,14 @@ from .forkserver import ANSWER, ENTRY, REQUEST, Fds, Opcode, ignore_terminal_and
 from .parent_death import die_with_parent
 from .wire import Hello, encode
 
-__all__ = ["ForkServerClient", "ForkServerLost", "Opcode", "choose_method", "describe_exit"]
+__all__ = [
+    "ForkServerClient",
+    "ForkServerLost",
+    "Method",
+    "Opcode",
+    "choose_method",
+    "describe_exit",
+]
 
 logger = logging.getLogger("taskmq.pools")
 
@@ -89,6 +96,8 @@ class ForkServerClient:
         self._buffer = b""
         self._process: subprocess.Popen[bytes] | None = None
         self.pid = 0
+        self.children: set[int] = set()
+        """The numbers of the children whose exits have not been reported."""
         try:
             if method == "fork":
                 self._fork(settings, server_socket)
@@ -140,6 +149,7 @@ class ForkServerClient:
     def spawn(self, number: int, fds: Fds) -> None:
         """Request a new child."""
         self._request(Opcode.SPAWN, number, fds)
+        self.children.add(number)
 
     def kill(self, number: int) -> None:
         """Kill a child, if it is still alive."""
@@ -177,6 +187,7 @@ class ForkServerClient:
             elif opcode == Opcode.STARTED:
                 messages.append(ChildStarted(number, value))
             else:
+                self.children.discard(number)
                 messages.append(ChildExited(number, value))
         return messages
 
@@ -189,6 +200,8 @@ class ForkServerClient:
 
     def close(self) -> None:
         """Close the socket and wait for the fork server to exit."""
+        with contextlib.suppress(OSError):  # a later fork server has a copy of this socket
+            self.socket.shutdown(socket.SHUT_RDWR)
         self.socket.close()
         if self._process is not None:
             try:

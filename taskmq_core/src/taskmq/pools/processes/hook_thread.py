@@ -18,6 +18,7 @@ from taskmq.errors import Interrupted, JobCancelled
 from taskmq.execution.executor import Executor, Outcome, internal_error_outcome
 from taskmq.hooks import WorkerHook
 from taskmq.pools.base import Done
+from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import Delivery, Settlement
 
 __all__ = ["HookThread"]
@@ -69,7 +70,7 @@ class HookThread:
 
     def _put(self, call: Callable[[], None]) -> None:
         if self._thread is None:
-            self._thread = threading.Thread(target=self._run, name="taskmq-hooks", daemon=True)
+            self._thread = SupervisedThread(self._run, "taskmq-hooks", can_drain=False)
             self._thread.start()
         self._calls.put(call)
 

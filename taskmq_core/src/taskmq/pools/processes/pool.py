@@ -17,12 +17,15 @@ import socket
 import threading
 import time
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextvars import Context, copy_context
 
 from taskmq.errors import ConfigError
 from taskmq.execution.batches import executor_class
+from taskmq.execution.interruption import UNWIND_GRACE
 from taskmq.pools.base import Done, Execute, Setting
 from taskmq.support.anonymous_file import anonymous_file
+from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import Delivery
 
 from .child_settings import ChildSettings
@@ -34,6 +37,7 @@ from .forkserver_client import (
     ChildStarted,
     ForkServerClient,
     ForkServerLost,
+    Method,
     Signalled,
     choose_method,
 )
@@ -83,8 +87,9 @@ class ProcessPool:
         self._renewals = -1
         self._is_prepared = self._stopping = False
         self._syncs: deque[threading.Event] = deque()
+        self._restart_context: Context | None = None  # of a `restart` that needs a new fork server
         self._hooks: HookThread | None = None
-        self._thread = threading.Thread(target=self._run, name="taskmq-supervisor", daemon=True)
+        self._thread = SupervisedThread(self._run, "taskmq-supervisor", can_drain=False)
 
     # -- the pool's owner --------------------------------------------------------------------
 
@@ -118,7 +123,7 @@ class ProcessPool:
         self._terminator = Terminator(
             children,
             self._dispatcher,
-            self._kill,
+            self._respawner.kill,
             app._front_end.hard_limit_grace,
             app._front_end.kills_after_sigterm,
             setting.has_final_timeouts,
@@ -149,7 +154,8 @@ class ProcessPool:
         self._hooks = HookThread(executor, self._setting.hooks, done)
         self._replies.hooks = self._terminator.hooks = self._hooks
         self._selector.register(self._wakeup_reader, selectors.EVENT_READ)
-        self._selector.register(self._respawner.fork_server.socket, selectors.EVENT_READ)
+        server = self._respawner.fork_server
+        self._selector.register(server.socket, selectors.EVENT_READ, server)
         self._wake()
         self._thread.start()
         with self._changed:
@@ -262,18 +268,22 @@ class ProcessPool:
         """Replace every child once it has finished its running job."""
         with self._changing():
             for child in self._children.values():
+                child.retire_reason = "the pool is restarted"
                 self._dispatcher.retire(child)
+            if self._app._front_end.restarts_fork_server:
+                self._restart_context = copy_context()
 
     def abort(self) -> list[Delivery]:
-        """Kill every busy child; return the running deliveries that had no outcome yet."""
+        """End every busy child; return the running deliveries that had no outcome yet."""
         with self._changed:
             self._stopping = True
             for child in self._children.values():
                 if child.outstanding:
-                    self._terminator.kill(child, ABORTED, None)
+                    self._terminator.interrupt(child, ABORTED)
             self._wake()
             self._changed.wait_for(
-                lambda: not any(c.outstanding for c in self._children.values()), KILL_TIMEOUT
+                lambda: not any(c.outstanding for c in self._children.values()),
+                UNWIND_GRACE + KILL_TIMEOUT,
             )
             aborted, self._replies.aborted = self._replies.aborted, []
             kept, self._replies.kept_at_abort = self._replies.kept_at_abort, []
@@ -321,8 +331,8 @@ class ProcessPool:
                 if key.fileobj is self._wakeup_reader:
                     with contextlib.suppress(BlockingIOError):
                         self._wakeup_reader.recv(4096)
-                elif key.fileobj is self._respawner.fork_server.socket:
-                    self._read_fork_server()
+                elif isinstance(key.data, ForkServerClient):
+                    self._read_fork_server(key.data)
                 else:
                     self._serve(key.data, mask)
             self._terminator.enforce_deadlines()
@@ -352,8 +362,14 @@ class ProcessPool:
 
     def _adjust(self) -> None:
         try:
+            # In this thread, because a fork server dies with the thread that has started it.
+            if (context := self._restart_context) is not None:
+                self._restart_context = None
+                self._respawner.use(
+                    context.run(ForkServerClient, self._child_settings, self._method)
+                )
             self._respawner.adjust(0 if self.is_suspended else self.slots)
-        except ConfigError as error:  # with ``spawn``, `before_fork` runs in this thread
+        except ConfigError as error:  # from `before_fork`
             self._replies.broken = error
             self._wake()
 
@@ -394,11 +410,13 @@ class ProcessPool:
 
     # -- reading -----------------------------------------------------------------------------
 
-    def _read_fork_server(self) -> None:
+    def _read_fork_server(self, server: ForkServerClient) -> None:
+        if server not in self._respawner.fork_servers:
+            return  # closed earlier in this round
         try:
-            messages = self._respawner.fork_server.receive()
+            messages = server.receive()
         except ForkServerLost as error:
-            self._restart_fork_server(error)
+            self._restart_fork_server(server, error)
             return
         for message in messages:
             if isinstance(message, ChildStarted):
@@ -411,6 +429,7 @@ class ProcessPool:
                 self._signals.receive(message.signum)
             else:
                 self._reap(self._children.pop(message.number), message)
+        self._respawner.close_unused()
 
     def _serve(self, child: ChildState, mask: int) -> None:
         if child.disconnected or child.number not in self._children:
@@ -430,9 +449,6 @@ class ProcessPool:
 
     # -- child exits -------------------------------------------------------------------------
 
-    def _kill(self, number: int) -> None:
-        self._respawner.fork_server.kill(number)
-
     def _reap(self, child: ChildState, exited: ChildExited) -> None:
         """Handle a child's exit: read its last reports, requeue unstarted jobs, settle the rest."""
         while not child.disconnected:
@@ -445,6 +461,9 @@ class ProcessPool:
         self._terminator.end_subprocesses(child)
         if not child.exit_reason and child.killed_for is None:
             self._respawner.record_crash(child, exited, was_ready=self._replies.was_ready)
+        elif not self._stopping and (reason := child.replacement_reason):
+            pool_logger = logging.getLogger(self._app._front_end.pool_logger)
+            pool_logger.info("replacing child %d: %s", child.pid, reason)
         self._emit_events()  # a job's start event must precede its outcome
         for number in list(child.outstanding):
             self._replies.settle_lost(child, number, exited)
@@ -455,26 +474,22 @@ class ProcessPool:
 
     # -- shutdown -----------------------------------------------------------------------------
 
-    def _restart_fork_server(self, error: ForkServerLost) -> None:
-        """Kill all children, whose exits can no longer be observed, and start a new fork server."""
-        self._selector.unregister(self._respawner.fork_server.socket)
-        self._respawner.fork_server.close()
+    def _restart_fork_server(self, server: ForkServerClient, error: ForkServerLost) -> None:
+        """Kill its children, whose exits can no longer be observed, and start a new fork server."""
+        self._respawner.close(server)
         survives = self._app._front_end.survives_fork_server or self._setting.is_stopping()
-        if self._respawner.fork_server.was_killed and not survives:
+        if server.was_killed and not survives:
             logger.critical("the parent of the pool's children got SIGKILL; killing the worker too")
             os.kill(os.getpid(), signal.SIGKILL)
         logger.error("%s, and its children with it; starting a new one", error)
-        self._reap_all()
-        if self._stopping:
-            return
-        self._respawner.fork_server = ForkServerClient(
-            self._child_settings, "spawn" if self._method == "spawn" else "forkserver"
-        )
-        self._selector.register(self._respawner.fork_server.socket, selectors.EVENT_READ)
+        self._reap_lost(server.children)
+        if server is self._respawner.fork_server and not self._stopping:
+            method: Method = "spawn" if self._method == "spawn" else "forkserver"
+            self._respawner.use(ForkServerClient(self._child_settings, method))
 
-    def _reap_all(self) -> None:
-        while self._children:
-            _, child = self._children.popitem()
+    def _reap_lost(self, numbers: Iterable[int]) -> None:
+        for number in list(numbers):
+            child = self._children.pop(number)
             child.exit_reason = child.exit_reason or "the fork server is gone"
             if child.pid:
                 with contextlib.suppress(ProcessLookupError):
@@ -486,12 +501,14 @@ class ProcessPool:
             self._stopping = True
             self._failure = error
             with contextlib.suppress(Exception):
-                self._reap_all()
+                self._reap_lost(self._children)
             self._changed.notify_all()
         self._publish()
+        self._setting.fail(error)
 
     def _close(self) -> None:
-        self._respawner.fork_server.close()
+        for server in self._respawner.fork_servers:
+            server.close()
         self._selector.close()
         with self._lock:
             renewals, self._renewals = self._renewals, -1

@@ -15,11 +15,12 @@ from taskmq.errors import ConfigError, MessageError, WorkerLost
 from taskmq.events import Event
 from taskmq.execution.batches import BatchOutcome
 from taskmq.execution.executor import Outcome
+from taskmq.execution.interruption import is_at_most_once
 from taskmq.model.deliveries import BatchDelivery, jobs_of
 from taskmq.pools.base import Setting
 from taskmq.transport import Ack, Defer, Delivery, Nack, Release
 
-from .child_state import ChildState, RemoteJob, is_at_most_once
+from .child_state import ChildState, RemoteJob
 from .control import Command
 from .dispatcher import Dispatcher
 from .forkserver_client import ChildExited, describe_exit
@@ -104,16 +105,17 @@ class ReplyReader:
                 settlement = settlement_of(report.verdict, delivery)
                 is_kept = child.kept is not None and child.take_kept() is not None
                 was_signalled = child.last_signal and child.killed_for == report.seq and not is_kept
+                outcomes = self.kept_at_abort if child.killed_for == ABORTED else self.outcomes
                 if report.jobs and type(delivery) is BatchDelivery:
                     child.has_messages = False
-                    self.outcomes.append(_batch_outcome(delivery, report))
+                    outcomes.append(_batch_outcome(delivery, report))
                 elif was_signalled and child.cause is not None and type(settlement) is not Ack:
                     self.hooks.settle(delivery, child.cause, report.runtime)
-                elif child.has_messages:
+                elif child.has_messages and child.killed_for != ABORTED:
                     child.has_messages = False
                     self.hooks.pass_on(Outcome(settlement, report.runtime))
                 else:
-                    self.outcomes.append(Outcome(settlement, report.runtime))
+                    outcomes.append(Outcome(settlement, report.runtime))
             elif isinstance(report, KeptOutcome):
                 child.keep(report)
             elif isinstance(report, EventBatch):

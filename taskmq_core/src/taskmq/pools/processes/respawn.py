@@ -80,6 +80,9 @@ class Respawner:
         renewals: int,
     ) -> None:
         self.fork_server = fork_server
+        """It starts the new children."""
+        self.fork_servers = [fork_server]
+        """Also the earlier ones, as long as they have children."""
         self.crash_backoff = RespawnBackoff()
         # Separate, because every job that a healthy child finishes resets the crash backoff.
         self._resource_backoff = RespawnBackoff()
@@ -101,6 +104,29 @@ class Respawner:
             live = [child for child in self._children.values() if not child.retiring]
             for child in sorted(live, key=lambda c: len(c.outstanding))[:-missing]:
                 self._dispatcher.retire(child)
+
+    def use(self, fork_server: ForkServerClient) -> None:
+        """Start all further children from this fork server."""
+        self.fork_server = fork_server
+        self.fork_servers.append(fork_server)
+        self._selector.register(fork_server.socket, selectors.EVENT_READ, fork_server)
+        self.close_unused()
+
+    def close_unused(self) -> None:
+        for server in self.fork_servers[:-1]:
+            if not server.children:
+                self.close(server)
+
+    def close(self, fork_server: ForkServerClient) -> None:
+        self.fork_servers.remove(fork_server)
+        self._selector.unregister(fork_server.socket)
+        fork_server.close()
+
+    def kill(self, number: int) -> None:
+        """Send SIGKILL to a child. Raises `ForkServerLost`."""
+        for server in self.fork_servers:
+            if number in server.children:
+                server.kill(number)
 
     def record_crash(self, child: ChildState, exited: ChildExited, *, was_ready: bool) -> None:
         """Log an unexpected exit and back off. Raises `ConfigError` if no child can start."""

@@ -10,9 +10,10 @@ from collections import deque
 from collections.abc import Callable
 
 from taskmq.errors import HardTimeLimit, Interrupted, JobCancelled, SoftTimeLimit
+from taskmq.execution.interruption import UNWIND_GRACE, is_at_most_once
 
-from .child_state import ChildState, is_at_most_once
-from .control import Command
+from .child_state import ChildState
+from .control import ANY_DELIVERY, Command
 from .dispatcher import Dispatcher
 from .forkserver_client import ForkServerLost
 from .hook_thread import HookThread
@@ -30,7 +31,7 @@ SUBPROCESS_GRACE = 1.0
 """Seconds between SIGTERM and SIGKILL for the subprocesses of a child that was killed."""
 MAX_DOUBLINGS = 5
 """The start timeout doubles with each kill, so that children that are merely slow do start."""
-ABORTED = 0
+ABORTED = ANY_DELIVERY
 """The sequence number recorded when a child is killed at shutdown, not because of one delivery."""
 
 
@@ -130,13 +131,25 @@ class Terminator:
                     self.kill(child, child.current, cause)
 
     def kill_jobs_without_lease(self) -> None:
-        """Kill the runs of jobs that another worker will run again."""
+        """Interrupt the runs of jobs that another worker will run again."""
         for child in self._children.values():
             lost = [job for job in child.running if job.is_reclaimed]
             if not lost or child.killed_for is not None:
                 continue
             if not is_at_most_once(lost[0].delivery.envelope):
-                self.kill(child, child.current, None)
+                self.interrupt(child, child.current)
+
+    def interrupt(self, child: ChildState, number: int) -> None:
+        """Send SIGTERM to a job that is to run again, and SIGKILL after a grace period."""
+        kill_at = time.monotonic() + UNWIND_GRACE
+        if child.killed_for is not None:  # it has had a signal
+            child.grace_until = min(child.grace_until or kill_at, kill_at)
+            return
+        child.subprocesses |= subprocesses_of(child.pid)
+        child.killed_for, child.last_signal, child.grace_until = number, signal.SIGTERM, kill_at
+        child.soft_limits.clear()
+        self._dispatcher.retire(child)
+        child.channel.send_command(Command.INTERRUPT, number)
 
     def _kill_later(
         self, child: ChildState, cause: Interrupted | JobCancelled, grace: float

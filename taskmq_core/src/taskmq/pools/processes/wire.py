@@ -37,6 +37,7 @@ from taskmq.transport import (
 __all__ = [
     "LENGTH",
     "RELAYED",
+    "RETIRED",
     "Broken",
     "Ended",
     "EventBatch",
@@ -295,6 +296,10 @@ class JobMessage(msgspec.Struct, frozen=True, array_like=True, tag="message"):
     """A message from the running job for the worker's hooks."""
 
     data: bytes
+
+
+RETIRED = "retired"
+"""The reason of a child that the worker has asked to exit."""
 
 
 class Exiting(msgspec.Struct, frozen=True, array_like=True, tag="leaving"):

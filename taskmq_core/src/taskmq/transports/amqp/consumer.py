@@ -19,6 +19,7 @@ from typing import Any
 
 from taskmq.errors import SchemaMismatch, TransportError
 from taskmq.model.ids import random_fraction
+from taskmq.support.supervision import SupervisedThread
 from taskmq.transports._wakeups import WakeupSocket
 
 from .broker import Broker, Link
@@ -168,7 +169,7 @@ class Consumer:
 
     def _start(self) -> None:
         self._wakeup = WakeupSocket()
-        self._thread = threading.Thread(target=self._run, name="taskmq-amqp", daemon=True)
+        self._thread = SupervisedThread(self._run, "taskmq-amqp")
         self._thread.start()
 
     def _wake_thread(self) -> None:

@@ -19,6 +19,7 @@ import msgspec
 import psycopg
 
 from taskmq.errors import TransportError
+from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import Exchange, Reservation, WorkerQueues
 from taskmq.transports._poll import POLLIN, new_poll
 from taskmq.transports._sql_constants import MAX_STANDBY_QUEUES
@@ -163,9 +164,7 @@ class Hub:
                 must_wait = False
             elif self._thread is None:
                 self._wakeup = WakeupSocket()
-                self._thread = threading.Thread(
-                    target=self._run, args=[self._wakeup], name="taskmq-listen", daemon=True
-                )
+                self._thread = SupervisedThread(self._run, "taskmq-listen", [self._wakeup])
                 self._thread.start()
         if must_wait:
             self.wake_thread()

@@ -15,6 +15,7 @@ from taskmq.errors import TransportBusy, TransportUnavailable
 from taskmq.model.ids import random_fraction
 from taskmq.support.bounded_waits import Wakeup
 from taskmq.support.deadlines import left
+from taskmq.support.supervision import SupervisedThread
 from taskmq.support.thread_names import IDLE_CONNECTIONS_THREAD
 
 from .connection import Connection
@@ -229,9 +230,7 @@ class Pool:
 
     def _start_closer(self) -> None:
         if self._closer is None:
-            closer = threading.Thread(
-                target=self._close_idle, name=IDLE_CONNECTIONS_THREAD, daemon=True
-            )
+            closer = SupervisedThread(self._close_idle, IDLE_CONNECTIONS_THREAD)
             with contextlib.suppress(RuntimeError):  # the interpreter is exiting
                 closer.start()
                 self._closer = closer

@@ -22,6 +22,7 @@ from redis.exceptions import ResponseError
 from taskmq.errors import StoreFull, TransportError, TransportUnavailable
 from taskmq.support.bounded_waits import Wakeup
 from taskmq.support.deadlines import within
+from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import Exchange, Listener, Reservation
 from taskmq.transports._tokens import TokenListener
 
@@ -92,9 +93,7 @@ class ListWatcher:
             server.sentinels.on_failover.add(forward)
             self.on_close.append(partial(server.sentinels.on_failover.discard, forward))
         if connection is not None:
-            threading.Thread(
-                target=self._run, args=(connection,), name="taskmq-lists", daemon=True
-            ).start()
+            SupervisedThread(self._run, "taskmq-lists", (connection,)).start()
 
     def wait(self, timeout: float | None) -> bool:
         self._arm()

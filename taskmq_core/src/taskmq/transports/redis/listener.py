@@ -26,6 +26,7 @@ from redis.client import PubSub
 from taskmq.errors import TransportError, TransportUnavailable
 from taskmq.records import JobRecord
 from taskmq.support.deadlines import left, within
+from taskmq.support.supervision import SupervisedThread
 from taskmq.transports._tokens import TokenListener
 
 from . import demotion
@@ -100,7 +101,7 @@ class Hub:
                 self._listeners[channel].add(listener)
             self._failure = None
             if self._thread is None and not self._closed:
-                self._thread = threading.Thread(target=self._run, name="taskmq-redis", daemon=True)
+                self._thread = SupervisedThread(self._run, "taskmq-redis")
                 self._thread.start()
         try:
             self._request_subscriptions()

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from taskmq.envelope import load
 from taskmq.errors import MessageError
+from taskmq.execution.interruption import interrupted_settlement
 from taskmq.model.limits import concurrency_gate
-from taskmq.transport import Defer, Delivery, Nack, Settlement
+from taskmq.transport import Delivery
 
 __all__ = ["has_concurrency_key", "interrupted_settlement"]
 
@@ -16,18 +17,3 @@ def has_concurrency_key(delivery: Delivery) -> bool:
         return concurrency_gate(load(delivery.envelope).limits) is not None
     except MessageError:
         return False
-
-
-def interrupted_settlement(delivery: Delivery) -> Settlement:
-    """Make the job visible again immediately.
-
-    The job is not at fault, so neither an attempt nor a delivery is counted, however many
-    deployments interrupt it. An at-most-once job is nacked instead, so it does not run again.
-    """
-    try:
-        at_most_once = load(delivery.envelope).ack == "on_receipt"
-    except MessageError:
-        at_most_once = False
-    if at_most_once:
-        return Nack(delivery, detail="the worker stopped while it ran")
-    return Defer(delivery, 0.0)

@@ -22,8 +22,9 @@ import msgspec
 from taskmq.clock import boot_time
 from taskmq.errors import ConfigError
 from taskmq.support.anonymous_file import anonymous_file
-from taskmq.support.bounded_waits import reap
+from taskmq.support.bounded_waits import has_exited, reap
 from taskmq.support.child_programs import module_command, module_environment
+from taskmq.support.supervision import supervised
 from taskmq.transport import Delivery, reopen_specs
 
 from .lease_helper_main import BEAT, HEADER, LATEST, PART, SIZE
@@ -48,6 +49,8 @@ class LeaseHelper:
         self._memory: mmap.mmap | None = None
         self._pid: int | None = None
         self._pipe: int | None = None
+        self._shared: int | None = None
+        self._setup = b""
 
     def start(self) -> None:
         """Start the helper, if another process can open this store."""
@@ -55,7 +58,11 @@ class LeaseHelper:
         if not specs or not hasattr(os, "posix_spawn"):
             return
         try:
-            self._spawn(_encode({"stores": specs, "path": [str(each) for each in sys.path]}))
+            self._setup = _encode({"stores": specs, "path": [str(each) for each in sys.path]})
+            self._shared = anonymous_file("taskmq-leases")
+            os.ftruncate(self._shared, SIZE)
+            self._memory = mmap.mmap(self._shared, SIZE)
+            self._spawn(self._shared)
         except (ConfigError, OSError, TypeError) as error:  # TypeError: an option is not JSON
             self.stop()
             logger.warning(
@@ -64,12 +71,9 @@ class LeaseHelper:
                 error,
             )
 
-    def _spawn(self, setup: bytes) -> None:
-        shared = anonymous_file("taskmq-leases")
+    def _spawn(self, shared: int) -> None:
         reader, self._pipe = os.pipe()
         try:
-            os.ftruncate(shared, SIZE)
-            self._memory = mmap.mmap(shared, SIZE)
             self._pid = os.posix_spawn(
                 sys.executable,
                 [*_command(), str(os.getpid()), str(self._lease)],
@@ -79,14 +83,20 @@ class LeaseHelper:
                 setsigmask=(signal.SIGHUP, signal.SIGINT, signal.SIGQUIT, signal.SIGTERM),
             )
         finally:
-            os.close(shared)
             os.close(reader)
-        os.write(self._pipe, setup + b"\n")  # passwords stay off the command line
+        os.write(self._pipe, self._setup + b"\n")  # passwords stay off the command line
 
     def beat(self) -> None:
-        """Advance the heartbeat, which shows that the worker's threads are not blocked."""
-        if (memory := self._memory) is not None:
-            memory[BEAT] = (memory[BEAT] + 1) % 256
+        """Advance the heartbeat, which shows that the worker's threads are not blocked. Replace a
+        helper that has died."""
+        if (memory := self._memory) is None or (shared := self._shared) is None:
+            return
+        memory[BEAT] = (memory[BEAT] + 1) % 256
+        if (pid := self._pid) is not None and has_exited(pid):
+            logger.error("the lease helper (process %d) has died; starting a new one", pid)
+            self._forget_process()
+            with supervised("its lease helper"):
+                self._spawn(shared)
 
     def publish(self, held: Iterable[Delivery]) -> None:
         """Publish the deliveries to renew. Renewing an already settled delivery is harmless."""
@@ -109,14 +119,20 @@ class LeaseHelper:
 
     def stop(self) -> None:
         """Stop the helper process."""
-        pid, pipe = self._pid, self._pipe
-        self._pid = self._pipe = self._memory = None
-        if pipe is not None:
-            os.close(pipe)
-        with contextlib.suppress(ChildProcessError):  # a task has already reaped it
-            if pid is not None and not os.waitpid(pid, os.WNOHANG)[0]:
+        pid, shared = self._pid, self._shared
+        self._shared = self._memory = None
+        self._forget_process()
+        if shared is not None:
+            os.close(shared)
+        if pid is not None and not has_exited(pid):
+            with contextlib.suppress(ChildProcessError, ProcessLookupError):  # a task has reaped it
                 os.kill(pid, signal.SIGKILL)
                 reap(pid, KILL_TIMEOUT)
+
+    def _forget_process(self) -> None:
+        pipe, self._pipe, self._pid = self._pipe, None, None
+        if pipe is not None:
+            os.close(pipe)
 
 
 def _command() -> list[str]:

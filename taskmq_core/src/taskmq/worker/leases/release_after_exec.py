@@ -16,12 +16,11 @@ from collections.abc import Sequence
 
 import msgspec
 
+from taskmq.execution.interruption import interrupted_settlement
 from taskmq.model.deliveries import as_stored
 from taskmq.plugins import reopen
 from taskmq.support.bounded_waits import call_or_abandon
 from taskmq.transport import Delivery, reopen_specs
-
-from .interrupt import interrupted_settlement
 
 __all__ = ["main", "release_after_exec"]
 

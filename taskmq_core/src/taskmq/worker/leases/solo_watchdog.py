@@ -14,6 +14,7 @@ import threading
 from taskmq.errors import TransportError
 from taskmq.model.deliveries import jobs_of
 from taskmq.pools import Pool
+from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import MAX_YIELDS, Release, Reserver
 from taskmq.worker.inbox import Inbox
 
@@ -45,7 +46,7 @@ class Watchdog:
         self._requests: queue.SimpleQueue[None] = queue.SimpleQueue()
         self._in_turn = False
         self._awake = False
-        self._thread = threading.Thread(target=self._run, name="taskmq-watchdog", daemon=True)
+        self._thread = SupervisedThread(self._run, "taskmq-watchdog")
 
     def start(self) -> None:
         self._thread.start()

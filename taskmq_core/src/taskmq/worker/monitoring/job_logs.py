@@ -13,6 +13,7 @@ from taskmq.errors import TaskmqError
 from taskmq.model import job_log_pruning, job_logs
 from taskmq.model.job_logs import JobLog, LogLine
 from taskmq.support.deadlines import within
+from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import Delivery, Transport, keeps_jobs
 
 __all__ = ["JobLogWriter"]
@@ -42,7 +43,7 @@ class JobLogWriter:
         self._size = 0
         self._has_warned = False
         self._has_lines, self._stop = threading.Event(), threading.Event()
-        self._thread = threading.Thread(target=self._run, name="taskmq-job-logs", daemon=True)
+        self._thread = SupervisedThread(self._run, "taskmq-job-logs")
 
     def add(self, delivery: Delivery, line: LogLine) -> None:
         job_id = delivery.job_id if self._keeps_jobs else _task_id(delivery)

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Any, ClassVar
 
 from taskmq.clock import real_monotonic
+from taskmq.support.supervision import SupervisedThread
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.fetched import Fetched
 
@@ -96,7 +97,7 @@ class PollingDriver(ChannelDriver):
 
     def on_subscribe(self, name: str) -> None:
         self.learned["has_subscribed"] = True
-        poller = threading.Thread(target=self._poll, args=[name], name="taskmq-poll", daemon=True)
+        poller = SupervisedThread(self._poll, "taskmq-poll", [name])
         self._pollers[name] = poller
         poller.start()
 

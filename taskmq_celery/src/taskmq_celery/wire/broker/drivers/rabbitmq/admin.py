@@ -12,6 +12,7 @@ from typing import Any
 from amqp.exceptions import AccessRefused, NotFound, ResourceLocked
 
 from taskmq.model.ids import random_fraction
+from taskmq.support.supervision import SupervisedThread
 from taskmq_celery.wire.broker.drivers.base import NotPermitted, prepared
 from taskmq_celery.wire.broker.fetched import Fetched, json_message
 from taskmq_celery.wire.messages import BrokerMessage
@@ -82,9 +83,7 @@ class AdminConnection:
         )
         connection.connection.sock.settimeout(TIMEOUT)
         self._connection = connection
-        threading.Thread(
-            target=self._close_when_idle, args=(connection,), name="taskmq-idle", daemon=True
-        ).start()
+        SupervisedThread(self._close_when_idle, "taskmq-idle", (connection,)).start()
         return connection.channel()
 
     def _is_idle(self) -> bool:

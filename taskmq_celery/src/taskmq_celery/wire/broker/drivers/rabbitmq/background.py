@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import threading
 from collections import deque
 from collections.abc import Callable, Iterable
 from queue import SimpleQueue
 from typing import TypeVar
 
+from taskmq.support.supervision import SupervisedThread
 from taskmq.transport import MAX_BATCH_BYTES
 from taskmq_celery.wire.messages import BrokerMessage
 
@@ -27,7 +27,7 @@ class Background:
         self._wake = wake
         self._calls: SimpleQueue[Callable[[], None] | None] = SimpleQueue()
         self._callbacks: deque[Callable[[], None]] = deque()
-        self._thread = threading.Thread(target=self._run, name="taskmq-rabbitmq", daemon=True)
+        self._thread = SupervisedThread(self._run, "taskmq-rabbitmq")
         self._is_closed = False
 
     def submit(self, call: Callable[[], T], then: Callable[[T | Exception], None]) -> None:
