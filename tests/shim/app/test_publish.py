@@ -315,7 +315,7 @@ def test_the_address_of_a_memory_broker_is_ignored(make_app: MakeApp, work: Any,
 
 
 def test_a_mock_can_be_a_tasks_function(app: Any, work: Any) -> None:
-    function = MagicMock(__name__="f", __qualname__="f", __annotations__=[], return_value=3)
+    function = MagicMock(__name__="f", __annotations__=[], return_value=3)
     result = app.task(name="mocked")(function).delay(1)
     work(app)
     assert result.get(timeout=1) == 3

@@ -95,7 +95,8 @@ class Declared:
         )
         task: tasks_module.Task = kind()
         # Set on the instance, because a class cannot have a property of that name.
-        task.__qualname__ = fun.__qualname__  # type: ignore[attr-defined]  # like a function
+        qualified_name = getattr(fun, "__qualname__", fun.__name__)
+        task.__qualname__ = qualified_name  # type: ignore[attr-defined]  # like a function
         self._tasks.register(task)
         kind.bind(self)  # type: ignore[attr-defined]  # a class method of Task
         add_autoretry_behaviour(task, **options)
