@@ -131,7 +131,7 @@ swap: env servers ## replace Celery in running deployments under load, then roll
 	@PYTHONPATH=compat-suite $(BIN)/python -m swap $(ARGS)
 
 swap-ci: env servers ## the short form of swap, which CI runs
-	@$(call timed,$@,PYTHONPATH=compat-suite $(BIN)/python -m swap --short --setup redis-tls $(ARGS))
+	@$(call timed,$@,PYTHONPATH=compat-suite $(BIN)/python -m swap --short --first producers --setup redis-tls $(ARGS))
 
 faults: env servers ## one Celery program under load and outages: is the shim ever worse than Celery?
 	@PYTHONPATH=compat-suite $(BIN)/python -m faults $(ARGS)

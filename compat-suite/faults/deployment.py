@@ -11,6 +11,7 @@ from compat.places import SUITES
 from swap.hosts import Host
 from swap.ledger import Ledger
 from swap.process import Process
+from tests.real_celery import CELERY_5_7, following
 
 from .brokers import Broker
 from .plan import Scenario
@@ -86,6 +87,7 @@ class Deployment:
             "FAULTS_GATES": str(self._home),
             "SHOP_HOST": role,
             "SHOP_LEDGER": str(self.ledger.path),
+            **following(CELERY_5_7),
             **self._broker.variables(role),
         }
         command: list[str | Path] = [self._host.program("python"), "-m", *arguments]

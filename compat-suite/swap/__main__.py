@@ -20,18 +20,23 @@ from .procedure import FULL, SHORT, WORKER_QUEUES, Procedure
 from .report import report
 from .setups import SETUPS, Servers
 
+ORDERS = ("producers", "workers")
+
 
 def parse() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="make swap ARGS=", description=__doc__)
     parser.add_argument("--setup", action="append", choices=SETUPS, help="only this; repeatable")
     parser.add_argument("--short", action="store_true", help="the same steps with less load")
     parser.add_argument("--control", action="store_true", help="keep every process on real Celery")
+    parser.add_argument(
+        "--first", choices=ORDERS, help="swap these first; by default, both in turn"
+    )
     options = parser.parse_args()
     options.setup = list(dict.fromkeys(options.setup or SETUPS))
     return options
 
 
-def run(options: argparse.Namespace, logs: Path) -> dict[str, Audit]:
+def run(options: argparse.Namespace, first: str, logs: Path) -> dict[str, Audit]:
     """The audits of the setups that completed every step."""
     load = SHORT if options.short else FULL
     with ExitStack() as stack:
@@ -43,7 +48,7 @@ def run(options: argparse.Namespace, logs: Path) -> dict[str, Audit]:
             for name, setup in setups.items()
         }
         fleet = stack.enter_context(closing(Fleet(deployments)))
-        procedure = Procedure(fleet, load, folder / "venvs")
+        procedure = Procedure(fleet, load, folder / "venvs", producers_first=first == "producers")
         if options.control:
             procedure.control()
         else:
@@ -57,16 +62,21 @@ def main() -> int:
     CACHE.mkdir(parents=True, exist_ok=True)
     logs = Path(tempfile.mkdtemp(prefix=time.strftime("swap-%Y%m%d-%H%M%S-"), dir=CACHE))
     print(f"Logs and ledgers: {short(logs)}", flush=True)
-    try:
-        audits = run(options, logs)
-    except services.MissingProgram as missing:
-        sys.exit(f"swap: {missing}: `make servers` installs it")
-    except (Problem, services.ServiceError) as problem:
-        sys.exit(f"swap: {problem}")
-    except KeyboardInterrupt:
-        return 130
-    print("", *report(audits), sep="\n")
-    failed = [name for name in options.setup if name not in audits or not audits[name].passed]
+    orders = [options.first] if options.first else ORDERS[: 1 if options.control else None]
+    failed = []
+    for first in orders:
+        print(f"\n{first} first", flush=True)
+        try:
+            audits = run(options, first, logs / f"{first}-first")
+        except services.MissingProgram as missing:
+            sys.exit(f"swap: {missing}: `make servers` installs it")
+        except (Problem, services.ServiceError) as problem:
+            sys.exit(f"swap: {problem}")
+        except KeyboardInterrupt:
+            return 130
+        print("", *report(audits), sep="\n")
+        passed = {name for name, each in audits.items() if each.passed}
+        failed += [f"{name} ({first} first)" for name in options.setup if name not in passed]
     print(f"swap failed: {', '.join(failed)}" if failed else "swap passed")
     return 1 if failed else 0
 

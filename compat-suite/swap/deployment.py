@@ -12,7 +12,7 @@ from pathlib import Path
 
 from compat import catalog
 from compat.problems import Problem
-from tests.real_celery import CONTROL, following
+from tests.real_celery import CELERY_5_6, CONTROL, following
 
 from .hosts import Host
 from .ledger import Event, Ledger
@@ -137,7 +137,7 @@ class Deployment:
             "SHOP_HOST": host.name,
             "SHOP_LEDGER": str(self.ledger.path),
             "TASKMQ_LEASE": str(LEASE),
-            **following(CONTROL),
+            **({} if CONTROL == CELERY_5_6 else following(CONTROL)),
             **self._setup.variables,
             **overrides,
         }

@@ -34,7 +34,8 @@ SHORT = Load(tasks=300, producers=1, rate=5, soak=15)
 
 
 class Procedure:
-    def __init__(self, fleet: Fleet, load: Load, venvs: Path) -> None:
+    def __init__(self, fleet: Fleet, load: Load, venvs: Path, *, producers_first: bool) -> None:
+        self._producers_first = producers_first
         self._fleet = fleet
         self._load = load
         original = venvs / "original"
@@ -68,12 +69,14 @@ class Procedure:
         self._operator.install(SHIM)
         self._run_celery("doctor")
         first, *others = self._workers
-        self._restart([first], SHIM, CELERY_WIRE)
-        self._kill(first, CELERY_WIRE)
+        if self._producers_first:
+            self._restart(self._senders, SHIM)
+        self._restart([first], SHIM)
+        self._kill(first)
         self._retry_storm("pause")
-        self._restart(others, SHIM, CELERY_WIRE)
-        self._restart(self._senders, SHIM, CELERY_WIRE)
-        self._restart([*self._workers, *self._senders], SHIM)
+        self._restart(others, SHIM)
+        if not self._producers_first:
+            self._restart(self._senders, SHIM)
         # No reset while Celery workers run: their ETA tasks would wait for visibility_timeout.
         self._retry_storm("pause")
         self._retry_storm("reset")
@@ -107,10 +110,10 @@ class Procedure:
             self._fleet.each(Deployment.start, host, wire)
         self._fleet.each(Deployment.soak, self._load.soak)
 
-    def _kill(self, worker: Host, wire: str | None = None) -> None:
+    def _kill(self, worker: Host) -> None:
         self._fleet.log(f"{worker.name}: SIGKILL during a task")
         self._fleet.each(Deployment.kill_during_task, worker)
-        self._fleet.each(Deployment.start, worker, wire)
+        self._fleet.each(Deployment.start, worker)
 
     def _retry_storm(self, outage: str) -> None:
         self._fleet.log(f"on Redis: retry storm and {outage}")

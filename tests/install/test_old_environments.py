@@ -14,6 +14,7 @@ DRIVERS = {
     "5.3.6": ("kombu==5.3.4", "redis==5.0.1"),
     "5.4.0": ("kombu==5.4.2", "redis==5.2.1"),
     "5.5.3": ("kombu==5.5.4", "redis==5.2.1"),
+    "5.6.3": ("kombu==5.6.2", "redis==7.4.1"),  # above the limit of kombu[redis]
 }
 CASES = [
     pytest.param(*case, marks=() if case == ("uv", "5.2.7", ()) else pytest.mark.extended)
@@ -34,13 +35,15 @@ def double(number):
 CALL = """
 from importlib.metadata import version
 import tasks
-print(tasks.double.delay(4).get(timeout=60), *(f"{n}=={version(n)}" for n in ("kombu", "redis")))
+result = (tasks.double.s(2) | tasks.double.s()).delay().get(timeout=60)
+assert tasks.app.control.ping(limit=1, timeout=60)
+print(result, *(f"{name}=={version(name)}" for name in ("kombu", "redis")))
 """
 
 
 @pytest.mark.parametrize(("installer", "release", "more"), CASES)
 def test_a_task_runs_after_the_install(sandbox, sources, redis_url, installer, release, more):
-    (extras,) = re.findall(r"Run `pip install '?\.([^'`]*)", RUNBOOK.read_text())
+    (extras,) = re.findall(r"\+celery(\S*) @", RUNBOOK.read_text())
     sandbox.install("uv", f"celery=={release}", *DRIVERS[release])
     sandbox.install(installer, f"{sources['wheel'][0]}{extras}", *more)
     (sandbox.folder / "tasks.py").write_text(TASKS.format(url=redis_url))
@@ -52,5 +55,4 @@ def test_a_task_runs_after_the_install(sandbox, sources, redis_url, installer, r
     assert result == "8"
     if release != "5.2.7":
         assert tuple(drivers) == DRIVERS[release]
-    elif more:
-        assert drivers[1] == DRIVERS[release][1]
+    assert drivers[1] == DRIVERS[release][1]

@@ -146,7 +146,7 @@ def test_doctor_names_the_hook_that_makes_a_canvas_stepwise(app):
 
     with hooked_task(app, "override"):
         _, chains, special = routes()
-        assert "chains and chords are native jobs, because" in chains
+        assert "chains and chords are native jobs" in chains
         place = "broker" if app.conf.broker_url.startswith("redis") else "job store"
         assert f"canvases with special are Celery messages in the {place}" in special
         assert "because special overrides apply_async" in special

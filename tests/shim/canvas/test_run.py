@@ -62,9 +62,9 @@ CANVASES: dict[str, tuple[Callable[[Any], Any], Any]] = {
         lambda t: chain(group(t.same.s(1)), t.add.s(1), group(t.add.s(1)), t.add.s(5)),
         8,
     ),
-    "empty groups are nothing": (
-        lambda t: _chain(t.same.s(1), group(), t.add.s(1), group(), chain()),
-        2,
+    "an empty group gives an empty list": (
+        lambda t: _chain(t.same.s(1), group(), t.same.s(), chain()),
+        [],
     ),
     "chords in a chain": (
         lambda t: chain(

@@ -11,6 +11,7 @@ from _taskmq_releases import SETTING, named_release, release_of, reported_versio
 from celery._bridge.engine import engine_for
 from celery._bridge.publishing.hooks import task_hooks
 from celery._bridge.publishing.route import Form, Route, route_of
+from celery._bridge.publishing.served_queues import missing_worker
 from celery.canvas.allow_list import reason_of_task
 from celery.canvas.route import route_of_canvas
 from taskmq.support.urls import without_passwords
@@ -117,27 +118,31 @@ def _tasks(app: Celery) -> Iterator[Finding]:
 def _routes(app: Celery) -> Iterator[Finding]:
     """Run after `_tasks`: importing the tasks installs their hooks."""
     task = app.signature("celery.accumulate")  # has no hooks or options of its own
-    yield _route_finding(app, "single tasks", route_of(app, task.task, {}))
-    chains = route_of_canvas(app, task | task, {})
-    yield _route_finding(app, "chains and chords", chains)
-    if chains.form is not Form.JOB:
-        return
+    yield _route_finding("single tasks", route_of(app, task.task, {}))
+    chain = task | task
+    chains = route_of_canvas(app, chain, {})
+    is_native = chains.form is Form.JOB or chains.reason == missing_worker(app, chain)
+    if is_native and mode_of(app).sends_task_messages:
+        text = "native jobs where a taskmq worker serves their queues, and otherwise messages"
+        yield Finding("ok", "wire", f"chains and chords are {text}")
+    else:
+        yield _route_finding("chains and chords", chains)
+        if chains.form is not Form.JOB:
+            return
     form, reasons = Form.STEP, task_hooks(app)
     if mode_of(app).sends_task_messages:
         form = Form.MESSAGE
         reasons = {name: why for name in app.tasks if (why := reason_of_task(app, name))}
     if reasons:
         route = Route(form, next(iter(reasons.values())))
-        yield _route_finding(app, f"canvases with {_summarize_names(list(reasons))}", route)
+        yield _route_finding(f"canvases with {_summarize_names(list(reasons))}", route)
 
 
-def _route_finding(app: Celery, subject: str, route: Route) -> Finding:
+def _route_finding(subject: str, route: Route) -> Finding:
     text = f"{subject} are {route.form.value}, because {route.reason}"
     if route.form is Form.MESSAGE:
         return Finding("ok", "wire", text)
-    can_switch = mode_of(app).has_celery_queues
-    advice = ": set TASKMQ_WIRE=celery while any are left" if can_switch else ""
-    return Finding("differs", "wire", f"{text}. Celery workers cannot run them{advice}")
+    return Finding("differs", "wire", f"{text}. Celery workers cannot run them")
 
 
 def _safer_defaults(app: Celery) -> Iterator[Finding]:
@@ -189,7 +194,7 @@ def _broker_risks(app: Celery, mode: Mode) -> list[str]:
     if mode.has_lua_intake:
         from taskmq_celery.wire.redis import diagnosis
 
-        return diagnosis.findings(app, engine_for(app).transport)
+        return diagnosis.findings(app)
     if mode.has_kombu_consumer:
         from taskmq_celery.wire import broker
 

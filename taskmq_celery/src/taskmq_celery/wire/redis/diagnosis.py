@@ -8,11 +8,9 @@ from typing import Any
 
 from redis.exceptions import ResponseError
 
-from taskmq import Transport
 from taskmq.transports.redis.options import parse
 from taskmq.transports.redis.server import Server
 from taskmq_celery.celery_app import CeleryApp
-from taskmq_celery.wire.mode import mode_of
 
 from .settings import store_options
 
@@ -33,18 +31,10 @@ GENERAL_OPTIONS = frozenset(
 """Transport options that are read outside kombu's Redis channel."""
 
 
-def findings(app: CeleryApp, transport: Transport) -> list[str]:
+def findings(app: CeleryApp) -> list[str]:
     """Messages about the risks of this configuration on this server. Connects to it."""
     with app.connection_for_read() as connection:
-        found = connection_findings(app, connection)
-    if not mode_of(app).sends_canvas_messages:
-        ours = {worker.id for worker in transport.workers()}
-        if others := sorted({name for reply in app.control.ping() for name in reply} - ours):
-            found.append(
-                f"Celery workers are running ({', '.join(others)}): set TASKMQ_WIRE=celery until "
-                "the last one is replaced"
-            )
-    return found
+        return connection_findings(app, connection)
 
 
 def connection_findings(app: CeleryApp, connection: Any) -> list[str]:
