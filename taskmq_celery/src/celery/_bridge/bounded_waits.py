@@ -1,5 +1,6 @@
 """The engine's waits that keep a time limit."""
 
+from taskmq.execution.interruption import UNWIND_GRACE
 from taskmq.support.bounded_waits import (
     Wakeup,
     call_or_abandon,
@@ -8,4 +9,4 @@ from taskmq.support.bounded_waits import (
     wait_interruptibly,
 )
 
-__all__ = ["Wakeup", "call_or_abandon", "has_exited", "reap", "wait_interruptibly"]
+__all__ = ["UNWIND_GRACE", "Wakeup", "call_or_abandon", "has_exited", "reap", "wait_interruptibly"]

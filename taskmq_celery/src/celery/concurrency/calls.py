@@ -14,6 +14,7 @@ import signal
 import socket
 import sys
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from multiprocessing import util
@@ -25,7 +26,7 @@ from billiard.einfo import ExceptionInfo
 from billiard.exceptions import WorkerLostError
 
 from _taskmq_late_binding import monotonic
-from celery._bridge.bounded_waits import has_exited, reap
+from celery._bridge.bounded_waits import UNWIND_GRACE, has_exited, reap
 from celery._bridge.supervision import watch
 from celery.utils.log import get_logger
 
@@ -38,6 +39,7 @@ logger = get_logger("celery.pool")
 EXIT_TIMEOUT = 5
 """Seconds that running calls get to finish after the worker exits."""
 KILL_TIMEOUT = 1.0
+POLL_INTERVAL = 0.01
 
 ACCEPTED, RETURNED, RAISED = range(3)
 
@@ -135,12 +137,19 @@ class CallProcesses:
         self._close()
 
     def terminate(self) -> None:
-        """Kill the busy processes and cancel the queued calls."""
+        """Cancel the queued calls. The running ones get SIGTERM, and SIGKILL after a grace."""
+        self._threads.shutdown(wait=False, cancel_futures=True)
+        self._signal_busy(signal.SIGTERM)
+        kill_at = monotonic() + UNWIND_GRACE
+        while self._busy and monotonic() < kill_at:
+            time.sleep(POLL_INTERVAL)
+        self._signal_busy(signal.SIGKILL)
+        self._close()
+
+    def _signal_busy(self, number: int) -> None:
         for pid in list(self._busy):
             with contextlib.suppress(ProcessLookupError):
-                os.kill(pid, signal.SIGKILL)
-        self._threads.shutdown(wait=False, cancel_futures=True)
-        self._close()
+                os.kill(pid, number)
 
     def _close(self) -> None:
         self._unwatch()
@@ -235,7 +244,15 @@ def _wait_for_children() -> None:
 
 
 def _serve_calls(connection: Connection, begin: Callable[[], Any], end: Callable[[], Any]) -> None:
-    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    is_terminated = False
+
+    def unwind(number: int, frame: object) -> None:
+        nonlocal is_terminated
+        if not is_terminated:  # a second exception would interrupt the call's clean-up
+            is_terminated = True
+            sys.exit(128 + number)
+
+    signal.signal(signal.SIGTERM, unwind)
     begin()
     while True:
         try:
@@ -249,6 +266,8 @@ def _serve_calls(connection: Connection, begin: Callable[[], Any], end: Callable
             reply = RETURNED, target(*args, **kwargs)
         except Exception as error:
             reply = RAISED, error
+        if is_terminated:  # the call has caught the exception, so its work may be unfinished
+            return
         try:
             connection.send(reply)
         except Exception as error:  # the result cannot be pickled

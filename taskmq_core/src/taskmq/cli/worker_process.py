@@ -210,7 +210,7 @@ class WorkerProcess(WorkerHook):
             sys.stderr.write(f"taskmq: {text} (Ctrl-C again: stop now)\n")
         else:
             logger.info("%s %s", self._worker.name, text)
-        self._manager.stopping(text, self._grace + CLEANUP_TIMEOUT)
+        self._manager.stopping(text, self._grace + UNWIND_GRACE + CLEANUP_TIMEOUT)
         self.on_stopping()
 
     def _report(self) -> float:

@@ -27,6 +27,7 @@ class CoroutineCanceller:
         "_loop",
         "_since",
         "_timer",
+        "ended_by",
         "released",
         "task",
     )
@@ -36,6 +37,8 @@ class CoroutineCanceller:
         """The asyncio task to cancel; ``None`` before `attach`."""
         self.released: list[Delivery] | None = None
         """The list that receives the delivery if `cancel_for_shutdown` stops the job."""
+        self.ended_by: BaseException | None = None
+        """The cause of the cancellation that ended the job, if one did."""
         self._loop = loop
         self._context: CoroutineContext | None = None  # while the body of the task runs
         self._cause: BaseException | None = None  # the cause of the last cancellation
@@ -67,6 +70,7 @@ class CoroutineCanceller:
     def explain(self, error: BaseException) -> BaseException:
         if not isinstance(error, asyncio.CancelledError) or self._cause is None:
             return error
+        self.ended_by = self._cause
         return self._cause.with_traceback(error.__traceback__)
 
     def cancel_for_shutdown(self, released: list[Delivery]) -> None:

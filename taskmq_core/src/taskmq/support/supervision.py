@@ -91,7 +91,7 @@ def watch(part: str, is_alive: Callable[[], bool]) -> Callable[[], object]:
 def check_watched() -> None:
     """Report the watched parts that have died. A running worker calls this regularly."""
     for is_alive, part in list(_watched.items()):
-        if not is_alive() and _watched.pop(is_alive, None):
+        if not is_alive() and _watched.pop(is_alive, ""):
             report_failure(part, RuntimeError("it has ended"))
 
 

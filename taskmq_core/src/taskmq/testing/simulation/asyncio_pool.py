@@ -11,6 +11,7 @@ from taskmq.clock import Clock
 from taskmq.errors import JobCancelled, ReleaseJob
 from taskmq.execution.executor import Attempt, Executor, Outcome
 from taskmq.pools import Setting
+from taskmq.pools.base import was_interrupted
 from taskmq.pools.cancellation import CoroutineCanceller
 from taskmq.transport import DeadLetter, Defer, Delivery, Nack, RetryLater, Revoke, Settlement
 
@@ -150,7 +151,7 @@ class CoroutinePool(SlotPool):
         cause = task.canceller.ended_by
         if cause is not None:
             self._behaviour.record_end(task.delivery, *_settlements(cause, task))
-        if isinstance(cause, ReleaseJob) and task.canceller.released is not None:
+        if task.canceller.released is not None and was_interrupted(outcome):
             task.canceller.released.append(task.delivery)
         else:
             self._done(outcome)
