@@ -16,12 +16,12 @@ from taskmq.client import named_calls
 from taskmq.envelope import load
 from taskmq.errors import TransportError, TransportUnavailable
 from taskmq.execution.executor import Executor
-from taskmq.model.declarations import KIND
+from taskmq.model.declarations import KIND, jobs_with_pending_rules
 from taskmq.model.documents import DocumentChange
 from taskmq.records import WorkerRecord
 from taskmq.support.warn_once import warned
 from taskmq.testing import worker_for
-from taskmq.transport import Reservation
+from taskmq.transport import Ack, Reservation
 from taskmq.worker import Worker
 from taskmq.worker.monitoring import declarations
 from taskmq.worker.monitoring.declarations import Declarer
@@ -216,6 +216,46 @@ def test_a_delivery_that_overtakes_earlier_calls_keeps_their_order(app, web):
     app.transport.settle([executor.execute(each).settlement for each in reversed(deliveries)])
     work(app)
     assert (posted, [job.state for job in jobs]) == ([0, 1, 2], [JobState.SUCCEEDED] * 3)
+
+
+def test_a_job_that_an_older_worker_runs_is_not_copied_and_keeps_its_turn(
+    each_store, make_app, run_worker
+):
+    app, posted = make_app(each_store), []
+    jobs = [app.call("t", *each).submit() for each in [("ann", 0), ("ann", 1), ("bob", 2)]]
+    wanted = Reservation(queues={"default": 1}, worker="older", lease=60, limit=1)
+    (running,) = app.transport.reserve(wanted)
+    ordered(app, posted)
+    run_worker(app)
+    jobs[2].get(PATIENCE)
+    wait_for(lambda: jobs[1].record.visible_at > jobs[1].record.enqueued_at + 0.4)  # deferred
+    assert posted == [2]
+    app.transport.settle([Ack(running)])
+    jobs[1].get(PATIENCE)
+    assert posted == [2, 1]
+
+
+def test_a_job_in_a_paused_queue_keeps_its_turn(app, web):
+    posted = []
+    web.call("t", "ann", 0).submit()
+    web.pause("default")
+    ordered(app, posted, queue="bank")
+    Declarer(app).declare(["bank"])
+    app.tasks["t"].delay("ann", 1)
+    web.resume("default")
+    work(app)
+    assert posted == [0, 1]
+
+
+def test_the_scan_for_early_calls_outlasts_a_deleted_page_end(app):
+    ids = [job.id for job in app.submit_many([app.call("t", n) for n in range(1002)])]
+    found = []
+    for job, _ in jobs_with_pending_rules(app.transport, "t"):
+        found.append(job.id)
+        if job.id == ids[999]:
+            app.transport.revoke([job.id])
+            assert app.transport.forget([job.id]) == 1
+    assert found == ids
 
 
 def test_a_worker_without_the_task_sends_an_early_call_to_its_queue(app, web, make_app):

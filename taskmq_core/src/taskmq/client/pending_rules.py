@@ -9,7 +9,6 @@ from __future__ import annotations
 import datetime
 import sys
 from collections.abc import Mapping, Sequence
-from itertools import takewhile
 from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
@@ -24,7 +23,16 @@ from taskmq.model.limits import ordered_limit
 from taskmq.records import JobRecord
 from taskmq.states import JobState
 from taskmq.support.slices import pages_of
-from taskmq.transport import Delegate, Delivery, Rescheduling, Reservation
+from taskmq.transport import (
+    Defer,
+    Delegate,
+    Delivery,
+    Release,
+    Rescheduling,
+    Reservation,
+    Settlement,
+    reschedule,
+)
 
 from .capability_checks import check_jobs
 from .named_calls import StandIn
@@ -48,6 +56,8 @@ KEY_TTL = 30 * DAY
 MIN_RESULT_TTL = 3600.0
 """A copy may finish before its job has been linked to it."""
 BATCH = 200
+ORDER_WAIT = 0.5
+"""Seconds for which a job waits for an earlier one of its key that another worker holds."""
 
 
 def with_rules(
@@ -125,40 +135,102 @@ def with_arguments(
     return replace(envelope, args=own.args, kwargs=own.kwargs, codec=own.codec)
 
 
-def hand_over(app: App, delivery: Delivery, ruled: Envelope) -> Delegate:
+def hand_over(app: App, delivery: Delivery, ruled: Envelope) -> Delegate | Defer:
     """Store the copy of a delivery, behind those of earlier calls if its task is ordered. ``ruled``
     is from `with_rules`. Raises `ConfigError` and `TransportError`."""
     copy = _copy_of(app, ruled)
     if app.capabilities is None:  # a child process that cannot reach the store
         return Delegate(delivery, [copy], copy.envelope.id)
-    if ordered_limit(ruled.limits) is not None:
-        hand_over_waiting_jobs(app, ruled.task, before=ruled.id)
+    key = _ordered_key(copy)
+    if key is not None and key in hand_over_waiting_jobs(app, ruled.task, before=ruled.id):
+        return Defer(delivery, ORDER_WAIT)
     (stored,) = app.transport.enqueue([copy])
     return Delegate(delivery, (), stored.job_id)
 
 
-def hand_over_waiting_jobs(app: App, task: str, before: str | None = None) -> None:
-    """Store the copies of a task's jobs that lack rules, in order and from any queue. A job that
-    cannot be taken here is linked to its copy when it is delivered. Raises `TransportError`."""
-    store = app.transport
-    found = takewhile(lambda each: each[0].id != before, jobs_with_pending_rules(store, task))
-    waiting = [(job, copy) for job, each in found if (copy := _copy_if_needed(app, job, each))]
-    for batch in pages_of(waiting, BATCH):
-        answers = store.enqueue([copy for _, copy in batch])
-        targets = {job.id: one.job_id for (job, _), one in zip(batch, answers, strict=True)}
-        queued, now = [job for job, _ in batch if job.state is JobState.QUEUED], app.clock.now()
-        for job in queued:
-            if job.visible_at > now and isinstance(store, Rescheduling):
-                store.reschedule(job.id, now)
-        if queued:
-            wanted = Reservation(
-                queues={job.queue: 1 for job in queued},
-                worker="taskmq",
-                lease=app.config.lease,
-                limit=len(queued),
-                jobs=[job.id for job in queued],
-            )
-            store.settle([Delegate(one, (), targets[one.job_id]) for one in store.reserve(wanted)])
+def hand_over_waiting_jobs(app: App, task: str, before: str | None = None) -> set[str]:
+    """Store the copies of a task's jobs that lack rules, in order and from any queue, up to the job
+    ``before`` that this worker holds. Raises `TransportError`.
+
+    A job that another worker holds gets no copy, because an older worker runs it as it is. The
+    later jobs of its ordered key get none either. The result has those keys. A job in a paused
+    queue is linked to its copy when it is delivered.
+    """
+    store, waiting, holder = app.transport, [], None
+    for job, envelope in jobs_with_pending_rules(store, task):
+        if job.id == before:
+            holder = job.worker
+            break
+        if copy := _copy_if_needed(app, job, envelope):
+            waiting.append((job, copy))
+    blocked: set[str] = set()
+    for page in pages_of(waiting, BATCH):
+        known = set(blocked)
+        batch = [(job, copy) for job, copy in page if _may_copy(app, holder, known, job, copy)]
+        taken = _take(app, [job for job, _ in batch])
+        # Another worker may have taken a job since it was listed.
+        records = store.get([job.id for job, _ in page])
+        copies = {
+            job.id: copy
+            for (job, copy), record in zip(page, records, strict=True)
+            if record and _may_copy(app, holder, blocked, job if job.id in taken else record, copy)
+        }
+        _delegate(app, taken, copies)
+        for job, _ in batch:  # `_take` has removed the delay of those that are now released
+            if job.id in taken and job.id not in copies and job.visible_at > app.clock.now():
+                reschedule(store, job.id, job.visible_at)
+    return blocked
+
+
+def _may_copy(
+    app: App, holder: str | None, blocked: set[str], job: JobRecord, copy: Sealed
+) -> bool:
+    """Whether no worker runs the job without its rules, and its key is not in ``blocked``. If it
+    may not be copied, its key is added there."""
+    key = _ordered_key(copy)
+    if key in blocked:
+        return False
+    is_own = job.state is JobState.RUNNING and job.worker == holder
+    if job.state is JobState.QUEUED or is_own or app.transport.get([copy.envelope.id])[0]:
+        return True
+    if key is not None:
+        blocked.add(key)
+    return False
+
+
+def _ordered_key(job: Sealed) -> str | None:
+    limit = ordered_limit(job.envelope.limits)
+    return None if limit is None else limit.key
+
+
+def _take(app: App, jobs: Sequence[JobRecord]) -> dict[str, Delivery]:
+    """Reserve the queued ones among the jobs, also if they are delayed."""
+    store, now = app.transport, app.clock.now()
+    if not (queued := [job for job in jobs if job.state is JobState.QUEUED]):
+        return {}
+    for job in queued:
+        if job.visible_at > now and isinstance(store, Rescheduling):
+            store.reschedule(job.id, now)
+    wanted = Reservation(
+        queues={job.queue: 1 for job in queued},
+        worker="taskmq",
+        lease=app.config.lease,
+        limit=len(queued),
+        jobs=[job.id for job in queued],
+    )
+    return {delivery.job_id: delivery for delivery in store.reserve(wanted)}
+
+
+def _delegate(app: App, taken: Mapping[str, Delivery], copies: Mapping[str, Sealed]) -> None:
+    """Store the copies and link the taken jobs to them. Those without a copy are released."""
+    answers = app.transport.enqueue(list(copies.values())) if copies else ()
+    targets = {job_id: answer.job_id for job_id, answer in zip(copies, answers, strict=True)}
+    settlements: list[Settlement] = [
+        Delegate(delivery, (), targets[job_id]) if job_id in targets else Release(delivery)
+        for job_id, delivery in taken.items()
+    ]
+    if settlements:
+        app.transport.settle(settlements)
 
 
 def _copy_if_needed(app: App, job: JobRecord, envelope: Envelope) -> Sealed | None:

@@ -128,14 +128,21 @@ def copy_id(job_id: str) -> str:
 def jobs_with_pending_rules(store: JobStore, task: str) -> Iterator[tuple[JobRecord, Envelope]]:
     """The task's queued or taken jobs that have `Envelope.pending_rules`, oldest first."""
     wanted = JobFilter(task=task, states=(JobState.QUEUED, JobState.RUNNING), limit=1000)
-    while jobs := store.find(wanted):
+    seen: set[str] = set()
+    while True:
+        jobs = store.find(wanted)
         for job in jobs:
-            envelope = try_load(job.envelope) if b'"pending_rules"' in job.envelope else None
+            is_new = job.id not in seen and b'"pending_rules"' in job.envelope
+            envelope = try_load(job.envelope) if is_new else None
             if envelope is not None and envelope.pending_rules is not None:
+                seen.add(job.id)
                 yield job, envelope
-        if len(jobs) < wanted.limit:
+        if len(jobs) == wanted.limit:
+            wanted = msgspec.structs.replace(wanted, after=jobs[-1].id)
+        elif not jobs and wanted.after is not None and store.get([wanted.after]) == [None]:
+            wanted = msgspec.structs.replace(wanted, after=None)  # the last job was deleted
+        else:
             return
-        wanted = msgspec.structs.replace(wanted, after=jobs[-1].id)
 
 
 def has_rules(data: bytes) -> bool:

@@ -14,6 +14,7 @@ from taskmq.states import JobState
 from taskmq.transport import Enqueued, Transport, unique_holders
 
 from . import aliases
+from .declarations import KIND, scope_headers_of
 from .earlier_jobs import outside_ids, with_stored_ids
 from .limits import entry_name
 from .repeated_calls import retry_conflict, reuse_ids
@@ -36,7 +37,10 @@ def enqueue_late(store: Transport, sealed: Sequence[Sealed]) -> list[Enqueued]:
         answers = store.enqueue(sealed)
     except IdempotencyConflict as conflict:
         answers = retry_conflict(store.enqueue, sealed, conflict)
-    return reuse_ids(store, store.enqueue, sealed, answers, is_relayed=True)
+    # A relay may not have the app's middleware, so the workers' declarations name the scope.
+    declared = () if all(each.created for each in answers) else store.documents(KIND)
+    scope = sorted(set(scope_headers_of(each.data for each in declared)))
+    return reuse_ids(store, store.enqueue, sealed, answers, is_relayed=True, scope_headers=scope)
 
 
 def with_newest_arguments(store: Transport, sealed: Sequence[Sealed]) -> Sequence[Sealed]:
