@@ -32,6 +32,7 @@ __all__ = [
     "Message",
     "are_listed",
     "call_of",
+    "custom_headers",
     "errbacks_header",
     "errbacks_of",
     "job_priority",
@@ -159,6 +160,12 @@ INTERNAL_HEADERS = frozenset(
     }
     | {PRIORITY, NEXT, LINKS, EDITS, ROUTES, TRANSIENT, TYPED}
 )
+
+
+def custom_headers(headers: Mapping[str, Any]) -> dict[str, Any]:
+    """The headers of a job that are neither in Celery's protocol nor internal."""
+    known = {*DEFAULTS, *IN_ENVELOPE, *INTERNAL_HEADERS, RETRIES}
+    return {name: value for name, value in headers.items() if name not in known}
 
 
 class Member(NamedTuple):

@@ -30,6 +30,7 @@ from msgspec.structs import replace
 from .call import Call
 from .context import TaskContext
 from .errors import ConfigError
+from .model.key_scopes import undeclared_headers
 from .states import JobState
 from .support.overrides import check_signatures
 
@@ -75,6 +76,10 @@ class Middleware:
     unique and dedup keys, and only jobs with equal values share a `taskmq.batch`. The middleware's
     other headers count for neither. If it is unset, a call with a key is refused once the
     middleware has set one of its headers, and batches ignore no header."""
+    trace_headers: Sequence[str] = ()
+    """The headers that do not keep jobs apart, such as a request id, among those that a Celery
+    call or a ``before_task_publish`` handler sets. A call with a key is refused if it has another
+    such header that is not in `scope_headers`. Those of common tracing libraries are known."""
     ignores_headers = False
     """Set it if nothing that the middleware sets up for a run depends on the job's headers. It then
     lets jobs with different headers share a `taskmq.batch`."""
@@ -82,9 +87,8 @@ class Middleware:
     """Set it if the three submit methods never block. ``adelay`` can then call them on the event
     loop, and needs no thread."""
 
-    _scopes_keys = True
-    """Whether the headers that it sets may belong in keys. Unlike ``scope_headers = []``, false
-    leaves batches apart."""
+    _calls_handlers = False
+    """Whether its headers are those of signal handlers, which have no `scope_headers`."""
 
     def before_submit(self, call: Call[Any]) -> Call[Any] | None:
         """Return a changed call, or ``None`` to keep it. Raise to refuse it and its whole batch."""
@@ -171,6 +175,8 @@ class MiddlewareChain:
         self.submits_may_block = False
         self.scope_headers: tuple[str, ...] = ()
         """The `Middleware.scope_headers` of all members."""
+        self.trace_headers: frozenset[str] = frozenset()
+        """The `Middleware.trace_headers` of all members."""
         for each in middleware:
             self.add(each)
 
@@ -197,12 +203,16 @@ class MiddlewareChain:
                 )
         methods = (*SUBMIT_METHODS, *RUN_METHODS, "injects", "provide", "aprovide")
         check_signatures(middleware, Middleware, methods, type(middleware).__name__)
-        names: object = middleware.scope_headers
-        if names is not None and not _is_list_of_names(names):
-            raise ConfigError(
-                f"{type(middleware).__name__}.scope_headers must be a list of header names, such "
-                f"as ['tenant'], got {names!r}"
-            )
+        lists = {
+            "scope_headers": middleware.scope_headers,
+            "trace_headers": middleware.trace_headers,
+        }
+        for attribute, names in lists.items():
+            if names is not None and not _is_list_of_names(names):
+                raise ConfigError(
+                    f"{type(middleware).__name__}.{attribute} must be a list of header names, such "
+                    f"as ['tenant'], got {names!r}"
+                )
         self._set_members((*self._members, middleware))
 
     def prepend(self, middleware: Middleware) -> None:
@@ -218,6 +228,7 @@ class MiddlewareChain:
         self._members = members
         names = {name for each in members for name in each.scope_headers or ()}
         self.scope_headers = tuple(sorted(names))
+        self.trace_headers = frozenset(name for each in members for name in each.trace_headers)
         self.wraps_submits = bool(names) or any(_overrides(m, SUBMIT_METHODS) for m in members)
         self.wraps_runs = any(_overrides(each, RUN_METHODS) for each in members)
         self.submits_may_block = any(map(_may_block, members))
@@ -237,7 +248,7 @@ class MiddlewareChain:
             for position, each in enumerate(self._members):
                 try:
                     if not skipped or type(each).__qualname__ not in skipped:
-                        call = _applied(each, call)
+                        call = _applied(each, call, self.trace_headers)
                 except BaseException as error:
                     _notify(self._members[:position], "on_submit_error", call, error)
                     self.on_submit_error(accepted, error)
@@ -250,8 +261,8 @@ class MiddlewareChain:
         headers which may keep jobs apart. Return the call, and the names of these members."""
         names = []
         for each in self._members:
-            if each.scope_headers or (_is_unscoped(each) and each._scopes_keys):
-                changed = _applied(each, call)
+            if each.scope_headers or (_is_unscoped(each) and not each._calls_handlers):
+                changed = _applied(each, call, self.trace_headers)
                 if (changed.with_.headers or {}) != (call.with_.headers or {}):
                     call = changed
                     names.append(type(each).__qualname__)
@@ -366,14 +377,17 @@ def _overrides(middleware: Middleware, methods: Sequence[str]) -> bool:
     )
 
 
-def _applied(middleware: Middleware, call: Call[Any]) -> Call[Any]:
+def _applied(middleware: Middleware, call: Call[Any], trace_headers: Collection[str]) -> Call[Any]:
     """The call after one ``before_submit``."""
     changed = _changed(call, middleware.before_submit(call), middleware)
     before, after = call.with_.headers, changed.with_.headers
     unscoped = call.unscoped_headers
-    if after and after is not before and _is_unscoped(middleware) and middleware._scopes_keys:
-        added = (name for name in after if after[name] != (before or {}).get(name))
-        unscoped = {**dict.fromkeys(added, type(middleware).__name__), **unscoped}
+    if after and after is not before and _is_unscoped(middleware):
+        added = {name: v for name, v in after.items() if v != (before or {}).get(name)}
+        if middleware._calls_handlers:
+            unscoped = {**undeclared_headers(added, trace_headers), **unscoped}
+        else:
+            unscoped = {**dict.fromkeys(added, type(middleware).__name__), **unscoped}
     if unscoped and unscoped is not changed.unscoped_headers:
         return replace(changed, unscoped_headers=unscoped)
     return changed

@@ -9,8 +9,10 @@ from contextvars import ContextVar, copy_context
 import pytest
 
 from taskmq import App, Config, ConfigError, JobState, Middleware, batch, current_task
+from taskmq.compat.signals import on_signal
 from taskmq.envelope import load
 from taskmq.errors import IdempotencyConflict
+from taskmq.model.late_calls import enqueue_late
 from taskmq.schedule import every
 from taskmq.scheduler import Schedules
 from taskmq.scheduler.template import job_of, template_of
@@ -278,6 +280,44 @@ def test_batches_follow_the_scope_or_the_split_warns(
 def test_the_scope_must_be_a_list_of_names(make_app, names):
     with pytest.raises(ConfigError, match=r"Tenant\.scope_headers must be a list"):
         make_app(Tenant(names))
+
+
+def test_a_header_of_a_signal_handler_has_to_be_declared(make_app):
+    class Declared(Middleware):
+        scope_headers, trace_headers = ("tenant",), ("visit",)
+
+    app, given = make_app(), {}
+    task = app.task(name="t", unique="{n}")(lambda n: n)
+
+    @on_signal(app, "before_task_publish")
+    def stamp(headers, **_):
+        headers.update(given, traceparent=uuid.uuid4().hex)
+
+    def submit(**headers):
+        given.update(headers)
+        return task.delay(1).id
+
+    assert submit() == submit()
+    with pytest.raises(ConfigError, match=r"scope_headers = \['tenant'\]"):
+        submit(tenant="acme")
+    app.add_middleware(Declared())
+    assert submit(visit=1) == submit(visit=2) != submit(tenant="zeta")
+
+
+def test_a_relay_refuses_the_id_of_another_tenants_job(make_app):
+    app = make_app(tenant := Tenant())
+    task = app.task(name="t")(lambda: None)
+    work(app)
+    task.options(id="report").delay()
+
+    def relay():
+        (call,) = app.middleware.before_submit([task.call().options(id="report")])
+        return enqueue_late(app.transport, [app.seal(call, app.clock.now())])
+
+    assert not relay()[0].created
+    tenant.name = "zeta"
+    with pytest.raises(IdempotencyConflict, match="has another tenant"):
+        relay()
 
 
 def test_the_id_of_another_tenants_job_is_refused(make_app):

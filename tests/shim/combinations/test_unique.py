@@ -269,6 +269,10 @@ def test_publish_signals_see_each_call_and_their_headers_reach_the_task(app, con
         headers["request"] = body[0][0]
         before.append(headers["id"])
 
+    class Requests(taskmq.Middleware):
+        trace_headers = ("request",)
+
+    app.engine.add_middleware(Requests())
     connect(signals.before_task_publish, stamp)
     connect(signals.after_task_publish, lambda headers, **_: after.append(headers["id"]))
     sync = define(app, options, lambda self, version: [version, self.request.get("request")])
@@ -372,6 +376,22 @@ def test_inspect_shows_one_scheduled_task_with_its_real_due_time(app, options, c
         replies = wait_for(app.control.inspect(limit=1, timeout=PATIENCE).scheduled)
     ((entry,),) = replies.values()
     assert datetime.fromisoformat(entry["eta"]) < datetime.now(timezone.utc) + timedelta(hours=2)
+
+
+def test_an_undeclared_header_is_refused_unless_it_is_for_tracing(app, connect):
+    def trace(headers, **_):
+        own = {"traceparent": headers["id"], "x-datadog-trace-id": headers["id"]}
+        headers.update(own, headers=own)
+
+    task = define(app, {"unique": "{{one}}"})
+    connect(signals.before_task_publish, trace)
+    assert task.delay(1).id == task.delay(1).id
+    with pytest.raises(ImproperlyConfigured, match=r"scope_headers = \['schema'\]"):
+        task.apply_async([1], headers={"schema": "acme"})
+    connect(signals.before_task_publish, lambda headers, **_: headers.update(tenant="acme"))
+    with pytest.raises(ImproperlyConfigured, match=r"scope_headers = \['tenant'\]"):
+        task.delay(1)
+    assert task.apply_async([1], task_id="never merged").id == "never merged"
 
 
 def test_the_scope_of_middleware_keeps_tenants_apart_in_both_apis(app, connect):

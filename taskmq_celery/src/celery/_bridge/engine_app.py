@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 
 from kombu.serialization import registry
+from msgspec.structs import replace
 
 import taskmq
 from _taskmq_first_use import cached_property, driver_imports
@@ -19,11 +20,13 @@ from celery._bridge.app.task_decorators import check_decorators
 from celery.local import Proxy
 from taskmq import errors
 from taskmq.codec import Payload
+from taskmq.model.key_scopes import undeclared_headers
 from taskmq.steps.methods import STEP_TASKS
 from taskmq_celery.codec import StoredResult, codec_name, kombu_codecs
 from taskmq_celery.configuration.checks import check_settings
 from taskmq_celery.configuration.engine_config import native_config
 from taskmq_celery.configuration.task_options import check_store, has_options
+from taskmq_celery.message import custom_headers
 from taskmq_celery.wire.mode import (
     Mode,
     awaits_lua_probe,
@@ -101,9 +104,15 @@ class CeleryEngine(AppWithCeleryJobs, OperatorPorts):
         return self.transport if self.config.outbox is None else super().job_store
 
     def scoped(self, call: taskmq.Call[Any]) -> taskmq.Call[Any]:
-        """A Celery task's call with the ``scope_headers`` of ``app.engine``'s middleware."""
-        native: taskmq.App | None = vars(self._celery_app).get("engine")
-        return call if native is None else native.middleware.scoped(call)
+        """A Celery task's call with the ``scope_headers`` of ``app.engine``'s middleware. If it
+        can be merged, sealing it refuses a custom header that no middleware has named."""
+        native: taskmq.App = vars(self._celery_app).get("engine") or self
+        call = native.middleware.scoped(call)
+        if call.with_.unique is False:
+            return call
+        custom = custom_headers(call.with_.headers or {})
+        unscoped = undeclared_headers(custom, native.middleware.trace_headers)
+        return replace(call, unscoped_headers=unscoped)
 
     def stored_result(self, payload: Payload) -> StoredResult:
         """Decode a result together with its children. Raises `taskmq.errors.DecodeError`."""

@@ -87,7 +87,7 @@ def _connect(app: App, signal: str, handler: Callable[..., Any], sender: object)
 class SignalMiddleware(Middleware):
     """Sends the signals in Celery's order. An exception of a handler is logged."""
 
-    _scopes_keys = False  # Celery's programs add headers in handlers, and their keys ignore them.
+    _calls_handlers = True
 
     def __init__(self, app: App) -> None:
         self._app = app

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -18,11 +18,20 @@ __all__ = [
     "header_text",
     "scoped_key",
     "split_scope",
+    "undeclared_headers",
     "users_key",
     "with_scoped_keys",
 ]
 
 LOOKS_SCOPED = re.compile(r":*scope-[0-9a-f]{24}:")
+TRACE_HEADER = re.compile(
+    r"traceparent|tracestate|baggage|b3|x-b3-.+|uber-trace-id|x-amzn-trace-id|x-cloud-trace-context"
+    r"|sentry-.+|x-datadog-.+|newrelic|elasticapm|__django_structlog__"
+    r"|(x-)?(correlation|request)[-_]id|celery_beat_task|periodic_task_name",
+    re.IGNORECASE,
+)
+"""The headers with which tracing libraries and beat say where a call came from."""
+NO_MIDDLEWARE = ""
 
 
 def scoped_key(key: str, headers: Mapping[str, object], names: Sequence[str]) -> str:
@@ -50,6 +59,19 @@ def with_scoped_keys(envelope: Envelope, names: Sequence[str]) -> Envelope:
     )
 
 
+def undeclared_headers(
+    headers: Mapping[str, object], trace_headers: Collection[str]
+) -> dict[str, str]:
+    """`taskmq.Call.unscoped_headers` for headers that no middleware has set."""
+    nested = headers.get("headers")  # Sentry and Datadog put theirs there
+    names = {*headers, *nested} - {"headers"} if isinstance(nested, dict) else headers
+    return {
+        name: NO_MIDDLEWARE
+        for name in sorted(map(str, names))
+        if name not in trace_headers and not TRACE_HEADER.fullmatch(name)
+    }
+
+
 def check_scope(envelope: Envelope, unscoped: Mapping[str, str], names: Sequence[str]) -> None:
     """Raises `ConfigError` if a job has a key, and a header that may or may not belong in it.
     ``unscoped`` is `taskmq.Call.unscoped_headers`."""
@@ -57,6 +79,13 @@ def check_scope(envelope: Envelope, unscoped: Mapping[str, str], names: Sequence
     if headers and (users_key(envelope) or envelope.unique or envelope.dedup):
         middleware = unscoped[headers[0]]
         own = [header for header in headers if unscoped[header] == middleware]
+        if middleware == NO_MIDDLEWARE:
+            raise ConfigError(
+                f"this call of {envelope.task} has a key, and nothing says whether its header "
+                f"{own[0]!r} keeps jobs apart. Add a taskmq.Middleware to the app (to app.engine "
+                f"of a Celery app) with `scope_headers = {own!r}` for a header such as a tenant, "
+                f"or `trace_headers = {own!r}` for one such as a request id"
+            )
         raise ConfigError(
             f"this call of {envelope.task} has a key, and {middleware} sets its header {own[0]!r} "
             "without saying whether that keeps jobs apart. For a header such as a tenant, add "
