@@ -122,21 +122,39 @@ def ids(deliveries):
     return "".join(each.job_id for each in deliveries)
 
 
-@pytest.mark.parametrize("kind", ["eta", "retry"])
-@pytest.mark.parametrize("case", LATER_LISTS)
-def test_an_accepted_task_runs_before_all_lists_once_it_is_due(site, clock, case, kind):
-    settings, options = LATER_LISTS[case]
-    app = site.app(**settings)
-    send(app, "x", eta=soon(clock) if kind == "eta" else None, **options)
+def accept(site, app, clock, kind, task_id, **options):
+    """Let a worker take a task that is due in half a second."""
+    send(app, task_id, eta=soon(clock) if kind == "eta" else None, **options)
     site.store(app).settle([RetryLater(each, 0.5, FAILURE) for each in take(site, app, 1)])
     assert take(site, app, 1) == []
-    send(app, *"abcd")
+
+
+@pytest.mark.parametrize("kind", ["eta", "retry"])
+@pytest.mark.parametrize("priority", [0, 6])
+@pytest.mark.parametrize("queue", BOTH)
+def test_a_due_task_runs_before_the_lists_of_its_priority(site, clock, queue, priority, kind):
+    app = site.app(**IN_ORDER)
+    accept(site, app, clock, kind, "x", queue=queue, priority=priority)
+    send(app, *"abcd", priority=priority)
     assert ids(take(site, app, 1)) == "a"
     clock.now += 1
     (due,) = take(site, app, 1)
-    assert (due.job_id, due.priority) == ("x", 0)  # the worker orders its prefetch by priority
+    assert due.job_id == "x"
     site.store(app).settle([Release(due)])
     assert ids(take(site, app, 3)) == "xbc"
+
+
+@pytest.mark.parametrize("kind", ["eta", "retry"])
+@pytest.mark.parametrize("settings", [{}, IN_ORDER], ids=["round_robin", "in_order"])
+@pytest.mark.parametrize("limit", [1, 10])
+def test_a_due_task_keeps_its_priority(site, clock, settings, kind, limit):
+    app = site.app(**settings)
+    for task_id, priority in ("z", 9), ("y", 6), ("x", 0):
+        accept(site, app, clock, kind, task_id, priority=priority)
+    for task_id, priority in ("c", 9), ("b", 3), ("a", 0):
+        send(app, task_id, priority=priority)
+    clock.now += 1
+    assert "".join(ids(take(site, app, limit)) for _ in range(6)) == "xabyzc"
 
 
 @pytest.mark.parametrize("delay", [0, 0.5])
@@ -176,7 +194,8 @@ def test_native_jobs_keep_their_priority_beside_a_due_task(site, clock, case):
     site.store(app).enqueue([seal(high, 1000), seal(low, 1000)])
     send(app, "a")
     clock.now += 1
-    assert [ids(take(site, app, 1)) for _ in range(4)] == list("hxal")
+    expected = "haxl" if options.get("priority") else "hxal"
+    assert "".join(ids(take(site, app, 1)) for _ in range(4)) == expected
 
 
 def test_native_jobs_and_messages_alternate(site):

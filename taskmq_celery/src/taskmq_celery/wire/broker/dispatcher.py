@@ -29,6 +29,7 @@ from taskmq.transport import (
 )
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.messages import MalformedMessage, MessageReader
+from taskmq_celery.wire.mode import broker_of
 from taskmq_celery.wire.policy import acks_failure
 
 from .dead_letters import keep_dead_letter
@@ -90,7 +91,7 @@ class Dispatcher:
     """Not thread-safe. Broker commands are queued until `flush`, so none is lost in an outage."""
 
     def __init__(self, app: CeleryApp, revocations: Revocations) -> None:
-        self.jobs = HeldJobs()
+        self.jobs = HeldJobs(reverses_priorities=broker_of(app.conf).reverses_priorities)
         self.ended = LRUCache(CACHE_SIZE)
         """Records of the jobs that ended without a run, for the worker's hook."""
         self.dropped: list[Dropped] = []
@@ -203,7 +204,7 @@ class Dispatcher:
         """Start ready jobs; ``None`` to ask again shortly. If the driver raises, none starts."""
         chosen: list[HeldJob] = []
         quotas = dict(wanted.quotas)
-        for job in list(self.jobs.ready):
+        for job in self.jobs.in_start_order():
             if len(chosen) >= wanted.limit:
                 break
             queue = job.fetched.queue

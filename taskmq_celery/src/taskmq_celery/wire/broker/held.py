@@ -112,10 +112,10 @@ class HeldJob:
 class HeldJobs:
     """Each job is in one of `ready`, `scheduled`, `deferred` and `running`. Not thread-safe."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, reverses_priorities: bool) -> None:
         self.by_id: dict[str, HeldJob] = {}
         self.ready: dict[HeldJob, None] = {}
-        """In the order in which they start."""
+        """In order of arrival; see `in_start_order`."""
         self.scheduled: set[HeldJob] = set()
         """Waiting for their ETA, or parked."""
         self.deferred: set[HeldJob] = set()
@@ -123,13 +123,33 @@ class HeldJobs:
         self.running: dict[int, HeldJob] = {}
         """Handed to the worker loop, by token."""
         self._timers: list[tuple[float, int, HeldJob]] = []
+        self._due: set[HeldJob] = set()  # the ready jobs that were scheduled
+        self._direction = 1 if reverses_priorities else -1
+        self._needs_sorting = False
 
     def __iter__(self) -> Iterator[HeldJob]:
         return iter(list(self.by_id.values()))
 
     def make_ready(self, job: HeldJob) -> None:
+        is_due = job in self.scheduled
         self._move(job)
+        if is_due:
+            self._due.add(job)
+        if self._due and self.ready and self._rank(job) < self._rank(next(reversed(self.ready))):
+            self._needs_sorting = True
         self.ready[job] = None
+
+    def in_start_order(self) -> list[HeldJob]:
+        """The ready jobs. The broker has ordered them, except those that have come due here."""
+        if self._needs_sorting:
+            self.ready = dict.fromkeys(sorted(self.ready, key=self._rank))
+            self._needs_sorting = False
+        return list(self.ready)
+
+    def _rank(self, job: HeldJob) -> int:
+        """The lowest starts first."""
+        priority = job.fetched.message.properties.get("priority")
+        return self._direction * priority if isinstance(priority, int) else 0
 
     def put_first(self, jobs: list[HeldJob]) -> None:
         for job in jobs:
@@ -146,6 +166,7 @@ class HeldJobs:
 
     def start(self, job: HeldJob) -> None:
         del self.ready[job]
+        self._due.discard(job)
         job.token = next(_tokens)
         self.running[job.token] = job
 
@@ -153,6 +174,7 @@ class HeldJobs:
         self.by_id.pop(job.id, None)
         self.ready.pop(job, None)
         self.running.pop(job.token, None)
+        self._due.discard(job)
         self.scheduled.discard(job)
         self.deferred.discard(job)
         job.token, job.due_at = 0, 0.0

@@ -181,8 +181,6 @@ class Answer(msgspec.Struct, gc=False):
     """Whether a message has stayed in its list for lack of room; see inbound_room.lua."""
     returned: set[str] = set()
     """The settled jobs that have gone back to their lists, as messages."""
-    raised: set[str] = set()
-    """The deliveries that have priority 0 instead of their own; see indexes.lua."""
 
 
 def deliveries_of(

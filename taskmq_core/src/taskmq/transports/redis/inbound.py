@@ -175,12 +175,6 @@ class InboundStore(RedisTransport):
             exchange = replace(exchange, is_throttled=True)
         exchange = watched.finish(exchange)
         recovery.record(arguments["marker"]["next"], settlements, reservation, exchange, answer)
-        if answer.raised:  # or the worker would let later deliveries start before these
-            deliveries = [
-                replace(each, priority=0) if each.job_id in answer.raised else each
-                for each in exchange.deliveries
-            ]
-            exchange = replace(exchange, deliveries=deliveries)
         has_adopted = answer.has_uncopied and reservation and recovery.adopt(reservation)
         audit_at = 0.0 if recovery.audit() or has_adopted else recovery.next_audit_at()
         due_at = exchange.next_due_at

@@ -113,12 +113,8 @@ local function delivery_fields(job)
   }
 end
 
--- Report a job that was reserved above its own priority, and one that has dependents.
+-- Report a job that has dependents.
 local function add_job_details(job)
-  if job.priority < 0 and Indexes.is_timed(job) then
-    answer.raised = answer.raised or {}
-    table.insert(answer.raised, job.id)
-  end
   if job.child and marker then
     answer.feeding = answer.feeding or {}
     table.insert(answer.feeding, {job.id, job.child, job.has_more or false})

@@ -10,7 +10,7 @@
 -- * New native jobs alternate with messages.
 --
 -- The job of a message has "due_at" if it was delayed for its ETA or for a retry. Once it is
--- due and has had its turn, it runs before the lists of all priorities and queues.
+-- due and has had its turn, it runs before the lists of its priority, in every queue.
 local lists = ARGS.lists
 local placeholders = Store.counters('placeholders')  -- by list
 local taken = Store.counters('taken')  -- by list
@@ -84,7 +84,7 @@ end
 function Inbound.hold_behind_list(job)
   local key = key_of_job(job)
   local size = count('LLEN', key)
-  local may_overtake = Indexes.is_timed(job) and (job.priority < 0 or lists.in_order)
+  local may_overtake = Indexes.is_timed(job) and lists.in_order
   if size == 0 and not may_overtake then return end
   if taken.get(key) <= 0 then taken.add(key, FIRST_COUNT - taken.get(key)) end
   job.behind = taken.get(key) + size
@@ -157,7 +157,7 @@ function Inbound.keep_no_record(deliveries)
 end
 
 local function save_lists()
-  -- Apps with a key prefix leave a claimed store alone.
+  -- Without this mark, 0.5.0's workers with a key prefix would take these jobs.
   if is_loaded(Jobs) then Store.write('HSET', 'meta', 'claimed', 1) end
   for index = #returned, 1, -1 do
     local key = returned[index][1]

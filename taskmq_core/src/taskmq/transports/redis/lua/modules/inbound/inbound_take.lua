@@ -7,7 +7,7 @@ local function line_of(queue, level)
   if queue.top then
     local below = steps[level + 1] and '(' .. steps[level + 1] or '+inf'
     ready = Store.call('ZCOUNT', 'ready:' .. queue.name, level > 1 and steps[level] or '-inf', below)
-    if level == 1 then ready = ready - queue.quota end  -- taken by `take_timed`
+    ready = ready - (queue.timed or 0)  -- taken by `take_timed`
   end
   local size = count('LLEN', key)
   local has_retries = queue.has_held and Store.call('EXISTS', 'behind:' .. key) == 1
@@ -93,20 +93,22 @@ local function take_one(line, popped)
   return true
 end
 
--- Add the due timed messages at the front of each queue to its quota, so that they do not wait for
--- the lists of earlier queues. Returns how many more jobs are wanted.
-local function take_timed(queues, left)
-  for _, queue in ipairs(queues) do
-    if queue.room > 0 and queue.top and queue.top > 0 then return left end  -- native jobs come first
+-- Add the due timed messages at the front of each queue's priority level to its quota, so that they
+-- do not wait for the lists of earlier queues. Returns how many more jobs are wanted.
+local function take_timed(queues, level, left)
+  for _, queue in ipairs(queues) do  -- native jobs above the first level come first
+    if level == 1 and queue.room > 0 and queue.top and queue.top > 0 then return left end
   end
   for _, queue in ipairs(queues) do
-    local most = math.min(left, queue.room)
-    local members = most > 0 and queue.top == 0
-      and Store.call('ZRANGEBYSCORE', 'ready:' .. queue.name, 0, 0, 'LIMIT', 0, most)
+    local most, score = math.min(left, queue.room), lists.steps[level]
+    local members = most > 0 and queue.top
+      and Store.call('ZRANGEBYSCORE', 'ready:' .. queue.name, score, score, 'LIMIT', 0, most)
+    queue.timed = 0
     for _, member in ipairs(members or {}) do
       local job = Jobs.get(Indexes.id(member))
       if not (job and Indexes.is_timed(job)) then break end
       left, queue.room, queue.quota = left - 1, queue.room - 1, queue.quota + 1
+      queue.timed = queue.timed + 1
     end
   end
   return left
@@ -131,8 +133,8 @@ function Inbound.take(wanted)
     local uncopied = keys > 0 and Store.call('EXISTS', 'uncopied:' .. queue.name) or 0
     queue.has_held, wanted.has_uncopied = keys > uncopied, wanted.has_uncopied or uncopied > 0
   end
-  if lists.in_order and #wanted.queues > 1 then left = take_timed(wanted.queues, left) end
   for level = 1, #lists.steps do
+    if lists.in_order and #wanted.queues > 1 then left = take_timed(wanted.queues, level, left) end
     local lines, turn = {}, 1
     for _, queue in ipairs(wanted.queues) do
       if left > 0 and queue.room > 0 then lines[#lines + 1] = line_of(queue, level) end

@@ -18,12 +18,6 @@ function Indexes.is_timed(job)
   return job.due_at == job.visible_at and not job.limits
 end
 
--- A job's score in the ready set. A timed message has already had its turn in its list, so no list
--- comes before it: it has at least priority 0, which is that of the first list.
-local function ready_score(job)
-  return job.priority < 0 and Indexes.is_timed(job) and 0 or 0 - job.priority
-end
-
 -- The job id in a member.
 function Indexes.id(member)
   return string.sub(member, ID_START)
@@ -103,7 +97,7 @@ function Indexes.add(job, is_quiet)
     Store.write('ZADD', 'held:' .. queue, job.seq, id)
   elseif READY[state] then
     if job.visible_at <= NOW then
-      Store.write('ZADD', 'ready:' .. queue, ready_score(job), Indexes.member(job))
+      Store.write('ZADD', 'ready:' .. queue, 0 - job.priority, Indexes.member(job))
       if ARGS.lists and job.workflow and job.token == 0 then Inbound.add_placeholder(job) end
     else
       Store.write('ZADD', 'delayed:' .. queue, job.visible_at, id)
@@ -187,7 +181,7 @@ function Indexes.promote(queue, limit)
   for _, job in ipairs(Indexes.jobs_in(key, ids, ids, Indexes.is_queued)) do
     Store.write('ZREM', key, job.id)
     if has_suspended(job) then Store.write('ZREM', 'suspended:' .. queue, job.id) end
-    Store.write('ZADD', 'ready:' .. queue, ready_score(job), Indexes.member(job))
+    Store.write('ZADD', 'ready:' .. queue, 0 - job.priority, Indexes.member(job))
   end
   return #ids
 end
