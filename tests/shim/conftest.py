@@ -42,6 +42,13 @@ def app() -> Iterator[Celery]:
     made.close()
 
 
+@pytest.fixture
+def native_canvases(monkeypatch: pytest.MonkeyPatch) -> None:
+    """This process stores canvases on Redis as workflows, although no worker has started yet."""
+    target = "taskmq_celery.wire.redis.live_workers.LiveWorkers.can_run"
+    monkeypatch.setattr(target, lambda *_: True)
+
+
 @pytest.fixture(autouse=True)
 def memory_of_its_own(monkeypatch: pytest.MonkeyPatch) -> None:
     """Apps of one process share what is in memory: not those of two tests."""

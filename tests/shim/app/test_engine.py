@@ -12,7 +12,6 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
-from urllib.parse import parse_qsl, urlencode, urlsplit
 
 import pytest
 from kombu.exceptions import ContentDisallowed, OperationalError
@@ -158,43 +157,6 @@ def test_broker_options_complete_the_url() -> None:
     assert native == "redis+sentinel://:pw@one:26379,two:26380/shop/1?sentinel_password=x"
     native = broker_url("amqp://", {"state": "sqlite:///jobs.db"})
     assert native == "amqp://localhost?state=sqlite%3A%2F%2F%2Fjobs.db"
-
-
-@pytest.mark.parametrize(
-    ("results", "state"),
-    [
-        ("redis://host:6380/2", "redis://host:6380/2"),
-        ("db+sqlite:////var/results.db", "sqlite:////var/results.db"),
-        ("db+postgresql+psycopg2://u:p@db/results", "postgresql://u:p@db/results"),
-        ("postgresql://db/jobs", "postgresql://db/jobs"),
-    ],
-)
-def test_a_result_store_holds_the_jobs_of_a_broker(results: str, state: str) -> None:
-    native = broker_url("amqp://guest@mq//", {}, results)
-    assert native == f"amqp://guest@mq//?{urlencode({'state': state})}"
-    named = broker_url("amqp://mq", {"state": "sqlite:///jobs.db"}, results)
-    assert named == "amqp://mq?state=sqlite%3A%2F%2F%2Fjobs.db"
-
-
-@pytest.mark.parametrize(
-    "results", [None, "rpc://", "cache+memory://", "memory://", "db+mysql://h/x", "db+sqlite://"]
-)
-def test_without_a_result_store_jobs_go_to_a_local_file(
-    results: str | None,
-    tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
-    caplog: pytest.LogCaptureFixture,
-) -> None:
-    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path))
-    for _ in range(2):
-        made = urlsplit(broker_url("amqp://user:pw@mq:5673/shop", {}, results))
-    given = dict(parse_qsl(made.query))
-    path = tmp_path / "taskmq" / "mq-5673-_shop.db"
-    assert given["state"] == f"sqlite:///{path}"
-    assert given["namespace"].startswith("taskmq-")  # the queues of a file are nobody else's
-    (line,) = caplog.messages  # once
-    assert f"so they are kept in {path}" in line
-    assert "pw" not in line
 
 
 @pytest.mark.parametrize(

@@ -116,8 +116,7 @@ class Deployment:
 
 
 @pytest.fixture
-def deploy(program, monkeypatch):
-    monkeypatch.setenv("XDG_STATE_HOME", str(program.folder / "state"))
+def deploy(program):
     made = []
 
     def make(url, **options):

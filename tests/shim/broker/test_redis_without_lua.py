@@ -93,7 +93,7 @@ def test_a_program_runs_unchanged(start_service, deploy, denial):
 
 def test_native_jobs_use_the_store_without_lua(no_lua, capsys):
     native = "@app.engine.task(name='native')\ndef native(text: str): return note(text)\n"
-    no_lua.configure("result_backend='rpc://'", native)
+    no_lua.configure("result_backend='rpc://'", native, state=no_lua.url)
     no_lua.worker("-P", "threads")
     note = no_lua.app.signature("note")
     assert chord([note.clone((1,)), note.clone((2,))], note)().get(timeout=60) == [1, 2]
@@ -152,7 +152,7 @@ def test_the_lua_option_selects_the_mode_without_a_connection():
         mode_of(app)
 
 
-def test_modes_share_a_server(redis_url, deploy):
+def test_modes_share_a_server(redis_url, deploy, native_canvases):
     site = deploy(f"{redis_url}?lua=off")
     site.configure(f"result_backend={site.url!r}")
     with client(redis_url, result_backend=redis_url) as app:

@@ -78,8 +78,9 @@ def make_tasks(app: Any) -> Any:
 
 
 @pytest.fixture
-def app(url: str) -> Iterator[Any]:
+def app(url: str, native_canvases: None) -> Iterator[Any]:
     made = Celery("proj", broker=url, backend="rpc://", set_as_current=True)
+    made.conf.broker_transport_options = {"state": url}  # or rpc:// would refuse chords on Redis
     yield made
     made.close()
 

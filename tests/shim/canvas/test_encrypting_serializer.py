@@ -37,10 +37,13 @@ def _serializers():
 
 
 @pytest.fixture
-def app(url):
+def app(url, native_canvases):
     made = Celery("proj", broker=url, backend="rpc://", set_as_current=True)
     made.conf.update(
-        task_serializer="cipher", result_serializer="cipher", accept_content=["cipher"]
+        broker_transport_options={"state": url},  # or rpc:// would refuse chords on Redis
+        task_serializer="cipher",
+        result_serializer="cipher",
+        accept_content=["cipher"],
     )
     yield made
     made.close()

@@ -21,7 +21,7 @@ pytestmark = pytest.mark.rotate("app")
 
 
 @pytest.fixture(params=["sqlite", "postgres", "redis", "redis+redis"])
-def app(request, tmp_path):
+def app(request, tmp_path, native_canvases):
     broker, _, backend = request.param.partition("+")
     url = (
         f"sqlite:///{tmp_path}/db"
@@ -29,6 +29,7 @@ def app(request, tmp_path):
         else request.getfixturevalue(f"{broker}_url")
     )
     with Celery(broker=url, backend=url if backend else "rpc://") as made:
+        made.conf.broker_transport_options = {"state": url}  # or rpc:// would refuse chords
         made.ran, made.actions = [], {}
 
         @made.task(name="step", bind=True, shared=False)

@@ -25,9 +25,10 @@ def _poll_quickly(monkeypatch):
 
 
 @pytest.fixture
-def app(url, tmp_path):
+def app(url, tmp_path, native_canvases):
     (tmp_path / "results").mkdir()
     made = Celery("proj", broker=url, backend=f"file://{tmp_path}/results", set_as_current=True)
+    made.conf.broker_transport_options = {"state": url}  # or rpc:// would refuse chords on Redis
     yield made
     made.close()
 

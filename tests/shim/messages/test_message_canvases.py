@@ -28,7 +28,7 @@ def test_canvases_give_their_results(deploy, broker, backend):
     assert actual == expected
 
 
-@pytest.mark.parametrize(("broker", "backend"), [("redis", "rpc"), ("rabbitmq", "sqlite")])
+@pytest.mark.parametrize(("broker", "backend"), [("redis", "sqlite"), ("rabbitmq", "sqlite")])
 def test_backends_that_cannot_count_keep_native_chords(deploy, broker, backend):
     deployment = deploy(broker, backend)
     deployment.worker()

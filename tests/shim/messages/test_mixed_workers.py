@@ -131,7 +131,8 @@ def test_the_form_follows_the_workers_that_consume_the_queue(fleet):
 
 @pytest.mark.extended
 def test_workflows_finish_in_a_queue_that_both_kinds_of_worker_consume(fleet):
-    fleet.worker("celery", real=True)
+    real = fleet.worker("celery", real=True)
     fleet.worker("celery")
     found = fleet.run("show(**{str(n): step.s([]) | step.s() | step.s() for n in range(30)})")
     assert list(found.values()) == [[T, T, T]] * 30
+    assert real.poll() is None

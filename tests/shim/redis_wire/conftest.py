@@ -47,6 +47,10 @@ class Site:
         self._apps.append(app)
         return app
 
+    def native_app(self, **settings):
+        """An app that sends every task as a native job, to the same store."""
+        return self.app(broker_url=f"{self.url}?namespace=taskmq", **settings)
+
     def store(self, app):
         return engine_for(app).transport
 
@@ -100,7 +104,7 @@ def proxy(start_service, server):
 
 
 @pytest.fixture
-def site(program, redis_url):
+def site(program, redis_url, native_canvases):
     made = Site(program, redis_url)
     yield made
     made.close()

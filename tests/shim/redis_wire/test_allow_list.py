@@ -139,9 +139,16 @@ def test_an_apps_own_chord_code_selects_messages(site):
     assert_in_messages(chord([add.s(1), add.s(2)], add.s()), "celery.chord_unlock")
 
 
-def test_a_chord_that_messages_cannot_join_stays_native(site):
-    add = tasks_of(site.app(result_backend=None, task_compression="gzip"))
-    assert route(chord([add.s(1), add.s(2)], add.s())).form is Form.JOB
+@pytest.mark.parametrize("backend", [None, "rpc://"])
+def test_a_chord_that_the_backend_cannot_join_is_refused(site, backend):
+    add = tasks_of(site.app(result_backend=backend))
+    pair = group(add.s(1), add.s(2))
+    for canvas in (pair | add.s(), add.s(1) | pair | add.s(), group(add.s(1), pair | add.s())):
+        with pytest.raises(NotImplementedError, match="chords"):
+            canvas.delay()
+    assert site.reserve(add.app) == []
+    chord([], add.s()).delay()
+    assert len(site.reserve(add.app)) == 1
 
 
 def test_every_listed_prefix_names_a_setting():

@@ -84,7 +84,7 @@ def test_rollback_returns_plain_delayed_and_retrying_jobs(site):
     app.send_task("mark", [1], task_id="delayed", countdown=3600, headers={"_tenant": "acme"})
     app.send_task("mark", [2], task_id="retrying", link_error=app.signature("alarm"))
     site.store(app).settle([RetryLater(site.reserve(app)[0], 60, Failure(type="E"))])
-    site.app(broker_url=f"{site.url}?namespace=taskmq").send_task("mark", [3], task_id="native")
+    site.native_app().send_task("mark", [3], task_id="native")
     app.send_task("mark", [4]).revoke()
 
     assert "Would return 3" in site.program.celery("-A", "proj", "rollback", "--dry-run").stdout

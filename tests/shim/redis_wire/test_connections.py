@@ -73,20 +73,9 @@ def test_prefixes_separate_messages_and_workflows(site):
     assert [len(site.reserve(app)) for app in reversed(apps)] == [0, 2, 2]
 
 
-def test_jobs_that_were_stored_without_the_prefix_are_drained(site):
-    # What the earlier version wrote, whatever the prefix was.
-    site.app(broker_url=f"{site.url}?namespace=taskmq").send_task("mark", [1], task_id="old")
-    app = site.app(broker_transport_options={"global_keyprefix": "a:"})
-    assert [each.job_id for each in site.reserve(app)] == ["old"]
-
-
-def test_jobs_that_were_stored_without_the_prefix_can_be_revoked(site):
-    old = site.app(broker_url=f"{site.url}?namespace=taskmq")
-    for task_id in "revoked", "wanted":
-        old.send_task("mark", [1], task_id=task_id)
-    app = site.app(broker_transport_options={"global_keyprefix": "a:"})
-    assert site.store(app).revoke(["revoked"]) == [True]
-    assert [each.job_id for each in site.reserve(app)] == ["wanted"]
+def test_an_app_with_a_prefix_leaves_the_jobs_outside_it_alone(site):
+    site.native_app().send_task("mark", [1])
+    assert site.reserve(site.app(broker_transport_options={"global_keyprefix": "a:"})) == []
 
 
 def test_a_unix_socket_url_selects_a_database(site, redis_server):

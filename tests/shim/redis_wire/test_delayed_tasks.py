@@ -355,7 +355,7 @@ def test_a_delayed_canvas_travels_in_messages(site, case):
 
 
 def test_a_delayed_chord_without_a_backend_is_listed_until_a_worker_has_seen_it(site):
-    worker = Consumer(site, result_backend=None)
+    worker = Consumer(site, result_backend=None, broker_transport_options={"state": site.url})
     header = [worker.step(name, countdown=HOUR) for name in "ab"]
     chord(header, worker.step("c"), app=worker.app).delay()
     assert listed(site) == ["*", "*"]
@@ -583,9 +583,3 @@ def test_a_worker_that_starts_with_purge_leaves_the_eta_tasks_of_another(site):
     worker.send("waiting")
     assert "Erased 1 message " in site.worker("-P", "solo", "--purge").output
     assert worker.store.get(["eta"]) != [None]
-
-
-def test_purge_beside_a_worker_also_deletes_jobs_outside_the_key_prefix(site):
-    site.app(broker_url=f"{site.url}?namespace=taskmq").send_task("mark", [1], task_id="old")
-    worker = Consumer(site, broker_transport_options={"global_keyprefix": "shop:"})
-    assert (worker.app.control.purge(), worker.take()) == (1, [])

@@ -165,9 +165,8 @@ def test_only_failures_by_the_tasks_own_exception_expire(site, query):
     assert None not in store.get(["kept", "rejected", "replayed"])
 
 
-def test_the_native_wire_publishes_jobs_and_still_takes_messages(site):
-    native = site.app(taskmq_wire="native")
-    send(native, "job")
+def test_a_worker_takes_native_jobs_beside_messages(site):
+    send(site.native_app(), "job")
     assert site.redis.llen("celery") == 0
-    send(site.app(), "message")
-    assert ids(site.reserve(native)) == ["job", "message"]
+    send(app := site.app(), "message")
+    assert sorted(ids(site.reserve(app))) == ["job", "message"]

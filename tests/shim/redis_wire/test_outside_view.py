@@ -120,7 +120,8 @@ def test_steps_follow_a_backlog_that_is_moved_to_another_queue(site):
 @pytest.mark.parametrize("backend", ["kept", "forgotten", "none"])
 @pytest.mark.parametrize("how", ["chain", "part", "chain in a header", "added part"])
 def test_a_step_hands_an_unknown_task_over_in_a_message(site, how, backend):
-    settings = {"result_backend": None} if backend == "none" else {}
+    in_store = {"result_backend": None, "broker_transport_options": {"state": site.url}}
+    settings = in_store if backend == "none" else {}
     p, ends = project(site, **settings), []
     end = p.app.task(name="end", shared=False)(lambda value: ends.append(value))
 

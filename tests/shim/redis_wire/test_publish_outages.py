@@ -40,7 +40,7 @@ CALLS = {
 
 
 @pytest.fixture
-def site(program, server):
+def site(program, server, native_canvases):
     with closing(Site(program, server.url)) as made:
         yield made
 

@@ -255,7 +255,7 @@ def test_a_purged_task_stays_purged(site):
 def test_a_worker_without_copies_skips_a_partially_lost_job(site):
     one, other = site.app(), site.app()
     (step(one, "ready") | step(one, "waiting")).delay()
-    native = site.app(taskmq_wire="native")
+    native = site.native_app()
     step(native, "delayed").apply_async(link=step(native, "link"), countdown=SOON, expires=600)
     evict("jobs")(site)
     step(one, "new").delay()

@@ -45,7 +45,7 @@ CANVASES = {
 
 
 @pytest.fixture
-def site(program, server):
+def site(program, server, native_canvases):
     with closing(Site(program, server.url)) as made:
         made.tasks(GATED)
         yield made
@@ -64,6 +64,7 @@ def test_callers_wait_across_an_outage(site, proxy, caplog, backend, begins):
         site.program.environment["CELERY_RESULT_BACKEND"] = "rpc://"
     settings = {"broker_url": proxy.url, "result_backend_transport_options": QUICK}
     settings["result_backend"] = proxy.url if backend == "redis" else "rpc://"
+    settings["broker_transport_options"] = {"state": proxy.url}  # or rpc:// would refuse a chord
     results = [make(site.app(**settings)).delay() for make, _ in CANVASES.values()]
     site.worker("-P", "threads", "-c", "8")
     waiting = set()

@@ -70,7 +70,7 @@ def test_only_signed_tasks_run(site):
         app.setup_security(key="site.key", cert="site.pem", store="*.pem")
     """)
     site.app().send_task("mark", ["unsigned message"])
-    site.app(taskmq_wire="native").send_task("mark", ["unsigned job"])
+    site.native_app().send_task("mark", ["unsigned job"])
     site.program.ask("from proj import mark; (mark.s('signed') | mark.s()).delay(); print(0)")
     site.worker()
     assert site.notes(2) == ["signed", "signed"]

@@ -26,3 +26,13 @@ def test_control_and_event_queues_are_exclusive_where_they_must_be(
                     other.channel().queue_declare(queue.name, passive=True)
             else:
                 assert other.channel().queue_declare(queue.name, passive=True).queue == queue.name
+
+
+@pytest.mark.parametrize(("version", "is_durable"), [("4.2.1", False), ("4.3.0", True)])
+def test_the_reply_queue_is_durable_where_it_must_be(rabbitmq_url, version, is_durable):
+    app = Celery(broker=rabbitmq_url, backend="rpc://", set_as_current=False)
+    with app, app.connection_for_read() as connection:
+        connection.connection.server_properties["version"] = version
+        queue = app.backend.binding(connection.default_channel)
+        queue.declare()
+        assert queue.durable is is_durable

@@ -22,6 +22,7 @@ from celery._state import get_current_task, task_join_will_block
 from celery.result.polling import FIRST_PAUSE, SHORT_TIMEOUT, engine_wakeups, pauses
 from celery.utils.log import get_logger
 from taskmq_celery.wire.mode import names_store
+from taskmq_celery.wire.transient_queues import refuses_transient_queues
 
 from .native import NativeBackend
 from .replies import Inbox, inbox_for
@@ -63,6 +64,13 @@ class RPCBackend(NativeBackend):
         """Declared at each call: the broker deletes a reply queue that is not in use."""
 
         can_cache_declaration = False
+
+        def queue_declare(
+            self, nowait: bool = False, passive: bool = False, channel: Any = None
+        ) -> Any:
+            if refuses_transient_queues(channel or self.channel):
+                self.durable = True
+            return super().queue_declare(nowait, passive, channel)
 
     def __init__(
         self,
@@ -315,14 +323,12 @@ class RPCBackend(NativeBackend):
     def _keeps_progress(self) -> bool:
         return not self._mode.sends_task_messages  # otherwise updates are sent as replies
 
-    def _save_group(self, group_id: str, result: Any) -> Any:
-        if not self._mode.has_store:
-            logger.warning(
-                "Group %s is saved on this machine only: rpc:// has no storage on this "
-                "broker. Use Redis or a database as result_backend.",
-                group_id,
+    def save_group(self, group_id: str, result: Any) -> Any:
+        if not (names_store(self.app.conf) or self._mode.can_hold_store):
+            raise NotImplementedError(
+                "save_group is not supported by this backend: rpc:// has no storage on this broker"
             )
-        return super()._save_group(group_id, result)
+        return super().save_group(group_id, result)
 
     def _forget(self, task_id: str) -> None:
         if self._mode.sends_task_messages:

@@ -14,19 +14,16 @@ from taskmq.support.urls import CLUSTER_SCHEMES, normalized, without_passwords
 from taskmq_celery.wire.mode import DATABASE_SCHEMES, first_url
 
 from .cluster_urls import is_cluster, split_nodes
-from .local_store import local_store
 
 __all__ = [
     "BROKERS",
     "CONNECTED_APPS",
-    "STORES",
     "UnsupportedBroker",
     "broker_url",
     "carries_control",
     "connection_url",
     "masked",
     "store_connection",
-    "store_of_results",
     "tls_from_url",
 ]
 
@@ -56,17 +53,12 @@ class UnsupportedBroker(ConfigError):
     """The engine does not support the broker URL's scheme."""
 
 
-def broker_url(
-    url: str | None, options: Mapping[str, Any] | None = None, results: Any = None
-) -> str:
+def broker_url(url: str | None, options: Mapping[str, Any] | None = None) -> str:
     """The engine's URL for a broker URL. Raises `UnsupportedBroker`.
 
     ``options`` is ``broker_transport_options``, which may give Sentinel's ``master_name`` and
     RabbitMQ's job store (``state``). Several RabbitMQ URLs (a list, or separated by ``;``) are
     failover candidates; for other brokers only the first is used.
-
-    ``results`` is ``result_backend``. If it is a store and no other is named, it holds RabbitMQ's
-    jobs. Otherwise they go to a local file (`taskmq_celery.configuration.local_store`).
     """
     url = url or "amqp://"
     if isinstance(url, (list, tuple)):
@@ -82,10 +74,7 @@ def broker_url(
     if not separator:
         scheme, rest = url.rstrip(":/"), ""
     if scheme in BROKERS:
-        fallback_store = store_of_results(results)
-        return _broker(
-            BROKERS[scheme], rest, options, fallback_store, [_failover_url(each) for each in others]
-        )
+        return _broker(BROKERS[scheme], rest, options, [_failover_url(each) for each in others])
     native = STORES.get(scheme)
     if native is None:
         raise UnsupportedBroker(
@@ -113,20 +102,6 @@ def _sentinels(url: str, options: Mapping[str, Any]) -> str:
     return sentinel_url(url, name, options.get("sentinel_kwargs"))
 
 
-def store_of_results(results: Any) -> str | None:
-    """The engine's URL for ``result_backend``, if that is a store shared between processes."""
-    if not isinstance(results, str):
-        return None
-    url = results.removeprefix("db+")
-    scheme, _, address = url.partition("://")
-    if address in ("", "/", "/:memory:") and "sqlite" in scheme:
-        return None
-    known = url if scheme in STORES else f"sqla+{url}"
-    if STORES.get(known.partition("://")[0], "memory") == "memory":
-        return None
-    return broker_url(known)
-
-
 def _failover_url(url: str) -> str:
     """Normalize a failover broker URL. Raises `UnsupportedBroker`."""
     scheme, _, rest = url.partition("://")
@@ -138,24 +113,14 @@ def _failover_url(url: str) -> str:
     return f"{BROKERS[scheme]}://{rest.partition('?')[0] or 'localhost'}"
 
 
-def _broker(
-    scheme: str,
-    rest: str,
-    options: Mapping[str, Any],
-    fallback_store: str | None,
-    others: Sequence[str] = (),
-) -> str:
+def _broker(scheme: str, rest: str, options: Mapping[str, Any], others: Sequence[str]) -> str:
     first, _, query = rest.partition("?")
     first = first or "localhost"
     address = ";".join([first, *others])
     given = dict(parse_qsl(query))
-    if given.get("state"):
-        return f"{scheme}://{address}?{query}"
-    store_options: Mapping[str, str] = {}
-    state = options.get("state") or fallback_store
-    if not state:
-        state, store_options = local_store(first)
-    return f"{scheme}://{address}?{urlencode({**store_options, **given, 'state': state})}"
+    if options.get("state") and not given.get("state"):
+        query = urlencode({**given, "state": options["state"]})
+    return f"{scheme}://{address}?{query}" if query else f"{scheme}://{address}"
 
 
 KNOWN_TO_KOMBU = frozenset(

@@ -36,7 +36,7 @@ __all__ = [
     "wire_choice",
 ]
 
-CHOICES = ("auto", "celery", "native")
+CHOICES = ("auto", "celery")
 REDIS_SCHEMES = frozenset({"redis", "rediss", "redis+socket", "sentinel"})
 DATABASE_SCHEMES = frozenset({"postgres", "postgresql", "sqlite"})
 STORE_SCHEMES = DATABASE_SCHEMES.union(
@@ -111,8 +111,8 @@ def _choose_mode(app: CeleryApp) -> Mode:
             broker = REDIS_WITHOUT_LUA
     if broker is STORE:
         return _mode(broker, False, False, "the broker is a job store")
-    if choice != "auto":
-        return _mode(broker, choice == "celery", choice == "celery", f"taskmq_wire is {choice!r}")
+    if choice == "celery":
+        return _mode(broker, True, True, "taskmq_wire is 'celery'")
     if scripting != "allowed":  # workers with and without Lua can run messages
         return _mode(broker, True, True, "Redis is not known to run Lua")
     if broker is REDIS:
@@ -136,7 +136,8 @@ def wire_choice(conf: Any) -> str:
     choice: str = named or conf.get("taskmq_wire") or "auto"
     if choice not in CHOICES:
         raise ConfigError(
-            f"taskmq_wire (or TASKMQ_WIRE) must be one of {', '.join(CHOICES)}, got {choice!r}"
+            f"taskmq_wire (or TASKMQ_WIRE) must be {' or '.join(CHOICES)}, got {choice!r}. To send "
+            "native jobs, name a job store with broker_url or broker_transport_options['state']"
         )
     return choice
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from taskmq_celery.celery_app import CeleryApp
 
-from .mode import broker_of, mode_of
+from .mode import broker_of
 
 __all__ = ["engine_priority", "priority_step", "priority_steps"]
 
@@ -31,6 +31,6 @@ def engine_priority(app: CeleryApp, priority: Any) -> Any:
     messages."""
     if not priority:
         return priority
-    if broker_of(app.conf).reverses_priorities and mode_of(app).sends_task_messages:
+    if broker_of(app.conf).reverses_priorities:
         return -priority_step(priority_steps(app.conf), priority)
     return priority

@@ -11,7 +11,6 @@ from kombu.utils.json import dumps
 from msgspec.structs import replace
 
 from celery._bridge.publishing.destinations import destination
-from celery._bridge.publishing.served_queues import with_queue
 from celery._bridge.steps.suspension import has_steps
 from taskmq import Dependency, TaskContext
 from taskmq.client.job_limits import with_current_limits
@@ -38,6 +37,7 @@ from taskmq_celery.message import (
 from taskmq_celery.wire.priorities import engine_priority
 
 from .context import Context
+from .rerouting import with_queue
 from .retrying import options_of
 
 if TYPE_CHECKING:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from celery._bridge.engine import translated
 from celery._bridge.publishing.destinations import destination
-from celery._bridge.publishing.served_queues import with_queue
+from celery._bridge.publishing.served_queues import needs_message
 from celery.exceptions import Reject
 from taskmq import JobState, TaskContext
 from taskmq.envelope import Envelope, load, seal
@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
     from .context import Context
 
-__all__ = ["route_errbacks", "route_successors"]
+__all__ = ["route_errbacks", "route_successors", "with_queue"]
 
 logger = logging.getLogger("celery.worker.request")
 
@@ -90,6 +90,15 @@ def route_errbacks(app: Celery, request: Context) -> None:
     """After a failure, move the job that calls a chord's error callbacks. Does not raise."""
     with suppress(Reject):  # the failure stands
         route_successors(app, request, _FAILED)
+
+
+def with_queue(app: Celery, envelope: Envelope, queue: str) -> Envelope:
+    """Move a workflow's job to a queue. If that has no taskmq worker, the job stays and is marked,
+    so that a worker of its old queue forwards it as a message."""
+    headers = {name: value for name, value in envelope.headers.items() if name != FORWARD}
+    if queue != envelope.queue and needs_message(app, envelope.task, queue):
+        return replace(envelope, headers={**headers, FORWARD: queue})
+    return replace(envelope, queue=queue, headers=headers)
 
 
 def _differs(app: Celery, assumed: AssumedRoute) -> bool:

@@ -8,21 +8,17 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any, cast
 
-from msgspec.structs import replace
-
 from celery._bridge.engine import engine_for
-from taskmq.envelope import Envelope
 from taskmq.errors import TransportError
 from taskmq_celery.configuration.task_options import has_options
 from taskmq_celery.graph.signatures import CHAIN, CHORD, GROUP, listed, steps_of, tasks_of
-from taskmq_celery.message import FORWARD
 from taskmq_celery.wire.mode import broker_of
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
     from taskmq_celery.wire.redis.transport import RedisWire
 
-__all__ = ("missing_worker", "needs_message", "with_queue")
+__all__ = ("missing_worker", "needs_message")
 
 
 def needs_message(app: Celery, task: str, queue: str) -> bool:
@@ -31,15 +27,6 @@ def needs_message(app: Celery, task: str, queue: str) -> bool:
     if not broker_of(app.conf).has_lua_intake or has_options(app._tasks.get(task)):
         return False
     return not _is_served(app, task, queue)
-
-
-def with_queue(app: Celery, envelope: Envelope, queue: str) -> Envelope:
-    """Move a workflow's job to a queue. If that has no taskmq worker, the job stays and is marked,
-    so that a worker of its old queue forwards it as a message."""
-    headers = {name: value for name, value in envelope.headers.items() if name != FORWARD}
-    if queue != envelope.queue and needs_message(app, envelope.task, queue):
-        return replace(envelope, headers={**headers, FORWARD: queue})
-    return replace(envelope, queue=queue, headers=headers)
 
 
 def missing_worker(app: Celery, canvas: Mapping[str, Any]) -> str | None:

@@ -1,61 +1,45 @@
-"""Celery's queues together with the job stores beside them."""
+"""Celery's queues together with the job store beside them."""
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Sequence
 
 from msgspec.structs import replace
 
 from taskmq.envelope import Sealed
+from taskmq.errors import ConfigError
 from taskmq.model.documents import JOB_KIND_PREFIX, JOB_LOG_KINDS, Document, DocumentChange
 from taskmq.model.event_source import EventSource
 from taskmq.model.scans import JobScan, ScanPage, scan_of
-from taskmq.records import JobFilter
 from taskmq.states import JobState
 from taskmq.transport import Capabilities, Delivery, Enqueued, Listener, Transport
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.message import MAILBOX, SAVED_GROUP
-from taskmq_celery.wire.job_pages import UNFINISHED
 from taskmq_celery.wire.merged import MergedTransport
-from taskmq_celery.wire.mode import broker_of
 
-from .stores import chosen_store, implicit_stores
-from .transport import QueueTransport
+from .stores import chosen_store, store_in_broker
+from .transport import NEEDS_STORE, QueueTransport
 
 __all__ = ["BrokerTransport", "job_stores"]
 
 
-SHARED_STORE_WARNING = (
-    "taskmq: {} holds jobs of an earlier release, which other deployments may have sent. Let "
-    "taskmq workers drain them or, if they are all yours, repeat this with TASKMQ_WIRE=native.\n"
-)
-FALLBACK_WARNING = (
-    "taskmq: this workflow cannot travel in Celery messages, so it is stored in {}. Only workers "
-    "that can open that store will run it. Use a result backend that supports chords, or set "
-    "broker_transport_options={{'state': 'postgresql://…'}}.\n"
-)
-
-
 class BrokerTransport(MergedTransport):
-    """A store that the settings choose takes all native jobs. Otherwise the implicit stores are
-    drained, and written only for a workflow that messages cannot carry, or a saved group."""
+    """Native jobs go to the store that the settings name, or to the one in a Redis broker. Without
+    either, they are refused."""
 
     def __init__(self, app: CeleryApp) -> None:
         self.queues = QueueTransport(app)
         self.chosen = chosen_store(app)
-        self.implicit = [] if self.chosen else implicit_stores(app, self.queues)
-        self._is_store_in_broker = broker_of(app.conf).can_hold_store
-        self._has_warned = False
+        self.in_broker = store_in_broker(app, self.queues)
         if self.chosen:
             super().__init__(self.chosen, [self.queues])
         else:
-            super().__init__(self.queues, self.implicit)
+            super().__init__(self.queues, [self.in_broker] if self.in_broker else [])
 
     @property
     def capabilities(self) -> Capabilities:
         """On Redis, native jobs can do what its store without Lua can."""
-        if self._is_store_in_broker and not self.chosen:
+        if self.in_broker:
             from taskmq.transports.redis.watch import CAPABILITIES
 
             return CAPABILITIES
@@ -68,8 +52,8 @@ class BrokerTransport(MergedTransport):
 
     @property
     def keeps_job_logs(self) -> bool:
-        """On Redis, the implicit store takes them."""
-        return self.keeps_jobs or self._is_store_in_broker
+        """On Redis, the store in the broker takes them."""
+        return self.keeps_jobs or self.in_broker is not None
 
     def event_source(self) -> EventSource:
         return self.queues.event_source()
@@ -81,17 +65,7 @@ class BrokerTransport(MergedTransport):
         return None if page is None else ScanPage(page.jobs, page.cursor, note)
 
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
-        if self.chosen:
-            return self.chosen.enqueue(sealed)
-        store = next(
-            candidate for candidate in self.implicit if candidate.may_create or candidate.probe()
-        )
-        enqueued = store.enqueue(sealed)
-        # On Redis, the store is in the broker, where every worker finds it.
-        if not (self._has_warned or self._is_store_in_broker):
-            self._has_warned = True
-            sys.stderr.write(FALLBACK_WARNING.format(store.name))
-        return enqueued
+        return (self.in_broker or self.inner).enqueue(sealed)
 
     def purge_as_celery(self, queue: str) -> int:
         """See `Driver.purge_as_celery`."""
@@ -110,10 +84,10 @@ class BrokerTransport(MergedTransport):
     def listen(
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
     ) -> Listener:
-        stores: list[Transport] = [candidate for candidate in self.implicit if candidate.is_open]
-        if queues or len(stores) > 1:
+        if queues:
             return super().listen(queues, jobs, kinds)
-        return (stores[0] if stores else self.inner).listen(queues, jobs, kinds)
+        store = self.in_broker if self.in_broker and self.in_broker.is_open else self.inner
+        return store.listen(queues, jobs, kinds)
 
     def documents(self, kind: str, names: Sequence[str] | None = None) -> list[Document]:
         if kind.startswith(JOB_KIND_PREFIX):
@@ -125,42 +99,28 @@ class BrokerTransport(MergedTransport):
     def _step_stores(self) -> list[Transport]:
         if self.chosen:
             return [self.chosen]
-        return [
-            store for store in self.implicit if self._is_store_in_broker and store.probe(now=True)
-        ]
+        return [self.in_broker] if self.in_broker and self.in_broker.probe(now=True) else []
 
     def write(self, changes: Sequence[DocumentChange]) -> list[bool]:
-        if self.implicit and any(map(self._needs_store, changes)):
-            next(
-                candidate
-                for candidate in self.implicit
-                if candidate.may_create and not candidate.is_shared
-            ).open()
+        if any(map(_needs_store, changes)):
+            if self.in_broker:
+                self.in_broker.open()
+            elif not self.chosen and any(change.kind == MAILBOX for change in changes):
+                raise ConfigError(f"a signal {NEEDS_STORE}")
         return self._document_store().write(changes)
 
-    def _needs_store(self, change: DocumentChange) -> bool:
-        is_log = change.kind.startswith(JOB_LOG_KINDS)
-        return change.kind in (SAVED_GROUP, MAILBOX) or (is_log and self._is_store_in_broker)
-
     def _document_store(self) -> Transport:
-        return next(
-            (
-                candidate
-                for candidate in self.implicit
-                if not candidate.is_shared and candidate.probe()
-            ),
-            self.inner,
-        )
+        return self.in_broker if self.in_broker and self.in_broker.probe() else self.inner
+
+
+def _needs_store(change: DocumentChange) -> bool:
+    return change.kind in (SAVED_GROUP, MAILBOX) or change.kind.startswith(JOB_LOG_KINDS)
 
 
 def job_stores(app: CeleryApp) -> list[Transport]:
-    """The stores whose jobs are known to be this deployment's."""
+    """The store beside the app's queues, if there is one."""
     transport = BrokerTransport(app)
-    stores = [transport.chosen] if transport.chosen else []
-    for store in transport.implicit:
-        if not store.is_shared and store.probe():
-            stores.append(store)
-        elif store.find(JobFilter(states=UNFINISHED, limit=1)):
-            sys.stderr.write(SHARED_STORE_WARNING.format(store.name))
+    store = transport.chosen or transport.in_broker
+    exists = transport.in_broker is None or transport.in_broker.probe()
     transport.queues.close()
-    return stores
+    return [store] if store and exists else []

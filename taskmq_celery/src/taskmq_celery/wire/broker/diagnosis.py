@@ -28,7 +28,7 @@ def findings(app: CeleryApp) -> list[str]:
                 if has_shared_backend(app)
                 else "Without a result backend, revocations cannot be stored on this broker."
             )
-        for store in transport.implicit:
+        if store := transport.in_broker:
             jobs = sum(s.ready + s.delayed + s.running + s.waiting for s in store.stats())
             if jobs:
                 found.append(f"{store.name} holds {jobs} native jobs, which Celery cannot run.")

@@ -21,14 +21,15 @@ from .drivers.base import logger
 
 __all__ = ["OptionalStore"]
 
+PROBE_INTERVAL = 1.0
+"""The least seconds between two checks for the store."""
+
 
 class OptionalStore(ForwardingTransport):
-    """Acts as an empty store until ``exists`` finds the real one, checking at most every
-    ``interval`` seconds.
+    """Acts as an empty store until ``exists`` finds the real one.
 
-    The check runs in the thread that calls `listen`, never in the worker's loop. ``is_shared``
-    marks the store on the result server: the backend has its results, and its jobs may belong to
-    any deployment.
+    The check runs in the thread that calls `listen`, never in the worker's loop. ``gate`` limits
+    how often a waiting worker makes it.
     """
 
     def __init__(
@@ -36,19 +37,13 @@ class OptionalStore(ForwardingTransport):
         url: str,
         exists: Callable[[], bool],
         open_store: Callable[[], Transport],
-        *,
-        interval: float,
-        is_shared: bool = False,
-        may_create: bool = True,
+        gate: IdleGate,
     ) -> None:
         super().__init__(open_transport("memory://", clock=SystemClock()))
         self.name = without_passwords(url)
-        self.is_shared, self.may_create = is_shared, may_create
         self.is_open = False
-        self.gate: IdleGate | None = None
-        """Limits how often a waiting worker looks for the store."""
-        self._exists, self._open_store = exists, open_store
-        self._interval, self._probe_at = interval, 0.0
+        self._exists, self._open_store, self._gate = exists, open_store, gate
+        self._probe_at = 0.0
         self._has_failed = False
         self._lock = threading.Lock()
 
@@ -57,7 +52,7 @@ class OptionalStore(ForwardingTransport):
         ignored and an outage is raised."""
         if self.is_open or (not now and time.monotonic() < self._probe_at):
             return self.is_open
-        self._probe_at = time.monotonic() + self._interval
+        self._probe_at = time.monotonic() + PROBE_INTERVAL
         with nullcontext() if now else suppress(TransportUnavailable):  # it is reported elsewhere
             if self._exists():
                 self._try_to_open()
@@ -88,15 +83,14 @@ class OptionalStore(ForwardingTransport):
     def listen(
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()
     ) -> Listener:
-        if self.gate is not None and not self.is_open and self.gate.passes():
+        if not self.is_open and self._gate.passes():
             self.probe(now=True)
-        if not (self.probe() if self.gate is None else self.is_open):
+        if not self.is_open:
             raise TransportUnavailable(f"{self.name} does not exist")
         return super().listen(queues, jobs, kinds)
 
     def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
-        if not self.is_shared:
-            self.probe()
+        self.probe()
         return super().get(job_ids)
 
     def find(self, filter: JobFilter) -> list[JobRecord]:

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from taskmq.admin.steps import was_run_now
 from taskmq.codec import Payload
-from taskmq.envelope import DAY, Envelope, Sealed, load
+from taskmq.envelope import DAY, Envelope, load
 from taskmq.errors import MessageError, TransportError
 from taskmq.model.deliveries import is_full
 from taskmq.model.failures import describe
@@ -24,7 +24,6 @@ from taskmq.transport import (
     Defer,
     Delegate,
     Delivery,
-    Enqueued,
     Exchange,
     Listener,
     Release,
@@ -42,7 +41,6 @@ from .failure_budget import budgeted_failures, dead_letter_bytes
 from .list_consumer import ListConsumer, OnOutage
 from .prefetch_window import PrefetchWindow
 from .revocations import is_revoked
-from .unprefixed import claim_store
 
 __all__ = ["Intake"]
 
@@ -75,11 +73,8 @@ _summary_of = msgspec.json.Decoder(_Summary).decode
 class Intake(ForwardingTransport):
     """A worker's exchanges with an `InboundStore`."""
 
-    def __init__(
-        self, app: CeleryApp, store: InboundStore, reader: MessageReader, *, is_prefixed: bool
-    ) -> None:
+    def __init__(self, app: CeleryApp, store: InboundStore, reader: MessageReader) -> None:
         super().__init__(store)
-        self._must_claim = not is_prefixed
         self._app, self._store, self._reader = app, store, reader
         strategy = (app.conf.broker_transport_options or {}).get("queue_order_strategy")
         self._order = cycle_by_name(strategy or "round_robin")()
@@ -93,12 +88,6 @@ class Intake(ForwardingTransport):
         """Set by a worker, which may be listening already."""
         self.window = PrefetchWindow(app, store, slots=lambda: 0, multiplier=0)
         """Limits nothing, until a worker sets its own."""
-
-    def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
-        if self._must_claim:
-            claim_store(self._store)
-            self._must_claim = False
-        return self._store.enqueue(sealed)
 
     def listen(
         self, queues: Sequence[str] = (), jobs: Sequence[str] = (), kinds: Sequence[str] = ()

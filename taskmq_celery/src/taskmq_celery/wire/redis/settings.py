@@ -48,8 +48,7 @@ STRATEGY_SAMPLE = 100
 def list_layout(app: CeleryApp) -> Lists:
     """The lists in which kombu keeps the app's queues. Raises `ConfigError`."""
     mode, options = mode_of(app), app.conf.broker_transport_options or {}
-    counts_steps = mode.sends_task_messages and not mode.sends_canvas_messages
-    return layout_of(app.conf, options, counts_steps=counts_steps)
+    return layout_of(app.conf, options, counts_steps=not mode.sends_canvas_messages)
 
 
 def layout_of(conf: Any, options: Mapping[str, Any], *, counts_steps: bool) -> Lists:

@@ -34,7 +34,6 @@ from .prefetch_window import PrefetchWindow
 from .purge import purge_unheld
 from .result_writer import ResultWriter, recent_successes
 from .settings import list_layout, store_options
-from .unprefixed import Draining
 
 __all__ = ["RedisWire", "has_declared_queues", "open_if_declared", "open_lists", "open_transport"]
 
@@ -77,13 +76,11 @@ class RedisWire(ForwardingTransport):
 
     def __init__(self, app: CeleryApp, options: Options, client: RedisClient) -> None:
         self.store = InboundStore(options, SystemClock(), list_layout(app), client.server)
-        reader = MessageReader(app)
-        self.intake = Intake(app, self.store, reader, is_prefixed=bool(options.key_prefix))
-        jobs = Draining(self.intake, self.store, options) if options.key_prefix else self.intake
-        super().__init__(jobs)
+        self.intake = Intake(app, self.store, MessageReader(app))
+        super().__init__(self.intake)
         self.result_writer = ResultWriter(self.store, options, recent_successes(app.conf))
         self.backlog = Backlog(app, self.store, self.inner, MessageReader(app, checks_bodies=False))
-        self.cancelled = CancelledQueues(self.store, app.conf, jobs.exchange)
+        self.cancelled = CancelledQueues(self.store, app.conf, self.intake.exchange)
         self._live_workers = LiveWorkers(self.store)
         self._app, self._conf, self._client = app, app.conf, client
 
@@ -122,8 +119,7 @@ class RedisWire(ForwardingTransport):
 
     def purge_as_celery(self, queue: str) -> int:
         """Like `purge`, but the ETA tasks and retries that a Celery worker would hold stay."""
-        old = self.inner.purge_unprefixed(queue) if isinstance(self.inner, Draining) else 0
-        return old + purge_unheld(self.store, self.backlog, self._conf, queue)
+        return purge_unheld(self.store, self.backlog, self._conf, queue)
 
     def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
         with self._client.reading:

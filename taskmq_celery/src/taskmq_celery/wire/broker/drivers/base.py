@@ -259,9 +259,6 @@ class Driver(ABC):
         many live workers are known to hold messages."""
         return 0
 
-    def has_exchange(self, name: str) -> bool:
-        return False
-
     def risks(self) -> list[str]:
         """Warnings about the guarantees that do not hold on this broker. Workers log them at
         start."""

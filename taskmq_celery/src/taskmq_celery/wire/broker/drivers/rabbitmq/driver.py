@@ -8,7 +8,7 @@ import socket
 import time
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager, closing, suppress
+from contextlib import AbstractContextManager, suppress
 from functools import partial
 from typing import Any
 
@@ -333,13 +333,6 @@ class RabbitMQDriver(Driver):
         with suppress(NotFound), self.app.connection_for_write() as connection:
             return int(connection.default_channel.queue_purge(queue) or 0)
         return 0
-
-    def has_exchange(self, name: str) -> bool:
-        # An idle worker asks again and again, and must not hold a further connection for that.
-        with closing(self._reader), suppress(NotFound), self._reader.channel() as channel:
-            channel.exchange_declare(name, "direct", passive=True)
-            return True
-        return False
 
     def risks(self) -> list[str]:
         try:
