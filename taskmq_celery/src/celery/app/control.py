@@ -103,7 +103,7 @@ class Mailbox(pidbox.Mailbox):
         queue.exclusive = self.queue_exclusive
         queue.auto_delete = not self.queue_durable
         is_chosen = self._app.conf.value_set_for("control_queue_exclusive")
-        return queue if is_chosen else ListenerQueue(**queue.as_dict())
+        return queue if is_chosen else ListenerQueue(**queue.as_dict())  # type: ignore[no-untyped-call]  # kombu
 
     uses_pool = True
     """False to publish on the connection that it is bound to."""

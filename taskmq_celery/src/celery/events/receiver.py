@@ -83,7 +83,8 @@ class EventReceiver(ConsumerMixin):
                 "event_queue_durable"
             )
         is_chosen = queue_exclusive is not None or conf.value_set_for("event_queue_exclusive")
-        self.queue = (Queue if is_chosen else ListenerQueue)(
+        queue_class: Any = Queue if is_chosen else ListenerQueue
+        self.queue = queue_class(
             f"{self.queue_prefix}.{self.node_id}",
             exchange=self.exchange,
             routing_key=routing_key,

@@ -26,4 +26,4 @@ class ListenerQueue(Queue):
     ) -> Any:
         if not self.durable and refuses_transient_queues(channel or self.channel):
             self.exclusive = True
-        return super().queue_declare(nowait, passive, channel)
+        return super().queue_declare(nowait, passive, channel)  # type: ignore[no-untyped-call]  # kombu
