@@ -41,6 +41,7 @@ def test_a_worker_keeps_its_files_and_its_time_limit(launcher, method):
     assert not pid_file.exists()
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_a_time_limit_in_the_settings_comes_before_the_option_as_in_celery(launcher):
     app = 'compat.ConvertedApp(broker="sqlite:///jobs.db", backend="rpc://", task_time_limit=0.2)'
     program = PROGRAM.replace('App(Config(transport="sqlite:///jobs.db"))', app)

@@ -36,7 +36,7 @@ EXAMPLES = {
     "results.md": {"python": 1},
     "settings.md": {"sh": 1},
     "steps.md": {"python": 1},
-    "swap.md": {"diff": 1, "python": 1, "sh": 1},
+    "swap.md": {"text": 1, "python": 1, "sh": 1},
     "worker.md": {"sh": 1, "yaml": 1},
 }
 """The number of blocks that the tests below run. A new example needs a test, and an entry here."""
