@@ -30,6 +30,7 @@ class EagerContext(TaskContext):
 
     def __init__(self, task: Any, task_id: str) -> None:
         self.journal = self.transactions = None
+        self.is_interrupted = False
         self._job: EagerJob | None = None
         self._task, self._task_id, self._retries = task, task_id, 0
 

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 
 from msgspec.structs import replace
 
+from celery._state import get_current_task
 from taskmq import TaskContext
 from taskmq.context import active_context
 from taskmq.envelope import Envelope, Sealed
@@ -39,7 +40,8 @@ def check_steps(raised: BaseException | None = None) -> None:
     context = active_context.get()
     if context is None:
         return
-    if context.is_interrupted:
+    # An eager call may be part of the interrupted task's clean-up.
+    if context.is_interrupted and not ((task := get_current_task()) and task.request.is_eager):
         raise Killed(ReleaseInPlace("interrupted"))
     if context.journal is None:
         return
