@@ -133,6 +133,7 @@ def test_a_chord_after_an_unstarted_group_gets_the_original_error(t: Any, work: 
 
 
 @pytest.mark.filterwarnings(LEGACY)
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_every_task_of_a_body_that_is_a_group_has_its_callbacks_called(t: Any, work: Work) -> None:
     canvas = chord([t.fail.s()], group(t.total.s(), t.same.s()))
     canvas.link_error(t.tell.s())
@@ -314,6 +315,7 @@ def test_tasks_of_a_group_body_get_the_original_error(t: Any, work: Work) -> Non
 
 
 @pytest.mark.parametrize("shape", ["chord", "group"])
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_errbacks_are_called_for_a_chord_in_the_body(t: Any, work: Work, shape: str) -> None:
     inner = chord([t.total.s(), t.total.s()], t.total.s())
     body = inner if shape == "chord" else group(inner, t.total.s())

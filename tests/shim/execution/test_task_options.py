@@ -99,6 +99,7 @@ def test_limits_apply_to_calls_groups_and_chains(
     ]
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_the_first_call_by_name_gets_the_tasks_queue_like_later_ones(make_app):
     app = make_app()
     define(app, {"queue": "search"}, concurrency_limit=1)

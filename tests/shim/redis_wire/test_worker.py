@@ -155,6 +155,7 @@ def test_topic_and_broadcast_routing_reach_the_bound_queues(site):
 
 
 @pytest.mark.parametrize("store", ["redis", "sqlite"])
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_the_workers_definition_decides_for_calls_by_name(site, store):
     url = site.url if store == "redis" else site.program.url
     site.tasks("""

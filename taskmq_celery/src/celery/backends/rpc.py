@@ -70,7 +70,7 @@ class RPCBackend(NativeBackend):
         ) -> Any:
             if refuses_transient_queues(channel or self.channel):
                 self.durable = True
-            return super().queue_declare(nowait, passive, channel)
+            return super().queue_declare(nowait, passive, channel)  # type: ignore[no-untyped-call]  # kombu
 
     def __init__(
         self,

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import Iterable
+from contextlib import AbstractContextManager
 
 from taskmq.records import WorkerRecord
 from taskmq.transports.redis.inbound import InboundStore
@@ -17,10 +18,11 @@ MAX_AGE = 0.05
 
 class LiveWorkers:
     """Reads only the entries that have answered earlier questions, for as long as those suffice.
-    So the cost does not grow with the number of workers. Threads may share it."""
+    So the cost does not grow with the number of workers. Threads may share it. Each read is
+    made inside ``pool_limit``."""
 
-    def __init__(self, store: InboundStore) -> None:
-        self._store = store
+    def __init__(self, store: InboundStore, pool_limit: AbstractContextManager[None]) -> None:
+        self._store, self._pool_limit = store, pool_limit
         self._matched: list[WorkerRecord] = []
         self._all: list[WorkerRecord] | None = None
         self._expires_at = 0.0
@@ -28,12 +30,15 @@ class LiveWorkers:
     def can_run(self, task: str, queue: str) -> bool:
         """Whether a worker consumes the queue and has the task. Raises `TransportError`."""
         if time.monotonic() >= self._expires_at:
-            self._matched = _live(self._store.named_workers([each.id for each in self._matched]))
+            with self._pool_limit:
+                entries = self._store.named_workers([each.id for each in self._matched])
+            self._matched = _live(entries)
             self._all, self._expires_at = None, time.monotonic() + MAX_AGE
         if _find(self._matched, task, queue):
             return True
         if (workers := self._all) is None:
-            workers = self._all = _live(self._store.workers())
+            with self._pool_limit:
+                workers = self._all = _live(self._store.workers())
         if found := _find(workers, task, queue):
             self._matched = [*self._matched, found]
         return found is not None

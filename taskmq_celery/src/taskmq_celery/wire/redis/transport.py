@@ -81,7 +81,7 @@ class RedisWire(ForwardingTransport):
         self.result_writer = ResultWriter(self.store, options, recent_successes(app.conf))
         self.backlog = Backlog(app, self.store, self.inner, MessageReader(app, checks_bodies=False))
         self.cancelled = CancelledQueues(self.store, app.conf, self.intake.exchange)
-        self._live_workers = LiveWorkers(self.store)
+        self._live_workers = LiveWorkers(self.store, client.publishing)
         self._app, self._conf, self._client = app, app.conf, client
 
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
@@ -102,8 +102,7 @@ class RedisWire(ForwardingTransport):
 
     def has_worker(self, task: str, queue: str) -> bool:
         """Whether a live taskmq worker would run such a job. Raises `TransportError`."""
-        with self._client.publishing:
-            return self._live_workers.can_run(task, queue)
+        return self._live_workers.can_run(task, queue)
 
     def register(self, worker: WorkerRecord) -> None:
         self.cancelled.worker_id = worker.id
