@@ -151,12 +151,11 @@ class ConsumerStep(StartStopStep):
 
     def start(self, c: Any) -> None:
         channel = c.connection.channel()
+        if c.connection.transport.driver_type == "sqs":
+            channel.hub = None  # or kombu would poll on the hub as well
         self.consumers = self.get_consumers(channel)
         for consumer in self.consumers or ():
             consumer.consume()
-        drain = getattr(c, "drain", None)  # a custom consumer may drain its connection itself
-        if drain is not None:
-            drain()
 
     def stop(self, c: Any) -> None:
         self._close(c)
@@ -322,8 +321,11 @@ class Blueprint:
 
     def close(self, parent: Any) -> None:
         if self.on_close:
-            self.on_close()
-        self.send_all(parent, "close", "closing", reverse=False)
+            try:
+                self.on_close()
+            except Exception as error:  # the steps still have to stop
+                logger.exception("Error on closing %s: %r", self.alias, error)
+        self.send_all(parent, "close", "closing", reverse=False, propagate=False)
 
     def restart(
         self,

@@ -7,6 +7,8 @@ which names the version to install.
 
 from __future__ import annotations
 
+from collections.abc import Callable
+from functools import partial
 from importlib import import_module
 from typing import Any
 
@@ -32,6 +34,10 @@ def can_follow_failovers() -> bool:
         Channel=("_get_pool", "_put_fanout"),
         MultiChannelPoller=("_register_BRPOP", "_register_LISTEN", "_unregister", "_chan_to_sock"),
     )
+
+
+def can_choose_redis_client() -> bool:
+    return _supports("Using redis-py below 6.1", "redis", Channel=("_get_client",))
 
 
 def can_push_once() -> bool:
@@ -123,6 +129,11 @@ def require_channel_hooks(base: type) -> None:
 def deliver_callback(transport: Any) -> Any:
     """A virtual transport's function that passes a message to its queue's consumer."""
     return KOMBU.get(transport, "_deliver")
+
+
+def wrap_deliveries(transport: Any, call: Callable[..., object]) -> None:
+    """Make a virtual transport pass on each message through ``call(function, *args)``."""
+    transport._deliver = partial(call, KOMBU.get(type(transport), "_deliver"), transport)
 
 
 def consumed_queues(transport: Any) -> Any:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
@@ -25,7 +25,7 @@ from taskmq_celery.wire.mode import broker_of
 from taskmq_celery.wire.policy import at_most_once_tasks
 from taskmq_celery.wire.polling import check_interval, idle_interval, lease_settings
 
-from .engine import close_engine, engine_for, purge
+from .engine import close_engine, engine_for
 from .execution import run_job  # noqa: F401  # loaded before any fork, so that children share it
 
 if TYPE_CHECKING:
@@ -127,7 +127,7 @@ def _with_idle_intervals(conf: Any, timing: dict[str, float]) -> dict[str, float
 
 
 class EngineWorker:
-    """Runs the tasks of a Celery app. Nothing is opened before `run`.
+    """Runs the tasks of a Celery app. Nothing is opened before `start`.
 
     Raises what `engine_for` raises: `taskmq.ConfigError`, `taskmq.TransportError`.
     """
@@ -177,14 +177,31 @@ class EngineWorker:
             start_retries=plan.start_retries,
             scheduler=False,  # Celery has its own beat.
         )
+        self._stages: Iterator[WorkerReport | None] = iter(())
 
-    def run(self) -> WorkerReport:
-        """Work until stopped."""
+    def _run_in_stages(self) -> Iterator[WorkerReport | None]:
         try:
             with _quiet_engine():
-                return self._worker.run()
+                yield from self._worker._run_in_stages()
         finally:
             self.has_stopped = True
+
+    def start(self) -> None:
+        """Open the store and start the pool. No job is reserved before `work`."""
+        self._stages = self._run_in_stages()
+        next(self._stages)
+
+    def work(self) -> None:
+        """Run jobs until a shutdown is requested. Some may still be running afterwards."""
+        next(self._stages)
+
+    def finish(self, on_stopped: Callable[[WorkerReport], object]) -> None:
+        """Stop, wait for the running jobs as the shutdown allows, and raise the error that has
+        stopped the engine, if any. Does nothing unless the engine runs."""
+        self._worker.stop()
+        for report in self._stages:
+            if report is not None:
+                on_stopped(report)
 
     def close(self) -> None:
         """Close the store."""
@@ -194,10 +211,6 @@ class EngineWorker:
     def inspection(self) -> Inspection:
         """The worker's current state, for ``celery inspect``."""
         return Inspection(self.engine, self._worker, self._held_queues)
-
-    def purge(self) -> int:
-        """Delete the waiting jobs in the worker's queues and return their number."""
-        return purge(self._celery_app, list(self._worker.queues))
 
     def consume(self, queues: Sequence[str]) -> None:
         """Consume from these queues from now on. Thread-safe."""

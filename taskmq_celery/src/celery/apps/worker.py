@@ -13,6 +13,7 @@ from importlib import import_module
 from typing import Any
 
 from celery import signals
+from celery._bridge.engine import purge
 from celery._bridge.execution.coroutines import is_async_task
 from celery.app import trace
 from celery.concurrency.thread import PreforkSubstitute
@@ -63,8 +64,9 @@ class Worker(WorkController):
     def on_before_init(self, quiet: bool = False, **kwargs: Any) -> None:
         self.quiet = quiet
         trace.setup_worker_optimizations(self.app, self.hostname)
+        options = self._complete_options(kwargs)
         signals.celeryd_init.send(
-            sender=self.hostname, instance=self, conf=self.app.conf, options=kwargs
+            sender=self.hostname, instance=self, conf=self.app.conf, options=options
         )
         check_privileges(self.app.conf.accept_content)
 
@@ -83,14 +85,13 @@ class Worker(WorkController):
         )
         self.purge = purge
         self.no_color = no_color
-        signals.worker_init.send(sender=self)
-        # None leaves colour to the configuration.
-        self._custom_logging = self.setup_logging(colorize=False if no_color else None)
 
     def on_init_blueprint(self) -> None:
-        signals.celeryd_after_setup.send(sender=self.hostname, instance=self, conf=self.app.conf)
+        # None leaves colour to the configuration.
+        self._custom_logging = self.setup_logging(colorize=False if self.no_color else None)
 
     def on_start(self) -> None:
+        signals.celeryd_after_setup.send(sender=self.hostname, instance=self, conf=self.app.conf)
         if self.purge:
             self.purge_messages()
         if not self.quiet:
@@ -108,7 +109,7 @@ class Worker(WorkController):
         self.set_process_status("-active-")
         logger.info("%s ready.", self)
 
-    def on_close(self) -> None:
+    def on_shutdown_requested(self) -> None:
         shutdown_deadline.begin_shutdown()
         if self._engine is not None and not self.restart_wanted:
             watch_shutdown(self._engine, self._end_process)
@@ -160,12 +161,10 @@ class Worker(WorkController):
 
     def purge_messages(self) -> None:
         """Delete the waiting messages and print their number."""
-        if self._engine is not None:
-            count = self._engine.purge()
-            if count:
-                _print_line(
-                    f"purge: Erased {count} {pluralize(count, 'message')} from the queue.\n"
-                )
+        self._wait_for_broker()
+        count = purge(self.app, list(self.app.amqp.queues.consume_from))
+        if count:
+            _print_line(f"purge: Erased {count} {pluralize(count, 'message')} from the queue.\n")
 
     def emit_banner(self) -> None:
         """Print the startup banner, and the task list at level INFO or lower."""

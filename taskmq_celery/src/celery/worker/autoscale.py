@@ -25,6 +25,7 @@ from celery.utils.threads import bgThread
 
 from . import state
 from .components import Pool
+from .eventloop import EventLoop
 
 __all__ = ("Autoscaler", "WorkerComponent")
 
@@ -32,6 +33,7 @@ logger = get_logger(__name__)
 debug, info, error = logger.debug, logger.info, logger.error
 
 STOP_TIMEOUT = 5.0
+CHECK_INTERVAL = 1.0
 AUTOSCALE_KEEPALIVE = float(os.environ.get("AUTOSCALE_KEEPALIVE", 30))
 """Seconds to wait after the last peak in demand before shrinking the pool."""
 
@@ -43,6 +45,8 @@ class WorkerComponent(bootsteps.StartStopStep):
     conditional = True
     requires = (Pool,)
     is_started = False
+    """Whether the autoscaler's thread runs. With a hub it needs none."""
+    _check: Any = None
 
     def __init__(self, w: Any, **kwargs: Any) -> None:
         super().__init__(w, **kwargs)
@@ -59,18 +63,18 @@ class WorkerComponent(bootsteps.StartStopStep):
         callback = getattr(self.obj, "on_task_received", None)
         if callback is not None:
             parent.consumer.on_task_message.add(callback)
-        when_ready = getattr(type(parent), "when_ready", None)
-        return (
-            self._start_thread() if when_ready is None else when_ready(parent, self._start_thread)
-        )
-
-    def _start_thread(self) -> None:
-        """Start the thread. Called after the first children are forked, because forking with other
-        threads running is unsafe."""
-        self.is_started = True
         if isinstance(self.obj, Autoscaler) and self.obj.min_concurrency == 0:
             self.obj._last_scale_up = monotonic()  # the worker has started with one child
-        self.obj.start()
+        hub: Any = parent.hub
+        if isinstance(parent.hub, EventLoop):
+            self._check = hub.call_repeatedly(CHECK_INTERVAL, self.obj.maybe_scale)
+        else:
+            self.is_started = True
+            self.obj.start()
+
+    def close(self, parent: Any) -> None:
+        if self._check is not None:
+            self._check.cancel()
 
     def stop(self, parent: Any) -> Any:
         if self.is_started:
@@ -90,10 +94,10 @@ class WorkerComponent(bootsteps.StartStopStep):
 
 
 class Autoscaler(bgThread):
-    """Keeps ``pool`` between ``min_concurrency`` and ``max_concurrency`` slots, in a thread.
+    """Keeps ``pool`` between ``min_concurrency`` and ``max_concurrency`` slots.
 
     The pool shrinks only ``keepalive`` seconds after the last peak in demand. Subclasses override
-    `scale_up`, `scale_down`, `qty` or `body`.
+    `scale_up`, `scale_down` or `qty`. It runs on the hub, or in green pools as a thread of `body`.
     """
 
     def __init__(
@@ -116,11 +120,10 @@ class Autoscaler(bgThread):
         """Check the pool size, then sleep for a second."""
         with self.mutex:
             self.maybe_scale()
-        sleep(1.0)
+        sleep(CHECK_INTERVAL)
 
     def on_task_received(self, req: Any) -> None:
-        """Postpone shrinking if all slots are in demand. Runs in the consumer's thread, so it must
-        not block."""
+        """Postpone shrinking if all slots are in demand."""
         if self.qty >= self.processes:
             self._last_scale_up = monotonic()
 

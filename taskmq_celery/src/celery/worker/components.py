@@ -1,7 +1,7 @@
 """The worker's bootsteps. Custom steps can require them: ``celery.worker.components:Pool``.
 
-They create, start and stop the worker's components other than the engine: the timer, event loop,
-pool for direct calls, embedded beat, state file and consumer.
+They create, start and stop the timer, the event loop, the pool, embedded beat, the state file and
+the consumer.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Any
 from celery import bootsteps
 from celery.utils.log import get_logger
 
-from .eventloop import EventLoop
+from .eventloop import EventLoop, LoopTimer
 
 __all__ = ("Beat", "Consumer", "Hub", "Pool", "StateDB", "Timer")
 
@@ -19,10 +19,13 @@ logger = get_logger("celery.worker.components")
 
 
 class Timer(bootsteps.Step):
-    """Creates ``worker.timer``, which runs delayed and repeated calls. Its thread starts on first
-    use."""
+    """Creates ``worker.timer``, which runs delayed and repeated calls on the hub. Without a hub it
+    has a thread, which starts on first use."""
 
     def create(self, w: Any) -> None:
+        if w.use_eventloop is True:
+            w.timer = LoopTimer()
+            return
         w.timer = self.instantiate(
             w.timer_cls,
             max_interval=w.timer_precision,
@@ -39,40 +42,9 @@ class Timer(bootsteps.Step):
         logger.debug("Timer wake-up! Next ETA %s secs.", delay)
 
 
-class _DeferredStep(bootsteps.StartStopStep):
-    """A step that starts just before the worker takes its first job, and is stopped only if it
-    started."""
-
-    is_started = False
-
-    def start(self, w: Any) -> None:
-        w.when_ready(lambda: self._start(w))
-
-    def _start(self, w: Any) -> None:
-        self.is_started = True
-        self.begin(w)
-
-    def begin(self, w: Any) -> None:
-        self.obj.start()
-
-    def stop(self, w: Any) -> None:
-        if self.is_started:
-            self.end(w)
-
-    def end(self, w: Any) -> None:
-        self.obj.stop()
-
-    def terminate(self, w: Any) -> None:
-        self.stop(w)
-
-
-class Hub(_DeferredStep):
-    """Creates ``worker.hub``, an event loop in a separate thread for the application's use.
-
-    The engine needs no event loop. The hub exists if ``use_eventloop`` is set, or if a custom step
-    requires this one under the prefork pool, as in Celery. It starts after the first children are
-    forked, because forking with other threads running is unsafe.
-    """
+class Hub(bootsteps.StartStopStep):
+    """Creates ``worker.hub``, the event loop for the application's callbacks, except in green
+    pools. As in Celery, it turns only once the worker is ready."""
 
     requires = (Timer,)
 
@@ -81,23 +53,25 @@ class Hub(_DeferredStep):
         w.hub = None
 
     def include_if(self, w: Any) -> bool:
-        return bool(w.should_use_eventloop())
+        return bool(w.use_eventloop)
 
     def create(self, w: Any) -> Any:
-        w.hub = EventLoop()
+        w.hub = EventLoop(w.timer, w.app, w.hostname)
         return w.hub
 
-    def begin(self, w: Any) -> None:
-        w.register_with_event_loop(w.hub)
-        w.hub.start()
+    def start(self, parent: Any) -> None:
+        self.obj.open()
 
-    def end(self, w: Any) -> None:
-        w.hub.end()
+    def stop(self, parent: Any) -> None:
+        parent.stop_hub()
+
+    terminate = stop
 
 
 class Pool(bootsteps.StartStopStep):
-    """Creates ``worker.pool`` for the application's direct calls. Tasks run in an engine pool of
-    the same type and size."""
+    """Creates ``worker.pool`` for the application's direct calls, and starts the engine's pool of
+    the same type and size, which runs the tasks. Later steps start after the fork, and are stopped
+    before a warm shutdown waits for the running tasks."""
 
     requires = (Hub,)
 
@@ -130,16 +104,18 @@ class Pool(bootsteps.StartStopStep):
         super().start(parent)
         if parent.strategies.wanted:
             parent.pool.prepare_calls()
+        parent.start_engine()
 
     def close(self, w: Any) -> None:
         """Stop accepting calls."""
         w.close_pool()
 
     def stop(self, parent: Any) -> None:
+        parent.finish_engine()
         parent.stop_pool()
 
     def terminate(self, w: Any) -> None:
-        w.stop_pool()
+        self.stop(w)
 
     def info(self, w: Any) -> dict[str, Any]:
         return {"pool": {**w.pool.info, "processes": list(w.inspection.children())}}
@@ -151,12 +127,13 @@ class Pool(bootsteps.StartStopStep):
             register(hub)
 
 
-class Beat(_DeferredStep):
+class Beat(bootsteps.StartStopStep):
     """Creates ``worker.beat``, the embedded scheduler (``-B``). It runs in a thread, so it cannot
-    outlive the worker."""
+    outlive the worker, and starts after the fork."""
 
     label = "Beat"
     conditional = True
+    requires = (Pool,)
 
     def __init__(self, w: Any, beat: bool = False, **kwargs: Any) -> None:
         super().__init__(w, **kwargs)
@@ -204,9 +181,6 @@ class Consumer(bootsteps.StartStopStep):
             worker_options=w.options,
             disable_rate_limits=w.disable_rate_limits,
             prefetch_multiplier=w.prefetch_multiplier,
+            initial_prefetch_count=w.max_concurrency * w.prefetch_multiplier,
         )
         return w.consumer
-
-    def start(self, parent: Any) -> None:
-        """Start the consumer once the engine has opened the store."""
-        parent.when_ready(self.obj.start)

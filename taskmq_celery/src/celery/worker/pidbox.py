@@ -4,9 +4,13 @@ from __future__ import annotations
 
 import threading
 import time
+from collections.abc import Callable
 from contextlib import suppress
+from contextvars import copy_context
+from functools import partial
 from typing import Any
 
+from celery._bridge.supervision import SupervisedThread
 from celery.utils.collections import AttributeDict
 from celery.utils.log import get_logger
 from celery.utils.shutdown_requests import shutdown_on_exit
@@ -15,7 +19,8 @@ from taskmq_celery.wire.kombu_sockets import SubscriptionCheck, is_py_amqp, sock
 from taskmq_celery.wire.mode import broker_of
 from taskmq_celery.wire.reconnecting import connect_unless
 
-from .control import Panel
+from .control import Panel, ping
+from .eventloop import EventLoop
 from .health import stall_of
 from .reconnecting import RetryLogger, one_line
 
@@ -36,7 +41,8 @@ AMQP_TIMEOUT = 30.0
 
 
 class Pidbox:
-    """Serves one worker from a separate thread, so it replies while tasks run, in any pool.
+    """Receives one worker's commands in a separate thread, so it replies while tasks run, in any
+    pool. The commands themselves run on the hub.
 
     It reconnects after an outage, and logs it unless the task consumer does. An exception from a
     command becomes the reply.
@@ -62,9 +68,7 @@ class Pidbox:
 
     def start(self, c: Any) -> None:
         """Start the thread, and wait up to `START_TIMEOUT` for it to listen."""
-        self._thread = threading.Thread(
-            target=self.loop, args=(c,), name="celery-pidbox", daemon=True
-        )
+        self._thread = SupervisedThread(copy_context().run, "celery-pidbox", (self.loop, c))
         self._thread.start()
         self._listening.wait(START_TIMEOUT)
 
@@ -181,6 +185,7 @@ class Pidbox:
             handlers=Panel.data,
             channel=channel,
         )
+        self.node.handle = partial(self._handle, self.node.handle)
         self.node.listen(channel, callback=self.on_message)
         try:
             if subscribes:  # kombu subscribes in the first call, and Redis keeps no commands
@@ -194,6 +199,12 @@ class Pidbox:
                 source.drain_events(timeout=POLL_INTERVAL)
             except TimeoutError:
                 continue
+
+    def _handle(self, handle: Callable[..., Any], method: str, arguments: Any = None) -> Any:
+        hub, call = self.consumer.hub, partial(handle, method, arguments)
+        if isinstance(hub, EventLoop) and Panel.data.get(method) is not ping:
+            return hub.run(call)
+        return call()
 
     def on_message(self, body: Any, message: Any) -> None:
         """Run a command, unless the pidbox is stopped."""

@@ -2,12 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Any
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
 
+from celery.exceptions import WorkerShutdown
 from celery.platforms import EX_FAILURE
 from celery.utils.log import get_logger
+from taskmq_celery.configuration.broker_urls import carries_control
+from taskmq_celery.wire.mode import awaits_lua_probe, broker_of
+from taskmq_celery.wire.scripting import detect
 
-__all__ = ("NO_RETRY", "RetryLogger", "stop_if_out_of_retries")
+if TYPE_CHECKING:
+    from celery.app.base import Celery
+
+__all__ = ("NO_RETRY", "RetryLogger", "stop_if_out_of_retries", "wait_for_broker")
 
 logger = get_logger("celery.worker.consumer.consumer")
 
@@ -37,6 +46,38 @@ class RetryLogger:
             tries = f"{self.count}/{self.max_retries}" if self.max_retries else self.count
             next_step = RETRY_IN.format(interval, tries)
         logger.error(CANNOT_CONNECT, self.connection.as_uri(), one_line(error), next_step)
+
+
+def wait_for_broker(app: Celery, between_tries: Callable[[], object]) -> None:
+    """Return when the broker answers at a worker's start. Raises `WorkerShutdown` if it does not
+    and ``broker_connection_retry_on_startup`` forbids retries."""
+    _connect_once(app, between_tries)
+    while awaits_lua_probe(app.conf) and detect(app, now=True) == "unknown":
+        logger.warning("Redis has not said whether it runs Lua scripts; asking again")
+        time.sleep(1)
+        between_tries()
+        _connect_once(app, between_tries)
+
+
+def _connect_once(app: Celery, between_tries: Callable[[], object]) -> None:
+    conf = app.conf
+    retry = conf.broker_connection_retry_on_startup
+    name = "broker_connection_retry_on_startup"
+    if retry is None:
+        retry, name = conf.broker_connection_retry, "broker_connection_retry"
+    if retry and broker_of(conf).needs_connection_retries:
+        max_retries = conf.broker_connection_max_retries
+        with app.connection_for_read() as connection:
+            tries = RetryLogger(connection, max_retries)
+            connection.ensure_connection(tries, max_retries, callback=between_tries)
+    if retry or not carries_control(conf.broker_read_url):
+        return
+    with app.connection_for_read() as connection:
+        try:
+            connection.connect()
+        except connection.recoverable_connection_errors as error:
+            logger.critical(NO_RETRY, connection.as_uri(), error, name)
+            raise WorkerShutdown(EX_FAILURE) from error
 
 
 def stop_if_out_of_retries(consumer: Any, error: Exception, seconds: float) -> None:

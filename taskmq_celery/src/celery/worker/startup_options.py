@@ -7,8 +7,6 @@ import threading
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from kombu.utils.imports import symbol_by_name
-
 from _taskmq_releases import Choice, follows_5_6
 from celery import concurrency
 from celery._bridge.worker import MOST_HELD, WorkerPlan, lacks_patches
@@ -30,8 +28,13 @@ cannot exceed 49 days."""
 UNLIMITED = 100_000
 """The limit on messages held by custom strategies when prefetch is unlimited."""
 
-HUB_STEP_NAMES = {"celery.worker.components:Hub", "celery.worker.components.Hub"}
-"""The names under which a step can require `WorkController.hub`."""
+OPTION_SETTINGS = {
+    "concurrency": "worker_concurrency",
+    "prefetch_multiplier": "worker_prefetch_multiplier",
+    "schedule_filename": "beat_schedule_filename",
+    "statedb": "worker_state_db",
+}
+"""The options that Celery's command line fills in from the settings."""
 
 UNKNOWN_QUEUE = """Trying to select queue subset of {0!r}, but queue {1} isn't defined in the \
 `task_queues` setting. If you want to automatically declare unknown queues you can enable the \
@@ -88,13 +91,8 @@ class StartupOptions:
         self.loglevel = mlevel(loglevel)
         self.logfile = logfile
         self.task_events: bool = either("worker_send_task_events", task_events)
-        self.pool_cls = _pool(either("worker_pool", pool, pool_cls))
-        self.unpatched_pool = None
-        if lacks_patches(self.pool_cls.engine_pool):
-            self.unpatched_pool, self.pool_cls = self.pool_cls.name, _pool("threads")
-        if self.pool_cls.engine_pool == "processes" and not hasattr(os, "fork"):
-            self.pool_cls = PreforkSubstitute
-        self.interrupts_tasks = self.pool_cls.engine_pool not in ("solo", "threads")
+        self.unpatched_pool: str | None = None
+        self._use_pool(either("worker_pool", pool, pool_cls))
         self.pool_putlocks = bool(either("worker_pool_putlocks", pool_putlocks))
         start_method = _kw.get("pool_start_method")
         self.pool_start_method = _start_method(either("worker_pool_start_method", start_method))
@@ -127,31 +125,37 @@ class StartupOptions:
         self.time_limit = either("task_time_limit", time_limit, task_time_limit)
         self.soft_time_limit = either("task_soft_time_limit", soft_time_limit, task_soft_time_limit)
         self.scheduler = either("beat_scheduler", scheduler, scheduler_cls)
-        self.schedule_filename = schedule_filename
+        self.schedule_filename = either("beat_schedule_filename", schedule_filename)
         self.max_tasks_per_child = either("worker_max_tasks_per_child", max_tasks_per_child)
         self.max_memory_per_child = either("worker_max_memory_per_child", max_memory_per_child)
-        if prefetch_multiplier is None and self.app.conf.value_set_for(
+        self.prefetch_multiplier = int(
+            either("worker_prefetch_multiplier", prefetch_multiplier) or 0
+        )
+        is_chosen = prefetch_multiplier is not None or self.app.conf.value_set_for(
             "worker_prefetch_multiplier"
-        ):
-            prefetch_multiplier = int(self.app.conf.worker_prefetch_multiplier or 0)
-        self.prefetch_multiplier = prefetch_multiplier
+        )
+        self._default_multiplier = None if is_chosen else self.prefetch_multiplier
         self.disable_rate_limits = bool(either("worker_disable_rate_limits", disable_rate_limits))
         self.worker_lost_wait = either("worker_lost_wait", worker_lost_wait)
 
+    def _use_pool(self, setting: Any) -> None:
+        self.pool_cls = _pool(setting)
+        if lacks_patches(self.pool_cls.engine_pool):
+            self.unpatched_pool, self.pool_cls = self.pool_cls.name, _pool("threads")
+        if self.pool_cls.engine_pool == "processes" and not hasattr(os, "fork"):
+            self.pool_cls = PreforkSubstitute
+        self.interrupts_tasks = self.pool_cls.engine_pool not in ("solo", "threads")
+
+    def _complete_options(self, options: Mapping[str, Any]) -> dict[str, Any]:
+        """The options as signals and steps see them, with the pool's class and the settings."""
+        either = self.app.either
+        pool = _pool(either("worker_pool", options.get("pool"), options.get("pool_cls")))
+        filled = {name: either(key, options.get(name)) for name, key in OPTION_SETTINGS.items()}
+        return {**options, **filled, "pool": pool}
+
     def should_use_eventloop(self) -> bool:
-        """Whether to create `hub`. Unless ``use_eventloop`` is set, it is created if a custom step
-        requires it under the prefork pool, as in Celery."""
-        if self.use_eventloop is not None:
-            return self.use_eventloop
-        if self.pool_cls.engine_pool != "processes":
-            return False
-        steps = map(_required, self.app.steps["worker"])
-        needed = {
-            str(getattr(name_or_step, "name", name_or_step))
-            for required in steps
-            for name_or_step in required
-        }
-        return bool(needed & HUB_STEP_NAMES)
+        """Whether to create `hub`: with every pool but the green ones."""
+        return not self.pool_cls.is_green
 
     def setup_queues(self, include: Sequence[str], exclude: Sequence[str] | None = None) -> None:
         """Select the queues to consume: ``include`` or all configured ones, minus ``exclude``.
@@ -165,15 +169,15 @@ class StartupOptions:
         except KeyError as error:
             name = error.args[0] if error.args else ""
             raise ImproperlyConfigured(UNKNOWN_QUEUE.format(list(include), name)) from None
-        if exclude and not include:
-            if follows_5_6(self.app.conf, Choice.ADDED_QUEUES):
-                queues.select(list(queues))
+        if exclude and not include and follows_5_6(self.app.conf, Choice.ADDED_QUEUES):
+            queues.select(list(queues))
         queues.deselect(list(exclude or ()))
         if self.app.conf.worker_direct:
             queues.select_add(worker_direct(self.hostname))
 
     def setup_includes(self, includes: Sequence[str]) -> None:
         """Import additional task modules."""
+        self.include = includes
         if includes:
             conf = self.app.conf
             conf[conf.spelling_of("include")] = (*conf.include, *includes)
@@ -206,9 +210,14 @@ class StartupOptions:
             return int(conf.broker_connection_max_retries or 0) or None
         return 0
 
+    def chosen_multiplier(self) -> int | None:
+        """`prefetch_multiplier`, unless it is only the default, which leaves prefetch adaptive."""
+        multiplier = self.prefetch_multiplier
+        return None if multiplier == self._default_multiplier else multiplier
+
     def tasks_per_slot(self) -> int | None:
         """The configured prefetch limit for each slot; ``None`` or 0 if prefetch is adaptive."""
-        return 1 if self.app.conf.worker_disable_prefetch else self.prefetch_multiplier
+        return 1 if self.app.conf.worker_disable_prefetch else self.chosen_multiplier()
 
     def max_held(self) -> int:
         """The maximum number of tasks that the worker holds, including running ones."""
@@ -217,7 +226,7 @@ class StartupOptions:
     def _strategy_limit(self, slots: int) -> int:
         """The maximum number of messages that custom strategies hold. With an explicit prefetch
         multiplier it equals Celery's prefetch count."""
-        if self.prefetch_multiplier is None:
+        if self.chosen_multiplier() is None:
             return MOST_HELD
         return self.prefetch_multiplier * slots or UNLIMITED
 
@@ -250,8 +259,3 @@ def _start_method(setting: Any) -> str:
             f"worker_pool_start_method must be 'fork' or 'spawn', not {setting!r}"
         )
     return setting or "fork"
-
-
-def _required(step: Any) -> Sequence[Any]:
-    needed = getattr(symbol_by_name(step), "requires", ())
-    return (needed,) if isinstance(needed, str) else tuple(needed)

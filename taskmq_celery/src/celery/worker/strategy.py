@@ -134,8 +134,9 @@ def announce(consumer: Any, jobs: Sequence[Any]) -> None:
 def announce_rejected(consumer: Any, message: BrokerMessage, error: Exception) -> None:
     """Send ``task_rejected`` for a broker message that is not a valid task."""
     fields = {name: value for name, value in message._asdict().items() if name != "is_plain"}
+    details = {"sender": consumer, "message": KombuMessage(**fields), "exc": error}
     with shutdown_on_exit():
-        signals.task_rejected.send(sender=consumer, message=KombuMessage(**fields), exc=error)
+        consumer.call_soon(signals.task_rejected.send, **details)
 
 
 def is_revoked(consumer: Any, job: Any) -> bool:

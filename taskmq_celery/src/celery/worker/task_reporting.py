@@ -7,9 +7,9 @@ import logging
 import pickle
 from collections.abc import Callable
 from contextlib import suppress
-from functools import partial
+from functools import partial, wraps
 from signal import Signals
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec
 
 from celery import signals, states
 from celery._bridge.control.revocation import claim_unannounced, revokes_by_result
@@ -32,6 +32,7 @@ from celery.platforms import EX_FAILURE
 from celery.utils.shutdown_requests import request_shutdown
 
 from .custom_requests import call_hook, pickleable_info, running_request, take_request
+from .eventloop import on_hub
 from .events import EVENT, RESULT_KEY
 from .strategy import revoked_requests
 
@@ -59,6 +60,20 @@ LOST = "lost"
 ENDED = "ended"
 """The message of a child that died in a hook after its task. Other messages name a request hook."""
 
+P = ParamSpec("P")
+
+
+def _on_hub(
+    report: Callable[Concatenate[Any, Any, str, P], None],
+) -> Callable[Concatenate[Any, Any, str, P], None]:
+    """Run a report on the hub, since it calls request hooks, receivers or error callbacks."""
+
+    @wraps(report)
+    def run(task: Any, job: Any, hostname: str, /, *args: P.args, **kwargs: P.kwargs) -> None:
+        on_hub(task.app, hostname, partial(report, task, job, hostname, *args, **kwargs))
+
+    return run
+
 
 def receive_report(app: Celery, job: Any, hostname: str, message: bytes) -> None:
     """In the worker: act on a message from the child that runs this job."""
@@ -76,7 +91,7 @@ def receive_report(app: Celery, job: Any, hostname: str, message: bytes) -> None
     elif kind == ENDED:
         report_end(task, job, hostname, args[0], is_announced=args[1])
     else:
-        call_hook(task, job, hostname, kind, *args)
+        on_hub(app, hostname, partial(call_hook, task, job, hostname, kind, *args))
 
 
 def end_message(traced: Any) -> bytes:
@@ -90,6 +105,7 @@ def end_message(traced: Any) -> bytes:
     return pickle.dumps((ENDED, (end, is_announced)))
 
 
+@_on_hub
 def report_end(
     task: Any,
     job: Any,
@@ -113,6 +129,7 @@ def stop_for_exit(error: SystemExit, pool: str) -> bool:
     return pool == "solo" and request_shutdown(SystemExit(EX_FAILURE))
 
 
+@_on_hub
 def report_hard_limit(task: Any, job: Any, hostname: str, seconds: float) -> None:
     """Report a task that was killed at its time limit."""
     request = _reporting_request(task, job, hostname)
@@ -121,6 +138,7 @@ def report_hard_limit(task: Any, job: Any, hostname: str, seconds: float) -> Non
     _call_on_failure(request, TimeLimitExceeded(limit))
 
 
+@_on_hub
 def report_soft_limit(task: Any, job: Any, hostname: str, seconds: float) -> None:
     """Report a task that was interrupted at its soft time limit."""
     request = running_request(task, job, hostname)
@@ -134,6 +152,7 @@ def _call_on_failure(request: Any, error: Exception) -> None:
     _guarded(request, lambda: request.on_failure(exception_info(error)))
 
 
+@_on_hub
 def report_lost(task: Any, job: Any, hostname: str, error: Exception) -> None:
     """Report a task whose process died, and that will not run again."""
     if job.send_to_worker is not None:
@@ -143,6 +162,7 @@ def report_lost(task: Any, job: Any, hostname: str, error: Exception) -> None:
     _guarded(request, lambda: request.on_failure(exception_info(error)))
 
 
+@_on_hub
 def report_revoked(task: Any, job: Any, hostname: str, signum: int | None) -> None:
     """Report a running task that was terminated with ``signum``, or else has expired."""
     error = TaskRevokedError("terminated" if signum else "expired")

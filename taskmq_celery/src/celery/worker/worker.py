@@ -5,7 +5,8 @@ from __future__ import annotations
 import datetime
 import os
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Literal
 
@@ -17,6 +18,7 @@ from celery._bridge.app.cluster_discovery import discover_clusters
 from celery._bridge.bounded_waits import call_or_abandon
 from celery._bridge.control.inspection import Inspection
 from celery._bridge.execution import worker_hook
+from celery._bridge.supervision import PartFailed, supervising
 from celery._bridge.worker import EngineWorker, WorkerReport, start_method_of_billiard
 from celery.concurrency.custom import pool_caller
 from celery.exceptions import TaskRevokedError, WorkerShutdown, WorkerTerminate
@@ -25,17 +27,16 @@ from celery.utils.log import get_logger
 from celery.utils.nodenames import default_nodename, node_format
 from celery.utils.shutdown_requests import listening
 from celery.utils.text import str_to_list
-from taskmq_celery.configuration.broker_urls import carries_control
 from taskmq_celery.configuration.worker_rates import worker_rate
-from taskmq_celery.wire.mode import awaits_lua_probe, broker_of
+from taskmq_celery.wire.mode import broker_of
 from taskmq_celery.wire.queue_names import NO_QUEUE
-from taskmq_celery.wire.scripting import detect
 
 from . import state
 from .children import Children
 from .consumer import Consumer
+from .eventloop import PATIENCE
 from .events import WorkerEvents
-from .reconnecting import NO_RETRY, RetryLogger
+from .reconnecting import wait_for_broker
 from .startup_options import StartupOptions
 from .strategies import Strategies
 from .strategy import active_request, announce_rejected, request_of
@@ -48,7 +49,6 @@ __all__ = ("WorkController",)
 
 logger = get_logger("celery.worker")
 
-TIMER_TIMEOUT = 10.0
 POLL_INTERVAL = 0.5
 """Seconds to cache the count of waiting jobs, and between checks during a soft shutdown."""
 
@@ -75,10 +75,11 @@ class WorkController(StartupOptions):
     pidlock: Pidfile | None = None
     pool: Any = None
     hub: Any = None
-    """An event loop, if there is one: see `celery.worker.components.Hub`."""
+    """The event loop for the application's callbacks; ``None`` in green pools."""
     consumer: Consumer | None = None
     timer: Any
-    """Runs delayed calls. Its thread starts on first use."""
+    """Runs delayed calls."""
+    blueprint: Any = None
     exitcode: int | None = None
     state_name = "INIT"
     persistence: Any = None
@@ -97,13 +98,13 @@ class WorkController(StartupOptions):
         self._stopping = self._terminated = False
         self._pool_closed = self._pool_stopped = False
         self._backlog, self._backlog_expires_at = 0, 0.0
-        self._when_ready: list[Callable[[], Any]] = []
+        self._awaits_broker = False
+        self._engine_error: BaseException | None = None
         self.steps: list[Any] = []
         self.app.loader.init_worker()
         self.on_before_init(**kwargs)
         self.setup_defaults(**kwargs)
         self.on_after_init(**kwargs)
-        discover_clusters(self.app)
         self.setup_instance(**self.prepare_args(**kwargs))
 
     # -- for subclasses ----------------------------------------------------------------------
@@ -120,16 +121,20 @@ class WorkController(StartupOptions):
         return kwargs
 
     def on_init_blueprint(self) -> None:
-        """Called after the queues are selected."""
+        """Called after ``worker_init``, before the steps are created."""
 
     def on_start(self) -> None:
-        """Called before the engine starts."""
+        """Called before the first step starts."""
 
     def on_consumer_ready(self, consumer: Consumer) -> None:
         """Called just before the worker takes its first job."""
 
+    def on_shutdown_requested(self) -> None:
+        """Called at the first request to stop, possibly in a signal handler."""
+
     def on_close(self) -> None:
-        """Called when a shutdown is requested."""
+        """Called before the steps are closed."""
+        self.app.loader.shutdown_worker()
 
     def on_engine_stopped(self, report: WorkerReport) -> None:
         """Called with the engine's report when the engine has stopped."""
@@ -155,21 +160,35 @@ class WorkController(StartupOptions):
         created.
         """
         self.pidfile = pidfile
-        self.use_eventloop = use_eventloop
+        self.options = self._complete_options(kwargs)
         self.ready_callback = self._with_ready_signal(ready_callback or self.on_consumer_ready)
         self.setup_queues(str_to_list(queues or ()), str_to_list(exclude_queues or ()))
         self.setup_includes(str_to_list(include or ()))
+        self.use_eventloop = bool(
+            self.should_use_eventloop() if use_eventloop is None else use_eventloop
+        )
+        pool_cls = self.pool_cls
+        signals.worker_init.send(sender=self)
+        if self.pool_cls is not pool_cls:
+            self._use_pool(self.pool_cls)
+        discover_clusters(self.app)
         self.on_init_blueprint()
         self.children = Children(self)
         self.events = WorkerEvents(self)
-        self.blueprint = self.Blueprint(steps=self.app.steps["worker"])
-        self.blueprint.apply(self, **kwargs)
+        self.blueprint = self.Blueprint(
+            steps=self.app.steps["worker"], on_start=self._before_steps, on_close=self.on_close
+        )
+        self.blueprint.apply(self, **self.options)
         self.strategies = Strategies(self.consumer)
 
     def _with_ready_signal(self, callback: Callable[[Any], Any]) -> Callable[[Any], None]:
         def ready(consumer: Any) -> None:
+            if self.hub is not None:
+                self.register_with_event_loop(self.hub)
+                consumer.register_with_event_loop(self.hub)
             signals.worker_ready.send(sender=consumer)
             callback(consumer)
+            announce_unheld(self.app, self.hostname)
 
         return ready
 
@@ -178,8 +197,6 @@ class WorkController(StartupOptions):
         self.blueprint.send_all(
             self, "register_with_event_loop", "hub.register", args=(hub,), reverse=False
         )
-        if self.consumer is not None:
-            self.consumer.register_with_event_loop(hub)
 
     def waiting(self) -> int:
         """The number of tasks that need a slot. Cached, because the autoscaler asks for every
@@ -240,7 +257,7 @@ class WorkController(StartupOptions):
         if self.pidfile:
             self.pidlock = create_pidlock(node_format(self.pidfile, self.hostname))
         try:
-            with listening(self._stop_for):
+            with listening(self._stop_for), supervising(self._stop_for_failure):
                 self._run()
         except SystemExit as error:
             self.exitcode = _exit_code(error)
@@ -261,34 +278,20 @@ class WorkController(StartupOptions):
         else:
             self.stop(exitcode=_exit_code(error))
 
-    def _check_broker(self) -> None:
-        """Raise `WorkerShutdown` if the broker is unreachable and
-        ``broker_connection_retry_on_startup`` forbids retries."""
-        conf = self.app.conf
-        retry = conf.broker_connection_retry_on_startup
-        name = "broker_connection_retry_on_startup"
-        if retry is None:
-            retry, name = conf.broker_connection_retry, "broker_connection_retry"
-        if retry and broker_of(conf).needs_connection_retries:
-            max_retries = conf.broker_connection_max_retries
-            with self.app.connection_for_read() as connection:
-                connection.ensure_connection(
-                    RetryLogger(connection, max_retries),
-                    max_retries,
-                    callback=self._raise_if_stopping,
-                )
-        if retry or not carries_control(conf.broker_read_url):
-            return
-        with self.app.connection_for_read() as connection:
-            try:
-                connection.connect()
-            except connection.recoverable_connection_errors as error:
-                logger.critical(NO_RETRY, connection.as_uri(), error, name)
-                raise WorkerShutdown(EX_FAILURE) from error
+    def _stop_for_failure(self, failure: PartFailed) -> None:
+        self.stop(exitcode=EX_FAILURE)
+
+    def _wait_for_broker(self) -> None:
+        self._awaits_broker = True
+        try:
+            self._raise_if_stopping()
+            wait_for_broker(self.app, self._raise_if_stopping)
+        finally:
+            self._awaits_broker = False
 
     def _raise_if_stopping(self) -> None:
         if self._stopping:
-            raise WorkerShutdown(EX_OK)
+            raise WorkerShutdown(self.exitcode or EX_OK)
 
     def _choose_start_method(self) -> Literal["fork", "spawn"]:
         """Called when the children start, because signals and steps may still configure billiard.
@@ -302,46 +305,23 @@ class WorkController(StartupOptions):
         return "spawn"
 
     def _run(self) -> None:
-        self._check_broker()
-        while awaits_lua_probe(self.app.conf) and detect(self.app, now=True) == "unknown":
-            logger.warning("Redis has not said whether it runs Lua scripts; asking again")
-            time.sleep(1)
-            self._raise_if_stopping()
-            self._check_broker()
-        self._engine_hook = worker_hook.ControllerHook(self, self._plan())
-        self._engine = self._engine_hook.engine_worker
-        front_end = self._engine.engine._front_end
-        front_end.child_factory = self.children.factory
-        front_end.default_start_method = self._choose_start_method
-        front_end.kills_jobs_without_lease = bool(
-            self.app.conf.worker_cancel_long_running_tasks_on_connection_loss
-        )
-        front_end.child_start_timeout = float(self.app.conf.worker_proc_alive_timeout or 0)
-        self.app._on_rejected = partial(announce_rejected, self.consumer)
-        self.app._is_green_worker = self.pool_cls.is_green
-        self.app._pool_callers[self.hostname] = pool_caller(self.pool)
-        self.on_start()
-        self.state_name = "running"
-        self.events.prepare()
         try:
-            # A signal may have arrived before the engine was created.
-            if self._start_steps() and not self._stopping:
-                self.on_engine_stopped(self._engine.run())
+            if self._start_steps() and self._engine is not None and not self._stopping:
+                if self.hub is not None:
+                    self.hub.start()
+                self._engine.work()
+        except PartFailed:
+            self.exitcode = EX_FAILURE  # the failure is logged
         finally:
-            self.blueprint.stop(self, terminate=self._terminated)
-            self._stop_timer()
-            if self.persistence is not None:
-                self.persistence.save()
-            if self.consumer is not None:
-                self.consumer.shutdown()
-            if self.pool_cls.own_process:
-                signals.worker_process_shutdown.send(
-                    sender=None, pid=os.getpid(), exitcode=self.exitcode or EX_OK
-                )
-            state.active_requests.engine_view = state.reserved_requests.engine_view = list
-            self.app._on_rejected = None
-            self.children.close()
-            self.on_end()
+            self._stop_steps()
+        if self._engine_error is not None:
+            raise self._engine_error
+
+    def _before_steps(self) -> None:
+        with self._keeping_error():
+            self.on_start()
+        self.state_name = "closing" if self._stopping else "running"
+        self.events.prepare()
 
     def _start_steps(self) -> bool:
         """Start the steps. On an error or Ctrl-C, stop the worker and return False."""
@@ -350,11 +330,79 @@ class WorkController(StartupOptions):
         except KeyboardInterrupt:
             self.stop(exitcode=EX_FAILURE)
         except Exception as error:
-            logger.critical("Unrecoverable error: %r", error, exc_info=True)
+            if error is not self._engine_error:
+                logger.critical("Unrecoverable error: %r", error, exc_info=True)
             self.stop(exitcode=EX_FAILURE)
         else:
             return True
         return False
+
+    @contextmanager
+    def _keeping_error(self) -> Iterator[None]:
+        """Let `start` raise an error of the block. A blueprint would only log it, and the command
+        line has an exit code for each of the engine's errors."""
+        try:
+            yield
+        except Exception as error:
+            self._engine_error = self._engine_error or error
+            raise
+
+    def start_engine(self) -> None:
+        """Connect to the broker, and start the pool that runs the tasks. Prefork forks here."""
+        with self._keeping_error():
+            self._wait_for_broker()
+            self._engine_hook = worker_hook.ControllerHook(self, self._plan())
+            engine = self._engine_hook.engine_worker
+            self._configure(engine)
+            self._engine = engine
+            self._raise_if_stopping()  # a request before the last line has not reached the engine
+            engine.start()
+        state.active_requests.engine_view = self._active_requests
+        state.reserved_requests.engine_view = self._reserved_requests
+        self.limit_times()
+
+    def _configure(self, engine: EngineWorker) -> None:
+        front_end, conf = engine.engine._front_end, self.app.conf
+        front_end.child_factory = self.children.factory
+        front_end.default_start_method = self._choose_start_method
+        front_end.kills_jobs_without_lease = bool(
+            conf.worker_cancel_long_running_tasks_on_connection_loss
+        )
+        front_end.child_start_timeout = float(conf.worker_proc_alive_timeout or 0)
+        self.app._on_rejected = partial(announce_rejected, self.consumer)
+        self.app._is_green_worker = self.pool_cls.is_green
+        self.app._pool_callers[self.hostname] = pool_caller(self.pool)
+
+    def finish_engine(self) -> None:
+        """Wait for the running tasks as the shutdown allows, and stop the engine's pool."""
+        if self._engine is None:
+            return
+        try:
+            self._engine.finish(self.on_engine_stopped)
+        except PartFailed:
+            self.exitcode = EX_FAILURE
+        except Exception as error:  # `start` raises it, after the other steps have stopped
+            self._engine_error = self._engine_error or error
+
+    def _stop_steps(self) -> None:
+        self._begin_shutdown(None)
+        if self._terminated:  # as in Celery, the tasks end before the steps are terminated
+            self.finish_engine()
+        self.blueprint.stop(self, terminate=self._terminated)
+        if self.hub is None:
+            self._stop_timer()
+        if self.persistence is not None:
+            self.persistence.save()
+        if self.consumer is not None:
+            self.consumer.shutdown()
+        if self.pool_cls.own_process:
+            signals.worker_process_shutdown.send(
+                sender=None, pid=os.getpid(), exitcode=self.exitcode or EX_OK
+            )
+        state.active_requests.engine_view = state.reserved_requests.engine_view = list
+        self.app._on_rejected = None
+        self.children.close()
+        self.on_end()
 
     def close_pool(self) -> None:
         """Stop the pool from accepting direct calls."""
@@ -377,10 +425,21 @@ class WorkController(StartupOptions):
             logger.exception("Cannot shut down pool %s", type(self.pool).__name__)
 
     def _stop_timer(self) -> None:
-        if self.pool_cls.engine_pool == "solo" and self.strategies.wanted:
-            self.timer.stop()  # its thread may be running a strategy's task
+        """Stop the timer, and wait for its running callback: without a limit if that may be a
+        strategy's task."""
+        runs_tasks = self.pool_cls.engine_pool == "solo" and self.strategies.wanted
+        if self.hub is not None:
+            self.timer.stop()
+            self.hub.wait_for_callback(None if runs_tasks else PATIENCE)
+        elif runs_tasks:
+            self.timer.stop()
         else:
-            call_or_abandon(self.timer.stop, TIMER_TIMEOUT, "stopping the worker's timer")
+            call_or_abandon(self.timer.stop, PATIENCE, "stopping the worker's timer")
+
+    def stop_hub(self) -> None:
+        """Stop the timer and the event loop."""
+        self._stop_timer()
+        self.hub.end()
 
     def end_strategies(self) -> None:
         """Shut down custom strategies: finish their running pool calls, and release their remaining
@@ -415,19 +474,6 @@ class WorkController(StartupOptions):
     def is_pool_suspended(self) -> bool:
         """Whether the pool was scaled to zero, and has had no task since."""
         return self.autoscaler is not None and self.runs and self.inspection.is_suspended
-
-    def when_ready(self, function: Callable[[], Any]) -> None:
-        """Register a function to call just before the worker takes its first job."""
-        self._when_ready.append(function)
-
-    def begin(self) -> None:
-        """Called by the engine just before it takes the first job."""
-        state.active_requests.engine_view = self._active_requests
-        state.reserved_requests.engine_view = self._reserved_requests
-        self.limit_times()
-        for function in self._when_ready:
-            function()
-        announce_unheld(self.app, self.hostname)
 
     def _active_requests(self) -> list[Any]:
         return [
@@ -466,6 +512,7 @@ class WorkController(StartupOptions):
         self._begin_shutdown(exitcode)
         if self._engine is not None:
             self._engine.stop()
+        self._abandon_connecting(in_sighandler)
 
     def terminate(self, in_sighandler: bool = False) -> None:
         """Start a cold shutdown; running tasks will be redelivered. Safe in a signal handler."""
@@ -473,6 +520,12 @@ class WorkController(StartupOptions):
         self._begin_shutdown(None)
         if self._engine is not None:
             self._engine.stop_now()
+        self._abandon_connecting(in_sighandler)
+
+    def _abandon_connecting(self, in_sighandler: bool) -> None:
+        """A silent broker could keep the starting worker waiting for ever."""
+        if in_sighandler and self._awaits_broker:
+            self._raise_if_stopping()
 
     def soft_shutdown(self, seconds: float, exitcode: int | None = None) -> None:
         """Start a soft shutdown: like `stop`, but terminate and release the tasks still running
@@ -504,7 +557,7 @@ class WorkController(StartupOptions):
             self._stopping = True
             state.record_shutdown(self.exitcode or EX_OK)
             self.signal_consumer_close()
-            self.on_close()
+            self.on_shutdown_requested()
 
     @property
     def stopping(self) -> bool:

@@ -8,7 +8,7 @@ import secrets
 import socket
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from typing import Any
 
@@ -113,7 +113,7 @@ class Worker:
         `TransportError` if the store cannot be opened. No job was reserved then, unless the hook
         failed in a later child process: the worker first stops as `stop` describes.
         """
-        return self._run(lambda session: session.loop.run(), is_service=True)
+        return _last(self._run_in_stages())
 
     def run_until_idle(self, timeout: Duration | None = None) -> WorkerReport:
         """Run until no job is ready or running. For tests and batch runs.
@@ -126,7 +126,7 @@ class Worker:
         """
         timeout = to_seconds("timeout", timeout)
         deadline = None if timeout is None else time.monotonic() + timeout
-        return self._run(lambda session: session.run_until_idle(deadline), is_service=False)
+        return _last(self._run_in_stages(until_idle=True, deadline=deadline))
 
     def stop(self, within: Duration | None = None) -> None:
         """Request a graceful shutdown and return immediately.
@@ -337,7 +337,15 @@ class Worker:
 
     # -- one run -----------------------------------------------------------------------------
 
-    def _run(self, work: Callable[[Session], None], *, is_service: bool) -> WorkerReport:
+    def _run_in_stages(
+        self, *, until_idle: bool = False, deadline: float | None = None
+    ) -> Iterator[WorkerReport | None]:
+        """One run, which pauses so that a front end can start and stop its own parts in between.
+
+        It yields when the pool has started, when a shutdown has begun, and then the report. After
+        that it raises the error that has stopped the worker, if any.
+        """
+        is_service = not until_idle
         if not self._run_lock.acquire(blocking=False):
             raise RuntimeError(f"worker {self.name} is already running; create another Worker")
         try:
@@ -349,7 +357,8 @@ class Worker:
                 if is_service and self._has_scheduler:
                     created.append(SCHEDULER[0](self.app, stack))
                 self._run_hooks = [hook for hook in created if hook is not None]
-                return self._run_once(work, enforces_limits)
+                session = self._create_session(enforces_limits)
+                yield from self._run_session(session, until_idle, deadline)
         finally:
             self._run_hooks = []
             self._run_lock.release()
@@ -366,8 +375,8 @@ class Worker:
         self.config = self.config.replace(pool=pool)
         return enforces_limits
 
-    def _run_once(self, work: Callable[[Session], None], enforces_limits: bool) -> WorkerReport:
-        session = Session(
+    def _create_session(self, enforces_limits: bool) -> Session:
+        return Session(
             self.app,
             self.config,
             name=self.name,
@@ -387,13 +396,23 @@ class Worker:
             pools=self._make_pool,
             enforces_limits=enforces_limits,
         )
+
+    def _run_session(
+        self, session: Session, until_idle: bool, deadline: float | None
+    ) -> Iterator[WorkerReport | None]:
         self._session = session
         self.started_at, began = self.app.clock.now(), time.monotonic()
         try:
             call_start_hooks(self._hooks(), "on_start", self)
             session.start(self._start_retries)
+            yield None
             self._announce(session)
-            work(session)
+            if until_idle:
+                session.run_until_idle(deadline)
+            else:
+                session.loop.run(drain=False)
+                yield None
+                session.loop.run()
             abandoned = session.end()
         except BaseException:
             self._session = None
@@ -411,9 +430,9 @@ class Worker:
             interrupted=len(self.interrupted),
         )
         self._report_stop(report)
+        yield report
         if failure is not None:
             raise failure
-        return report
 
     def _make_pool(self, kind: str, slots: int, setting: Setting) -> Pool:
         return make_pool(kind, slots, setting)
@@ -518,3 +537,9 @@ class Worker:
             except Exception:
                 logger.exception("%s of the worker hook failed", name)
         return results
+
+
+def _last(stages: Iterator[WorkerReport | None]) -> WorkerReport:
+    """Run all stages, and return the report."""
+    (report,) = [each for each in stages if each is not None]
+    return report

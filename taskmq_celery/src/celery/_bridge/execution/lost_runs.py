@@ -17,6 +17,7 @@ from celery.app.trace import LOG_RETRY, get_task_name, info
 from celery.exceptions import Retry
 from celery.utils.saferepr import saferepr
 from celery.worker.custom_requests import pickleable_info
+from celery.worker.eventloop import on_hub
 from celery.worker.task_reporting import report_end, report_lost
 from taskmq import TaskContext, errors
 from taskmq.execution.outcomes import NULL
@@ -121,7 +122,7 @@ def retry_lost(task: Any, ctx: TaskContext, lost: Exception) -> object:
         return None
     end = 1, pickleable_info(exception_info(retry)), None
     report_end(task, job, ctx.worker, end, is_announced=retry.is_announced)
-    _call_retry_hooks(task, request, retry, einfo)
+    on_hub(task.app, ctx.worker, partial(_call_retry_hooks, task, request, retry, einfo))
     return ending
 
 

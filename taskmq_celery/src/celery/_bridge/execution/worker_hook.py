@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
-from threading import Lock, Thread
+from functools import partial
+from threading import Lock
 from typing import TYPE_CHECKING
 
 import msgspec
 
 from celery import signals
+from celery._bridge.supervision import SupervisedThread
 from celery._bridge.worker import ChildHook, EngineWorker, WorkerPlan
 from celery.app.trace import trace_task_ret
 from celery.utils.shutdown_requests import shutdown_on_exit
 from celery.worker import state, strategy
+from celery.worker.eventloop import PATIENCE, on_hub
 from celery.worker.task_reporting import announce_dropped, receive_report, report_soft_limit
 from taskmq import App
 from taskmq.envelope import load
@@ -51,16 +54,12 @@ class ControllerHook(ChildHook):
         self._announcements = Announcements()
         self._counting = Lock()
 
-    def on_ready(self, worker: Worker) -> None:
-        with shutdown_on_exit():
-            self._controller.begin()
-
     def before_fork(self, app: App) -> None:
         signals.worker_before_create_process.send(sender=self._controller.pool)
 
     def on_leaving(self, worker: Worker) -> None:
         if len(self.engine_worker.taken):
-            Thread(target=self._controller.end_strategies, name="strategies", daemon=True).start()
+            SupervisedThread(self._controller.end_strategies, "strategies").start()
 
     # -- arriving tasks ----------------------------------------------------------------------
 
@@ -73,15 +72,22 @@ class ControllerHook(ChildHook):
         )
         jobs = self._decoded(deliveries) if is_observed or may_be_revoked else []
         if is_observed:
-            self._report_received(self._announcements.add(jobs))
+            report = partial(self._report_received, self._announcements.add(jobs))
+            if self._calls_application():  # also with no new job: `announce` may have posted it
+                self._controller.hub.run(report, PATIENCE)
+            else:
+                report()
         if not may_be_revoked:
             return []
         return [job.delivery for job in jobs if strategy.is_revoked(self._controller.consumer, job)]
 
     def announce(self, deliveries: Sequence[Delivery]) -> None:
-        """Report jobs as received while they wait in a broker's consumer. Thread-safe."""
+        """Report jobs as received while they wait in a broker's consumer. That thread keeps their
+        messages, so it does not wait for the hub."""
         try:
-            if self._is_arrival_observed():
+            if self._calls_application():
+                self._controller.hub.call_soon(self._report_received, self._decoded(deliveries))
+            elif self._is_arrival_observed():
                 self._report_received(self._decoded(deliveries))
         except Exception:  # an application's handler must not end the consumer
             logger.exception("Cannot report %d tasks as received", len(deliveries))
@@ -91,16 +97,28 @@ class ControllerHook(ChildHook):
         if not strategies.handlers:
             return []
         found = [job for job in self._decoded(deliveries) if job.name in strategies.handlers]
-        if found:
+        if found and self._controller.hub is not None:
+            self._controller.hub.call_soon(strategies.handle, self.engine_worker.taken.take(found))
+        elif found:
             strategies.handle(self.engine_worker.taken.take(found))
         return [job.delivery for job in found]
 
-    def _is_arrival_observed(self) -> bool:
+    def _has_arrival_callbacks(self) -> bool:
         consumer = self._controller.consumer
         return bool(
-            (consumer is not None and consumer.on_task_message)
+            signals.task_received.receivers
+            or signals.task_unknown.receivers
+            or (consumer is not None and consumer.on_task_message)
+        )
+
+    def _calls_application(self) -> bool:
+        """Whether arrivals must be reported on the hub. Logs and events need no thread switch."""
+        return self._controller.hub is not None and self._has_arrival_callbacks()
+
+    def _is_arrival_observed(self) -> bool:
+        return bool(
+            self._has_arrival_callbacks()
             or self._signals_eventlet()
-            or signals.task_received.receivers
             or strategy.logger.isEnabledFor(logging.INFO)
             or self._controller.events.sends_task_events
         )
@@ -159,9 +177,13 @@ class ControllerHook(ChildHook):
             elif type(each) in (DeadLetter, Nack) and b'"workflow"' in each.delivery.envelope:
                 failed_steps.append(each.delivery.job_id)
         if failed_steps:
-            report_skipped(self._celery_app, failed_steps)
+            app = self._celery_app
+            on_hub(app, self._hostname, partial(report_skipped, app, failed_steps))
 
     def on_dropped(self, worker: Worker, dropped: Sequence[Dropped]) -> None:
+        on_hub(self._celery_app, self._hostname, partial(self._report_dropped, dropped))
+
+    def _report_dropped(self, dropped: Sequence[Dropped]) -> None:
         app = self._celery_app
         report_dropped(app, [each.job_id for each in dropped])
         for each in dropped:

@@ -6,13 +6,11 @@ import os
 import warnings
 from collections import defaultdict
 from collections.abc import Callable
-from contextlib import suppress
-from threading import Thread, current_thread
+from functools import cached_property, partial
 from typing import Any, ClassVar
 
 from kombu.utils.limits import TokenBucket
 
-from _taskmq_late_binding import monotonic
 from celery import bootsteps
 from celery.bootsteps import CLOSE, TERMINATE
 from celery.exceptions import CPendingDeprecationWarning
@@ -20,8 +18,8 @@ from celery.platforms import EX_FAILURE
 from celery.utils.functional import noop
 from celery.utils.log import get_logger
 from celery.utils.nodenames import gethostname
-from celery.utils.shutdown_requests import shutdown_on_exit
 from celery.utils.time import rate
+from celery.worker.eventloop import EventLoop
 from celery.worker.reconnecting import RetryLogger
 from celery.worker.state import (
     active_requests,
@@ -34,20 +32,14 @@ from celery.worker.state import (
 from taskmq_celery.configuration.broker_urls import carries_control
 
 from .messages import MessageHandling, dump_body
+from .step_messages import ClosingError, StepMessages
 from .task_consumer import QoS, TaskConsumer
 
 __all__ = ("Consumer", "dump_body")
 
 logger = get_logger(__name__)
 
-DRAIN_STOP_TIMEOUT = 30.0
-"""Seconds that a step's message handler gets to finish, after the worker's last task."""
-DRAIN_TIMEOUT = 0.2
-"""Seconds to wait for a message before checking whether the worker is stopping."""
-
 CONNECTION_RETRY = "consumer: Connection to broker lost. Trying to re-establish the connection..."
-COLLECT_SOCKET_TIMEOUT = 1
-"""Socket timeout in seconds while closing a lost connection."""
 
 CANCEL_TASKS_BY_DEFAULT = (
     "tasks with acks_late keep running when the broker connection is lost, and run twice because "
@@ -132,8 +124,8 @@ class Consumer(MessageHandling):
         self.opened: Any = None
         """`connection`, if it is open."""
         self.first_connection_attempt = True
-        self._drainer: Thread | None = None
-        self._next_heartbeat = 0.0
+        self._is_ready = False
+        self._step_messages: StepMessages | None = None
         self.task_consumer: Any = TaskConsumer(self)
         self.qos: Any = QoS(self)
         self.steps: list[Any] = []
@@ -145,11 +137,11 @@ class Consumer(MessageHandling):
     def start(self) -> None:
         """Start the steps and signal readiness, unless already closed. A step that fails to start
         stops the worker."""
-        if self.blueprint.state in (CLOSE, TERMINATE):
+        if self.closing or self.blueprint.state in (CLOSE, TERMINATE):
             return
         try:
             self.blueprint.start(self)
-        except _ClosingError:
+        except ClosingError:
             return
         except Exception as error:
             logger.critical("Unrecoverable error: %r", error, exc_info=True)
@@ -157,6 +149,8 @@ class Consumer(MessageHandling):
             return
         if getattr(self.controller, "exitcode", None) != EX_FAILURE:
             self.on_ready()
+            self._is_ready = True
+            self._start_draining()
 
     def on_ready(self) -> None:
         """Call `init_callback` once, just before the first task."""
@@ -230,12 +224,23 @@ class Consumer(MessageHandling):
         """The broker connection for consumer steps, opened on first use. Tasks arrive over the
         engine's connection."""
         if self.opened is None:
-            self.opened = self.connect()
+            self.connection = self.connect()
         return self.opened
 
     @connection.setter
     def connection(self, connection: Any) -> None:
         self.opened = connection
+        self._start_draining()
+
+    @cached_property
+    def conninfo(self) -> Any:
+        """An unopened connection, for the broker's address and transport."""
+        return self.app.connection_for_read()
+
+    @cached_property
+    def channel_errors(self) -> Any:
+        """The exception types that signal a closed channel."""
+        return self.conninfo.channel_errors if self.connection_errors else ()
 
     def connect(self) -> Any:
         """Open a new broker connection, which the caller owns. Client errors propagate."""
@@ -268,7 +273,7 @@ class Consumer(MessageHandling):
 
     def _raise_if_closing(self) -> None:
         if self.closing:
-            raise _ClosingError
+            raise ClosingError
 
     @property
     def connection_errors(self) -> Any:
@@ -277,7 +282,7 @@ class Consumer(MessageHandling):
             return self._connection_errors
         if not carries_control(self.app.conf.broker_read_url):
             return ()  # a job store, not a kombu broker
-        return self.app.connection_for_read().connection_errors
+        return self.conninfo.connection_errors
 
     @connection_errors.setter
     def connection_errors(self, errors: Any) -> None:
@@ -308,63 +313,17 @@ class Consumer(MessageHandling):
             except Exception as error:  # possibly caused by the lost connection
                 logger.warning("Could not end %s: %r", request, error)
 
-    def drain(self) -> None:
-        """Start a thread that dispatches the messages of `connection` to their consumers."""
-        if self._drainer is None:
-            self._drainer = Thread(target=self._drain, name="consumer-steps", daemon=True)
-            self._drainer.start()
+    def _start_draining(self) -> None:
+        """Deliver the messages of `connection`, once it is open and the worker is ready."""
+        is_needed = self._is_ready and self.opened is not None and not self.closing
+        if is_needed and self._step_messages is None:
+            self._step_messages = StepMessages(self)
 
     def _stop_draining(self) -> None:
-        """Join the drain thread before the steps cancel their consumers: a connection is not
-        thread-safe."""
         self.closing = True
-        if self._drainer is not None and self._drainer is not current_thread():
-            drainer, self._drainer = self._drainer, None
-            drainer.join(DRAIN_STOP_TIMEOUT)
-            if drainer.is_alive():
-                logger.warning("The consumer steps did not stop in %g s", DRAIN_STOP_TIMEOUT)
-
-    def _drain(self) -> None:
-        lost = False
-        while not self.closing:
-            try:
-                if lost:
-                    self._restart_consumer_steps()
-                    lost = False
-                self._send_heartbeat()
-                with shutdown_on_exit():
-                    self.connection.drain_events(timeout=DRAIN_TIMEOUT)
-            except TimeoutError:
-                continue
-            except Exception as error:
-                if self.closing:
-                    return
-                if not isinstance(error, self.connection_errors):
-                    logger.exception("Consumer steps no longer receive messages")
-                    return
-                self.on_connection_error_after_connected(error)
-                lost = True
-
-    def _send_heartbeat(self) -> None:
-        """Send a heartbeat to the broker if one is due."""
-        interval = self.connection.get_heartbeat_interval()
-        if interval and monotonic() >= self._next_heartbeat:
-            rate = self.app.conf.broker_heartbeat_checkrate
-            self._next_heartbeat = monotonic() + interval / rate
-            self.connection.heartbeat_check(rate)
-
-    def _restart_consumer_steps(self) -> None:
-        """Restart the consumer steps on a new connection."""
-        steps = [step for step in self.steps if isinstance(step, bootsteps.ConsumerStep)]
-        if self.opened is not None:
-            with suppress(Exception):  # the connection is dead, so any error is possible
-                self.opened.collect(socket_timeout=COLLECT_SOCKET_TIMEOUT)
-            for step in reversed(steps):
-                with suppress(Exception):
-                    step.stop(self)
-            self.opened = None
-        for step in steps:
-            step.start(self)
+        messages, self._step_messages = self._step_messages, None
+        if messages is not None:
+            messages.join()
 
     # -- queues ------------------------------------------------------------------------------
 
@@ -408,8 +367,9 @@ class Consumer(MessageHandling):
         controller.consume({k: v for k, v in controller.consumed.items() if k != name})
 
     def call_soon(self, p: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-        """Call a function immediately and return its result. The engine is thread-safe, so there is
-        no need to defer it."""
+        """Call a function on the hub; immediately if there is none. Thread-safe."""
+        if isinstance(self.hub, EventLoop):
+            return self.hub.call_soon(partial(p, *args, **kwargs))
         return p(*args, **kwargs)
 
     @property
@@ -453,7 +413,3 @@ def _forget_unless_active(request: Any) -> None:
     if request not in active_requests:
         reserved_requests.discard(request)
         requests.pop(request.id, None)
-
-
-class _ClosingError(Exception):
-    """Raised to abandon reconnecting when the worker stops."""

@@ -6,7 +6,6 @@ from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
 from heapq import heappush
-from threading import Thread
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from kombu.messaging import Consumer
@@ -14,8 +13,10 @@ from kombu.mixins import ConsumerMixin
 
 from _taskmq_late_binding import monotonic
 from celery import bootsteps
+from celery._bridge.supervision import SupervisedThread
 from celery.utils.log import get_logger
 from celery.utils.objects import Bunch
+from celery.worker.eventloop import on_hub
 from taskmq_celery.configuration.broker_urls import carries_control
 
 from .mingle import Mingle
@@ -128,7 +129,8 @@ class Gossip(bootsteps.ConsumerStep):
 
     def _receive(self, message: Any) -> None:
         # Timestamps are epoch seconds: shifted, a worker in another zone would look dead.
-        self.on_message(partial(self.receiver.event_from_message, localize=False), message)
+        prepare = partial(self.receiver.event_from_message, localize=False)
+        on_hub(self.app, self.hostname, partial(self.on_message, prepare, message))
 
     def start(self, c: Any) -> None:
         super().start(c)
@@ -206,7 +208,7 @@ class Gossip(bootsteps.ConsumerStep):
             self._cluster_known_at = monotonic() + 2 * self.heartbeat_interval
             self.dispatcher = self._consumer.event_dispatcher
             listener = _Listener(self, self._consumer)
-            Thread(target=listener.run, name="celery-gossip", daemon=True).start()
+            SupervisedThread(listener.run, "celery-gossip").start()
         delay = max(0.0, self._cluster_known_at - monotonic())
         self.timer.call_after(delay, self._request_election, (id, topic, action))
 

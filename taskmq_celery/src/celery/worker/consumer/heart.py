@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from celery import bootsteps
+from celery.signals import heartbeat_sent
 
 from .events import Events
 
@@ -31,6 +32,8 @@ class Heart(bootsteps.StartStopStep):
 
     def start(self, c: Any) -> None:
         c.heart = c.controller.events.heart(self.heartbeat_interval)
+        if c.hub is not None and heartbeat_sent.receivers:
+            c.heart.timer = c.timer  # they are the application's callbacks
         c.heart.start()
 
     def stop(self, c: Any) -> None:

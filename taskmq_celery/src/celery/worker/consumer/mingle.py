@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from threading import Thread
 from typing import TYPE_CHECKING, Any, ClassVar
 
 from celery import bootsteps
+from celery._bridge.supervision import SupervisedThread
 from celery.utils.log import get_logger
 from celery.worker import state
 from taskmq_celery.configuration.broker_urls import carries_control
@@ -48,7 +48,7 @@ class Mingle(bootsteps.StartStopStep):
 
     def start(self, c: Any) -> None:
         """Start the exchange in a thread."""
-        Thread(target=self._sync_or_log, args=(c,), name="celery-mingle", daemon=True).start()
+        SupervisedThread(self._sync_or_log, "celery-mingle", (c,)).start()
 
     def _sync_or_log(self, c: Any) -> None:
         try:

@@ -42,7 +42,7 @@ class Tasks(bootsteps.StartStopStep):
         if broker.has_lua_intake:
             transport.intake.on_outage = partial(stop_if_out_of_retries, c)
             transport.limit_prefetch(
-                lambda: int(c.controller.concurrency), c.controller.prefetch_multiplier
+                lambda: int(c.controller.concurrency), c.controller.chosen_multiplier()
             )
             c.controller.on_queues_changed = transport.cancelled.update
             return
