@@ -15,6 +15,7 @@ from tests.waiting import PATIENCE, wait_for
 from celery import signals
 from celery.worker import state as worker_state
 from celery.worker.consumer import Mingle
+from celery.worker.control import Panel
 
 pytestmark = pytest.mark.integration
 
@@ -72,8 +73,8 @@ def test_scheduled_lists_a_task_with_an_eta(app: Any, ask: Any) -> None:
 def test_reserved_lists_a_task_that_has_not_started(app: Any, ask: Any) -> None:
     seen: list[Any] = []
 
-    def look(**_: Any) -> None:  # while this asks, the worker starts nothing
-        seen.extend(ask.reserved())
+    def look(sender: Any, **_: Any) -> None:  # meanwhile, the worker starts nothing
+        seen.extend(Panel.data["reserved"](SimpleNamespace(app=app, consumer=sender)))
 
     signals.task_received.connect(look)
     try:

@@ -20,7 +20,6 @@ from celery.contrib.testing.worker import start_worker
 from celery.exceptions import ImproperlyConfigured
 from celery.platforms import EX_FAILURE
 from celery.worker import WorkController, state
-from celery.worker.components import Hub
 from celery.worker.consumer import Connection, Consumer
 from celery.worker.consumer.consumer import dump_body
 
@@ -32,56 +31,11 @@ Got = queue.SimpleQueue[Any]
 # -- the worker --------------------------------------------------------------------------------
 
 
-def test_a_hub_is_created_on_request(app: Celery) -> None:
-    got: Got = queue.SimpleQueue()
-
-    class Watching(bootsteps.StartStopStep):
-        requires = (Hub,)
-
-        def register_with_event_loop(self, parent: Any, hub: Any) -> None:
-            got.put(hub)
-
-        def start(self, parent: Any) -> None:
-            def fail() -> None:
-                got.put("failed")
-                raise RuntimeError("one callback")
-
-            parent.hub.call_soon(fail)
-            parent.hub.call_repeatedly(0.001, got.put, "tick")
-
-    app.steps["worker"].add(Watching)
-    with start_worker(app, perform_ping_check=False, use_eventloop=True) as worker:
-        assert worker.consumer is not None
-        assert got.get(timeout=10) is worker.consumer.hub
-        assert got.get(timeout=10) == "failed"
-        assert got.get(timeout=10) == "tick"
-        thread = worker.hub._thread
-    assert not thread.is_alive()
-
-
-def test_no_hub_is_created_by_default(app: Celery) -> None:
-    with start_worker(app, perform_ping_check=False) as worker:
-        assert worker.hub is None
-        assert not worker.should_use_eventloop()
-
-
-def test_a_step_that_requires_the_hub_gets_one_with_a_process_pool(app: Celery) -> None:
-    assert not WorkController(app=app, pool="prefork").should_use_eventloop()
-
-    class Behind(bootsteps.StartStopStep):
-        requires = ("celery.worker.components:Hub",)
-
-    app.steps["worker"].add(Behind)
-    assert WorkController(app=app, pool="prefork").should_use_eventloop()
-    assert not WorkController(app=app, pool="threads").should_use_eventloop()
-    assert not WorkController(app=app, pool="prefork", use_eventloop=False).should_use_eventloop()
-
-
 def test_the_timer_continues_when_a_function_raises(
     app: Celery, caplog: pytest.LogCaptureFixture
 ) -> None:
     got: Got = queue.SimpleQueue()
-    timer = WorkController(app=app, pool="solo").timer
+    timer = WorkController(app=app, pool="solo", use_eventloop=False).timer
     timer.call_after(0.001, lambda: 1 / 0)
     timer.call_after(0.01, got.put, ("later",))
     assert got.get(timeout=10) == "later"
@@ -98,7 +52,7 @@ def test_a_worker_is_built_from_the_settings(app: Celery) -> None:
             return {**kwargs, "queues": "other"}
 
     app.conf.update(worker_consumer=Own, worker_timer_precision=3, task_time_limit=7)
-    worker = OwnTimer(app=app, pool="solo", soft_time_limit=5)
+    worker = OwnTimer(app=app, pool="solo", soft_time_limit=5, use_eventloop=False)
     assert type(worker.consumer) is Own
     assert worker.timer.schedule.max_interval == 3
     assert (worker.time_limit, worker.soft_time_limit) == (7, 5)

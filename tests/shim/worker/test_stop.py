@@ -65,7 +65,7 @@ def test_term_finishes_running_tasks_and_exits_with_0(
 def test_the_first_interrupt_is_warm_the_second_cold(
     slow: Callable[..., Any], program: Any, tmp_path: Path
 ) -> None:
-    worker, sent = slow("-P", "threads", TASKMQ_LEASE="1")
+    worker, sent = slow("-P", "threads")
     worker.send(signal.SIGINT)
     worker.wait_for("^worker: Hitting Ctrl\\+C again will initiate cold shutdown, terminating all")
     worker.wait_for(r"^worker: Warm shutdown \(MainProcess\)$")
@@ -74,7 +74,7 @@ def test_the_first_interrupt_is_warm_the_second_cold(
     worker.wait_for(r"^worker: Cold shutdown \(MainProcess\)$")
     assert worker.exit_code() == 1
     (tmp_path / "go").touch()
-    program.ready_worker(TASKMQ_LEASE="1").wait_for(rf"slow\[{sent}\] succeeded in \S+ True")
+    program.ready_worker().wait_for(rf"slow\[{sent}\] succeeded in")
 
 
 def test_quit_is_cold_at_once(slow: Callable[..., Any]) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import os
+import threading
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from dataclasses import dataclass, field
@@ -15,6 +16,7 @@ from taskmq import App, Config, Rate
 from taskmq.errors import ConfigError, TransportError
 from taskmq.hooks import MOST_HELD
 from taskmq.pools.green import LIBRARIES, is_patched
+from taskmq.pools.thread_interrupts import interrupt_threads
 from taskmq.support.environment import variable_value
 from taskmq.support.start_method import start_method_of_billiard
 from taskmq.worker import Worker, WorkerHook, WorkerReport
@@ -185,6 +187,10 @@ class EngineWorker:
                 yield from self._worker._run_in_stages()
         finally:
             self.has_stopped = True
+            # A worker in another thread is embedded: its process, and so its tasks, go on.
+            if threading.current_thread() is threading.main_thread():
+                interrupt_threads(self._worker.running)
+                self.hand_over()
 
     def start(self) -> None:
         """Open the store and start the pool. No job is reserved before `work`."""

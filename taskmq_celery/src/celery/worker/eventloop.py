@@ -189,6 +189,7 @@ class EventLoop(Hub):
         if self._owner is not None:
             self._owner = _this_thread()
         try:
+            self._run_calls()
             while self._owner is not None:
                 self._turn(self.run_once)
         finally:

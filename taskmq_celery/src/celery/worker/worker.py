@@ -188,7 +188,10 @@ class WorkController(StartupOptions):
                 consumer.register_with_event_loop(self.hub)
             signals.worker_ready.send(sender=consumer)
             callback(consumer)
-            announce_unheld(self.app, self.hostname)
+            try:
+                announce_unheld(self.app, self.hostname)
+            except Exception as error:  # an outage must not stop the worker
+                logger.warning("Cannot announce the tasks that were revoked earlier: %s", error)
 
         return ready
 

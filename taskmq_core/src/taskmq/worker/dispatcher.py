@@ -11,13 +11,13 @@ from taskmq.envelope import load
 from taskmq.errors import MalformedEnvelope, UnsupportedVersion
 from taskmq.events import JobDeferred, JobReleased
 from taskmq.execution.executor import Outcome
+from taskmq.execution.interruption import interrupted_settlement
 from taskmq.pools.base import AnnouncesShutdown, LimitsThreads
 from taskmq.transport import MAX_YIELDS, Defer, Delivery, Release, Settlement
 
 from .flow.look_ahead import LookAhead
 from .flow.suspects import Suspects
 from .inbox import Inbox
-from .leases.interrupt import interrupted_settlement
 from .leases.withdrawal import Recall
 from .parts import Parts
 

@@ -14,6 +14,7 @@ from taskmq.clock import SystemClock
 from taskmq.config import Config
 from taskmq.errors import ConfigError, TransportUnavailable
 from taskmq.execution.executor import Outcome
+from taskmq.execution.interruption import interrupted_settlement
 from taskmq.hooks import WorkerHook, call_hooks, call_start_hooks
 from taskmq.model import lease_grace
 from taskmq.model.deliveries import BatchDelivery
@@ -35,7 +36,7 @@ from .flow.prefetch import Prefetch
 from .flow.rate_limits import Throttle
 from .inbox import Inbox, WakeupWatcher
 from .job_runner import JobRunner
-from .leases.interrupt import has_concurrency_key, interrupted_settlement
+from .leases.interrupt import has_concurrency_key
 from .leases.lease_helper import LeaseHelper
 from .leases.lease_renewal import RENEW_EVERY, LeaseKeeper
 from .leases.local_workers import LocalWorkers

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import os
-import signal
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from typing import Any
@@ -106,18 +104,17 @@ class BrokerLink:
         return False
 
     def _cancel_unacknowledged(self) -> None:
-        """Kill the children whose messages the broker now delivers again."""
+        """Interrupt the tasks whose messages the broker now delivers again."""
         for active in self._controller.inspection.active():
             job, envelope = active.job, active.job._envelope
             is_unacknowledged = MESSAGE in envelope.headers and envelope.ack != "on_receipt"
-            if is_unacknowledged and active.pid != os.getpid():
+            if is_unacknowledged and self._controller.interrupts_tasks:
                 logger.warning(
                     "Task %s[%s] cannot be acknowledged after a connection loss: terminating it.",
                     job.name,
                     job.id,
                 )
-                with suppress(ProcessLookupError):
-                    os.kill(active.pid, signal.SIGKILL)
+                self._controller.inspection.lose_lease(active)
 
 
 def _answers(connection: Any) -> bool:

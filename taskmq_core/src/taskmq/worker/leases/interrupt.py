@@ -1,14 +1,13 @@
-"""Settle a job that is interrupted because its worker is exiting."""
+"""Which jobs must keep their leases when their worker exits."""
 
 from __future__ import annotations
 
 from taskmq.envelope import load
 from taskmq.errors import MessageError
-from taskmq.execution.interruption import interrupted_settlement
 from taskmq.model.limits import concurrency_gate
 from taskmq.transport import Delivery
 
-__all__ = ["has_concurrency_key", "interrupted_settlement"]
+__all__ = ["has_concurrency_key"]
 
 
 def has_concurrency_key(delivery: Delivery) -> bool:
