@@ -108,9 +108,6 @@ class Strategies:
         whose worker was lost."""
         consumer = self._consumer
         for each in jobs:
-            if consumer.closing:  # it has waited for the hub, and the pool may have stopped
-                each.give_back()
-                continue
             received = each.received
             message = HeldMessage(each, consumer.app.tasks[received.name])
             ack, reject = promise(message.ack_log_error), promise(message.reject_log_error)

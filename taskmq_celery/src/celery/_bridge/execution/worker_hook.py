@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from threading import Lock
 from typing import TYPE_CHECKING
@@ -16,7 +16,7 @@ from celery._bridge.worker import ChildHook, EngineWorker, WorkerPlan
 from celery.app.trace import trace_task_ret
 from celery.utils.shutdown_requests import shutdown_on_exit
 from celery.worker import state, strategy
-from celery.worker.eventloop import PATIENCE, on_hub
+from celery.worker.eventloop import PATIENCE
 from celery.worker.task_reporting import announce_dropped, receive_report, report_soft_limit
 from taskmq import App
 from taskmq.envelope import load
@@ -74,7 +74,7 @@ class ControllerHook(ChildHook):
         if is_observed:
             report = partial(self._report_received, self._announcements.add(jobs))
             if self._calls_application():  # also with no new job: `announce` may have posted it
-                self._controller.hub.run(report, PATIENCE)
+                self._on_hub(report)
             else:
                 report()
         if not may_be_revoked:
@@ -97,11 +97,15 @@ class ControllerHook(ChildHook):
         if not strategies.handlers:
             return []
         found = [job for job in self._decoded(deliveries) if job.name in strategies.handlers]
-        if found and self._controller.hub is not None:
-            self._controller.hub.call_soon(strategies.handle, self.engine_worker.taken.take(found))
-        elif found:
-            strategies.handle(self.engine_worker.taken.take(found))
+        if found:
+            self._on_hub(partial(strategies.handle, self.engine_worker.taken.take(found)))
         return [job.delivery for job in found]
+
+    def _on_hub(self, function: Callable[[], object]) -> None:
+        if self._controller.hub is None:
+            function()
+        else:
+            self._controller.hub.run(function, PATIENCE)
 
     def _has_arrival_callbacks(self) -> bool:
         consumer = self._controller.consumer
@@ -177,11 +181,10 @@ class ControllerHook(ChildHook):
             elif type(each) in (DeadLetter, Nack) and b'"workflow"' in each.delivery.envelope:
                 failed_steps.append(each.delivery.job_id)
         if failed_steps:
-            app = self._celery_app
-            on_hub(app, self._hostname, partial(report_skipped, app, failed_steps))
+            self._on_hub(partial(report_skipped, self._celery_app, failed_steps))
 
     def on_dropped(self, worker: Worker, dropped: Sequence[Dropped]) -> None:
-        on_hub(self._celery_app, self._hostname, partial(self._report_dropped, dropped))
+        self._on_hub(partial(self._report_dropped, dropped))
 
     def _report_dropped(self, dropped: Sequence[Dropped]) -> None:
         app = self._celery_app
