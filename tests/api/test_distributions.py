@@ -175,8 +175,9 @@ def test_every_folder_that_builds_the_shim_gives_the_same_contents(wheel, tmp_pa
     engine_extras = set(wheel("taskmq-py").metadata.get_all("Provides-Extra"))
     assert engine_extras <= set(top.metadata.get_all("Provides-Extra"))
     # Only kombu's own extra makes an installer choose a kombu that supports the pinned driver.
-    for extra in ("gcpubsub", "mongodb", "msgpack", "redis", "sqlalchemy", "sqs", "yaml"):
+    for extra in ("gcpubsub", "mongodb", "msgpack", "sqlalchemy", "sqs", "yaml"):
         assert f"kombu[{extra}]" in " ".join(top.metadata.get_all("Requires-Dist"))
+    assert "kombu[redis]" not in " ".join(top.metadata.get_all("Requires-Dist"))  # it moves pins
     for other in (wheel("taskmq-celery"), build(TOP / "taskmq_celery" / "provider", tmp_path)):
         assert modules(other) == modules(top)
         assert other.entry_points == top.entry_points

@@ -149,6 +149,7 @@ def test_the_engine_imports_only_msgspec_outside_its_adapters_and_edges() -> Non
 NEW_STDLIB = ("annotationlib",)  # Python 3.14
 WITH_EXTRAS = (
     "celery._bridge.app.kombu_demotion",
+    "celery._bridge.app.kombu_older_redis",
     "celery.backends.database",
     "celery.backends.redis",
     "celery.backends.redis_cluster_client",

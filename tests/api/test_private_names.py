@@ -29,6 +29,7 @@ MODULES = {
 KOMBU_WRAPPERS = {
     "celery/_bridge/app/kombu_demotion.py",
     "celery/_bridge/app/kombu_filesystem.py",
+    "celery/_bridge/app/kombu_older_redis.py",
     "celery/_bridge/app/kombu_without_lua.py",
     "celery/_bridge/control/memory_queues.py",
     "taskmq_celery/configuration/url_options.py",

@@ -27,7 +27,7 @@ from kombu.serialization import prepare_accept_content
 from kombu.serialization import registry as serializer_registry
 from kombu.utils.functional import LRUCache
 
-from _taskmq_releases import Choice, follows_5_6, follows_5_7
+from _taskmq_releases import Choice, follows_5_6
 from celery import states as states
 from celery._bridge.app.redact import mask_url
 from celery._state import get_current_task

@@ -162,7 +162,9 @@ class Connected:
             raise
         if connection.transport_cls in REDIS_TRANSPORTS:
             from .kombu_demotion import follow_failovers  # needs redis-py
+            from .kombu_older_redis import accept_older_redis
 
+            accept_older_redis()
             tolerate_denied_scripts()
             follow_failovers(conf.event_exchange)
         elif connection.transport_cls == "filesystem":
