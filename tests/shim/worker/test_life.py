@@ -1,0 +1,173 @@
+"""A live worker whose application adds steps, timers and a scheduler, also when they fail."""
+
+import signal
+import socket
+
+import pytest
+from tests import services
+from tests.shim.worker.test_probes import Probe
+from tests.waiting import wait_for
+
+pytestmark = pytest.mark.integration
+
+BROKERS = ["redis", "rabbitmq"]
+ORDERS = """
+import kombu, threading
+from celery import bootsteps
+
+def handle(body, message):
+    message.ack()
+    print(f"order {int(body)} in {threading.current_thread().name}")
+
+class Orders(bootsteps.StartStopStep):
+    requires = ("celery.worker.consumer:Connection",)
+
+    def start(self, c):
+        channel = c.connection.channel()
+        kombu.Consumer(channel, [kombu.Queue("orders")], callbacks=[handle]).consume()
+        print("taking orders")
+
+app.steps["consumer"].add(Orders)
+"""
+SCHEDULER = """
+import contextvars, os
+from celery import beat
+
+EVERY = contextvars.ContextVar("every")
+EVERY.set(0.05)
+
+class Fragile(beat.Scheduler):
+    def setup_schedule(self):
+        if os.path.exists("broken"):
+            raise ConnectionError("no database")
+        self.merge_inplace({"add": {"task": "proj.add", "args": [1, 2], "schedule": EVERY.get()}})
+
+    def tick(self):
+        if os.path.exists("broken"):
+            raise ConnectionError("no database")
+        return super().tick()
+"""
+
+
+def order(program, url, body):
+    send = f"kombu.Connection({url!r}).Producer(serializer='json').publish"
+    options = "routing_key='orders', declare=[kombu.Queue('orders')]"
+    program.ask(f"import kombu; {send}({body!r}, {options}); print(0)")
+
+
+@pytest.mark.parametrize("broker", BROKERS)
+def test_a_steps_consumer_reconnects_and_its_error_stops_the_worker(
+    program, request, start_service, broker
+):
+    program.add_to_tasks(ORDERS)
+    url = request.getfixturevalue(f"{broker}_url")
+    proxy = start_service(services.Proxy, request.getfixturevalue(f"{broker}_server"))
+    worker = program.ready_worker("-c", "1", CELERY_BROKER_URL=proxy.through(url))
+    order(program, url, 1)
+    worker.wait_for("order 1 in celery-hub")
+    proxy.reset()
+    worker.wait_until(lambda: worker.output.count("taking orders") == 2, "the step's restart")
+    order(program, url, 2)
+    worker.wait_for("order 2 in celery-hub")
+    order(program, url, ["no number"])
+    assert worker.exit_code() == 1
+    assert "TypeError" in worker.output
+
+
+def test_a_blocked_hub_keeps_tasks_leases_and_probes_going(program, redis_url):
+    program.add_to_tasks("""
+        import os, time
+        from celery import signals
+
+        def wait_for_gate(name):
+            print(f"{name} waits")
+            while not os.path.exists(name):
+                time.sleep(0.02)
+
+        @signals.worker_ready.connect
+        def block(sender, **_):
+            sender.timer.call_after(0, wait_for_gate, ("timer",))
+
+        @app.task
+        def long():
+            wait_for_gate("task")
+    """)
+    probe, environment = Probe(), {"CELERY_BROKER_URL": redis_url, "TASKMQ_LEASE": "1"}
+    worker = program.ready_worker("-c", "2", *probe.options, **environment)
+    worker.wait_for("timer waits")
+    program.celery("-A", "proj", "call", "proj.long", **environment)
+    worker.wait_for("task waits")
+    probe.stays_live()  # for two leases
+    probe.wait(live=True, ready=True)
+    program.touch("task")
+    worker.wait_for(r"proj\.long\S+ succeeded")
+    program.touch("timer")
+    assert worker.stop() == 0
+    assert worker.output.count("task waits") == 1
+
+
+def test_embedded_beat_has_the_programs_context_and_outlasts_an_outage(program):
+    program.add_to_tasks(SCHEDULER)
+    worker = program.ready_worker("-c", "1", "-B", "--scheduler", "proj:Fragile")
+    worker.wait_for("succeeded")
+    program.touch("broken")
+    worker.wait_for("no database.*starting it again in 2 s")
+    (program.folder / "broken").unlink()
+    sent = worker.output.count("Sending due task")
+    worker.wait_until(lambda: worker.output.count("Sending due task") > sent, "another run")
+    assert worker.stop() == 0
+
+
+def test_an_embedded_beat_that_cannot_start_stops_the_worker(program):
+    program.add_to_tasks(SCHEDULER)
+    program.touch("broken")
+    worker = program.worker("-c", "1", "-B", "--scheduler", "proj:Fragile")
+    assert worker.exit_code() == 1
+    assert "cannot run without its embedded beat" in worker.output
+
+
+def test_a_step_that_fails_after_the_fork_leaves_no_child(program):
+    program.add_to_tasks("""
+        from celery import bootsteps, signals
+
+        class Failing(bootsteps.StartStopStep):
+            requires = ("celery.worker.components:Pool",)
+
+            def start(self, worker):
+                raise KeyError(f"{len(worker.pool.info['processes'])} children")
+
+        app.steps["worker"].add(Failing)
+        signals.worker_process_shutdown.connect(lambda **_: print("child ends"), weak=False)
+    """)
+    worker = program.worker("-c", "2")
+    assert worker.exit_code() == 1
+    assert "Unrecoverable error: KeyError('2 children')" in worker.output
+    assert worker.output.count("child ends") == 2
+
+
+def test_a_worker_that_waits_for_a_silent_broker_can_be_stopped(program):
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        server.setblocking(False)
+        url = f"redis://127.0.0.1:{server.getsockname()[1]}"
+        worker = program.worker("-c", "1", CELERY_BROKER_URL=url)
+        accepted = []
+
+        def has_connected():
+            try:
+                accepted.append(server.accept()[0])
+            except BlockingIOError:
+                return False
+            return "[queues]" in worker.output
+
+        wait_for(has_connected, "the worker's connection")
+        assert worker.stop(signal.SIGTERM) == 0
+        for each in accepted:
+            each.close()
+
+
+def test_the_default_multiplier_is_a_number_and_leaves_prefetch_adaptive(app):
+    worker = app.WorkController(pool="threads", concurrency=3)
+    assert (worker.prefetch_multiplier, worker.tasks_per_slot()) == (4, None)
+    worker.prefetch_multiplier = 1
+    assert worker.max_held() == 3
+    assert app.WorkController(pool="threads", prefetch_multiplier=4).tasks_per_slot() == 4
