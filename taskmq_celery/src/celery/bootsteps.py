@@ -321,11 +321,8 @@ class Blueprint:
 
     def close(self, parent: Any) -> None:
         if self.on_close:
-            try:
-                self.on_close()
-            except Exception as error:  # the steps still have to stop
-                logger.exception("Error on closing %s: %r", self.alias, error)
-        self.send_all(parent, "close", "closing", reverse=False, propagate=False)
+            self.on_close()
+        self.send_all(parent, "close", "closing", reverse=False)
 
     def restart(
         self,
@@ -370,7 +367,10 @@ class Blueprint:
         action = ("terminate", "terminating") if terminate else ("stop", "stopping")
         if self.state == RUN:
             if close:
-                self.close(parent)
+                try:
+                    self.close(parent)
+                except Exception as error:
+                    logger.exception("Error on closing %s: %r", self.alias, error)
             self.state = TERMINATE if terminate else CLOSE
             self.restart(parent, *action)
         if self.on_stopped:

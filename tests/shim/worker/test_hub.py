@@ -27,7 +27,7 @@ def hub(app):
     loop = EventLoop(LoopTimer(), app, "w@test")
     loop.open()
     yield loop
-    loop.end()
+    loop.close()
 
 
 @pytest.fixture
@@ -128,7 +128,7 @@ def test_a_waiting_call_runs_once_when_the_hub_never_starts(hub):
     caller = threading.Thread(target=hub.run, args=(lambda: calls.append("called"),))
     caller.start()
     wait_for(lambda: hub.waiting_calls, "the call")
-    hub.end()
+    hub.close()
     caller.join(PATIENCE)
     hub.call_soon(calls.append, "after the end")
     assert calls == ["called", "after the end"]

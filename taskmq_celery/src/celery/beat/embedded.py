@@ -39,6 +39,7 @@ class _Threaded(Thread):
         self.app = app
         kwargs.setdefault("remote_control", False)
         self.service = beat.Service(app, **kwargs)
+        self._variables = copy_context()
 
     def start(self) -> None:
         self._variables = copy_context()  # a forked beat inherits them

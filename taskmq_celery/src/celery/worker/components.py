@@ -60,10 +60,11 @@ class Hub(bootsteps.StartStopStep):
         return w.hub
 
     def start(self, parent: Any) -> None:
-        self.obj.open()
+        parent.hub.open()
 
     def stop(self, parent: Any) -> None:
-        parent.stop_hub()
+        parent.stop_timer()
+        parent.hub.close()
 
     terminate = stop
 

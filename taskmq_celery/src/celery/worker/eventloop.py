@@ -69,7 +69,7 @@ class EventLoop(Hub):
     """Kombu's hub in a thread. An exception from a callback is logged, and the loop continues.
 
     From `open` to `start` the worker's own thread takes its place, and calls from other threads
-    wait. After `end`, each call runs in its caller's thread.
+    wait. After `close`, each call runs in its caller's thread.
     """
 
     def __init__(self, timer: LoopTimer, app: Celery, hostname: str) -> None:
@@ -110,7 +110,7 @@ class EventLoop(Hub):
             self._post(is_reached.set)
             is_reached.wait(None if timeout is None else timeout - self.blocked_for())
 
-    def end(self) -> None:
+    def close(self, *args: object) -> None:
         """Stop the loop, and wait up to `PATIENCE` for a running callback."""
         if _loops.get(self._key) is self:
             del _loops[self._key]
@@ -212,7 +212,7 @@ class EventLoop(Hub):
 
     def _release(self) -> None:
         self._run_calls()
-        self.close()  # type: ignore[no-untyped-call]  # kombu is untyped
+        super().close()  # type: ignore[no-untyped-call]  # kombu is untyped
         self._wakeup_reader.close()
         if self._wakeup_writer is not None:
             self._wakeup_writer.close()

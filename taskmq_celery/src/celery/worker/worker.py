@@ -393,7 +393,7 @@ class WorkController(StartupOptions):
             self.finish_engine()
         self.blueprint.stop(self, terminate=self._terminated)
         if self.hub is None:
-            self._stop_timer()
+            self.stop_timer()
         if self.persistence is not None:
             self.persistence.save()
         if self.consumer is not None:
@@ -427,7 +427,7 @@ class WorkController(StartupOptions):
         except Exception:
             logger.exception("Cannot shut down pool %s", type(self.pool).__name__)
 
-    def _stop_timer(self) -> None:
+    def stop_timer(self) -> None:
         """Stop the timer, and wait for its running callback: without a limit if that may be a
         strategy's task."""
         runs_tasks = self.pool_cls.engine_pool == "solo" and self.strategies.wanted
@@ -439,15 +439,10 @@ class WorkController(StartupOptions):
         else:
             call_or_abandon(self.timer.stop, PATIENCE, "stopping the worker's timer")
 
-    def stop_hub(self) -> None:
-        """Stop the timer and the event loop."""
-        self._stop_timer()
-        self.hub.end()
-
     def end_strategies(self) -> None:
         """Shut down custom strategies: finish their running pool calls, and release their remaining
         messages."""
-        self._stop_timer()  # strategies use it to start calls
+        self.stop_timer()  # strategies use it to start calls
         self.stop_pool()
         if self._engine is not None:
             self._engine.give_back()

@@ -32,10 +32,10 @@ from celery.worker.state import (
 from taskmq_celery.configuration.broker_urls import carries_control
 
 from .messages import MessageHandling, dump_body
-from .step_messages import ClosingError, StepMessages
+from .step_messages import COLLECT_SOCKET_TIMEOUT, ClosingError, StepMessages
 from .task_consumer import QoS, TaskConsumer
 
-__all__ = ("Consumer", "dump_body")
+__all__ = ("COLLECT_SOCKET_TIMEOUT", "Consumer", "dump_body")
 
 logger = get_logger(__name__)
 
