@@ -171,3 +171,19 @@ def test_the_default_multiplier_is_a_number_and_leaves_prefetch_adaptive(app):
     worker.prefetch_multiplier = 1
     assert worker.max_held() == 3
     assert app.WorkController(pool="threads", prefetch_multiplier=4).tasks_per_slot() == 4
+
+
+def test_inspect_lists_a_task_that_was_sent_just_before(program, redis_url):
+    program.environment["CELERY_BROKER_URL"] = redis_url
+    program.ready_worker("-c", "1")
+    counts = program.ask("""
+        from proj import add, app
+
+        def send_and_count():
+            add.apply_async((1, 2), countdown=3600)
+            (tasks,) = app.control.inspect(limit=1, timeout=30).scheduled().values()
+            return len(tasks)
+
+        print([send_and_count() for _ in range(20)])
+    """)
+    assert counts == list(range(1, 21))

@@ -68,6 +68,7 @@ THREADS = {
     ("taskmq", "redis", "solo"): ["taskmq-watchdog", "taskmq-redis"],
     ("taskmq", "postgres", "asyncio"): ["taskmq-asyncio", "taskmq-listen"],
     ("celery", "redis", "prefork"): ["taskmq-lists", "taskmq-supervisor", "celery-events"],
+    ("celery", "sqlite", "solo"): ["celery-hub", "celery-pidbox"],
     ("celery", "rabbitmq", "threads"): ["taskmq-consumer", "taskmq-revoked"],
 }
 """Workers, each with some threads that the others lack."""
@@ -106,7 +107,7 @@ def test_every_thread_of_a_worker_is_supervised_and_documented(program, request,
     assert [name for name in threads if not any(fnmatchcase(name, p) for p in patterns)] == []
 
 
-IN_CI = ("taskmq-scheduler", "taskmq-lists", "celery-events")
+IN_CI = ("taskmq-scheduler", "taskmq-lists", "celery-events", "celery-hub")
 VICTIMS = [
     pytest.param(kind, name, id=name, marks=() if name in IN_CI else pytest.mark.extended)
     for kind, names in THREADS.items()

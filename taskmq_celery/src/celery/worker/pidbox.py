@@ -19,7 +19,7 @@ from taskmq_celery.wire.kombu_sockets import SubscriptionCheck, is_py_amqp, sock
 from taskmq_celery.wire.mode import broker_of
 from taskmq_celery.wire.reconnecting import connect_unless
 
-from .control import Panel, ping
+from .control import Panel, active, ping, query_task, reserved, scheduled
 from .eventloop import EventLoop
 from .health import stall_of
 from .reconnecting import RetryLogger, one_line
@@ -202,7 +202,10 @@ class Pidbox:
 
     def _handle(self, handle: Callable[..., Any], method: str, arguments: Any = None) -> Any:
         hub, call = self.consumer.hub, partial(handle, method, arguments)
-        if isinstance(hub, EventLoop) and Panel.data.get(method) is not ping:
+        command, controller = Panel.data.get(method), self.consumer.controller
+        if command in (active, query_task, reserved, scheduled) and controller is not None:
+            controller.inspection.catch_up()  # not on the hub, which the engine may wait for
+        if isinstance(hub, EventLoop) and command is not ping:
             return hub.run(call)
         return call()
 

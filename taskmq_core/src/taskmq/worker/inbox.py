@@ -54,6 +54,8 @@ class Inbox:
         self._dropped: deque[Dropped] = deque()
         self._settled: deque[Settlement] = deque()
         self._started: deque[Delivery] = deque()
+        self.watchers: deque[threading.Event] = deque()
+        """Set by the loop after its next look at the store; see `wait_for_round`."""
         self.has_updates = False
         """Whether `take_withdrawn`, `take_released` or `take_dropped` has items. The reader
         clears it before it takes them.
@@ -87,6 +89,12 @@ class Inbox:
         """Record that the store may have new work."""
         self._changed = True
         self.wake()
+
+    def wait_for_round(self, timeout: float) -> None:
+        """Have the loop look at the store, and wait until it has, for at most ``timeout``."""
+        self.watchers.append(has_looked := threading.Event())
+        self.signal_change()
+        has_looked.wait(timeout)
 
     def recall(self, deliveries: Iterable[tuple[Delivery, Recall]]) -> None:
         """Report deliveries that must not start, each with its reason."""

@@ -135,7 +135,9 @@ class Loop:
     def step(self, *, until_idle: bool = False, deadline: float | None = None) -> bool:
         """Run one round without its final wait; return whether it was the last. See `run`."""
         self.stall_detector.at(LoopPhase.WORKING)
+        watchers = len(self._inbox.watchers)  # a later one needs another look
         self._collect()
+        self._should_poll |= watchers > 0
         if self._inbox.stop and (
             self._shutdown_deadline is None or self._inbox.stop_within is not None
         ):
@@ -144,6 +146,9 @@ class Loop:
         if self._throttle.is_in_use:
             self._start_rate_limited(may_hold=not until_idle)
         self._exchange_if_needed()
+        while watchers:
+            self._inbox.watchers.popleft().set()
+            watchers -= 1
         if self._batches is not None:
             self._dispatcher.advance_batches(
                 self._batches, flush=until_idle and not self._should_poll

@@ -286,6 +286,12 @@ class Worker:
         session = self._session
         return "" if session is None else session.loop.stall_detector.confirmed_stall(after)
 
+    def _catch_up(self, timeout: float) -> None:
+        """Wait until the worker has taken the jobs stored so far, as far as it has room."""
+        session = self._session
+        if session is not None and not (session.pool.inline and session.running()):
+            self._inbox.wait_for_round(timeout)
+
     def blocked_for(self) -> float:
         """Seconds that the loop's current call to the store has taken; 0 outside one."""
         session = self._session

@@ -31,6 +31,8 @@ if TYPE_CHECKING:
 __all__ = ["Active", "Inspection"]
 
 DELAYED = (JobState.QUEUED, JobState.RETRYING)
+CATCH_UP_TIMEOUT = 0.25
+"""Seconds. A caller waits one second for replies."""
 MAX_SCANNED = 10_000
 """The most jobs of a queue that are scanned for scheduled tasks."""
 
@@ -60,6 +62,10 @@ class Inspection:
     def stall(self, after: float) -> str:
         """Describe a worker loop that has not moved for ``after`` seconds; empty if it runs."""
         return self._worker._stall(after)
+
+    def catch_up(self) -> None:
+        """Let the worker take the tasks that were sent before a question about them."""
+        self._worker._catch_up(CATCH_UP_TIMEOUT)
 
     def sync(self) -> None:
         """See `taskmq.worker.Worker.sync_pool`."""

@@ -149,7 +149,7 @@ class Consumer(MessageHandling):
             return
         if getattr(self.controller, "exitcode", None) != EX_FAILURE:
             self.on_ready()
-            self._is_ready = True
+            self._is_ready = self.controller is None or self.controller.runs
             self._start_draining()
 
     def on_ready(self) -> None:

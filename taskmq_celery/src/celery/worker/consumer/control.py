@@ -28,7 +28,8 @@ class Control(bootsteps.StartStopStep):
         return bool(conf.worker_enable_remote_control) and carries_control(conf.broker_read_url)
 
     def start(self, parent: Any) -> None:
-        self.box.start(parent)
+        if parent.controller is None or parent.controller.runs:  # commands need the engine
+            self.box.start(parent)
 
     def close(self, c: Any) -> None:
         """Stop handling commands. Safe in a signal handler."""
