@@ -97,6 +97,7 @@ def test_publish_retries_stop_at_the_limit(
     assert depth(app) == 0
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_the_publish_signal_has_the_retry_policy_of_the_call(app: Celery) -> None:
     from celery.signals import before_task_publish
 

@@ -69,6 +69,7 @@ def test_a_soft_limit_can_be_caught_and_a_hard_one_ends_the_task(program: Any) -
     ]
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_a_call_by_name_has_the_limits_of_the_worker(program: Any) -> None:
     program.add_to_tasks("""
         import time
