@@ -66,8 +66,13 @@ class FilesystemDriver(ClaimingDriver):
                 fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
                 payload = file.read()
                 if payload or time.time() - path.stat().st_mtime > WRITE_TIMEOUT:
-                    found.append(self.decode(queue, payload, path.rename(self._claims / path.name)))
+                    found.append(self.decode(queue, payload, self._take(path)))
         return found
+
+    def _take(self, path: Path) -> Path:
+        """Claim a file, and return its new path. Raises `FileNotFoundError` or `BlockingIOError`
+        if another worker was first."""
+        return path.rename(self._claims / path.name)
 
     def rewrite(self, fetched: Fetched, payload: str) -> None:
         _write(fetched.handle, payload)
@@ -86,12 +91,7 @@ class FilesystemDriver(ClaimingDriver):
 
     def ack(self, messages: Sequence[Fetched]) -> None:
         for fetched in messages:
-            if self.channel.store_processed:
-                processed = Path(self.channel.processed_folder)
-                processed.mkdir(parents=True, exist_ok=True)
-                shutil.move(fetched.handle, processed / fetched.handle.name)
-            else:
-                self.remove(fetched)
+            self.remove(fetched)
 
     def remove(self, fetched: Fetched) -> None:
         fetched.handle.unlink(missing_ok=True)

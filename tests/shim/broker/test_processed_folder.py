@@ -1,0 +1,45 @@
+"""With ``store_processed``, the folders of ``filesystem://`` show what they show with kombu."""
+
+import signal
+
+import pytest
+from tests.waiting import wait_for
+
+pytestmark = pytest.mark.integration
+
+TASKS = """
+import os, time
+
+folders = {"data_folder_in": "in", "data_folder_out": "in", "processed_folder": "done"}
+app.conf.broker_transport_options = {**folders, "store_processed": True, "polling_interval": 0.05}
+app.conf.update(task_ignore_result=True, worker_enable_remote_control=False)
+
+@app.task
+def long():
+    print("running")
+    while not os.path.exists("finish"):
+        time.sleep(0.02)
+"""
+
+
+@pytest.mark.parametrize("ending", [signal.SIGKILL, signal.SIGQUIT])
+def test_a_running_task_is_in_the_processed_folder_and_survives_its_worker(program, ending):
+    def messages(folder):
+        return len(list((program.folder / folder).glob("*.celery.msg")))
+
+    program.add_to_tasks(TASKS)
+    program.environment["CELERY_BROKER_URL"] = "filesystem://"
+    (program.folder / "in").mkdir()
+    program.celery("-A", "proj", "call", "proj.long")
+    first = program.ready_worker("-P", "threads")
+    first.wait_for("running")
+    second = program.ready_worker("-P", "threads")
+    assert (messages("in"), messages("done")) == (0, 1)
+    assert [path.stat().st_size for path in (program.folder / "in").glob("*.claim")] == [0]
+    assert all(path.is_file() for path in (program.folder / "in").iterdir())
+    first.stop(ending)
+    second.wait_for("running")
+    program.touch("finish")
+    wait_for(lambda: not list((program.folder / "in").glob("*.claim")), "the acknowledgement")
+    assert second.stop() == 0
+    assert (messages("in"), messages("done"), second.output.count("running")) == (0, 1, 1)
