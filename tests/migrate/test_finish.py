@@ -202,6 +202,7 @@ def differences(call):
 
 
 @pytest.mark.system
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_the_plain_app_has_no_secret_and_verify_compares_it(call, monkeypatch):
     settings = (
         'task_time_limit = 9\ntask_routes = {"jobs.*": {"queue": "mail", "priority": 3}}\n'
@@ -234,6 +235,7 @@ def test_schedules_that_the_plain_app_lacks_are_named_without_their_arguments(ca
 
 
 @pytest.mark.system
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_a_django_project_gets_a_plain_app_that_reads_its_settings(call, monkeypatch):
     monkeypatch.setenv("REDIS_URL", URL)
     monkeypatch.setenv("DJANGO_SETTINGS_MODULE", "shop.settings")

@@ -26,6 +26,7 @@ def test_a_fan_out_in_a_header_ends_in_a_task_after_its_own_chord(app):
     assert message_steps(app, canvas) == [outer]  # the same ids after a redelivery
 
 
+@pytest.mark.usefixtures("as_celery_5_7")
 def test_a_failed_header_calls_errbacks_nested_in_a_group_body(app):
     called = []
 
