@@ -1,5 +1,7 @@
 """The steps that a canvas becomes: what Celery workers rely on."""
 
+import pytest
+
 from celery import chain, chord, group, signature
 from celery.canvas.message_form import message_steps
 
