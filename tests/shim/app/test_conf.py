@@ -126,6 +126,13 @@ def test_old_and_new_names_are_one_setting(name: str) -> None:
     assert not app.conf.value_set_for("task_track_started")
 
 
+def test_added_defaults_count_as_set() -> None:
+    app = bare()
+    app.add_defaults({"task_acks_late": False})
+    assert app.conf.without_defaults()["task_acks_late"] is False
+    assert app.task(name="once")(lambda: None).acks_late is False
+
+
 def test_settings_can_be_passed_as_app_keywords() -> None:
     app = bare(task_acks_late=True, include=["m"], my_extension=3, CELERY_TIMEZONE="UTC")
     assert (app.conf.task_acks_late, app.conf.include) == (True, ["m"])

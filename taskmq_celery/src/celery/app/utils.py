@@ -458,15 +458,17 @@ class Settings(MutableMapping[str, Any]):
         return name if self._source is None else self._source.spellings(name)[0]
 
     def value_set_for(self, key: str) -> bool:
-        """Whether the setting was set explicitly, rather than left at its default."""
+        """Whether the program has set the setting, also with `add_defaults`."""
         name = self._name(key)
-        return self._given(name, name) is not _MISSING
+        is_given = self._given(name, name) is not _MISSING
+        return is_given or any(name in defaults for defaults in self._extra_defaults)
 
     def without_defaults(self) -> dict[str, Any]:
         """The explicitly set values, by their new names."""
         self.load()
         written = dict.fromkeys(self._source.names()) if self._source is not None else {}
-        names = {**written, **self._changes}
+        added = dict.fromkeys(name for defaults in self._extra_defaults for name in defaults)
+        names = {**added, **written, **self._changes}
         return {name: self[name] for name in names if self.value_set_for(name)}
 
     def first(self, *names: str) -> Any:
@@ -494,11 +496,7 @@ class Settings(MutableMapping[str, Any]):
 
     def table(self, with_defaults: bool = False, censored: bool = True) -> dict[str, Any]:
         """The settings as a dict; passwords and keys are hidden."""
-        if with_defaults:
-            found = dict(self)
-        else:
-            given = {name for defaults in self._extra_defaults for name in defaults}
-            found = {**{name: self[name] for name in given}, **self.without_defaults()}
+        found = dict(self) if with_defaults else self.without_defaults()
         found = {name: value for name, value in found.items() if not name.startswith("_")}
         return filter_hidden_settings(found) if censored else found
 
