@@ -20,6 +20,8 @@ pytestmark = pytest.mark.integration
 SEND = """
 import sys
 from celery import Celery
+from taskmq_celery.wire.redis.live_workers import LiveWorkers
+LiveWorkers.can_run = lambda *_: True  # the chain is native, although no worker runs
 app = Celery(broker=sys.argv[1], backend=sys.argv[1])
 work = app.task(name="work")(lambda key: None)
 work.delay(key="plain:0/0")

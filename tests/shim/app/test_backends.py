@@ -470,7 +470,7 @@ def test_outcomes_of_tasks_that_did_not_finish_a_run_are_written_too(app: Any) -
     revoked.revoke()
     assert app.backend.record(revoked.id)["status"] == "REVOKED"
     expired = never.apply_async(expires=-1)
-    controller = MagicMock(app=app, hostname="w@box")
+    controller = MagicMock(app=app, hostname="w@box", hub=None)
     hook = ControllerHook(controller, WorkerPlan("w@box", ["celery"], 1, pool="solo"))
     hook.engine_worker._worker.run_until_idle(10)
     assert app.backend.record(expired.id)["result"]["exc_message"] == ["expired"]

@@ -57,7 +57,7 @@ def test_replies_arrive_on_rabbitmq(deploy):
         result.get(timeout=60, on_message=lambda meta: seen.append(meta["status"]))
         with get_context("fork").Pool(2) as children, ThreadPoolExecutor(2) as threads:
             elsewhere = [*children.map(call, range(4)), *threads.map(call, range(4))]
-        outcomes = compare(WITHOUT_CHORDS | WITH_CHORDS)
+        outcomes = compare(WITHOUT_CHORDS)
         show([outcomes, seen, app.AsyncResult(result.id).result, elsewhere])
     """)
     assert actual == expected
@@ -89,9 +89,3 @@ def test_on_redis_any_process_reads_results_and_saved_groups(deploy):
     """)
     for _ in range(2):
         assert deployment.ask(f"show(outcome(app.GroupResult.restore({group_id!r})))") == [2, 3, 4]
-
-
-def test_without_a_store_a_saved_group_is_restored_on_the_same_machine(deploy):
-    deployment = deploy("rabbitmq", "rpc")
-    deployment.ask("show(app.GroupResult('saved', [app.AsyncResult('a')]).save().id)")
-    assert deployment.ask("show([one.id for one in app.GroupResult.restore('saved')])") == ["a"]

@@ -5,7 +5,7 @@
 ...     state.consumer.controller.resize(n)
 ...     return ok(f"{n} more")
 
-Commands run in the `celery.worker.pidbox` thread. They get ``state.app``, ``state.hostname`` and
+Commands run on the worker's hub, if it has one. They get ``state.app``, ``state.hostname`` and
 ``state.consumer``, whose ``controller`` is the worker. The return value or exception becomes the
 reply.
 """

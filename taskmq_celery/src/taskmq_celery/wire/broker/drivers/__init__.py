@@ -37,9 +37,8 @@ def driver_class(connection: Any) -> type[Driver]:
     """The driver for a kombu connection. Does not connect."""
     transport = connection.transport
     name = DRIVERS.get(transport.driver_name) or DRIVERS.get(type(transport).__module__)
-    if name == "filesystem:FilesystemDriver" and connection.transport_options.get(
-        "store_processed"
-    ):
+    keeps_files = connection.transport_options.get("store_processed")
+    if keeps_files and name == "filesystem:FilesystemDriver":
         name = "filesystem_processed:ProcessedFolderDriver"
     found: type[Driver] = symbol_by_name(f"{__name__}.{name or 'generic:GenericDriver'}")
     return found

@@ -82,6 +82,8 @@ class ProcessedFolderDriver(FilesystemDriver):
             with suppress(BlockingIOError, FileNotFoundError, PermissionError):
                 self._lock(claim, "rb")
                 for path in list(self._processed.glob(f"{claim.stem}.*.msg")):
+                    if (self._folder / path.name).exists():
+                        continue  # a move between file systems was cut short
                     queue = path.stem.partition(".")[2]
                     self.redeliver(self.decode(queue, path.read_bytes(), path))
                 self._end(claim)
