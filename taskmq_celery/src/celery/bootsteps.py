@@ -74,6 +74,8 @@ class Step(metaclass=StepType):
     requires: Any = ()
     last: ClassVar[bool] = False
     enabled: bool = True
+    _waits_for_broker: ClassVar[bool] = False
+    """Whether the steps that do not require this one should start before it."""
 
     def __init__(self, parent: Any, **kwargs: Any) -> None:
         """``kwargs`` are the worker's options, including user-defined ones."""
@@ -294,9 +296,14 @@ class Blueprint:
             pairs.append((cls, [other for _, other in sorted(required.items())]))
         self.graph = DependencyGraph(pairs, formatter=self.GraphFormatter(root=self._find_last()))
         try:
-            return self.graph.topsort()
+            order = self.graph.topsort()
         except CycleError as error:
             raise ValueError(f"steps of {self.name} require each other: {error}") from None
+        late: set[Any] = set()
+        for cls in order:
+            if cls._waits_for_broker or late.intersection(self.graph[cls]):
+                late.add(cls)
+        return sorted(order, key=late.__contains__)
 
     # -- lifecycle ---------------------------------------------------------------------------
 

@@ -1,12 +1,16 @@
 """A live worker whose application adds steps, timers and a scheduler, also when they fail."""
 
+import json
 import signal
 import socket
 
 import pytest
+import redis
 from tests import services
 from tests.shim.worker.test_probes import Probe
 from tests.waiting import wait_for
+
+from celery import bootsteps
 
 pytestmark = pytest.mark.integration
 
@@ -187,3 +191,69 @@ def test_inspect_lists_a_task_that_was_sent_just_before(program, redis_url):
         print([send_and_count() for _ in range(20)])
     """)
     assert counts == list(range(1, 21))
+
+
+def test_a_new_worker_learns_of_revocations_before_it_takes_a_task(program, redis_url):
+    program.environment["CELERY_BROKER_URL"] = redis_url
+    program.add_to_tasks("""
+        import sys
+        from celery.worker import state
+
+        if "other" in sys.argv:
+            state.revoked.add("unwanted")
+    """)
+    program.ready_worker("-c", "1", "-Q", "other", "-n", "old@test")
+    program.ask("import proj; proj.add.apply_async((1, 2), task_id='unwanted'); print(0)")
+    worker = program.ready_worker("-c", "1", "-n", "new@test")
+    worker.wait_for("Discarding revoked task")
+    assert "succeeded" not in worker.output
+
+
+@pytest.mark.parametrize(("pool", "is_shared"), [("prefork", True), ("solo", False)])
+def test_a_callback_has_an_asyncio_loop(program, pool, is_shared):
+    program.add_to_tasks("""
+        import asyncio
+        from celery import signals
+
+        asyncio.set_event_loop(first := asyncio.new_event_loop())
+
+        def run():
+            loop = asyncio.get_event_loop()
+            print(loop.run_until_complete(asyncio.sleep(0, f"shared: {loop is first}")))
+
+        signals.worker_ready.connect(lambda sender, **_: sender.call_soon(run), weak=False)
+    """)
+    program.ready_worker("-c", "1", "-P", pool).wait_for(f"shared: {is_shared}")
+
+
+def test_only_the_steps_that_require_the_pool_come_after_it(app):
+    def step(name, requires):
+        return type(name, (bootsteps.StartStopStep,), {"name": name, "requires": (requires,)})
+
+    late = step("a_late", "celery.worker.components:Pool")
+    early = step("z_early", "celery.worker.components:Hub")
+    app.steps["worker"].update([early, late, step("a_later", late)])
+    names = [each.alias for each in app.WorkController(pool="solo").steps]
+    assert names == ["Hub", "z_early", "Pool", "a_late", "a_later", "Consumer"]
+
+
+def test_a_stopping_worker_does_not_make_canvases_native(program, redis_url):
+    program.environment |= {"CELERY_BROKER_URL": redis_url, "CELERY_RESULT_BACKEND": redis_url}
+    program.add_to_tasks("""
+        import time
+        from celery import bootsteps
+
+        class Slow(bootsteps.StartStopStep):
+            def stop(self, consumer):
+                print("stopping")
+                time.sleep(600)
+
+        app.steps["consumer"].add(Slow)
+    """)
+    worker = program.ready_worker("-c", "1")
+    worker.send(signal.SIGTERM)
+    worker.wait_for("stopping$")
+    program.ask("from proj import add; (add.s(1, 2) | add.s(3)).delay(); print(0)")
+    with redis.Redis.from_url(redis_url) as client:
+        (message,) = map(json.loads, client.lrange("celery", 0, -1))
+    assert message["headers"]["task"] == "proj.add"

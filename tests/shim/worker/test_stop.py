@@ -151,7 +151,7 @@ def test_an_idle_worker_skips_the_grace_period_unless_configured(program: Any) -
 def test_three_interrupts_exit_even_with_a_task_in_the_main_thread(
     slow: Callable[..., Any],
 ) -> None:
-    worker, _ = slow("-P", "solo")
+    worker, _ = slow("-P", "solo", more="slow.acks_late = False")
     for expected in ("Warm shutdown", "Cold shutdown"):
         worker.send(signal.SIGINT)
         worker.wait_for(expected)

@@ -110,7 +110,7 @@ def assert_returned(program):
 
 
 POOLS = [
-    *(("celery", pool) for pool in ("prefork", "threads", "gevent", "eventlet", "asyncio")),
+    *(("celery", pool) for pool in ("prefork", "threads", "solo", "gevent", "eventlet", "asyncio")),
     *(("taskmq", pool) for pool in ("processes", "threads", "solo", "asyncio")),
 ]
 
@@ -123,6 +123,13 @@ def test_a_cold_shutdown_unwinds_a_task_and_returns_it(program, api_and_pool, en
     worker.stop(signal.SIGQUIT)
     assert program.lines("notes") == ["started", "unwound"], worker.output
     assert "Traceback" not in worker.output
+    assert_returned(program)
+
+
+@pytest.mark.parametrize("soft", ["0", "0.2"])
+def test_a_sleeping_task_unwinds_in_the_solo_pool(program, soft):
+    assert run_job(program, "celery", "solo", "blocks", SOFT=soft).stop(signal.SIGQUIT) == 0
+    assert program.lines("notes") == ["started", "unwound"]
     assert_returned(program)
 
 

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import _thread
 import logging
 import os
+import signal
 import threading
+import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, contextmanager, suppress
 from dataclasses import dataclass, field
@@ -16,7 +19,7 @@ from taskmq import App, Config, Rate
 from taskmq.errors import ConfigError, TransportError
 from taskmq.hooks import MOST_HELD
 from taskmq.pools.green import LIBRARIES, is_patched
-from taskmq.pools.thread_interrupts import interrupt_threads
+from taskmq.pools.thread_interrupts import WAKE_SIGNALS, interrupt_threads
 from taskmq.support.environment import variable_value
 from taskmq.support.start_method import start_method_of_billiard
 from taskmq.worker import Worker, WorkerHook, WorkerReport
@@ -165,7 +168,9 @@ class EngineWorker:
         kills = is_on(celery_app.conf, "taskmq_kill_after_terminate")
         self.engine._front_end.kills_after_sigterm = kills
         self.has_stopped = False
-        self.must_finish_tasks = pool == "threads" and bool(at_most_once_tasks(celery_app))
+        self._is_solo = pool == "solo"
+        cannot_kill = pool in ("solo", "threads")
+        self.must_finish_tasks = cannot_kill and bool(at_most_once_tasks(celery_app))
         """Whether every stop waits for the running tasks, as with Celery's threads. Nothing would
         run an abandoned at-most-once task again."""
         self._held_queues = plan.queues
@@ -261,6 +266,20 @@ class EngineWorker:
         """Finish running jobs and release the others; after ``within`` seconds, release the running
         ones too. Safe in a signal handler."""
         self._worker.stop(None if self.must_finish_tasks else within)
+
+    def interrupt_solo_task(self, after: float) -> None:
+        """Unwind a task that still blocks the main thread in ``after`` seconds. Only for a process
+        that is exiting. Safe in a signal handler, unlike `threading.Thread.start`."""
+
+        def interrupt() -> None:
+            time.sleep(after)
+            interrupt_threads(self._worker.running)
+
+        is_main = threading.current_thread() is threading.main_thread()
+        if self._is_solo and is_main and not self.must_finish_tasks and self._worker.running():
+            for number in WAKE_SIGNALS:
+                signal.signal(number, lambda *_: None)
+            _thread.start_new_thread(interrupt, ())
 
     def stop_now(self) -> None:
         """Abandon running jobs; another worker will run them again. Safe in a signal handler."""

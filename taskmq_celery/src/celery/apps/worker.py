@@ -33,6 +33,7 @@ from taskmq_celery.configuration.broker_urls import masked
 from taskmq_celery.configuration.checks import PREFORK_ONLY, unused_settings
 from taskmq_celery.execution import shutdown_deadline
 
+from .asyncio_loop import lend_asyncio_loop
 from .banner import banner
 from .shutdown_watchdog import watch_shutdown
 
@@ -103,6 +104,10 @@ class Worker(WorkController):
         self._log_differences()
         self.install_platform_tweaks(self)
 
+    def _start_hub(self) -> None:
+        lend_asyncio_loop(self.hub, is_in_use=self.pool_cls.engine_pool == "solo")
+        super()._start_hub()
+
     def on_consumer_ready(self, consumer: Any) -> None:
         url = self.app.conf.broker_read_url or self.app.conf.broker_url
         connection_logger.info("Connected to %s", masked(url))
@@ -130,12 +135,16 @@ class Worker(WorkController):
         self.in_soft_shutdown = True
         logger.warning("Initiating Soft Shutdown, terminating in %s seconds", seconds)
         super().soft_shutdown(seconds, exitcode)
+        if self._engine is not None:
+            self._engine.interrupt_solo_task(after=seconds)
 
     def terminate(self, in_sighandler: bool = False) -> None:
         self.in_soft_shutdown = False
         if self._engine is not None and self._engine.must_finish_tasks:
             safe_say(WAITS_FOR_THREADS, sys.__stdout__)
         super().terminate(in_sighandler)
+        if in_sighandler and self._engine is not None:
+            self._engine.interrupt_solo_task(after=0.0)
 
     @property
     def grace(self) -> float:
@@ -352,7 +361,7 @@ def _on_first_interrupt(worker: Worker) -> None:
 
 
 def _on_second_interrupt(worker: Worker) -> None:
-    """Make a third Ctrl-C exit immediately, the only way to interrupt a task in the solo pool."""
+    """Make a third Ctrl-C exit immediately, whatever the running tasks do."""
     if not worker.grace:
         os_signals["INT"] = lambda *_: os._exit(EX_FAILURE)
     safe_say("worker: Hitting Ctrl+C again will terminate all running tasks!", sys.__stdout__)

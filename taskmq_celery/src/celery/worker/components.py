@@ -75,6 +75,7 @@ class Pool(bootsteps.StartStopStep):
     before a warm shutdown waits for the running tasks."""
 
     requires = (Hub,)
+    _waits_for_broker = True
 
     def __init__(self, w: Any, autoscale: Any = None, **kwargs: Any) -> None:
         super().__init__(w, **kwargs)
@@ -119,7 +120,7 @@ class Pool(bootsteps.StartStopStep):
         self.stop(w)
 
     def info(self, w: Any) -> dict[str, Any]:
-        return {"pool": {**w.pool.info, "processes": list(w.inspection.children())}}
+        return {"pool": {**w.pool.info, "processes": list(w.pool._child_pids())}}
 
     def register_with_event_loop(self, w: Any, hub: Any) -> None:
         """Pass the event loop to the pool, if the pool has a hook for it."""

@@ -75,6 +75,8 @@ class EventLoop(Hub):
     def __init__(self, timer: LoopTimer, app: Celery, hostname: str) -> None:
         super().__init__(timer)  # type: ignore[no-untyped-call]  # kombu is untyped
         timer.wake = self._wake
+        self.on_start: Callable[[], object] = lambda: None
+        """Called first in the loop's thread."""
         self._app, self._key = app, (id(app), hostname)
         self._calls: deque[Callable[[], object]] = deque()
         self._context = copy_context()
@@ -189,6 +191,7 @@ class EventLoop(Hub):
         if self._owner is not None:
             self._owner = _this_thread()
         try:
+            self.on_start()
             self._run_calls()
             while self._owner is not None:
                 self._turn(self.run_once)

@@ -311,7 +311,7 @@ class WorkController(StartupOptions):
         try:
             if self._start_steps() and self._engine is not None and not self._stopping:
                 if self.hub is not None:
-                    self.hub.start()
+                    self._start_hub()
                 self._engine.work()
         except PartFailed:
             self.exitcode = EX_FAILURE  # the failure is logged
@@ -319,6 +319,9 @@ class WorkController(StartupOptions):
             self._stop_steps()
         if self._engine_error is not None:
             raise self._engine_error
+
+    def _start_hub(self) -> None:
+        self.hub.start()
 
     def _before_steps(self) -> None:
         with self._keeping_error():

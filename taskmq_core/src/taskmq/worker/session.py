@@ -160,7 +160,7 @@ class Session:
             worker=name,
             shutdown_timeout=config.shutdown_timeout,
             on_deliveries=on_deliveries,
-            on_leaving=on_leaving,
+            on_leaving=partial(self._leave, on_leaving),
             on_outcomes=on_outcomes,
             hook_deliveries=HookDeliveries(inbox, take, most_taken),
             idle_interval=config.idle_interval,
@@ -378,6 +378,12 @@ class Session:
                 self._inbox.wait(backoff.next())
             if self._inbox.stop:
                 return
+
+    def _leave(self, on_leaving: Callable[[], None] | None) -> None:
+        if self.fetcher.is_store_available:
+            self.heartbeat.leave()
+        if on_leaving is not None:
+            on_leaving()
 
     def end(self) -> int:
         """Send final settlements, stop the threads and deregister. Returns the number of jobs

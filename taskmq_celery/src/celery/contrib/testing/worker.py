@@ -219,7 +219,7 @@ def _start_worker_thread(
         pool=pool,
         loglevel=loglevel,
         logfile=logfile,
-        **kwargs,
+        **{"without_mingle": True, **kwargs},
     )
     thread = threading.Thread(target=instance.start, name="celery-test-worker", daemon=True)
     thread.start()

@@ -21,14 +21,14 @@ logger = get_logger(__name__)
 
 REPLY_TIMEOUT = 1.0
 """Seconds to wait for the other workers' replies."""
+START_TIMEOUT = 5.0
 
 
 class Mingle(bootsteps.StartStopStep):
     """Exchanges revoked ids with the other workers once. Disabled by ``--without-mingle``, and on
     brokers without broadcasts.
 
-    Startup does not wait for it, because the store already knows which of its jobs are revoked. The
-    exchanged ids matter only for tasks that have not been sent yet.
+    No task is taken before that, since only the workers know what Celery's producers have revoked.
     """
 
     label = "Mingle"
@@ -47,8 +47,10 @@ class Mingle(bootsteps.StartStopStep):
         return driver in self.compatible_transports
 
     def start(self, c: Any) -> None:
-        """Start the exchange in a thread."""
-        SupervisedThread(self._sync_or_log, "celery-mingle", (c,)).start()
+        """Exchange the ids in a thread, which a silent broker cannot make the start wait for."""
+        thread = SupervisedThread(self._sync_or_log, "celery-mingle", (c,))
+        thread.start()
+        thread.join(START_TIMEOUT)
 
     def _sync_or_log(self, c: Any) -> None:
         try:

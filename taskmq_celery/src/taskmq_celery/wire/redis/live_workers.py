@@ -49,7 +49,7 @@ class LiveWorkers:
 
 
 def _live(workers: Iterable[WorkerRecord]) -> list[WorkerRecord]:
-    return [each for each in workers if not is_gone(each)]
+    return [each for each in workers if not (each.meta.get("stopping") or is_gone(each))]
 
 
 def _find(workers: Iterable[WorkerRecord], task: str, queue: str) -> WorkerRecord | None:

@@ -104,13 +104,22 @@ class Heartbeat:
     def consume(self, queues: Sequence[str]) -> None:
         """Report new queues at once, because producers choose a job's form by them."""
         self.record = msgspec.structs.replace(self.record, queues=tuple(queues))
+        self._write_at_once()
+
+    def leave(self) -> None:
+        """Report at once that the worker takes no more jobs, for the same reason."""
+        meta = {**self.record.meta, "stopping": True}
+        self.record = msgspec.structs.replace(self.record, meta=meta)
+        self._write_at_once()
+
+    def _write_at_once(self) -> None:
         if not self.registered or self._has_left:
             return
         try:
             with within(JOBS_TIMEOUT):
                 self._write(self._current())
         except TransportError as error:
-            logger.debug("cannot report the new queues before the next heartbeat: %s", error)
+            logger.debug("cannot update the worker's entry before the next heartbeat: %s", error)
             if self._gate is not None:
                 self._gate.reopen()
 
