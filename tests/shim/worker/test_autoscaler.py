@@ -148,7 +148,7 @@ def test_the_store_is_not_queried_for_every_task(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(
         WorkController, "inspection", SimpleNamespace(waiting=waiting, is_suspended=False)
     )
-    monkeypatch.setattr("celery.worker.worker.time", SimpleNamespace(monotonic=lambda: now))
+    monkeypatch.setattr("celery.worker.engine_control.time", SimpleNamespace(monotonic=lambda: now))
     worker._engine = object()  # type: ignore[assignment]  # as if it ran
     scaler = autoscale.Autoscaler(worker.pool, 4, 1)
     for _ in range(100):

@@ -5,18 +5,16 @@ from __future__ import annotations
 import datetime
 import os
 import time
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Literal
 
 import celery.app.backends  # loaded before any fork, or each child's first task would wait for it
 import celery.backends.base  # noqa: F401  # likewise
-from _taskmq_releases import Choice, follows_5_6
 from celery import bootsteps, signals
 from celery._bridge.app.cluster_discovery import discover_clusters
 from celery._bridge.bounded_waits import call_or_abandon
-from celery._bridge.control.inspection import Inspection
 from celery._bridge.execution import worker_hook
 from celery._bridge.supervision import PartFailed, supervising
 from celery._bridge.worker import EngineWorker, WorkerReport, start_method_of_billiard
@@ -27,19 +25,16 @@ from celery.utils.log import get_logger
 from celery.utils.nodenames import default_nodename, node_format
 from celery.utils.shutdown_requests import listening
 from celery.utils.text import str_to_list
-from taskmq_celery.configuration.worker_rates import worker_rate
-from taskmq_celery.wire.mode import broker_of
-from taskmq_celery.wire.queue_names import NO_QUEUE
 
 from . import state
 from .children import Children
 from .consumer import Consumer
+from .engine_control import EngineControl
 from .eventloop import PATIENCE
 from .events import WorkerEvents
 from .reconnecting import wait_for_broker
-from .startup_options import StartupOptions
 from .strategies import Strategies
-from .strategy import active_request, announce_rejected, request_of
+from .strategy import announce_rejected
 from .task_reporting import announce_unheld
 
 if TYPE_CHECKING:
@@ -50,10 +45,10 @@ __all__ = ("WorkController",)
 logger = get_logger("celery.worker")
 
 POLL_INTERVAL = 0.5
-"""Seconds to cache the count of waiting jobs, and between checks during a soft shutdown."""
+"""Seconds between checks during a soft shutdown."""
 
 
-class WorkController(StartupOptions):
+class WorkController(EngineControl):
     """A worker of one app.
 
     The constructor imports the task modules, then runs `on_before_init`, `setup_defaults`,
@@ -73,7 +68,6 @@ class WorkController(StartupOptions):
         }
 
     pidlock: Pidfile | None = None
-    pool: Any = None
     hub: Any = None
     """The event loop for the application's callbacks; ``None`` in green pools."""
     consumer: Consumer | None = None
@@ -84,8 +78,6 @@ class WorkController(StartupOptions):
     state_name = "INIT"
     persistence: Any = None
     """The `state_db` file of revoked ids."""
-    on_queues_changed: Callable[[Collection[str], Collection[str]], None] | None = None
-    """Gets the names of the consumed queues before and after each change."""
 
     def __init__(
         self, app: Celery | None = None, hostname: str | None = None, **kwargs: Any
@@ -94,10 +86,8 @@ class WorkController(StartupOptions):
         self.hostname = default_nodename(hostname)
         self.startup_time = datetime.datetime.now(datetime.timezone.utc)
         self.options = kwargs
-        self._engine: EngineWorker | None = None
         self._stopping = self._terminated = False
         self._pool_closed = self._pool_stopped = False
-        self._backlog, self._backlog_expires_at = 0, 0.0
         self._awaits_broker = False
         self._engine_error: BaseException | None = None
         self.steps: list[Any] = []
@@ -200,58 +190,6 @@ class WorkController(StartupOptions):
         self.blueprint.send_all(
             self, "register_with_event_loop", "hub.register", args=(hub,), reverse=False
         )
-
-    def waiting(self) -> int:
-        """The number of tasks that need a slot. Cached, because the autoscaler asks for every
-        received task."""
-        if self._engine is None or self._stopping:
-            return 0
-        now = time.monotonic()
-        if now >= self._backlog_expires_at:
-            self._backlog_expires_at = now + POLL_INTERVAL
-            try:
-                self._backlog = self.inspection.waiting()
-            except Exception as error:  # any store error: the next call tries again
-                logger.debug("Cannot count the waiting tasks: %s", error)
-                self._backlog = 0
-        return self._backlog
-
-    def consume(self, queues: Mapping[str, Any]) -> None:
-        """Consume from exactly these kombu queues, given by name."""
-        before, self.consumed = self.consumed, dict(queues)
-        if self.on_queues_changed is not None:
-            self.on_queues_changed(before, queues)
-        if self._engine is not None:
-            # Without any queue, the engine would not ask for the messages that are still held.
-            is_idle = not queues and broker_of(self.app.conf).has_celery_queues
-            self._engine.consume([NO_QUEUE] if is_idle else list(queues))
-
-    def announce(self, deliveries: Sequence[Any]) -> None:
-        """Log and signal as received the tasks that the broker has sent and that wait here."""
-        if self._engine is not None:
-            self._engine_hook.announce(deliveries)
-
-    def limit_rates(self) -> None:
-        """Apply every task's current ``rate_limit``. Raises `taskmq.ConfigError`."""
-        if self._engine is not None:
-            for name in list(self.app._tasks):
-                self._engine.limit(name, worker_rate(self.app, name))
-
-    def limit_times(self) -> None:
-        """Apply every task's current time limits to calls without limits, such as those from
-        ``send_task``."""
-        if self._engine is None:
-            return
-        hard = soft = None
-        # Celery's pool starts the timer of a hard limit only when the soft one has passed.
-        waits_for_soft = follows_5_6(self.app.conf, Choice.GLOBAL_TIME_LIMITS)
-        if self.interrupts_tasks:
-            hard, soft = self.time_limit, self.soft_time_limit
-        for name, task in list(self.app._tasks.items()):
-            limit, soft_limit = task.time_limit or hard, task.soft_time_limit or soft
-            if waits_for_soft and limit and soft_limit and soft_limit > limit:
-                limit = soft_limit
-            self._engine.limit_time(name, limit, soft_limit)
 
     # -- lifecycle ---------------------------------------------------------------------------
 
@@ -458,34 +396,6 @@ class WorkController(StartupOptions):
         except TaskRevokedError:
             return None  # already reported
 
-    def resize(self, slots: int) -> None:
-        """Add ``slots`` slots, or remove them if negative. Raises ``ValueError`` with the reason if
-        it cannot.
-
-        An autoscaler may remove the last one. Then the child exits, but the engine keeps the slot,
-        so that the next task is received and starts a child.
-        """
-        wanted = (0 if self.is_pool_suspended() else self.concurrency) + slots
-        kept = 1 if wanted == 0 and self.autoscaler else wanted
-        self.inspection.grow(kept - self.concurrency)
-        self.concurrency = self.pool.limit = kept
-        if wanted == 0:
-            self.inspection.suspend()
-
-    def is_pool_suspended(self) -> bool:
-        """Whether the pool was scaled to zero, and has had no task since."""
-        return self.autoscaler is not None and self.runs and self.inspection.is_suspended
-
-    def _active_requests(self) -> list[Any]:
-        return [
-            active_request(self.app, self.hostname, active) for active in self.inspection.active()
-        ]
-
-    def _reserved_requests(self) -> list[Any]:
-        app, jobs = self.app, self.inspection.reserved()
-        waiting = [request_of(app, self.hostname, job, app.tasks.get(job.name)) for job in jobs]
-        return [*self._active_requests(), *waiting]
-
     def on_end(self) -> None:
         """Close the store after the shutdown."""
         if self._engine is not None:
@@ -603,18 +513,6 @@ class WorkController(StartupOptions):
         used = resource.getrusage(resource.RUSAGE_SELF)
         names = (name for name in dir(used) if name.startswith("ru_"))
         return {name.removeprefix("ru_"): getattr(used, name) for name in names}
-
-    @property
-    def runs(self) -> bool:
-        """Whether the engine exists, so that `inspection` is available."""
-        return self._engine is not None
-
-    @property
-    def inspection(self) -> Inspection:
-        """The engine's inspection interface. Raises ``RuntimeError`` before the worker starts."""
-        if self._engine is None:
-            raise RuntimeError(f"{self.hostname} does not run")
-        return self._engine.inspection
 
     def __repr__(self) -> str:
         return f"<Worker: {self.hostname} ({self.state_name})>"
