@@ -7,7 +7,6 @@ subfolder. An empty, locked file in ``data_folder_in`` says that it is not yet a
 from __future__ import annotations
 
 import errno
-import fcntl
 import os
 import shutil
 from collections.abc import Sequence
@@ -19,6 +18,9 @@ from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.fetched import Fetched
 
 from .filesystem import FilesystemDriver
+
+with suppress(ImportError):  # Windows has another driver
+    import fcntl
 
 __all__ = ["ProcessedFolderDriver"]
 
