@@ -37,7 +37,7 @@ EXAMPLES = {
     "settings.md": {"sh": 1},
     "steps.md": {"python": 1},
     "swap.md": {"text": 1, "python": 1, "sh": 1},
-    "worker.md": {"sh": 1, "yaml": 1},
+    "worker.md": {"sh": 1, "yaml": 1, "python": 1},
 }
 """The number of blocks that the tests below run. A new example needs a test, and an entry here."""
 READY = r" ready\.$"
@@ -74,6 +74,15 @@ def test_every_example_has_a_test() -> None:
         if languages := re.findall(r"^ *```(\w+)$", text, re.MULTILINE):
             found[page.name] = {each: languages.count(each) for each in languages}
     assert found == EXAMPLES
+
+
+def test_the_bootstep_touches_its_file(program: Any) -> None:
+    (step,) = blocks("worker.md")
+    imports = "from pathlib import Path\nfrom celery import bootsteps\n"
+    program.add_to_tasks(imports + step.replace("5.0", "0.01"))
+    worker = program.ready_worker("-c", "1")
+    worker.wait_until((program.folder / "alive").exists, "the file")
+    assert worker.stop() == 0
 
 
 def test_the_first_program_runs(program: Any) -> None:

@@ -128,11 +128,9 @@ def test_a_killed_worker_loses_only_its_running_task(broker):
 def test_a_busy_worker_answers_remote_control(broker):
     if broker.name == "mongodb":  # kombu's cursor dies on an empty broadcast collection
         call(broker, "app.control.broadcast('ping')")
-    worker = broker.program.ready_worker("-c", "1")
+    broker.program.ready_worker("-c", "1")
     call(broker, "block.delay('long'); note.delay('next')")
     broker.notes(1)
-    if broker.name == "pubsub":
-        worker.wait_for("mingle: all alone")  # its channel has closed
     active = call(broker, "", "app.control.inspect(timeout=30, limit=1).active()")
     assert [task["args"] for tasks in active.values() for task in tasks] == [["long"]]
 

@@ -12,6 +12,7 @@ from celery import bootsteps, signals
 from celery.contrib.testing.worker import start_worker
 from celery.worker import WorkController, eventloop
 from celery.worker.eventloop import EventLoop, LoopTimer, on_hub
+from celery.worker.startup_options import StartupOptions
 
 pytestmark = pytest.mark.integration
 
@@ -82,6 +83,17 @@ def test_a_worker_without_a_hub_sends_its_signals_itself(app):
 @pytest.mark.parametrize("pool", ["prefork", "threads", "solo"])
 def test_the_pools_have_a_hub(app, pool):
     assert isinstance(WorkController(app=app, pool=pool).hub, EventLoop)
+
+
+@pytest.mark.parametrize(
+    ("broker", "has_hub"),
+    [("redis://127.0.0.1:1", True), ("memory://", False), ("postgresql://127.0.0.1:1/a", False)],
+)
+def test_a_custom_timer_applies_only_where_celery_has_no_event_loop(app, broker, has_hub):
+    options = StartupOptions()
+    options.app, app.conf.broker_url = app, broker
+    options.setup_defaults(pool="solo", timer_cls="proj:OwnTimer")
+    assert options.should_use_eventloop() is has_hub
 
 
 def test_a_call_has_the_context_of_the_start(hub):

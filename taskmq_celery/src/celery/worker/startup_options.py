@@ -154,8 +154,13 @@ class StartupOptions:
         return {**options, **filled, "pool": pool}
 
     def should_use_eventloop(self) -> bool:
-        """Whether to create `hub`: with every pool but the green ones."""
-        return not self.pool_cls.is_green
+        """Whether to create `hub`: outside green pools, unless Celery would use a timer class of
+        the application, which has its own thread."""
+        if self.pool_cls.is_green:
+            return False
+        if self.timer_cls is self.pool_cls.Timer:
+            return True
+        return bool(self.app.connection_for_read().transport.implements.asynchronous)
 
     def setup_queues(self, include: Sequence[str], exclude: Sequence[str] | None = None) -> None:
         """Select the queues to consume: ``include`` or all configured ones, minus ``exclude``.
