@@ -284,9 +284,10 @@ class WorkerProcess(WorkerHook):
         cleanup_thread.join(CLEANUP_TIMEOUT)
         os._exit(codes[-1])
 
-    def _release_jobs(self, unwound: int) -> bool:
+    def _release_jobs(self, unwound: set[str]) -> bool:
         try:
-            count = unwound + self._worker.hand_over()
+            # A job that has just unwound is in both sets until its thread has reported that.
+            count = len(unwound | self._worker._hand_over())
         except TransportError as error:
             logger.warning(
                 "cannot release the running jobs; they are redelivered when their "

@@ -36,15 +36,15 @@ class WorkerExit(SystemExit):
         _unwinding.add(threading.get_ident())
 
 
-def interrupt_threads(running: Callable[[], Iterable[RunningJob]]) -> int:
+def interrupt_threads(running: Callable[[], Iterable[RunningJob]]) -> set[str]:
     """Interrupt the ``running`` jobs that have a thread, and wait for them to unwind. Returns the
-    number of jobs that have."""
+    ids of the jobs that have."""
 
     def in_threads() -> list[TaskContext]:
         return [job for job in running() if isinstance(job, TaskContext) and job.thread_id]
 
     if not (jobs := in_threads()):
-        return 0
+        return set()
     import ctypes  # slow to import
 
     threads = {job.thread_id for job in jobs if not job.is_interrupted}
@@ -63,4 +63,4 @@ def interrupt_threads(running: Callable[[], Iterable[RunningJob]]) -> int:
         if time.monotonic() - began >= (UNWIND_GRACE if is_unwinding else DELIVERY_TIMEOUT):
             break
         time.sleep(POLL_INTERVAL)
-    return len(jobs) - len(left)
+    return {job.delivery.job_id for job in jobs} - {job.delivery.job_id for job in left}

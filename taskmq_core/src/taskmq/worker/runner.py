@@ -334,12 +334,15 @@ class Worker:
 
         Raises `TransportError`, in which case the leases stay in force.
         """
+        return len(self._hand_over())
+
+    def _hand_over(self) -> set[str]:
         session, self._session = self._session, None
         if session is None:
-            return 0
-        count = session.hand_over()
+            return set()
+        released = session.hand_over()
         self.still_leased = session.still_leased
-        return count
+        return released
 
     # -- one run -----------------------------------------------------------------------------
 

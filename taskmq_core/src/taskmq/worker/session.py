@@ -400,11 +400,11 @@ class Session:
             call_hooks(self._hooks, lambda hook: hook.on_child_stop(self._app))
         return abandoned
 
-    def hand_over(self) -> int:
+    def hand_over(self) -> set[str]:
         """Before the process exits, settle finished jobs and release running ones, except those
         with a concurrency key: see `still_leased`.
 
-        Returns the number of released jobs, including those that the loop interrupted. Raises
+        Returns the ids of the released jobs, including those that the loop interrupted. Raises
         `TransportError`.
 
         Settlements that the loop is sending now are sent again, because the process may exit before
@@ -427,7 +427,7 @@ class Session:
             self.loop.journal.save(())
             self.fetcher.queue_hooks_for([each for each, how in answers if how is Settled.DONE])
         # The loop may have interrupted the same jobs meanwhile.
-        return len({each.job_id for each in (*running, *self.loop.interrupted)})
+        return {each.job_id for each in (*running, *self.loop.interrupted)}
 
     def running(self) -> list[RunningJob]:
         """The running jobs."""
