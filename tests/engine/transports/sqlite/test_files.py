@@ -306,7 +306,7 @@ def test_processes_can_open_a_new_file_concurrently(tmp_path: Path) -> None:
                 child.stdin.write(f"{url}\n")
                 child.stdin.flush()
             added = {child.stdout.readline() for child in children if child.stdout}
-            assert "" not in added, [child.communicate()[1] for child in children]
+            assert "" not in added, "\n".join(child.communicate()[1] for child in children)
             store = from_url(url, clock=SystemClock())
             assert sum(each.ready for each in store.stats()) == len(added) == len(children)
             store.close()
