@@ -7,7 +7,7 @@ import subprocess
 import sys
 import tempfile
 import threading
-from contextlib import ExitStack
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 
 import pytest
@@ -310,6 +310,33 @@ def test_processes_can_open_a_new_file_concurrently(tmp_path: Path) -> None:
             store = from_url(url, clock=SystemClock())
             assert sum(each.ready for each in store.stats()) == len(added) == len(children)
             store.close()
+
+
+def test_store_created_by_another_process_while_opening_is_not_called_damaged(path, monkeypatch):
+    prepare = schema.prepare
+
+    def after_another_process(*args, **kwargs):
+        with closing(sqlite3.connect(path, isolation_level=None)) as first:
+            schema._migrate(first, path)
+        prepare(*args, **kwargs)
+
+    monkeypatch.setattr(schema, "prepare", after_another_process)
+    with (
+        closing(open_store(path, "?busy_timeout=0")) as store,
+        closing(sqlite3.connect(path, isolation_level=None, timeout=0)) as other,
+    ):
+        other.execute("PRAGMA locking_mode = EXCLUSIVE")  # as while it recovers the log
+        with suppress(sqlite3.OperationalError):  # the store already reads the log
+            other.execute("BEGIN EXCLUSIVE")
+        store.enqueue([job()])
+        assert sum(each.ready for each in store.stats()) == 1
+
+
+def test_store_created_after_its_empty_header_was_read_is_not_called_emptied(path, monkeypatch):
+    with closing(open_store(path)) as store:
+        store.enqueue([job()])
+        monkeypatch.setattr(schema, "_read_header", lambda path: b"")
+        assert schema.check_file(path) is False
 
 
 def _open_each() -> subprocess.Popen[str]:

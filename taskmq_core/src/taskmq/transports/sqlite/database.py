@@ -268,6 +268,9 @@ class _Slot:
                 schema.require_store(connection, options.path, is_shared=self.is_shared)
             prepare = schema.prepare_shared if self.is_shared else schema.prepare
             prepare(connection, options.path, busy_timeout=options.busy_timeout)
+            # Load the tables that another process has just created. With a stale schema, SQLite
+            # reports a locked file as "no such table".
+            connection.execute("SELECT count(*) FROM sqlite_master").fetchall()
             for setting in (*SETTINGS, f"PRAGMA synchronous = {self._mode}"):
                 connection.execute(setting)
             for setting in self._settings:

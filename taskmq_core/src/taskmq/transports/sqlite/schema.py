@@ -125,7 +125,8 @@ def _check_access(path: Path) -> None:
 def _refuse_emptied(path: Path) -> None:
     # SQLite would treat it as a new database and discard the log with its contents.
     log = path.with_name(path.name + "-wal")
-    if log.exists() and log.stat().st_size > 0:
+    # The file is measured again, since another process may have created the store meanwhile.
+    if log.exists() and log.stat().st_size > 0 and path.stat().st_size == 0:
         raise StoreCorrupt(
             f"{path} is empty but its log {log.name} is not: the file was cut off; restore it "
             "from a backup, or delete both to start with an empty store"
