@@ -25,7 +25,6 @@ from celery.utils.threads import bgThread
 
 from . import state
 from .components import Pool
-from .eventloop import EventLoop
 
 __all__ = ("Autoscaler", "WorkerComponent")
 
@@ -60,17 +59,16 @@ class WorkerComponent(bootsteps.StartStopStep):
         return w.autoscaler
 
     def start(self, parent: Any) -> Any:
+        if isinstance(self.obj, Autoscaler) and self.obj.min_concurrency == 0:
+            self.obj._last_scale_up = monotonic()  # the worker has started with one child
+        if parent.use_eventloop:  # the backlog can grow while no task arrives
+            self._check = parent.hub.call_repeatedly(CHECK_INTERVAL, self.obj.maybe_scale)
+            return
         callback = getattr(self.obj, "on_task_received", None)
         if callback is not None:
             parent.consumer.on_task_message.add(callback)
-        if isinstance(self.obj, Autoscaler) and self.obj.min_concurrency == 0:
-            self.obj._last_scale_up = monotonic()  # the worker has started with one child
-        hub: Any = parent.hub
-        if isinstance(parent.hub, EventLoop):
-            self._check = hub.call_repeatedly(CHECK_INTERVAL, self.obj.maybe_scale)
-        else:
-            self.is_started = True
-            self.obj.start()
+        self.is_started = True
+        self.obj.start()
 
     def close(self, parent: Any) -> None:
         if self._check is not None:
