@@ -1,6 +1,9 @@
 """With ``store_processed``, the folders of ``filesystem://`` show what they show with kombu."""
 
 import signal
+import sys
+import tempfile
+from pathlib import Path
 
 import pytest
 from tests.waiting import wait_for
@@ -22,11 +25,28 @@ def long():
 """
 
 
-@pytest.mark.parametrize("ending", [signal.SIGKILL, signal.SIGQUIT])
-def test_a_running_task_is_in_the_processed_folder_and_survives_its_worker(program, ending):
+@pytest.fixture
+def on_another_file_system(program):
+    if sys.platform != "linux":
+        pytest.skip("needs /dev/shm")
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as folder:
+        assert Path(folder).stat().st_dev != program.folder.stat().st_dev
+        (program.folder / "done").symlink_to(folder)
+        yield
+
+
+@pytest.mark.parametrize(
+    ("ending", "is_distant"),
+    [(signal.SIGKILL, False), (signal.SIGQUIT, False), (signal.SIGKILL, True)],
+)
+def test_a_running_task_is_in_the_processed_folder_and_survives_its_worker(
+    program, request, ending, is_distant
+):
     def messages(folder):
         return len(list((program.folder / folder).glob("*.celery.msg")))
 
+    if is_distant:
+        request.getfixturevalue("on_another_file_system")
     program.add_to_tasks(TASKS)
     program.environment["CELERY_BROKER_URL"] = "filesystem://"
     (program.folder / "in").mkdir()

@@ -51,7 +51,10 @@ def pid(waits=False, fails=False):
     return os.getpid()
 """
 APPS = {
-    "celery": "from celery import Celery; app = Celery('proj')",
+    "celery": "from celery import Celery; app = Celery('proj')\n"
+    "from kombu.common import Broadcast, Queue\n"
+    "if os.environ.get('VICTIM') == 'taskmq-fanout':\n"
+    "    app.conf.task_queues = [Queue('celery'), Broadcast('all')]",
     "taskmq": "from taskmq import App, Config\n"
     "app = App(Config.from_env(transport=os.environ['CELERY_BROKER_URL'], job_logs=True))",
 }
@@ -112,12 +115,16 @@ VICTIMS = [
     pytest.param(kind, name, id=name, marks=() if name in IN_CI else pytest.mark.extended)
     for kind, names in THREADS.items()
     for name in names
+] + [
+    pytest.param(("taskmq", "sqlite", "threads"), "taskmq-outbox", id="taskmq-outbox"),
+    pytest.param(("celery", "redis", "threads"), "taskmq-fanout", id="taskmq-fanout"),
 ]
 
 
 @pytest.mark.parametrize(("kind", "name"), VICTIMS)
 def test_a_dead_thread_ends_its_worker_with_an_error(program, request, kind, name):
-    worker = start(program, request, *kind, VICTIM=name)
+    outbox = {"TASKMQ_OUTBOX": "sqlite:///shop.db"} if name == "taskmq-outbox" else {}
+    worker = start(program, request, *kind, VICTIM=name, **outbox)
     run_task(program)
     program.touch("die")
     assert worker.exit_code() == 1
