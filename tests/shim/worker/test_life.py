@@ -4,6 +4,7 @@ import json
 import signal
 import socket
 
+import kombu
 import pytest
 import redis
 from tests import services
@@ -76,6 +77,46 @@ def test_a_steps_consumer_reconnects_and_its_error_stops_the_worker(
     order(program, url, ["no number"])
     assert worker.exit_code() == 1
     assert "TypeError" in worker.output
+
+
+SLOW_HANDLER = """
+import time
+from celery.worker.consumer import step_messages
+
+hours = []
+step_messages.monotonic = lambda: hours.append(1) or 3600 * len(hours)
+
+def handle(body, message):
+    end = len(hours) + 5
+    print("handling")
+    while len(hours) < end:  # only a shutdown that waits reads the clock
+        time.sleep(0.01)
+    message.ack()
+    print("handled")
+"""
+
+
+@pytest.mark.parametrize(
+    ("broker", "pool", "ending"),
+    [
+        ("redis", "prefork", signal.SIGTERM),
+        ("rabbitmq", "prefork", signal.SIGTERM),
+        ("rabbitmq", "gevent", signal.SIGTERM),
+        ("redis", "gevent", signal.SIGQUIT),
+        pytest.param("rabbitmq", "prefork", signal.SIGQUIT, marks=pytest.mark.extended),
+    ],
+)
+def test_only_a_warm_shutdown_waits_for_a_steps_handler(program, request, broker, pool, ending):
+    program.add_to_tasks(ORDERS + SLOW_HANDLER)
+    url = request.getfixturevalue(f"{broker}_url")
+    worker = program.ready_worker("-c", "1", "-P", pool, CELERY_BROKER_URL=url)
+    order(program, url, 1)
+    worker.wait_for("handling")
+    assert worker.stop(ending) == 0
+    is_warm = ending == signal.SIGTERM
+    assert ("handled" in worker.output) == is_warm
+    with kombu.Connection(url) as connection:
+        assert (connection.default_channel.basic_get("orders") is None) == is_warm
 
 
 def test_a_blocked_hub_keeps_tasks_leases_and_probes_going(program, redis_url):
@@ -224,6 +265,41 @@ def test_a_callback_has_an_asyncio_loop(program, pool, is_shared):
         signals.worker_ready.connect(lambda sender, **_: sender.call_soon(run), weak=False)
     """)
     program.ready_worker("-c", "1", "-P", pool).wait_for(f"shared: {is_shared}")
+
+
+def test_a_child_that_a_callback_forks_does_not_share_its_loop(program):
+    program.add_to_tasks("""
+        import asyncio
+        from celery import signals
+
+        def is_marked():
+            return hasattr(asyncio.get_event_loop(), "mark")
+
+        def call(pool):
+            asyncio.get_event_loop().mark = True
+            pool.apply_async(is_marked, callback=lambda value: print(f"shared: {value}"))
+
+        @signals.worker_ready.connect
+        def ready(sender, **_):
+            sender.call_soon(call, sender.pool)
+    """)
+    worker = program.ready_worker("-c", "1")
+    worker.wait_for("shared: ")
+    assert "shared: False" in worker.output
+
+
+def test_a_worker_starts_although_mingle_gets_no_answer(program, redis_url):
+    program.environment |= {"CELERY_BROKER_URL": redis_url, "CELERY_RESULT_BACKEND": redis_url}
+    program.add_to_tasks("""
+        import threading
+        from celery.worker.consumer import mingle
+
+        mingle.START_TIMEOUT = 0.1
+        mingle.Mingle.send_hello = lambda *_: threading.Event().wait()
+    """)
+    worker = program.ready_worker("-c", "1")
+    assert program.ask("import proj; print(proj.add.delay(1, 2).get(timeout=60))") == 3
+    assert worker.stop() == 0
 
 
 def test_only_the_steps_that_require_the_pool_come_after_it(app):

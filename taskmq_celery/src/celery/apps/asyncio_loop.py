@@ -29,6 +29,6 @@ def lend_asyncio_loop(hub: EventLoop, *, is_in_use: bool) -> None:
             return
     hub.on_start = partial(asyncio.set_event_loop, loop)
     if sys.version_info < (3, 12) and hasattr(os, "register_at_fork"):
-        # As later Pythons do: the children of ``pool_restart`` must not share the loop.
+        # As later Pythons do: a child that a callback forks must not share the loop.
         policy = type(asyncio.get_event_loop_policy())
         os.register_at_fork(after_in_child=lambda: asyncio.set_event_loop_policy(policy()))

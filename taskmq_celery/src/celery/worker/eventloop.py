@@ -29,7 +29,7 @@ from celery.utils.shutdown_requests import shutdown_on_exit
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ("PATIENCE", "EventLoop", "LoopTimer", "on_hub")
+__all__ = ("PATIENCE", "EventLoop", "LoopTimer", "call_on", "on_hub")
 
 logger = get_logger("celery.worker.components")
 
@@ -220,6 +220,11 @@ class EventLoop(Hub):
         if self._wakeup_writer is not None:
             self._wakeup_writer.close()
         self._turned_at = None
+
+
+def call_on(hub: object, function: Callable[[], T], patience: float | None = None) -> T:
+    """`EventLoop.run`, or a plain call in a worker without a hub."""
+    return hub.run(function, patience) if isinstance(hub, EventLoop) else function()
 
 
 def on_hub(app: Celery, hostname: str, function: Callable[[], T]) -> T:

@@ -20,7 +20,7 @@ from taskmq_celery.wire.mode import broker_of
 from taskmq_celery.wire.reconnecting import connect_unless
 
 from .control import Panel, active, ping, query_task, reserved, scheduled
-from .eventloop import EventLoop
+from .eventloop import call_on
 from .health import stall_of
 from .reconnecting import RetryLogger, one_line
 
@@ -201,13 +201,11 @@ class Pidbox:
                 continue
 
     def _handle(self, handle: Callable[..., Any], method: str, arguments: Any = None) -> Any:
-        hub, call = self.consumer.hub, partial(handle, method, arguments)
+        call = partial(handle, method, arguments)
         command, controller = Panel.data.get(method), self.consumer.controller
         if command in (active, query_task, reserved, scheduled) and controller is not None:
             controller.inspection.catch_up()  # not on the hub, which the engine may wait for
-        if isinstance(hub, EventLoop) and command is not ping:
-            return hub.run(call)
-        return call()
+        return call() if command is ping else call_on(self.consumer.hub, call)
 
     def on_message(self, body: Any, message: Any) -> None:
         """Run a command, unless the pidbox is stopped."""

@@ -16,7 +16,7 @@ from celery._bridge.worker import ChildHook, EngineWorker, WorkerPlan
 from celery.app.trace import trace_task_ret
 from celery.utils.shutdown_requests import shutdown_on_exit
 from celery.worker import state, strategy
-from celery.worker.eventloop import PATIENCE
+from celery.worker.eventloop import PATIENCE, call_on
 from celery.worker.task_reporting import announce_dropped, receive_report, report_soft_limit
 from taskmq import App
 from taskmq.envelope import load
@@ -102,10 +102,7 @@ class ControllerHook(ChildHook):
         return [job.delivery for job in found]
 
     def _on_hub(self, function: Callable[[], object]) -> None:
-        if self._controller.hub is None:
-            function()
-        else:
-            self._controller.hub.run(function, PATIENCE)
+        call_on(self._controller.hub, function, PATIENCE)
 
     def _has_arrival_callbacks(self) -> bool:
         consumer = self._controller.consumer

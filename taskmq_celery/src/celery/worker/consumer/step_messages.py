@@ -16,6 +16,7 @@ from _taskmq_late_binding import monotonic
 from celery._bridge.supervision import SupervisedThread
 from celery.utils.log import get_logger
 from celery.utils.shutdown_requests import shutdown_on_exit
+from celery.worker.eventloop import PATIENCE, call_on
 from taskmq_celery.kombu_private import open_amqp_socket, wrap_deliveries
 from taskmq_celery.wire.kombu_sockets import is_py_amqp
 
@@ -33,8 +34,6 @@ logger = get_logger("celery.worker.consumer.consumer")
 
 T = TypeVar("T")
 
-STOP_TIMEOUT = 30.0
-"""Seconds that a message handler gets to finish at shutdown."""
 WAIT = 0.2
 """Seconds to wait for a message before checking whether the worker is stopping."""
 READ_TIMEOUT = 0.001
@@ -59,21 +58,32 @@ class StepMessages:
     def __init__(self, consumer: Any) -> None:
         self._consumer = consumer
         self._next_heartbeat = 0.0
+        self._is_handling = False
         self._thread = SupervisedThread(copy_context().run, "consumer-steps", (self._run,))
         self._thread.start()
 
     def join(self) -> None:
         """Wait for the thread, before the steps cancel their consumers: a connection is not
-        thread-safe."""
-        if self._thread is not current_thread():
-            self._thread.join(STOP_TIMEOUT)
-            if self._thread.is_alive():
-                logger.warning("The consumer steps did not stop in %g s", STOP_TIMEOUT)
+        thread-safe. A warm shutdown waits for a running handler without a limit."""
+        deadline = monotonic() + PATIENCE
+        while self._thread.is_alive() and self._thread is not current_thread():
+            if self._is_handling and not self._consumer.controller.terminating:
+                deadline = monotonic() + PATIENCE
+            elif monotonic() >= deadline:
+                logger.warning("The consumer steps did not stop in %g s", PATIENCE)
+                return
+            self._thread.join(WAIT)
 
     def _on_hub(self, function: Callable[..., T], *args: object) -> T:
-        hub, call = self._consumer.hub, partial(function, *args)
-        result: T = call() if hub is None else hub.run(call)
-        return result
+        return call_on(self._consumer.hub, partial(function, *args))
+
+    def _handle(self, function: Callable[..., T], *args: object) -> T:
+        """Make a call that may run a message handler."""
+        self._is_handling = True
+        try:
+            return function(*args)
+        finally:
+            self._is_handling = False
 
     def _run(self) -> None:
         consumer, is_lost = self._consumer, False
@@ -99,14 +109,17 @@ class StepMessages:
 
     def _serve(self, connection: Any) -> None:
         """Handle messages until the worker stops, or the application replaces the connection."""
+        read = partial(self._read, connection)
         if isinstance(connection.transport, virtual.Transport):
-            wrap_deliveries(connection.transport, self._on_hub)
+            wrap_deliveries(connection.transport, partial(self._on_hub, self._handle))
+        else:
+            read = partial(self._handle, read)
         # Timers may use an AMQP connection too, so only the hub touches its one socket.
         on_hub = is_py_amqp(connection) and self._consumer.hub is not None
         while not self._consumer.closing and self._consumer.opened is connection:
             if not on_hub:
-                self._read(connection, WAIT)
-            elif not self._on_hub(self._read, connection, READ_TIMEOUT):
+                read(WAIT)
+            elif not self._on_hub(read, READ_TIMEOUT):
                 _wait_for_data(open_amqp_socket(connection))
 
     def _read(self, connection: Any, timeout: float) -> bool:
