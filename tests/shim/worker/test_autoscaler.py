@@ -74,6 +74,28 @@ def test_slots_follow_the_load_within_the_bounds(pool: Pool, now: Any) -> None:
 
 
 @pytest.mark.unit
+def test_an_arriving_task_postpones_shrinking_through_its_hook(pool, now):
+    received = []
+
+    class Own(autoscale.Autoscaler):
+        def on_task_received(self, req):
+            received.append(req)
+            super().on_task_received(req)
+
+    scaler = Own(pool, 10, 1, keepalive=30)
+    now(100)
+    pool.waits = 2
+    scaler.maybe_scale("request")
+    pool.waits = 0
+    now(130)
+    scaler.maybe_scale()
+    assert (received, pool.limit) == (["request"], 2)
+    now(131)
+    scaler.maybe_scale()
+    assert pool.limit == 1
+
+
+@pytest.mark.unit
 def test_tasks_held_by_the_worker_count_as_load(
     pool: Pool, now: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:

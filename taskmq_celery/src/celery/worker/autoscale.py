@@ -127,12 +127,14 @@ class Autoscaler(bgThread):
 
     def maybe_scale(self, req: Any = None) -> None:
         """Match the pool size to the demand, within the bounds."""
+        if req is not None:
+            self.on_task_received(req)
         self._maybe_scale(req)
 
     def _maybe_scale(self, req: Any = None) -> bool:
         """Returns whether the size should change. Custom autoscalers override this."""
         slots, demand = self.processes, self.qty
-        if demand >= slots and (req is not None or slots >= self.max_concurrency):
+        if demand >= slots >= self.max_concurrency:
             self._last_scale_up = monotonic()
         grow_to, shrink_to = min(demand, self.max_concurrency), max(demand, self.min_concurrency)
         if grow_to > slots:
