@@ -119,6 +119,27 @@ def test_only_a_warm_shutdown_waits_for_a_steps_handler(program, request, broker
         assert (connection.default_channel.basic_get("orders") is None) == is_warm
 
 
+STOPPING_HANDLER = """
+from celery import signals
+
+consumers = []
+signals.worker_ready.connect(lambda sender, **_: consumers.append(sender), weak=False)
+
+def handle(body, message):
+    message.ack()
+    consumers[0].stop()
+    print("handled")
+"""
+
+
+def test_a_steps_handler_can_stop_the_consumer(program, redis_url):
+    program.add_to_tasks(ORDERS + STOPPING_HANDLER)
+    worker = program.ready_worker("-c", "1", CELERY_BROKER_URL=redis_url)
+    order(program, redis_url, 1)
+    worker.wait_for("handled")
+    assert worker.stop() == 0
+
+
 def test_a_blocked_hub_keeps_tasks_leases_and_probes_going(program, redis_url):
     program.add_to_tasks("""
         import os, time

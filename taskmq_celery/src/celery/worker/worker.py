@@ -475,11 +475,6 @@ class WorkController(EngineControl):
         """Whether a shutdown was requested."""
         return self._stopping
 
-    @property
-    def terminating(self) -> bool:
-        """Whether a cold or soft shutdown was requested."""
-        return self._terminated
-
     # -- inspection --------------------------------------------------------------------------
 
     @property

@@ -7,7 +7,7 @@ from contextlib import suppress
 from contextvars import copy_context
 from functools import partial
 from selectors import EVENT_READ, DefaultSelector
-from threading import current_thread
+from threading import Thread, current_thread
 from typing import Any, TypeVar
 
 from kombu.transport import virtual
@@ -58,7 +58,7 @@ class StepMessages:
     def __init__(self, consumer: Any) -> None:
         self._consumer = consumer
         self._next_heartbeat = 0.0
-        self._is_handling = False
+        self._handling_in: Thread | None = None
         self._thread = SupervisedThread(copy_context().run, "consumer-steps", (self._run,))
         self._thread.start()
 
@@ -66,8 +66,8 @@ class StepMessages:
         """Wait for the thread, before the steps cancel their consumers: a connection is not
         thread-safe. A warm shutdown waits for a running handler without a limit."""
         deadline = monotonic() + PATIENCE
-        while self._thread.is_alive() and self._thread is not current_thread():
-            if self._is_handling and not self._consumer.controller.terminating:
+        while self._thread.is_alive() and current_thread() not in (self._thread, self._handling_in):
+            if self._handling_in is not None and not self._consumer.controller._terminated:
                 deadline = monotonic() + PATIENCE
             elif monotonic() >= deadline:
                 logger.warning("The consumer steps did not stop in %g s", PATIENCE)
@@ -79,11 +79,11 @@ class StepMessages:
 
     def _handle(self, function: Callable[..., T], *args: object) -> T:
         """Make a call that may run a message handler."""
-        self._is_handling = True
+        self._handling_in = current_thread()
         try:
             return function(*args)
         finally:
-            self._is_handling = False
+            self._handling_in = None
 
     def _run(self) -> None:
         consumer, is_lost = self._consumer, False
