@@ -6,6 +6,7 @@ import os
 import sqlite3
 import threading
 import time
+from contextlib import suppress
 from pathlib import Path
 
 from taskmq.errors import ConfigError, SchemaMismatch, StoreCorrupt, TransportUnavailable
@@ -125,12 +126,13 @@ def _check_access(path: Path) -> None:
 def _refuse_emptied(path: Path) -> None:
     # SQLite would treat it as a new database and discard the log with its contents.
     log = path.with_name(path.name + "-wal")
-    # The file is measured again, since another process may have created the store meanwhile.
-    if log.exists() and log.stat().st_size > 0 and path.stat().st_size == 0:
-        raise StoreCorrupt(
-            f"{path} is empty but its log {log.name} is not: the file was cut off; restore it "
-            "from a backup, or delete both to start with an empty store"
-        )
+    # Another process may have created the store meanwhile, and may remove the log at any time.
+    with suppress(FileNotFoundError):
+        if log.stat().st_size > 0 and path.stat().st_size == 0:
+            raise StoreCorrupt(
+                f"{path} is empty but its log {log.name} is not: the file was cut off; restore it "
+                "from a backup, or delete both to start with an empty store"
+            )
 
 
 def check_pages(connection: sqlite3.Connection, path: Path) -> None:
