@@ -63,3 +63,23 @@ def test_a_running_task_is_in_the_processed_folder_and_survives_its_worker(
     wait_for(lambda: not list((program.folder / "in").glob("*.claim")), "the acknowledgement")
     assert second.stop() == 0
     assert (messages("in"), messages("done"), second.output.count("running")) == (0, 1, 1)
+
+
+def test_a_move_that_was_cut_short_leaves_the_whole_message_to_run_once(program):
+    program.add_to_tasks(TASKS)
+    program.environment["CELERY_BROKER_URL"] = "filesystem://"
+    waiting, done = program.folder / "in", program.folder / "done"
+    waiting.mkdir()
+    done.mkdir()
+    program.touch("finish")
+    program.celery("-A", "proj", "call", "proj.long")
+    (message,) = waiting.glob("*.celery.msg")
+    whole = message.read_bytes()
+    (done / message.name).write_bytes(whole[: len(whole) // 2])
+    (waiting / f"{message.name.partition('.')[0]}.claim").touch()
+    worker = program.ready_worker("-P", "threads")
+    worker.wait_for("succeeded")
+    assert worker.stop() == 0
+    assert worker.output.count("running") == 1
+    assert [*waiting.glob("*.celery.msg"), *waiting.glob("*.claim")] == []
+    assert (done / message.name).read_bytes() == whole
