@@ -36,7 +36,8 @@ from celery.concurrency.calls import CallProcesses
 def work():
     try:
         os.write(writer, b"+")
-        time.sleep(600)
+        while True:  # a signal just before a sleep is handled only after it
+            time.sleep(0.01)
     finally:
         open("unwound", "w").close()
         return "unfinished"
