@@ -316,6 +316,23 @@ def test_a_lost_lock_and_token_strand_no_job(fleet: Fleet) -> None:
     assert len(fleet.starts(3)) == 3
 
 
+@MODES
+@pytest.mark.usefixtures("no_timeouts", "slow_holders_stay")
+def test_a_listener_does_not_renew_the_lock_of_another_worker(
+    fleet: Fleet, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(subscription, "RENEW_INTERVAL", 0.01)
+    fleet.add(3)
+    fleet.settle(2)
+    (lock,) = fleet.redis.keys("*:watcher:*")
+    fleet.redis.pexpire(lock, 60_000)
+    wait_for(lambda: fleet.redis.pttl(lock) > 60_000, "a renewal by the owner")
+    fleet.redis.set(lock, "another worker")  # as after a failover that has lost the lock
+    wait_for(lambda: not fleet.listeners() or fleet.redis.pttl(lock) > 0, "the next renewal")
+    assert fleet.redis.pttl(lock) == -1
+    fleet.settle(3, listening=0)
+
+
 @pytest.mark.usefixtures("no_timeouts")
 def test_workers_listen_for_themselves_after_a_lost_connection(fleet: Fleet) -> None:
     fleet.add(3)

@@ -18,6 +18,7 @@ import math
 import secrets
 import time
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple, Protocol
 
 from redis.exceptions import ResponseError
@@ -285,9 +286,15 @@ class Subscription:
         return _lowest_score(heads)
 
     def _renew(self) -> None:
+        """Another worker may have the lock, if this process was frozen or the server lost it.
+
+        The owner is read on another connection, since this one would track the key. If the lock
+        changes hands between the two commands, the next renewal notices."""
         lock = self._lock
-        has_expired = lock.age >= LOCK_TTL  # this process was frozen: it may be another's by now
-        lock.record_renewal(is_held=not has_expired and self._ask_and_count(lock.renew())[0] == 1)
+        is_owner = False
+        with suppress(TransportError):  # the lock expires
+            is_owner = self._server.call("GET", lock.key) == lock.owner.encode()
+        lock.record_renewal(is_held=is_owner and self._ask_and_count(lock.renew())[0] == 1)
 
     def _release(self) -> None:
         commands = self._lock.release()
