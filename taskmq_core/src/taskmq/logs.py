@@ -16,6 +16,7 @@ import logging
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from functools import cached_property
 from typing import IO, Any, ClassVar, Literal
 
 import msgspec
@@ -33,6 +34,7 @@ from .events import (
     SelectiveSink,
 )
 from .hooks import WorkerHook, call_hooks
+from .support.first_warnings import FirstWarnings
 from .support.overrides import loop_safe
 from .support.text import printable, printable_line
 
@@ -206,9 +208,13 @@ def _indented(message: str) -> str:
 class LogSink(SelectiveSink):
     """An event sink that writes what happens to jobs into the log ``taskmq.jobs``.
 
-    A success is an INFO, an attempt that will be repeated and a parked job a WARNING, a dead
-    letter an ERROR with the traceback. An error in the task's ``throws`` is an INFO.
+    A success is an INFO, an attempt that will be repeated and a task's first parked job a WARNING,
+    a dead letter an ERROR with the traceback. An error in the task's ``throws`` is an INFO.
     """
+
+    @cached_property  # a subclass need not call `__init__`
+    def __parked(self) -> FirstWarnings:
+        return FirstWarnings()
 
     def wants_successes(self) -> bool:
         # A subclass may do more with an event than log it.
@@ -218,6 +224,8 @@ class LogSink(SelectiveSink):
     def handle(self, events: Sequence[Event]) -> None:
         for event in events:
             level, message = describe_event(event)
+            if isinstance(event, JobDeferred) and event.parked:
+                level = self.__parked.level(event.task, event.reason, event.at)
             if level and logger.isEnabledFor(level):
                 fields = msgspec.structs.asdict(event)
                 about = {name: fields[name] for name in JOB_FIELDS if name in fields}

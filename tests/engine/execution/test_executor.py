@@ -16,7 +16,8 @@ from taskmq.codec import Payload
 from taskmq.envelope import Dependency, seal
 from taskmq.errors import JobCancelled, RejectJob, ReleaseJob, RetryJob
 from taskmq.events import CollectingSink
-from taskmq.execution.executor import Executor, park_delay
+from taskmq.execution.executor import Executor
+from taskmq.execution.parking import ParkDelays
 from taskmq.testing import FakeClock
 from taskmq.transport import (
     Ack,
@@ -321,6 +322,7 @@ def test_a_task_cannot_swallow_a_signal_by_accident() -> None:
 def parked(settlement: Settlement) -> str | None:
     assert isinstance(settlement, Defer)
     assert (settlement.delay, settlement.park_ttl) == (1.0, Config().park_ttl)
+    assert settlement.behind
     return settlement.park
 
 
@@ -403,7 +405,14 @@ def test_a_job_that_expired_after_reservation_does_not_run() -> None:
 
 
 def test_a_parked_job_is_offered_again_with_backoff() -> None:
-    assert [park_delay(at, 1000.0) for at in (None, 1000.0, 900.0, 0.0)] == [1.0, 1.0, 10.0, 30.0]
+    delays = ParkDelays()
+    assert [delays.next(at, 1000.0) for at in (None, 1000.0, 900.0, 0.0)] == [1.0, 1.0, 10.0, 30.0]
+
+
+def test_many_parked_jobs_return_at_a_bounded_rate() -> None:
+    delays = ParkDelays()
+    assert max(delays.next(999.0, 1000.0) for _ in range(50_001)) == pytest.approx(100.0)
+    assert delays.next(1099.0, 1100.0) == 1.0
 
 
 # -- dependencies --------------------------------------------------------------------------------

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 from taskmq.client.pending_rules import hand_over, with_arguments, with_rules
@@ -38,6 +38,7 @@ from taskmq.model.ids import new_id
 from taskmq.model.options import FROM_READY
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.states import TERMINAL
+from taskmq.support.first_warnings import FirstWarnings
 from taskmq.tasks import Task
 from taskmq.transport import (
     Ack,
@@ -52,6 +53,7 @@ from .attempts import Attempt
 from .dedup import Dedup, skipped
 from .job_events import JobEvents
 from .outcomes import OUTAGE_DELAY
+from .parking import ParkDelays
 from .ready_times import before_first_run
 from .stored_expiry import with_stored_expiry
 from .unsuitable_tasks import NEEDS_ASYNCIO, NEEDS_PROCESSES, NEEDS_STORE, Refusal
@@ -86,19 +88,14 @@ DEADLOCK = (
 class Admission:
     """Checks the deliveries of one app for one worker. Thread-safe."""
 
-    def __init__(
-        self,
-        app: App,
-        events: JobEvents,
-        dedup: Dedup,
-        park_delay: Callable[[float | None, float], float],
-    ) -> None:
+    def __init__(self, app: App, events: JobEvents, dedup: Dedup) -> None:
         self.refusals: Mapping[str, Refusal] = {}
         """The tasks that the worker's pool cannot run, by name. Their jobs are parked."""
         self._app = app
         self._events = events
         self._dedup = dedup
-        self._park_delay = park_delay
+        self._park_delays = ParkDelays()
+        self._warnings = FirstWarnings()
         self._clock = app.clock
         self._find = app.tasks.find
         self._codecs = app.codecs
@@ -137,8 +134,8 @@ class Admission:
             return self.park(delivery, "unknown_task", envelope)
         refusal = self.refusals.get(task.name) if self.refusals else None
         if refusal is not None:
-            if delivery.parked_at is None:
-                logger.warning("job %s is parked: %s", envelope.id, refusal.text)
+            level = self._log_level(envelope, refusal.reason)
+            logger.log(level, "job %s is parked: %s", envelope.id, refusal.text)
             return self.park(delivery, refusal.reason, envelope)
         spec = task._taskmq_spec
         try:
@@ -164,17 +161,25 @@ class Admission:
         except PayloadUnavailable as error:
             return self._defer_for_outage(delivery, envelope, error)
         except DecodeError as error:
-            if delivery.parked_at is None:
-                text = str(error)
-                if not isinstance(error, DecryptionError):
-                    text = self._app._masked(text, envelope, delivery, "error")
-                logger.warning("job %s of %s cannot run: %s", envelope.id, envelope.task, text)
-            if isinstance(error, DecryptionError):
-                return self.park(delivery, UNDECRYPTABLE, envelope)
-            return self.park(delivery, "undecodable_arguments", envelope)
+            return self._park_undecodable(delivery, envelope, error)
         except TypeError:
             return self.park(delivery, "arguments_do_not_fit", envelope)
         return Attempt(delivery, envelope, task, args, kwargs)
+
+    def _park_undecodable(
+        self, delivery: Delivery, envelope: Envelope, error: DecodeError
+    ) -> Outcome:
+        reason = UNDECRYPTABLE if isinstance(error, DecryptionError) else "undecodable_arguments"
+        level = self._log_level(envelope, reason)
+        if logger.isEnabledFor(level):
+            text = str(error)
+            if reason != UNDECRYPTABLE:
+                text = self._app._masked(text, envelope, delivery, "error")
+            logger.log(level, "job %s of %s cannot run: %s", envelope.id, envelope.task, text)
+        return self.park(delivery, reason, envelope)
+
+    def _log_level(self, envelope: Envelope, reason: str) -> int:
+        return self._warnings.level(envelope.task, reason, self._clock.now())
 
     def _apply_pending_rules(self, delivery: Delivery, envelope: Envelope) -> Outcome | None:
         """The outcome of a call by name that lacks rules of its task."""
@@ -236,7 +241,7 @@ class Admission:
                 logger.error("job %s of %s cannot run: %s", envelope.id, envelope.task, cause)
                 self._events.dropped(delivery, "deadlock", envelope)
                 return Outcome(DeadLetter(delivery, "deadlock", describe(cause)))
-        return Outcome(Defer(delivery, ADDED_JOBS_DELAY)) if unmet else None
+        return Outcome(Defer(delivery, ADDED_JOBS_DELAY, behind=True)) if unmet else None
 
     def _has_expired(self, delivery: Delivery, expires_at: float) -> bool:
         """The store has removed the expiry of a job that has recorded a step."""
@@ -277,10 +282,11 @@ class Admission:
         self, delivery: Delivery, envelope: Envelope, error: TransportError
     ) -> Outcome:
         """Defer a job while a server that it needs is unavailable. The attempt is not counted."""
-        logger.warning("job %s is deferred: %s", delivery.job_id, error)
+        level = self._log_level(envelope, type(error).__name__)
+        logger.log(level, "job %s is deferred: %s", delivery.job_id, error)
         if self._emitter.active:
             self._events.emit(JobDeferred, delivery, envelope, reason="unavailable", parked=False)
-        return Outcome(Defer(delivery, OUTAGE_DELAY))
+        return Outcome(Defer(delivery, OUTAGE_DELAY, behind=True))
 
     def park(self, delivery: Delivery, reason: str, envelope: Envelope | None = None) -> Outcome:
         """Park a job until a worker can run it. The last retry is at ``park_ttl`` exactly, so that
@@ -290,10 +296,10 @@ class Admission:
         if delivery.parked_at is not None and left <= 0:
             self._events.dropped(delivery, reason, envelope)
             return Outcome(DeadLetter(delivery, reason, describe(UNRUNNABLE[reason])))
-        delay = min(self._park_delay(delivery.parked_at, now), max(0.0, left))
+        delay = min(self._park_delays.next(delivery.parked_at, now), max(0.0, left))
         if envelope and self._emitter.active:
             self._events.emit(JobDeferred, delivery, envelope, reason=reason, parked=True)
-        return Outcome(Defer(delivery, delay, reason, self._park_ttl))
+        return Outcome(Defer(delivery, delay, reason, self._park_ttl, behind=True))
 
 
 def never_ran(letter: DeadLetter) -> bool:

@@ -71,13 +71,9 @@ __all__ = [
     "Outcome",
     "internal_error_outcome",
     "never_ran",
-    "park_delay",
     "run_one",
     "runs_on_loop",
 ]
-
-MIN_PARK_DELAY, MAX_PARK_DELAY = 1.0, 30.0
-PARK_DELAY_DIVISOR = 10
 
 
 class Executor:
@@ -121,7 +117,7 @@ class Executor:
         self._offload = app.offload
         self._publisher = app._front_end.outcome_publisher
         self._dedup = dedup or Dedup(app, lease=app.config.lease)
-        self._admission = Admission(app, self._events, self._dedup, park_delay)
+        self._admission = Admission(app, self._events, self._dedup)
         if app._front_end.masks_logs:
             intercept_records()
 
@@ -436,13 +432,6 @@ def internal_error_outcome(delivery: Delivery, error: BaseException) -> Outcome:
         "job %s was interrupted by an internal error", delivery.job_id, exc_info=error
     )
     return Outcome(Nack(delivery, detail=f"{type(error).__name__}: {error}"))
-
-
-def park_delay(parked_at: float | None, now: float) -> float:
-    """Seconds until a parked job is retried: a tenth of its time parked, from 1 to 30."""
-    if parked_at is None:
-        return MIN_PARK_DELAY
-    return min(MAX_PARK_DELAY, max(MIN_PARK_DELAY, (now - parked_at) / PARK_DELAY_DIVISOR))
 
 
 def _unfinished(envelope: Envelope) -> BaseException:

@@ -127,7 +127,7 @@ class OutcomeResolver:
                 payload = context.reported_result or self._payload(envelope, task, result)
         except PayloadUnavailable as error:  # the added jobs can be stored later
             logger.warning("job %s is deferred: %s", delivery.job_id, error)
-            return Defer(delivery, OUTAGE_DELAY)
+            return Defer(delivery, OUTAGE_DELAY, behind=True)
         except EncodeError as error:  # running again would not help
             call_hook(task, "on_failure", context, error)
             return DeadLetter(delivery, "unencodable_result", self._failure_of(error, context))
@@ -217,7 +217,8 @@ class OutcomeResolver:
         if isinstance(signal, JobCancelled):
             return Revoke(delivery)
         if isinstance(signal, ParkWithoutKey):
-            return Defer(delivery, signal.delay, UNDECRYPTABLE, self._app.config.park_ttl)
+            park_ttl = self._app.config.park_ttl
+            return Defer(delivery, signal.delay, UNDECRYPTABLE, park_ttl, behind=True)
         if isinstance(signal, ReleaseJob):
             return Defer(delivery, signal.delay, behind=not isinstance(signal, ReleaseInPlace))
         given = signal.reason if isinstance(signal, RejectJob) else None

@@ -93,4 +93,6 @@ class CancelledQueues:
 
 def _is_retry(settlement: Settlement) -> bool:
     """Whether Celery would send the task to its queue again."""
-    return settlement.behind if isinstance(settlement, Defer) else type(settlement) is RetryLater
+    if isinstance(settlement, Defer):
+        return settlement.behind and settlement.park is None
+    return type(settlement) is RetryLater

@@ -14,7 +14,7 @@ TTL = 1_000.0
 
 
 def _park(subject: Subject, delivery: Delivery, delay: float = 60.0) -> None:
-    subject.done(Defer(delivery, delay, "unknown_task", TTL))
+    subject.done(Defer(delivery, delay, "unknown_task", TTL, behind=True))
 
 
 @case()
@@ -30,6 +30,15 @@ def parked_job_says_why_and_since_when(subject: Subject) -> None:
     subject.idle()
     (stats,) = subject.transport.stats(["q"])
     equal((stats.parked, stats.delayed, stats.ready), (1, 1, 0), "parked, delayed, ready")
+
+
+@case("fifo")
+def parked_job_goes_behind_the_stored_ones(subject: Subject) -> None:
+    """Once it is due again, it does not overtake the jobs that were queued behind it."""
+    parked, other = subject.add_many(2)
+    _park(subject, subject.take(parked))
+    subject.clock.advance(60)
+    equal([delivery.job_id for delivery in subject.reserve(limit=2)], [other, parked], "the order")
 
 
 @case()

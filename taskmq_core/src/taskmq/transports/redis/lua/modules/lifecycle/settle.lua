@@ -57,7 +57,7 @@ end
 -- Requeue a job behind the jobs and messages that are queued now.
 local function requeue(job, event, delay)
   if not job.cancel_requested then Transitions.to_end(job) end
-  job.due_at = job.list and delay > 0 and NOW + delay or nil
+  job.due_at = job.list and delay > 0 and not job.parked_at and NOW + delay or nil
   Endings.requeue(job, event, NOW + delay)
   if ARGS.lists and not Indexes.is_finished(job) then Inbound.hold_behind_list(job) end
 end
@@ -95,12 +95,12 @@ function APPLY.defer(job, settlement)
   local is_unchanged = delay == 0 and not park and not behind
   if ARGS.lists and is_unchanged and Inbound.return_to_list(job) then return end
   job.deliveries = job.deliveries - 1
-  if behind then return requeue(job, 'defer', delay) end
-  if ARGS.etas and ARGS.etas[job.id] then job.due_at = NOW + delay end
   if park then
     job.parked_reason, job.park_ttl = park, park_ttl
     job.parked_at = job.parked_at or NOW
   end
+  if behind then return requeue(job, 'defer', delay) end
+  if ARGS.etas and ARGS.etas[job.id] then job.due_at = NOW + delay end
   Endings.requeue(job, 'defer', NOW + delay)
 end
 
