@@ -374,3 +374,22 @@ def test_runs_of_another_scheduler_during_a_rollback_are_not_repeated(app: App) 
     Schedules(app).inherit_run("note", NOW + 3700)
     Scheduler(app).run_once()
     assert due_of(app) == [NOW + 100]
+
+
+def test_a_run_reads_no_other_schedule(app: App, store: MortalStore, monkeypatch) -> None:
+    for number in range(50):
+        app.schedule(every("note", seconds=86_400, name=f"daily {number}"))
+    app.schedule(every("note", seconds=1, name="often"))
+    scheduler = Scheduler(app, program="p")
+    scheduler.step()
+    read, documents = Counter(), store.documents
+
+    def counting(kind, names=None):
+        found = documents(kind, names)
+        read.update(document.name for document in found)
+        return found
+
+    monkeypatch.setattr(store, "documents", counting)
+    run_all(app, 5, scheduler)
+    assert read == {"often": 5}
+    assert len(due_of(app)) == 5

@@ -183,3 +183,37 @@ def test_an_embedded_service_is_a_thread_that_stops(make_app: Callable[..., Any]
     embedded.stop()
     embedded.join(20)
     assert not embedded.is_alive()
+
+
+def test_a_run_neither_checks_nor_compares_other_entries(make_app, now, tmp_path, monkeypatch):
+    entries = {f"daily {n}": {"task": "daily", "schedule": 86_400.0 + n} for n in range(50)}
+    app = make_app(beat_schedule={**entries, "often": {"task": "often", "schedule": 1.0}})
+    scheduler = beat.PersistentScheduler(app, schedule_filename=str(tmp_path / "file"))
+    run_for(scheduler, now, 2)
+    touched = set()
+
+    def spy(name):
+        method = getattr(ScheduleEntry, name)
+        monkeypatch.setattr(
+            ScheduleEntry, name, lambda self, *args: touched.add(self.name) or method(self, *args)
+        )
+
+    for name in ("is_due", "default_now", "editable_fields_equal"):
+        spy(name)
+    scheduler.sync()
+    run_for(scheduler, now, 5)
+    scheduler.close()
+    assert touched == {"often"}
+
+
+@pytest.mark.parametrize("is_merged", [False, True])
+def test_an_entry_that_is_edited_in_place_gets_its_new_time(make_app, now, is_merged):
+    entries = {"a": {"task": "a", "schedule": 600.0}, "b": {"task": "b", "schedule": 3600.0}}
+    scheduler = Sending(make_app(beat_schedule=entries))
+    scheduler.tick()
+    if is_merged:
+        scheduler.merge_inplace({**entries, "b": {"task": "b", "schedule": 10.0}})
+    else:
+        scheduler.schedule["b"].schedule = schedule(10.0, app=scheduler.app)
+    run_for(scheduler, now, 15)
+    assert scheduler.sent == ["b"]

@@ -78,6 +78,9 @@ class ScheduleEntry:
     options: Any = None
     last_run_at: Any = None
     total_run_count = 0
+    _edits = 0
+    """Counts the changes to the editable fields of all entries, so that a scheduler need not
+    compare its entries at each tick."""
 
     def __init__(
         self,
@@ -124,11 +127,18 @@ class ScheduleEntry:
 
     def update(self, other: ScheduleEntry) -> None:
         """Copy the editable fields from ``other``, and keep the run history."""
+        if any(getattr(self, name) != getattr(other, name) for name in EDITABLE_FIELDS):
+            ScheduleEntry._edits += 1
         vars(self).update({name: getattr(other, name) for name in EDITABLE_FIELDS})
 
     def editable_fields_equal(self, other: ScheduleEntry) -> bool:
         """Whether both entries have the same task, arguments, options and schedule."""
         return all(getattr(self, name) == getattr(other, name) for name in EDITABLE_FIELDS)
+
+    def __setattr__(self, name: str, value: Any) -> None:
+        if name in EDITABLE_FIELDS and vars(self).get(name, value) is not value:
+            ScheduleEntry._edits += 1
+        super().__setattr__(name, value)
 
     def __iter__(self) -> Iterator[tuple[str, Any]]:
         return iter(vars(self).items())

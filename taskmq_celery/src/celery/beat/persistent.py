@@ -6,6 +6,7 @@ import contextlib
 import datetime
 import dbm
 import errno
+import math
 import os
 import random
 import shelve
@@ -59,6 +60,7 @@ class PersistentScheduler(Scheduler):
     known_suffixes = ("", ".db", ".dat", ".bak", ".dir")
     _store: Any = None
     _bound: Any = None
+    _ticked_at = math.inf
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         self.schedule_filename = kwargs.get("schedule_filename")
@@ -136,7 +138,7 @@ class PersistentScheduler(Scheduler):
 
     def get_schedule(self) -> Any:
         entries = self._store["entries"]
-        if entries is not self._bound:  # reloaded from the file, as after each `sync`
+        if entries is not self._bound:  # loaded from the file
             self._bound = entries
             for entry in entries.values():
                 if isinstance(entry, ScheduleEntry):
@@ -176,11 +178,17 @@ class PersistentScheduler(Scheduler):
         return due
 
     def tick(self, *args: Any, **kwargs: Any) -> Any:
+        now = maybe_make_aware(self.app.now()).timestamp()
+        if now < self._ticked_at:  # the first tick, or the clock was set back
+            self._reset_future_runs()
+        self._ticked_at = now
+        return super().tick(*args, **kwargs)
+
+    def _reset_future_runs(self) -> None:
         for entry in self.schedule.values():
             if entry.total_run_count and self._is_in_future(entry, last_run_epoch(entry)):
                 beat.warning("beat: the last run of %s is in the future; resetting it", entry.name)
                 entry.last_run_at, self._heap = entry.default_now(), None
-        return super().tick(*args, **kwargs)
 
     def _is_in_future(self, entry: Any, at: float) -> bool:
         """Whether a run was recorded by a clock that was ahead."""
@@ -206,8 +214,12 @@ class PersistentScheduler(Scheduler):
         return result
 
     def sync(self) -> None:
-        if self._store is not None:
-            self._store.sync()
+        if self._store is None:
+            return
+        cache = dict(vars(self._store).get("cache", ()))
+        self._store.sync()
+        if cache:  # a shelf would otherwise load copies of all entries
+            self._store.cache.update(cache)
 
     def close(self) -> None:
         _run_all((self.sync, self._close_store, self._release))

@@ -67,6 +67,7 @@ class Scheduler:
     _last_sync: float | None = None
     _tasks_since_sync = 0
     _term: Term | None = None
+    _edits = 0
 
     def __init__(
         self,
@@ -150,9 +151,7 @@ class Scheduler:
         """Whether two schedules have the same entries."""
         if old_schedules is None or new_schedules is None:
             return old_schedules is new_schedules
-        return set(old_schedules) == set(new_schedules) and all(
-            new_schedules.get(name) == entry for name, entry in old_schedules.items()
-        )
+        return bool(old_schedules == new_schedules)  # it skips entries that are the same object
 
     @property
     def info(self) -> str:
@@ -211,8 +210,13 @@ class Scheduler:
 
         A return value of 0 means that another entry may be due already.
         """
-        if self._heap is None or not self.schedules_equal(self.old_schedulers, self.schedule):
+        if (
+            self._heap is None
+            or not self.schedules_equal(self.old_schedulers, self.schedule)
+            or self._edits != ScheduleEntry._edits
+        ):
             self.old_schedulers = copy.copy(self.schedule)
+            self._edits = ScheduleEntry._edits
             self.populate_heap()
         heap: list[Any] = self._heap or []
         if not heap:
@@ -229,6 +233,7 @@ class Scheduler:
         if is_due:
             self._confirm_leadership()
             entry = self.reserve(entry)
+            self._track_replacement(event[2], entry)
             self.apply_entry(event[2], producer=self.producer)
             heappush(heap, event_t(self._when(entry, wait), event[1], entry))
             return 0
@@ -237,6 +242,12 @@ class Scheduler:
         if heap[0][2] is not entry and self._wait_for(heap[0]) <= 0:
             return 0
         return min(self.adjust(wait), self.max_interval)
+
+    def _track_replacement(self, old: Any, new: Any) -> None:
+        """Keep `old_schedulers` at the schedule's own objects, which are the fastest to compare."""
+        known = self.old_schedulers
+        if isinstance(known, dict) and known.get(old.name) is old and old == new:
+            known[old.name] = new
 
     def _wait_for(self, event: Any) -> Any:
         """Seconds until an event, by the clock of its entry."""

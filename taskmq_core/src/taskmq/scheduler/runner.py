@@ -81,6 +81,7 @@ class Scheduler:
         self._stopping = False
         self._published: int | None = None
         self._records: list[ScheduleRecord] = []
+        self._lacks_key = False
         self._stale = True
         self._next: float | None = None
         self._ticked_at = 0.0
@@ -225,15 +226,16 @@ class Scheduler:
             return RENEW
         if not led:
             self._reload()
-            self._next = None
         now = self.app.clock.now()
-        # If the clock was set back, recompute the next due time.
-        if self._next is None or self._next <= now or now < self._ticked_at:
+        if not led or now < self._ticked_at:  # another leader has run, or the clock was set back
+            self._next = None
+            self._tick.reset()
+        if self._next is None or self._next <= now:
             if not self._lead.is_trusted:
                 return 0.0  # the lease may have expired meanwhile
             self._ticked_at = now
             self._next = self._tick.take(self._records, now) or float("inf")
-            if any(record.is_encrypted for record in self._records):
+            if self._lacks_key:
                 self._lead.release()  # for a scheduler that has the key
                 return 2 * RENEW
         return min(RENEW, max(0.0, self._next - self.app.clock.now()))
@@ -279,6 +281,7 @@ class Scheduler:
             if record.broken and record not in self._records:
                 logger.error("schedule %r is ignored: %s", record.name, record.broken)
         self._records = records
+        self._lacks_key = any(record.is_encrypted for record in records)
 
     def _log_failure(self, error: TransportError) -> None:
         if not self._failing:

@@ -29,6 +29,7 @@ from taskmq.support.active_job import call_in_job
 from taskmq.tasks import Task
 from taskmq.transport import Enqueued
 
+from .agenda import Agenda
 from .storage import Entry, Journal, Run, ScheduleRecord, ScheduleStore
 from .template import RunRefused, ScheduledJob, Template, job_of
 
@@ -57,11 +58,19 @@ class _Due(msgspec.Struct):
     journal: Journal
     revision: str | None
     instants: list[datetime.datetime]
+    following: datetime.datetime | None
     refused: bool = False
 
     @property
     def schedule(self) -> Schedule:
         return self.entry.schedule
+
+    def next_attempt(self, now: float) -> datetime.datetime | None:
+        """Its next run, or the repetition of a refused one if that is earlier."""
+        if not self.refused:
+            return self.following
+        retry = datetime.datetime.fromtimestamp(now + REJECTED_RETRY_DELAY, UTC)
+        return min(retry, self.following or retry)
 
 
 class Tick:
@@ -74,47 +83,71 @@ class Tick:
     def __init__(self, app: App) -> None:
         self._app = app
         self._schedules = ScheduleStore(app.transport)
+        self._agenda = Agenda()
+
+    def reset(self) -> None:
+        """Recompute every schedule in the next pass, as after a change of leader or clock."""
+        self._agenda = Agenda()
 
     def take(self, records: Sequence[ScheduleRecord], now: float) -> float | None:
         """Enqueue the runs due at ``now``, and return the next due time, if any. Raises
-        `TransportError`; the call can then be retried."""
-        instant = datetime.datetime.fromtimestamp(now, UTC)
-        journals = self._schedules.journals()
+        `TransportError`; the call can then be retried.
+
+        As long as ``records`` is the same list, only the schedules that are due are read.
+        """
+        agenda, self._agenda = self._agenda, Agenda()  # an error leaves it incomplete
+        has_changed = agenda.update(records)
+        pending = agenda.take_due(now)
+        journals = self._schedules.journals(None if has_changed else [one.name for one in pending])
+        if has_changed:
+            self._forget_orphans(records, journals)
         due: list[_Due] = []
-        upcoming: list[datetime.datetime] = []
-        for record in records:
-            entry = record.entry
-            if entry is None or not entry.is_active:
-                continue
-            if entry.template is None:
-                self._disable(record, "no program that has its task has stored its job template")
-                continue
+        for record in pending:
             journal, revision = journals.get(record.name, (None, None))
-            try:
-                seen = processed_until(entry, journal, now)
-                after = datetime.datetime.fromtimestamp(min(seen, now), UTC)
-                instants = runs_due(entry.schedule.after_run_at(after), after, instant)
-                last = instant if instants else after
-                following = entry.schedule.after_run_at(last).next_after(instant)
-            except Exception as error:  # a rule that cannot be computed must not stop the others
-                self._disable(record, f"its next run cannot be computed: {error}")
-                continue
-            if following is not None:
-                upcoming.append(following)
-            elif _is_finished(entry, journal, now) and not instants:
-                self._remove(record)
-                continue
-            if instants or seen > now or (journal is None and not entry.schedule.from_last_run):
-                journal = journal or Journal(seen=now)
-                due.append(_Due(record, entry, entry.template, journal, revision, instants))
-        self._forget_orphans(records, journals)
+            if (one := self._plan(record, journal, revision, agenda, now)) is not None:
+                due.append(one)
         if due:
             self._enqueue(due, now)
             done = [one for one in due if not one.refused and one.record.entry is not None]
             self._save_progress(done, now)
-            if any(one.refused for one in due):
-                upcoming.append(datetime.datetime.fromtimestamp(now + REJECTED_RETRY_DELAY, UTC))
-        return min(upcoming).timestamp() if upcoming else None
+        for one in due:
+            _put_back(agenda, one.record, one.next_attempt(now), now)
+        self._agenda = agenda
+        return agenda.next_run_at
+
+    def _plan(
+        self,
+        record: ScheduleRecord,
+        journal: Journal | None,
+        revision: str | None,
+        agenda: Agenda,
+        now: float,
+    ) -> _Due | None:
+        """What to enqueue or record for a schedule. Without either, it goes back on the agenda."""
+        entry = record.entry
+        if entry is None or not entry.is_active:
+            return None
+        if entry.template is None:
+            self._disable(record, "no program that has its task has stored its job template")
+            return None
+        instant = datetime.datetime.fromtimestamp(now, UTC)
+        try:
+            seen = processed_until(entry, journal, now)
+            after = datetime.datetime.fromtimestamp(min(seen, now), UTC)
+            instants = runs_due(entry.schedule.after_run_at(after), after, instant)
+            last = instant if instants else after
+            following = entry.schedule.after_run_at(last).next_after(instant)
+        except Exception as error:  # a rule that cannot be computed must not stop the others
+            self._disable(record, f"its next run cannot be computed: {error}")
+            return None
+        if following is None and not instants and _is_finished(entry, journal, now):
+            self._remove(record)
+        elif instants or seen > now or (journal is None and not entry.schedule.from_last_run):
+            journal = journal or Journal(seen=now)
+            return _Due(record, entry, entry.template, journal, revision, instants, following)
+        else:
+            _put_back(agenda, record, following, now if journal is None else journal.seen)
+        return None
 
     # -- enqueueing --------------------------------------------------------------------------
 
@@ -287,6 +320,17 @@ def current_schedule(entry: Entry, journal: Journal | None, now: float) -> Sched
     """The entry's schedule, with the due times that follow its last run."""
     seen = min(processed_until(entry, journal, now), now)
     return entry.schedule.after_run_at(datetime.datetime.fromtimestamp(seen, UTC))
+
+
+def _put_back(
+    agenda: Agenda, record: ScheduleRecord, following: datetime.datetime | None, seen: float
+) -> None:
+    if record.entry is None:
+        return
+    if following is not None:
+        agenda.add_run(record.name, following.timestamp())
+    elif record.entry.origin == "added":
+        agenda.add_removal(record.name, seen + FINISHED_RETENTION)
 
 
 def _is_finished(entry: Entry, journal: Journal | None, now: float) -> bool:
