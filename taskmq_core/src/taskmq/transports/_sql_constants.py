@@ -93,6 +93,7 @@ CONSTANTS = {
     "CALLERS_KEYS_LOCK": 7,  # shared by the callers' transactions that hold unique keys
     "CALLERS_ORDER_LOCK": 8,  # shared by the callers' transactions that have stored ordered jobs
     "NOTES_LOCK": 9,  # held by the one maintenance run that may write notes on workflows
+    "CALLERS_CLAIMS_LOCK": 10,  # shared by the callers' transactions that hold a key of any kind
     "FIRST_SILENT_LOCK": 32,
     "FIRST_OUTBOX_LOCK": 1024,
     # PostgreSQL: rows of general tables
@@ -119,6 +120,7 @@ CONSTANTS = {
     "DELIVERY_BITS": 20,  # the low bits of a token, which count deliveries; the others are `seq`
     "MAX_BATCH_BYTES": MAX_BATCH_BYTES,
     "MAX_HELD": 5000,  # jobs that one exchange may hold at gates
+    "MAX_SUBTRANSACTIONS": 16,  # in a caller's transaction; the server caches 64
     "MAX_NOTIFY_BYTES": 7900,  # the server's limit is 8000
     "SLICE": SLICE,
     "SLOW_SCAN": 5000,  # dead index entries that a look-up of a queue may step over

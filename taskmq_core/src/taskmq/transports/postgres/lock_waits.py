@@ -31,7 +31,7 @@ def waited_for(error: psycopg.Error, keys: str = "") -> str:
     context = str(error)
     if "lock_store" in context:
         return "the store's lock"
-    if any(sign in context for sign in ("claim_keys", "lock_unique_keys", '"keys"')):
+    if any(sign in context for sign in ("_keys(", '"keys"')):
         return keys or "an idempotency key or a unique key"
     if "lock_jobs" in context or '"jobs' in context:
         return "a job's row"

@@ -63,13 +63,15 @@ added AS (
         WITH ORDINALITY AS job (id, workflow, envelope, extras, position)
     ORDER BY job.position
 )
-SELECT number, CASE WHEN pg_try_advisory_xact_lock(
+SELECT number, CASE WHEN current_setting('max_prepared_transactions') = '0'
+AND pg_try_advisory_xact_lock(
     hashtext('taskmq'), {CONSTANTS["FIRST_OUTBOX_LOCK"]}
         + mod((20 * date_part('epoch', clock_timestamp()))::int8, 1024)::int
 ) THEN pg_notify('taskmq' || '.kinds', '["outbox"]')::text END FROM batch
 """  # noqa: S608  # constants
 """Commits that notify wait for each other's disk flush. So of the open transactions that have
-written in the same twentieth of a second, only the first notifies; the relay polls for the rest."""
+written in the same twentieth of a second, only the first notifies; the relay polls for the rest.
+None does on a server that allows two-phase commits, because it could then not be prepared."""
 
 
 class PostgresOutbox(OutboxTable):

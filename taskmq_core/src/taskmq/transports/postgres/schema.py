@@ -31,7 +31,8 @@ __all__ = ["VERSION", "check", "for_schema", "migrate", "migrate_schema"]
 PACKAGE = __package__
 FUNCTIONS = (
     "base", "locks", "rows", "queue_head", "key_order", "gates", "fair", "placement",
-    "dependencies", "losses", "workflows", "keys", "unique", "pending_calls", "deferred",
+    "dependencies", "losses", "workflows", "keys", "unique", "contended_keys", "pending_calls",
+    "deferred",
     "wakeups", "capacity", "edges", "insert", "enqueue", "settle", "sweep", "claim", "aging",
     "exchange", "reserve", "checkpoints", "retention", "upkeep", "admin", "revival",
     "sql_submit", "reschedule",
@@ -51,7 +52,7 @@ MIGRATIONS = {1: "0001_tables.sql", 6: "0006_ordered_jobs.sql", 7: "0007_pending
 """The files, by the schema version that they produce."""
 OLDEST_SCHEMA = 7
 """This program cannot use an older schema."""
-VERSION = 9
+VERSION = 10
 """Rises with every change to the tables or the functions."""
 MIGRATION_TIMEOUT = 600.0
 """Seconds for each statement of a migration, which may wait for locks or build an index."""

@@ -6,6 +6,7 @@
 --   merge      look at the keys in `link`, then queue `job` or make it follow the job that has the key
 --   link       these `jobs` have new dependents, and may have ended
 --   propagate  these `jobs` were dropped: update their dependents, and refill `lanes`
+--   announce   tell the listeners that these `jobs` have ended
 --   skip       skip these `seqs`, which depend on a lost job
 --   revoke     revoke these `jobs` of a workflow that has failed
 --   resume     end the pause that kept this `workflow` from running while it was being revoked
@@ -72,7 +73,8 @@ BEGIN
         RETURN;
     END IF;
     BEGIN
-        IF p_link->>'key' IS NOT NULL AND (taskmq.claim_keys(p_now, ARRAY[p_id], ARRAY[p_link], '{NO_WAIT}'))[1] IS NULL THEN
+        IF p_link->>'key' IS NOT NULL AND (taskmq.take_keys(p_now, ARRAY[p_id], ARRAY[p_link], '{NO_WAIT}'))[1] IS NULL THEN
+            PERFORM taskmq.check_key_conflicts(ARRAY[p_id], ARRAY[NULL::text], ARRAY[p_link]);
             v_target := (SELECT nullif(job_id, p_id) FROM taskmq.keys WHERE key = p_link->>'key');
         ELSIF p_link->>'key' IS NOT NULL THEN
             PERFORM taskmq.record_key_ttl(p_link->>'key', p_id, (p_link->>'key_ttl')::double precision, NULL);
@@ -145,6 +147,8 @@ BEGIN
         WHEN 'propagate' THEN
             SELECT * INTO queues, ended FROM taskmq.resolve_new_edges(v_jobs, p_now, queues, ended);
             lanes := lanes || (p_item->>'lanes')::taskmq.lane[];
+        WHEN 'announce' THEN
+            ended := ended || v_jobs;
         WHEN 'skip' THEN
             v_jobs := taskmq.skip_jobs((p_item->>'seqs')::bigint[], p_now);
             IF v_jobs IS NOT NULL THEN

@@ -55,7 +55,7 @@ BEGIN
     IF taskmq.has_fair_line(p_shapes) THEN
         RETURN 'linked';
     END IF;
-    v_created := taskmq.insert_jobs(p_now, p_ids, p_shape, p_shapes, p_ends, p_data);
+    v_created := taskmq.insert_jobs(p_now, p_ids, p_shape, p_shapes, p_ends, p_data, false);
     PERFORM taskmq.announce('w', ARRAY(SELECT value->>'queue' FROM json_array_elements(p_shapes)), NULL);
     RETURN array_to_json(v_created)::text;
 END $$;
@@ -77,13 +77,28 @@ DECLARE
     v_sqlstate text;
     v_detail text;
 BEGIN
-    RETURN taskmq.store_jobs(
-        taskmq.instant(p_now), p_ids, p_shape, p_shapes, p_ends, p_data, p_links, p_children, p_parents,
-        p_alone, p_key_wait, false);
-EXCEPTION WHEN SQLSTATE 'TQ001' OR SQLSTATE 'TQ002' OR SQLSTATE 'TQ003' THEN
-    GET STACKED DIAGNOSTICS v_sqlstate = RETURNED_SQLSTATE, v_detail = PG_EXCEPTION_DETAIL;
-    RETURN json_build_object('refused', v_sqlstate, 'why', v_detail::json)::text;
+    -- Only a subtransaction can undo merged calls, if a later check refuses the batch.
+    IF p_alone IS NULL AND NOT coalesce(
+        strpos(p_links::text, '"unique":') > 0 AND (p_children IS NOT NULL OR strpos(p_links::text, '"capacity":') > 0), false)
+    THEN
+        RETURN taskmq.store_jobs(
+            taskmq.instant(p_now), p_ids, p_shape, p_shapes, p_ends, p_data, p_links, p_children, p_parents,
+            p_alone, p_key_wait, false);
+    END IF;
+    BEGIN
+        RETURN taskmq.store_jobs(
+            taskmq.instant(p_now), p_ids, p_shape, p_shapes, p_ends, p_data, p_links, p_children, p_parents,
+            p_alone, p_key_wait, false);
+    EXCEPTION WHEN SQLSTATE 'TQ001' OR SQLSTATE 'TQ002' OR SQLSTATE 'TQ003' THEN
+        GET STACKED DIAGNOSTICS v_sqlstate = RETURNED_SQLSTATE, v_detail = PG_EXCEPTION_DETAIL;
+        RETURN taskmq.refusal(v_sqlstate, SQLERRM, v_detail);
+    END;
 END $$;
+
+-- The answer for a refused batch.
+CREATE OR REPLACE FUNCTION taskmq.refusal(p_sqlstate text, p_message text, p_detail text) RETURNS text LANGUAGE sql AS $$
+    SELECT json_build_object('refused', p_sqlstate, 'message', p_message, 'why', p_detail::json)::text
+$$;
 
 -- `submit_one` outside a caller's transaction.
 CREATE OR REPLACE FUNCTION taskmq.enqueue_one(
@@ -110,7 +125,8 @@ BEGIN
 END $$;
 
 -- The body of `submit`. Raises TQ001 for a key conflict, TQ002 for an unknown dependency and TQ003 for
--- a full queue. The store lock is taken as late as possible, unless `p_has_lock`.
+-- a full queue. In a caller's transaction, it returns a `refusal` instead, unless it has merged calls. The
+-- store lock is taken as late as possible, unless `p_has_lock`.
 CREATE OR REPLACE FUNCTION taskmq.store_jobs(
     p_now double precision, p_ids text[], p_shape integer[], p_shapes json, p_ends integer[],
     p_data bytea, p_links json, p_children integer[], p_parents text[], p_alone boolean, p_key_wait text,
@@ -138,6 +154,7 @@ DECLARE
     v_stored_parents text[];  -- dependencies outside the batch
     v_created text[];
     v_seqs bigint[];  -- by position; 0 for a job that was not stored
+    v_detail text;
     v_timeout text;
     v_queues text[] := '{}';
     v_ended text[] := '{}';
@@ -155,14 +172,28 @@ BEGIN
     -- Keys. A job without dependencies can be stored first, and have its keys looked at later.
     v_can_postpone := p_children IS NULL OR NOT (v_any_key OR v_any_unique) OR NOT EXISTS (
         SELECT 1 FROM unnest(p_children) AS child WHERE v_links[child]::jsonb ?| '{key,unique}');
+    IF v_in_transaction AND (v_any_key OR v_any_unique) THEN
+        PERFORM pg_advisory_xact_lock_shared(hashtext('taskmq'), {CALLERS_CLAIMS_LOCK});
+    END IF;
     IF v_any_key AND v_must_not_block AND v_can_postpone THEN
-        BEGIN
-            v_new := taskmq.claim_keys(p_now, v_new, v_links, p_key_wait);
-        EXCEPTION WHEN deadlock_detected OR lock_not_available THEN
-            v_postponed := '{key,unique}';
-        END;
+        v_new := taskmq.try_to_take_keys(p_now, v_new, v_links, p_key_wait, v_in_transaction);
     ELSIF v_any_key THEN
-        v_new := taskmq.claim_keys(p_now, v_new, v_links, p_key_wait);
+        v_new := taskmq.take_keys(p_now, v_new, v_links, p_key_wait);
+    END IF;
+    IF v_new IS NULL THEN
+        v_new := v_unknown;
+        v_postponed := '{key,unique}';
+    ELSIF v_new IS DISTINCT FROM v_unknown THEN
+        BEGIN  -- it writes nothing, so it needs no transaction id
+            PERFORM taskmq.check_key_conflicts(v_unknown, v_new, v_links);
+        EXCEPTION WHEN SQLSTATE 'TQ001' THEN
+            IF NOT v_in_transaction THEN
+                RAISE;
+            END IF;
+            GET STACKED DIAGNOSTICS v_detail = PG_EXCEPTION_DETAIL;
+            PERFORM taskmq.return_keys(v_new, v_links);
+            RETURN taskmq.refusal(SQLSTATE, SQLERRM, v_detail);
+        END;
     END IF;
     IF NOT v_any_unique OR cardinality(v_postponed) > 0 THEN
         NULL;
@@ -196,12 +227,23 @@ BEGIN
         p_alone := taskmq.lock_store(p_alone);
         p_has_lock := true;
     END IF;
-    IF v_stored_parents IS NOT NULL THEN
-        PERFORM taskmq.lock_parents(v_stored_parents, v_new, p_children, p_parents, v_in_transaction);
-    END IF;
-    IF v_any_capacity THEN
-        SELECT * INTO v_queues, v_ended
-        FROM taskmq.enforce_capacities(p_now, v_new, p_shape, p_shapes, v_links, p_children, v_in_transaction);
+    IF v_any_capacity OR v_stored_parents IS NOT NULL THEN
+        BEGIN
+            IF v_stored_parents IS NOT NULL THEN
+                PERFORM taskmq.lock_parents(v_stored_parents, v_new, p_children, p_parents, v_in_transaction);
+            END IF;
+            IF v_any_capacity THEN
+                SELECT * INTO v_queues, v_ended
+                FROM taskmq.enforce_capacities(p_now, v_new, p_shape, p_shapes, v_links, p_children, v_in_transaction);
+            END IF;
+        EXCEPTION WHEN SQLSTATE 'TQ002' OR SQLSTATE 'TQ003' THEN
+            IF NOT v_in_transaction OR v_any_unique THEN
+                RAISE;
+            END IF;
+            GET STACKED DIAGNOSTICS v_detail = PG_EXCEPTION_DETAIL;
+            PERFORM taskmq.return_keys(v_new, v_links);
+            RETURN taskmq.refusal(SQLSTATE, SQLERRM, v_detail);
+        END;
     END IF;
 
     IF v_any_order AND v_in_transaction THEN
@@ -210,7 +252,7 @@ BEGIN
 
     -- The jobs. A caller's transaction may be storing one of the ids.
     v_timeout := taskmq.swap_lock_timeout(CASE WHEN p_has_lock AND NOT v_is_large THEN '{BRIEF_WAIT}' END);
-    v_created := taskmq.insert_jobs(p_now, v_new, p_shape, p_shapes, p_ends, p_data);
+    v_created := taskmq.insert_jobs(p_now, v_new, p_shape, p_shapes, p_ends, p_data, v_in_transaction);
     PERFORM taskmq.swap_lock_timeout(v_timeout);
     IF v_created IS NOT NULL THEN
         v_new := taskmq.first_occurrences(v_new, v_created);
@@ -264,7 +306,9 @@ BEGIN
     END IF;
     IF v_in_transaction THEN
         PERFORM taskmq.announce_within(queue) FROM unnest(taskmq.distinct_names(v_queues)) AS queue;
-        IF cardinality(v_ended) > 0 AND taskmq.is_held({JOB_LISTENERS_LOCK}) THEN
+        IF cardinality(v_ended) > 0 AND taskmq.allows_two_phase_commit() THEN
+            PERFORM taskmq.defer(p_now, json_build_object('do', 'announce', 'jobs', v_ended::text));
+        ELSIF cardinality(v_ended) > 0 AND taskmq.is_held({JOB_LISTENERS_LOCK}) THEN
             PERFORM pg_notify('taskmq' || '.jobs', taskmq.payload_of('', v_ended));
         END IF;
     ELSE

@@ -50,41 +50,52 @@ CREATE OR REPLACE FUNCTION taskmq.new_rows(
     ORDER BY job.n
 $$;
 
--- Insert the rows of a batch. Returns the ids that were new, or NULL if all were. Duplicates are
--- rare, so it inserts first and handles a unique violation: checking each row would add a fifth to
--- the cost. A batch with one shape, the usual case, needs no join or sort.
-CREATE OR REPLACE FUNCTION taskmq.insert_jobs(
+-- Insert the rows of a batch in bulk. Returns false, and has inserted nothing, if an id exists. Duplicates
+-- are rare, and checking each row would add a fifth to the cost. A batch with one shape, the usual case,
+-- needs no join or sort.
+CREATE OR REPLACE FUNCTION taskmq.insert_new_jobs(
     p_now double precision, p_ids text[], p_shape integer[], p_shapes json, p_ends integer[],
     p_data bytea
+) RETURNS boolean LANGUAGE plpgsql AS $$
+BEGIN
+    IF json_array_length(p_shapes) = 1 THEN
+        INSERT INTO taskmq.jobs (
+            id, phase, state, queue, priority, visible_at, expires_at, result_ttl,
+            keep_result, on_receipt, max_deliveries, task, enqueued_at, workflow, key, limits,
+            fail_fast, run_if, envelope
+        )
+        SELECT
+            job.id, s.phase, 'QUEUED', s.queue, s.priority, s.visible_at, s.expires_at,
+            s.result_ttl, s.keep_result, s.on_receipt, s.max_deliveries, s.task, p_now, s.workflow,
+            s.key, s.limits, s.fail_fast, s.run_if,
+            substring(p_data FROM job.start + 1 FOR job.stop - job.start)
+        FROM taskmq.shapes(p_shapes, p_now) AS s
+        CROSS JOIN unnest(p_ids, p_ends, array_prepend(0, p_ends[:cardinality(p_ends) - 1]))
+            AS job (id, stop, start)
+        WHERE job.id IS NOT NULL;
+    ELSE
+        INSERT INTO taskmq.jobs (
+            id, phase, state, queue, priority, visible_at, expires_at, result_ttl,
+            keep_result, on_receipt, max_deliveries, task, enqueued_at, workflow, key, limits,
+            fail_fast, run_if, envelope
+        )
+        SELECT * FROM taskmq.new_rows(p_now, p_ids, p_shape, p_shapes, p_ends, p_data);
+    END IF;
+    RETURN true;
+EXCEPTION WHEN unique_violation THEN
+    RETURN false;
+END $$;
+
+-- Insert the rows of a batch. Returns the ids that were new, or NULL if all were. A caller's transaction
+-- does without the subtransaction of `insert_new_jobs`: see contended_keys.sql.
+CREATE OR REPLACE FUNCTION taskmq.insert_jobs(
+    p_now double precision, p_ids text[], p_shape integer[], p_shapes json, p_ends integer[],
+    p_data bytea, p_in_transaction boolean
 ) RETURNS text[] LANGUAGE plpgsql AS $$
 DECLARE
     v_created text[];
 BEGIN
-    BEGIN
-        IF json_array_length(p_shapes) = 1 THEN
-            INSERT INTO taskmq.jobs (
-                id, phase, state, queue, priority, visible_at, expires_at, result_ttl,
-                keep_result, on_receipt, max_deliveries, task, enqueued_at, workflow, key, limits,
-                fail_fast, run_if, envelope
-            )
-            SELECT
-                job.id, s.phase, 'QUEUED', s.queue, s.priority, s.visible_at, s.expires_at,
-                s.result_ttl, s.keep_result, s.on_receipt, s.max_deliveries, s.task, p_now, s.workflow,
-                s.key, s.limits, s.fail_fast, s.run_if,
-                substring(p_data FROM job.start + 1 FOR job.stop - job.start)
-            FROM taskmq.shapes(p_shapes, p_now) AS s
-            CROSS JOIN unnest(p_ids, p_ends, array_prepend(0, p_ends[:cardinality(p_ends) - 1]))
-                AS job (id, stop, start)
-            WHERE job.id IS NOT NULL;
-        ELSE
-            INSERT INTO taskmq.jobs (
-                id, phase, state, queue, priority, visible_at, expires_at, result_ttl,
-                keep_result, on_receipt, max_deliveries, task, enqueued_at, workflow, key, limits,
-                fail_fast, run_if, envelope
-            )
-            SELECT * FROM taskmq.new_rows(p_now, p_ids, p_shape, p_shapes, p_ends, p_data);
-        END IF;
-    EXCEPTION WHEN unique_violation THEN
+    IF p_in_transaction OR NOT taskmq.insert_new_jobs(p_now, p_ids, p_shape, p_shapes, p_ends, p_data) THEN
         WITH added AS (
             INSERT INTO taskmq.jobs (
                 id, phase, state, queue, priority, visible_at, expires_at, result_ttl,
@@ -96,7 +107,7 @@ BEGIN
             RETURNING id
         )
         SELECT coalesce(array_agg(id), '{}') INTO v_created FROM added;
-    END;
+    END IF;
     IF strpos(p_shapes::text, '"workflow":"') > 0 THEN
         INSERT INTO taskmq.members (workflow, seq)
         SELECT workflow, seq FROM taskmq.jobs

@@ -61,15 +61,13 @@ BEGIN
     END LOOP;
 END $$;
 
--- Give each free key to the first job that has it. Returns `p_ids` without the jobs whose key is in use,
--- and raises TQ001 if it is in use by a different call. `p_wait` limits the wait for another transaction
--- that has one of the keys; NULL leaves `lock_timeout` as it is.
-CREATE OR REPLACE FUNCTION taskmq.claim_keys(p_now double precision, p_ids text[], p_links json[], p_wait text)
+-- Give each free key to the first job that has it. Returns `p_ids` without the jobs whose key is in use.
+-- `p_wait` limits the wait for another transaction that has one of the keys; NULL leaves `lock_timeout` as it is.
+CREATE OR REPLACE FUNCTION taskmq.take_keys(p_now double precision, p_ids text[], p_links json[], p_wait text)
 RETURNS text[] LANGUAGE plpgsql AS $$
 DECLARE
     v_timeout CONSTANT text := taskmq.swap_lock_timeout(p_wait);
     v_remaining text[];
-    v_conflict json;
 BEGIN
     WITH calls AS (
         SELECT n, id, link->>'key' COLLATE "C" AS key, link
@@ -86,9 +84,18 @@ BEGIN
     SELECT array_agg(CASE WHEN key IS NULL OR id IN (SELECT job_id FROM claimed) THEN id END ORDER BY n)
     INTO v_remaining FROM calls;
     PERFORM taskmq.swap_lock_timeout(v_timeout);
-    IF v_remaining IS DISTINCT FROM p_ids THEN
+    RETURN v_remaining;
+END $$;
+
+-- Raise TQ001 if a key that `take_keys` has found in use belongs to a different call.
+CREATE OR REPLACE FUNCTION taskmq.check_key_conflicts(p_ids text[], p_remaining text[], p_links json[])
+RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+    v_conflict json;
+BEGIN
+    IF p_remaining IS DISTINCT FROM p_ids THEN
         SELECT json_build_array(id, entry.job_id) INTO v_conflict
-        FROM unnest(p_ids, v_remaining, p_links) AS job (id, remaining, link)
+        FROM unnest(p_ids, p_remaining, p_links) AS job (id, remaining, link)
         CROSS JOIN LATERAL (SELECT * FROM taskmq.keys WHERE key = link->>'key' OFFSET 0) AS entry
         WHERE id IS NOT NULL AND remaining IS NULL AND entry.fingerprint <> link->>'fingerprint'
             -- SQL and Python hash arguments in different ways, so their calls cannot be compared.
@@ -100,7 +107,13 @@ BEGIN
                 v_conflict->>1 USING ERRCODE = 'TQ001', DETAIL = v_conflict::text;
         END IF;
     END IF;
-    RETURN v_remaining;
+END $$;
+
+-- Free the keys that `take_keys` has given to these jobs, which are not stored after all.
+CREATE OR REPLACE FUNCTION taskmq.return_keys(p_ids text[], p_links json[]) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    DELETE FROM taskmq.keys USING unnest(p_ids, p_links) AS job (id, link)
+    WHERE key = ANY (ARRAY[link->>'key']) AND job_id || '' = id;
 END $$;
 
 -- Delete or renew up to `p_limit` due keys, unique ones too. Returns the number deleted.

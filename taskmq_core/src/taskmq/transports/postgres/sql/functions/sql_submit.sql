@@ -179,7 +179,7 @@ BEGIN
             'id_prefix', '{ENVELOPE_ID_PREFIX}', 'after_id', length(v_head), 'eta', f->'eta', 'replacement', v_shape
         ) ELSE jsonb_build_object('due_at', coalesce(f->'eta', '0'), 'expires_at', f->'expires_at') END;
     END IF;
-    -- `store_jobs` uses a subtransaction, and a trigger may run for thousands of rows.
+    -- `store_jobs` is slower, and a trigger may run for thousands of rows.
     IF jsonb_strip_nulls(v_link) = '{}' AND NOT f ? 'limits' AND NOT p_has_waited THEN
         IF taskmq.submit_one(
             p_now, v_id, f->>'queue', (f->>'priority')::smallint, f->>'task', (f->>'eta')::double precision,
@@ -194,6 +194,9 @@ BEGIN
         json_strip_nulls(json_build_array(v_shape || jsonb_build_object('eta', f->'eta', 'key', f->'key'))),
         ARRAY[length(v_envelope)], v_envelope, json_strip_nulls(json_build_array(v_link)), NULL, NULL,
         nullif(p_has_waited, false), CASE WHEN p_has_waited THEN '{BRIEF_WAIT}' END, p_has_waited);
+    IF v_answer->>'refused' IS NOT NULL THEN
+        RAISE EXCEPTION '%', v_answer->>'message' USING ERRCODE = v_answer->>'refused', DETAIL = v_answer->>'why';
+    END IF;
     RETURN coalesce(v_answer->0->>0, v_id);
 END $$;
 

@@ -147,38 +147,6 @@ BEGIN
     RETURN v_targets;
 END $$;
 
--- `merge_calls` for a transaction that must wait for no other one. Returns NULL, and has locked
--- nothing, if the calls have to be merged after the commit.
-CREATE OR REPLACE FUNCTION taskmq.try_to_merge_calls(
-    p_now double precision, p_ids text[], p_links json[], p_in_transaction boolean
-) RETURNS text[] LANGUAGE plpgsql AS $$
-DECLARE
-    v_targets text[];
-BEGIN
-    PERFORM pg_advisory_xact_lock_shared(hashtext('taskmq'), {CALLERS_KEYS_LOCK});
-    PERFORM taskmq.lock_unique_keys(p_now, p_ids, p_links, '{NO_WAIT}');
-    v_targets := taskmq.merge_calls(p_now, p_ids, p_links, true, p_in_transaction);
-    IF EXISTS (
-        SELECT 1 FROM unnest(v_targets, p_links) AS merged (target, link)
-        WHERE (
-            SELECT (gate IS NOT NULL OR taskmq.is_ordered(limits))
-                AND (link->>'after_id' IS NOT NULL OR taskmq.outlasts(jobs, link))
-            FROM taskmq.jobs WHERE id = target)
-    ) THEN
-        RAISE EXCEPTION 'taskmq: other jobs may wait behind this one' USING ERRCODE = 'lock_not_available';
-    END IF;
-    IF EXISTS (
-        SELECT 1 FROM unnest(v_targets, p_links) AS merged (target, link)
-        WHERE target IS NULL AND link->>'order' IS NOT NULL AND link->>'unique' IS NOT NULL
-            AND taskmq.ends_with_deferred_merge(link->>'order')
-    ) THEN
-        RAISE EXCEPTION 'taskmq: the last job of the key is not known yet' USING ERRCODE = 'lock_not_available';
-    END IF;
-    RETURN v_targets;
-EXCEPTION WHEN lock_not_available OR deadlock_detected OR serialization_failure THEN
-    RETURN NULL;
-END $$;
-
 -- Give each waiting job in `p_targets` the earlier due time and the later expiry of the calls that are
 -- merged into it. `merge_calls` has locked the jobs that change. Returns the changed queues.
 CREATE OR REPLACE FUNCTION taskmq.widen_targets(p_now double precision, p_targets text[], p_links json[])

@@ -14,6 +14,13 @@
 -- No wake-up is lost when a worker becomes idle during a writer's transaction. The writer takes the silent
 -- lock and then tests the slots. The worker takes a slot and then tests the silent lock. So at least one
 -- of them sees the other.
+--
+-- A transaction that has notified cannot be prepared, and nothing tells whether it will be. So on a server
+-- that allows two-phase commits, the application's transactions never notify, and idle workers always poll.
+
+CREATE OR REPLACE FUNCTION taskmq.allows_two_phase_commit() RETURNS boolean LANGUAGE sql STABLE AS $$
+    SELECT current_setting('max_prepared_transactions') <> '0'
+$$;
 
 -- The advisory lock number of a queue's first standby slot. The other slots and the poller lock follow it.
 CREATE OR REPLACE FUNCTION taskmq.first_slot_lock(p_queue text) RETURNS integer LANGUAGE sql IMMUTABLE AS $$
@@ -145,6 +152,9 @@ CREATE OR REPLACE FUNCTION taskmq.announce_within(p_queue text) RETURNS void LAN
 DECLARE
     v_slots integer[];
 BEGIN
+    IF taskmq.allows_two_phase_commit() THEN
+        RETURN;
+    END IF;
     FOR attempt IN 1 .. 2 LOOP
         -- Writers hold this lock exclusively while nobody listens.
         IF NOT taskmq.is_held_exclusively({QUEUE_LISTENERS_LOCK}) AND taskmq.is_held({QUEUE_LISTENERS_LOCK}) THEN
@@ -167,7 +177,8 @@ END $$;
 
 -- Whether a transaction that added jobs to one of these queues without notifying may still be open.
 CREATE OR REPLACE FUNCTION taskmq.has_silent_writers(p_queues text[]) RETURNS boolean LANGUAGE sql AS $$
-    SELECT EXISTS (SELECT 1 FROM unnest(p_queues) AS name WHERE taskmq.is_held(taskmq.silent_lock(name)))
+    SELECT taskmq.allows_two_phase_commit()
+        OR EXISTS (SELECT 1 FROM unnest(p_queues) AS name WHERE taskmq.is_held(taskmq.silent_lock(name)))
 $$;
 
 -- One poll of a worker for one queue:
@@ -230,4 +241,5 @@ BEGIN
         END IF;
         has_silent_writers := false;
     END IF;
+    has_silent_writers := has_silent_writers OR slot IS NOT NULL AND taskmq.allows_two_phase_commit();
 END $$;
