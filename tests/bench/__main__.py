@@ -15,6 +15,7 @@ python -m tests.bench scaling --help                    what grows with depth, q
 python -m tests.bench saturation --help                 server CPU per job, by workers and store
 python -m tests.bench fleet --help                      a job's cost in a mostly idle fleet
 python -m tests.bench shapes --help                     what each shape of workflow costs
+python -m tests.bench features --help                   what each feature costs, in each interface
 
 Every run is a process of its own on an empty store, and its workers are processes too. Contestants
 take turns within a round, so that they share the noise of the machine: compare ratios, not figures
@@ -38,6 +39,7 @@ from . import distant, fleet, memory, saturation, scaling, steady, targets
 from .async_peers import main as async_peers
 from .environments import ENTRANTS, OURS, PEERS
 from .everyday import rounds as everyday
+from .features import main as features
 from .report import markdown, number, plot, rows_of
 from .rounds import JOBS, Manner, Plan, Run, plan_of, run_all
 from .shapes import main as shapes
@@ -47,6 +49,7 @@ OTHERS = {
     "async": async_peers.main,
     "distant": distant.main,
     "everyday": everyday.main,
+    "features": features.main,
     "fleet": fleet.main,
     "memory": memory.main,
     "saturation": saturation.main,

@@ -28,6 +28,11 @@ class Cell:
         return f"{self.store:8} {self.api:6} {self.shape:7} {self.ending:7} {self.results:5}"
 
     @property
+    def program(self) -> str:
+        """The module that runs the cell, with a ``run`` function and this class."""
+        return f"{__package__}.{'native' if self.api == 'native' else 'canvas'}"
+
+    @property
     def value(self) -> str:
         return "x" * RESULTS[self.results]
 

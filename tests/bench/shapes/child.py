@@ -22,10 +22,10 @@ Program = Callable[[Cell, int, str, Callable[[], None]], None]
 
 def measure(program: Program, cell: Cell, size: int, url: str) -> dict[str, object]:
     traffic = None
-    if cell.store in ("memory", "sqlite"):
+    if cell.store in ("memory", "sqlite") or (cell.store == "rabbitmq" and cell.api != "celery"):
         from .local_traffic import LocalTraffic  # real Celery's process needs no taskmq
 
-        traffic = LocalTraffic(url)
+        traffic = LocalTraffic(url.rpartition("?state=")[2])
     cpu = memory = 0
 
     def begin() -> None:
@@ -51,13 +51,14 @@ def _peak_memory() -> int:
 
 def main(module: str) -> None:
     logging.disable()
-    program = import_module(f"{__package__}.{module}").run
+    program = import_module(module)
     for line in sys.stdin:
         order = json.loads(line)
         with tempfile.TemporaryFile("w+") as report:
             if not (pid := os.fork()):
                 signal.alarm(order["seconds"])
-                cost = measure(program, Cell(**order["cell"]), order["size"], order["url"])
+                cell = program.Cell(**order["cell"])
+                cost = measure(program.run, cell, order["size"], order["url"])
                 print(json.dumps([cost, list(sys.modules)]), file=report, flush=True)
                 os._exit(0)
             if code := os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]):

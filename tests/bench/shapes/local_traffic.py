@@ -10,7 +10,7 @@ from taskmq.plugins import open_transport
 
 OPERATIONS = (
     *("enqueue", "exchange", "get", "find", "revoke", "replay", "revive", "unmet"),
-    *("forget", "bury", "documents", "write"),
+    *("forget", "bury", "documents", "write", "checkpoint", "acquire", "surrender", "scan"),
 )
 
 

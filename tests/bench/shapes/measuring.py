@@ -17,7 +17,7 @@ from pathlib import Path
 import psycopg
 import redis
 from tests import real_celery, services
-from tests.bench.processes import server_seconds
+from tests.bench.processes import precise_cpu_seconds, server_seconds
 
 from taskmq.plugins import open_transport
 
@@ -104,7 +104,28 @@ class Postgres(Store):
         return self._admin.execute("SELECT pg_database_size('shapes')").fetchone()[0]
 
 
-KINDS = {"memory": Store, "sqlite": SQLite, "redis": Redis, "postgres": Postgres}
+class RabbitMQ(SQLite):
+    """With SQLite as the state store."""
+
+    def __init__(self, stack: ExitStack) -> None:
+        super().__init__(stack)
+        self.server = stack.enter_context(services.RabbitMQ())
+
+    def empty(self) -> str:
+        state = super().empty()
+        return f"{self.server.create_vhost(self._file.stem)}?state={state}"
+
+    def cpu(self) -> float:
+        return precise_cpu_seconds(self.server.pid)
+
+
+KINDS = {
+    "memory": Store,
+    "sqlite": SQLite,
+    "redis": Redis,
+    "postgres": Postgres,
+    "rabbitmq": RabbitMQ,
+}
 
 
 def _with_schema(url: str) -> str:
@@ -124,7 +145,7 @@ class Bench:
     def cost(self, cell: Cell, size: int, *, on_real_celery: bool = False) -> Cost:
         if cell.store not in self._stores:
             self._stores[cell.store] = KINDS[cell.store](self._stack)
-        store, child = self._stores[cell.store], self._child(cell.api, on_real_celery)
+        store, child = self._stores[cell.store], self._child(cell.program, on_real_celery)
         url = store.empty()
         if isinstance(store, Redis) and not on_real_celery:  # a server loads each script once
             self._run(child, store, cell, 1, url)
@@ -144,25 +165,25 @@ class Bench:
                 proxy.round_trips = proxy.forwarded = 0
             cost = _measured(child, store)
             if proxy:
-                cost.requests, cost.bytes = proxy.round_trips, proxy.forwarded
+                cost.requests += proxy.round_trips
+                cost.bytes += proxy.forwarded
         return cost
 
-    def _child(self, api: str, on_real_celery: bool) -> subprocess.Popen[str]:
-        if (api, on_real_celery) not in self._children:
+    def _child(self, program: str, on_real_celery: bool) -> subprocess.Popen[str]:
+        if (program, on_real_celery) not in self._children:
             environment = dict(os.environ)
             if on_real_celery:
                 environment["PYTHONPATH"] = str(real_celery.celery_folder(real_celery.CONTROL))
-            module = "native" if api == "native" else "canvas"
             child = subprocess.Popen(
-                [sys.executable, "-m", f"{__package__}.child", module],
+                [sys.executable, "-m", f"{__package__}.child", program],
                 cwd=TOP,
                 env=environment,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 text=True,
             )
-            self._children[api, on_real_celery] = self._stack.enter_context(child)
-        return self._children[api, on_real_celery]
+            self._children[program, on_real_celery] = self._stack.enter_context(child)
+        return self._children[program, on_real_celery]
 
 
 def _measured(child: subprocess.Popen[str], store: Store) -> Cost:
