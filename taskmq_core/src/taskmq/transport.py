@@ -467,7 +467,10 @@ class WorkerRegistry(Protocol):
 @runtime_checkable
 class NamedLeases(Protocol):
     def acquire(self, name: str, owner: str, ttl: float) -> bool:
-        """Take or renew the named lease for ``ttl`` seconds; false if another owner has it."""
+        """Take or renew the named lease for ``ttl`` seconds; false if another owner has it.
+
+        With a ``ttl`` of 0 the name is free afterwards, so a store need not write anything.
+        """
 
     def surrender(self, name: str, owner: str) -> bool:
         """Give a named lease up; false if ``owner`` does not hold it."""

@@ -330,6 +330,42 @@ def test_a_renewal_never_shortens_the_window(clock: FakeClock) -> None:
     dedup.renew(running)  # it runs no more: nothing happens
 
 
+def test_the_claims_of_several_jobs_are_closed_at_the_same_time() -> None:
+    all_closing = threading.Barrier(4, timeout=PATIENCE)
+
+    class Distant(TransportWrapper):
+        def acquire(self, name: str, owner: str, ttl: float) -> bool:
+            if ttl == DAY:
+                all_closing.wait()
+            return self.inner.acquire(name, owner, ttl)
+
+    with App(Config(concurrency=4), transport=Distant(open_transport("memory://"))) as app:
+        count, _ = counting(app, dedup="{order}")
+        count.submit_many([(number,) for number in range(4)])
+        assert work(app).succeeded == 4
+    assert not all_closing.broken
+
+
+def test_a_job_on_postgres_costs_three_statements_and_one_row(
+    postgres_url: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with App(Config(transport=postgres_url, pool="solo")) as app:
+        count, _ = counting(app, dedup="{order}")
+        count.submit_many([(number,) for number in range(5)])
+        database = app.transport.database
+        call, names = database.call, []
+
+        def counted(query: str, values: Any = (), *rest: Any, **options: Any) -> Any:
+            if "taskmq.leases" in query and values["name"].startswith("dedup:"):
+                names.append(values["name"])
+            return call(query, values, *rest, **options)
+
+        monkeypatch.setattr(database, "call", counted)
+        assert work(app).succeeded == 5
+        assert len(names) == 15
+        assert call("SELECT count(*) FROM taskmq.leases WHERE name ~ '^dedup:'") == [(5,)]
+
+
 # -- a store that does not answer ----------------------------------------------------------------
 
 

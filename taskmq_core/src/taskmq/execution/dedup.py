@@ -41,8 +41,6 @@ logger = logging.getLogger("taskmq.dedup")
 
 KEY_MARKER = b'"dedup":"'
 """Present in every envelope with a dedup key, so most others need no decoding."""
-PROBE_OWNER, PROBE_TTL = "taskmq:probe", 0.001
-"""All probes have one owner, so that they do not block each other."""
 
 
 class LeaseOwner(Protocol):
@@ -91,6 +89,8 @@ class Dedup:
         self._owner = app
         self._closes = closes
         self._lock = threading.Lock()
+        self._renewing: str | None = None
+        """The job whose claim `renew` has looked at last. It holds the lock meanwhile."""
 
     def claim(self, delivery: Delivery, envelope: Envelope) -> bool:
         """Whether this job may do the work. Raises `TransportError`."""
@@ -99,12 +99,10 @@ class Dedup:
         )
 
     def _is_free_of_old_claim(self, delivery: Delivery, envelope: Envelope) -> bool:
-        """Up to 0.5.0, claims were stored without their task. Such a claim shows only when one
-        tries to take it. If it is this job's own, the second probe ends it."""
+        """Up to 0.5.0, claims were stored without their task. If such a claim is this job's own,
+        the check ends it."""
         name, store = DEDUP_PREFIX + without_lengths(str(envelope.dedup)), self._owner.transport
-        return any(
-            store.acquire(name, owner, PROBE_TTL) for owner in (PROBE_OWNER, delivery.job_id)
-        )
+        return store.acquire(name, delivery.job_id, 0.0)
 
     def close(self, settlement: Settlement, envelope: Envelope, *, lost: bool = False) -> None:
         """After a run, extend the claim for the window or the next attempt, or release it.
@@ -145,6 +143,7 @@ class Dedup:
             if envelope is None:
                 continue
             with self._lock:
+                self._renewing = job.delivery.job_id
                 if job.delivery.job_id not in running:
                     continue
                 try:
@@ -161,23 +160,25 @@ class Dedup:
 
     def _close(self, settlement: Settlement, envelope: Envelope) -> None:
         delivery = settlement.delivery
-        with self._lock:
-            try:
-                if isinstance(settlement, (Ack, Delegate)):
-                    self._acquire(delivery, envelope, envelope.dedup_ttl)
-                elif is_final(settlement, envelope):
-                    self._owner.transport.surrender(self._name(envelope), delivery.job_id)
-                else:
-                    delay = getattr(settlement, "delay", 0.0)
-                    self._acquire(delivery, envelope, delay + self.hold)
-            except TransportError as error:
-                logger.warning(
-                    "cannot update dedup key %r of job %s; it expires in %g s: %s",
-                    envelope.dedup,
-                    delivery.job_id,
-                    self.hold,
-                    error,
-                )
+        if self._renewing == delivery.job_id:
+            with self._lock:  # wait for the renewal, which would otherwise undo this
+                self._renewing = None
+        try:
+            if isinstance(settlement, (Ack, Delegate)):
+                self._acquire(delivery, envelope, envelope.dedup_ttl)
+            elif is_final(settlement, envelope):
+                self._owner.transport.surrender(self._name(envelope), delivery.job_id)
+            else:
+                delay = getattr(settlement, "delay", 0.0)
+                self._acquire(delivery, envelope, delay + self.hold)
+        except TransportError as error:
+            logger.warning(
+                "cannot update dedup key %r of job %s; it expires in %g s: %s",
+                envelope.dedup,
+                delivery.job_id,
+                self.hold,
+                error,
+            )
 
     def _acquire(self, delivery: Delivery, envelope: Envelope, ttl: float) -> bool:
         return self._owner.transport.acquire(self._name(envelope), delivery.job_id, ttl)

@@ -45,6 +45,17 @@ def owner_renews_its_named_lease(subject: Subject) -> None:
 
 
 @case()
+def ttl_of_zero_only_checks_a_name(subject: Subject) -> None:
+    """It fails while another owner holds the name, and otherwise leaves the name free."""
+    transport = subject.transport
+    equal(transport.acquire("leader", "a", 0.0), True, "checked while free")
+    equal(transport.acquire("leader", "b", 30.0), True, "acquired by b")
+    equal(transport.acquire("leader", "a", 0.0), False, "checked while b holds it")
+    equal(transport.acquire("leader", "b", 0.0), True, "checked by its owner")
+    equal(transport.acquire("leader", "a", 30.0), True, "acquired by a")
+
+
+@case()
 def surrendered_name_is_free_at_once(subject: Subject) -> None:
     """Only the owner can surrender; then anybody can acquire."""
     transport = subject.transport

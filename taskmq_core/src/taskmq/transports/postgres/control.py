@@ -39,11 +39,15 @@ ENTRY = "SELECT record FROM taskmq.workers WHERE id = %s"
 WORKERS = "SELECT record FROM taskmq.workers ORDER BY id"
 ACQUIRE = """
 INSERT INTO taskmq.leases AS lease (name, owner, expires_at)
-VALUES (%(name)s, %(owner)s, taskmq.instant(%(now)s::float8) + %(ttl)s::float8)
+SELECT %(name)s, %(owner)s, taskmq.instant(%(now)s::float8) + %(ttl)s::float8
+WHERE NOT EXISTS (
+    SELECT FROM taskmq.leases
+    WHERE name = %(name)s AND owner <> %(owner)s AND expires_at > taskmq.instant(%(now)s::float8))
 ON CONFLICT (name) DO UPDATE SET owner = excluded.owner, expires_at = excluded.expires_at
 WHERE lease.owner = excluded.owner OR lease.expires_at <= taskmq.instant(%(now)s::float8)
 RETURNING 1
 """
+"""A conflict would lock the row, which is a write, and standby candidates poll often."""
 HOLDER = """
 SELECT owner FROM taskmq.leases
 WHERE name = %(name)s AND expires_at > taskmq.instant(%(now)s::float8)
@@ -106,9 +110,8 @@ def workers(database: Database) -> list[WorkerRecord]:
 def acquire(database: Database, name: str, owner: str, ttl: float, now: float | None) -> bool:
     """See `taskmq.transport.NamedLeases.acquire`."""
     given = {"name": name, "owner": owner, "ttl": ttl, "now": now}
-    holder = database.call(HOLDER, given)
-    if holder and holder[0][0] != owner:
-        return False  # skip the write: standby candidates poll often
+    if not ttl and not database.call(HOLDER, given):
+        return True
     return bool(database.call(ACQUIRE, given))
 
 

@@ -50,6 +50,8 @@ def holder(connection: Connection, name: str, now: float) -> str | None:
 
 def acquire(connection: Connection, name: str, owner: str, now: float, ttl: float) -> bool:
     """See `taskmq.transport.NamedLeases.acquire`."""
+    if not ttl and holder(connection, name, now) is None:
+        return True
     return connection.execute(SQL["acquire"], (name, owner, now + ttl, now)).rowcount == 1
 
 

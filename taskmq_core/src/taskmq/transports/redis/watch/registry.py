@@ -90,9 +90,11 @@ def acquire(database: Database, name: str, owner: str, ttl: float) -> bool:
     key = database.keys.leases
 
     def step(transaction: Transaction) -> bool:
-        if _holder(transaction.replies[0], transaction.now) not in (None, owner):
+        holder = _holder(transaction.replies[0], transaction.now)
+        if holder not in (None, owner):
             return False
-        write_lease(transaction, name, owner, transaction.now + ttl)
+        if ttl or holder is not None:
+            write_lease(transaction, name, owner, transaction.now + ttl)
         return True
 
     return database.transact(step, [("HGET", key, name)], lock="leases")

@@ -7,6 +7,7 @@
 local data = call('HGET', PREFIX .. 'leases', ARGS.name)
 local lease = data and cmsgpack.unpack(data)
 if lease and lease[1] ~= ARGS.owner and NOW < lease[2] then return 0 end
+if not lease and ARGS.ttl == 0 then return 1 end
 call('HSET', PREFIX .. 'leases', ARGS.name, cmsgpack.pack({ARGS.owner, NOW + ARGS.ttl}))
 call('ZADD', PREFIX .. 'lease_ends', NOW + ARGS.ttl, ARGS.name)
 return 1
