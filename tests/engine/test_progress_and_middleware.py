@@ -8,7 +8,9 @@ import pytest
 from taskmq import App, Config, MessageTooLarge, Middleware, current_task
 from taskmq.cli.main import main
 from taskmq.model import progress
+from taskmq.plugins import open_transport
 from taskmq.testing import FakeClock, worker_for
+from taskmq.testing.wrapper import TransportWrapper
 from taskmq.worker import Worker
 
 
@@ -74,6 +76,34 @@ def test_workers_delete_the_reports_of_finished_jobs():
     assert result.progress is not None
     progress.prune(app.transport, app.clock.now() + progress.KEPT_FOR + 1)
     assert result.progress is None
+
+
+def test_a_report_costs_one_call_and_pruning_reads_each_report_rarely(monkeypatch):
+    monkeypatch.setattr(progress, "random_bits", lambda _: 0)  # every job tries to prune
+    calls = []
+
+    class Counting(TransportWrapper):
+        def documents(self, kind, names=None):
+            calls.append(f"read {kind}")
+            return self.inner.documents(kind, names)
+
+        def write(self, changes):
+            calls.append(f"write {changes[0].kind}")
+            return self.inner.write(changes)
+
+    clock = FakeClock()
+    app = App(Config(), transport=Counting(open_transport("memory://", clock=clock)), clock=clock)
+    task = app.task(report)
+    first = task.submit_many([(1,)] * 20)
+    with worker_for(app) as worker:
+        worker.run_until_idle()
+    assert (calls.count("write progress"), calls.count("read progress")) == (40, 1)
+    clock.advance(progress.KEPT_FOR + 1)
+    last = task.delay(2)
+    with worker_for(app) as worker:
+        worker.run_until_idle()
+    assert first[0].progress is None
+    assert last.progress.meta == {"done": 2}
 
 
 def test_a_large_report_is_refused():

@@ -114,6 +114,7 @@ class TaskContext(StepMethods):
         "_hook_variables",
         "_is_stopping",
         "_lease_left",
+        "_progress_revision",
         "app",
         "cancelled",
         "clock",
@@ -181,6 +182,7 @@ class TaskContext(StepMethods):
         self.endings: list[tuple[object, str | None]] = []
         """The control signals, replacements and extensions that the task has created, each with
         the key of the step that it was created in. The error of a final timeout is one too."""
+        self._progress_revision: str | None = None
         self.is_batch = False
         """Whether a batch function runs, whose entries may be control signals."""
         self.reported_result: Payload | None = None
@@ -329,9 +331,9 @@ class TaskContext(StepMethods):
             )
         if not self.is_reclaimed:
             now, arguments = self.clock.now(), copy_for_masking(self.envelope)
-            self.app.save_progress(
-                Report(self.id, state, payload, self.attempt, now, self.deliveries, arguments)
-            )
+            last, self._progress_revision = self._progress_revision, new_id()
+            report = Report(self.id, state, payload, self.attempt, now, self.deliveries, arguments)
+            self.app.save_progress(replace(report, revision=self._progress_revision, replaces=last))
 
     async def aprogress(self, state: str = "PROGRESS", meta: Any = None) -> None:
         """`progress` for ``async def`` tasks, through a thread."""

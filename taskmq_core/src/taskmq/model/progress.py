@@ -26,6 +26,8 @@ MAX_ARGUMENT_BYTES = 4096
 PAGE = 1000
 PRUNE_CHANCE_BITS = 10
 """A job's first report also prunes old reports, once in ``2 ** PRUNE_CHANCE_BITS`` jobs."""
+PRUNE_LEASE = "taskmq:prune-progress"
+"""Pruning reads every report, so the fleet does it at most once in `KEPT_FOR`."""
 
 
 class Progress(msgspec.Struct, frozen=True):
@@ -58,6 +60,10 @@ class Report(msgspec.Struct, frozen=True):
     at: float
     deliveries: int = 0
     envelope: bytes = b""
+    revision: str = ""
+    """Of its document; by default a new one."""
+    replaces: str | None = None
+    """The revision of the same run's last report. If that is the stored one, no read is needed."""
 
 
 def copy_for_masking(envelope: Envelope) -> bytes:
@@ -68,16 +74,18 @@ def copy_for_masking(envelope: Envelope) -> bytes:
 
 def save(store: Transport, report: Report) -> None:
     """Replace the job's report, unless a later delivery has written it. Raises `TransportError`."""
-    data = msgspec.json.encode(report)
-    while True:
+    data, revision = msgspec.json.encode(report), report.revision or new_id()
+    change = DocumentChange(
+        kind=KIND, name=report.job_id, data=data, revision=revision, expected=report.replaces
+    )
+    while not store.write([change])[0]:
         old = store.documents(KIND, [report.job_id])
         if old and _is_superseded(store, report, old[0]):
             return
-        expected = old[0].revision if old else None
-        if store.write([_change(report.job_id, data, expected)])[0]:
-            break
+        change = msgspec.structs.replace(change, expected=old[0].revision if old else None)
     # Workers that exit before their first periodic prune must not let reports pile up.
-    if not old and random_bits(PRUNE_CHANCE_BITS) == 0:
+    may_prune = change.expected is None and random_bits(PRUNE_CHANCE_BITS) == 0
+    if may_prune and store.acquire(PRUNE_LEASE, new_id(), KEPT_FOR):
         prune(store, report.at)
 
 
@@ -119,10 +127,10 @@ def prune(store: Transport, now: float) -> None:
 
 def _delete(store: Transport, documents: Sequence[Document]) -> None:
     if documents:
-        store.write([_change(each.name, None, each.revision, each.kind) for each in documents])
+        store.write([_deletion(each) for each in documents])
 
 
-def _change(
-    job_id: str, data: bytes | None, expected: str | None, kind: str = KIND
-) -> DocumentChange:
-    return DocumentChange(kind=kind, name=job_id, data=data, revision=new_id(), expected=expected)
+def _deletion(stored: Document) -> DocumentChange:
+    return DocumentChange(
+        kind=stored.kind, name=stored.name, data=None, revision=new_id(), expected=stored.revision
+    )
