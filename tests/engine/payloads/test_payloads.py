@@ -1,5 +1,6 @@
 """Payload stores, references, and the sweep: one module, real files."""
 
+import asyncio
 import errno
 import hashlib
 import os
@@ -12,6 +13,7 @@ from typing import Any
 
 import msgspec
 import pytest
+from tests.waiting import PATIENCE
 
 from taskmq import App, Config, ConfigError, Dependency, MessageTooLarge
 from taskmq.codec import Payload
@@ -390,6 +392,37 @@ def test_a_payload_store_outage_fails_the_submit() -> None:
 
 
 # -- sweeping ------------------------------------------------------------------------------------
+
+
+@pytest.mark.parametrize("has_keys", [False, True])
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_batch_writes_its_payloads_at_the_same_time(has_keys: bool, is_async: bool) -> None:
+    writing = threading.Barrier(4, timeout=PATIENCE)
+
+    class Distant(Shelf):
+        def put(self, name: str, data: bytes) -> None:
+            writing.wait()
+            super().put(name, data)
+
+    shelf = Distant()
+    app = make_app(shelf)
+    calls = [app.tasks["echo"].call(f"{number}{BIG}") for number in range(40)]
+    calls = [call.options(key=call.args[0][:9]) for call in calls] if has_keys else calls
+    jobs = asyncio.run(app.asubmit_many(calls)) if is_async else app.submit_many(calls)
+    assert sorted(map(job_of, shelf.data)) == sorted(job.id for job in jobs)
+
+
+@pytest.mark.parametrize("failing", [0, 39])
+def test_a_batch_stores_no_job_if_one_payload_cannot_be_written(failing: int) -> None:
+    class Failing(Shelf):
+        def put(self, name: str, data: bytes) -> None:
+            if data.startswith(b'{"args":["%d:' % failing):
+                raise PayloadUnavailable("no answer")
+
+    app = make_app(Failing())
+    with pytest.raises(PayloadUnavailable, match="no answer"):
+        app.tasks["echo"].submit_many([(f"{number}:{BIG}",) for number in range(40)])
+    assert app.queue_length("default") == 0
 
 
 class Shelf:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from msgspec import Raw
@@ -42,6 +43,8 @@ if TYPE_CHECKING:
 __all__ = ["EnvelopeBuilder"]
 
 T = TypeVar("T")
+Send = Callable[[Envelope], Envelope]
+"""Moves large arguments to the payload store."""
 MAX_PATTERNS = 1000
 """The size of the pattern cache. It is bounded because programs can generate task names."""
 
@@ -69,14 +72,17 @@ class EnvelopeBuilder:
     def seal(self, call: Call[Any], now: float) -> Sealed:
         """The envelope of a call, checked against the size limit. Large arguments are in the
         payload store then, if the app has one."""
+        return self._seal(call, now, None if self._offload is None else self._offload.send)
+
+    def _seal(self, call: Call[Any], now: float, send: Send | None) -> Sealed:
         pattern = self._pattern(call, now)
         own = self._arguments(call, call.with_.codec or call.task.policy.codec)
         if call.after or call.feeds:
             own["after"], own["feeds"] = (*call.after, *pattern.envelope.after), call.feeds
         job_id = call.id or call.with_.id or self.new_id(now)
         envelope = replace(pattern.envelope, id=job_id, enqueued_at=now, **own)
-        if self._offload is not None:
-            envelope = self._offload.send(envelope)
+        if send is not None:
+            envelope = send(envelope)
         return seal(envelope, self._config.max_message_bytes, pattern.capacity, pattern.envelope)
 
     def seal_many(self, calls: Sequence[Call[Any]], now: float) -> list[Sealed]:
@@ -84,6 +90,10 @@ class EnvelopeBuilder:
         pattern."""
         if len(calls) == 1:
             return [self.seal(calls[0], now)]
+        with nullcontext() if self._offload is None else self._offload.sending() as send:
+            return self._seal_many(calls, now, send)
+
+    def _seal_many(self, calls: Sequence[Call[Any]], now: float, send: Send | None) -> list[Sealed]:
         sealed: list[Sealed] = []
         start, count = 0, len(calls)
         while start < count:
@@ -104,13 +114,15 @@ class EnvelopeBuilder:
                         break
                     stop += 1
             if stop == start + 1:
-                sealed.append(self.seal(first, now))
+                sealed.append(self._seal(first, now, send))
             else:
-                sealed += self._seal_alike(calls[start:stop], now)
+                sealed += self._seal_alike(calls[start:stop], now, send)
             start = stop
         return sealed
 
-    def _seal_alike(self, calls: Sequence[Call[Any]], now: float) -> list[Sealed]:
+    def _seal_alike(
+        self, calls: Sequence[Call[Any]], now: float, send: Send | None
+    ) -> list[Sealed]:
         """Seal calls that share the first call's pattern."""
         first = calls[0]
         _, _, pattern, capacity = self._pattern(first, now)
@@ -120,8 +132,8 @@ class EnvelopeBuilder:
             fresh = self._new_ids(now, len(ids))
             ids = [given or new for given, new in zip(ids, fresh, strict=True)]
         envelopes = self._envelopes(calls, ids, pattern, now)
-        if self._offload is not None:
-            envelopes = [self._offload.send(envelope) for envelope in envelopes]
+        if send is not None:
+            envelopes = [send(envelope) for envelope in envelopes]
         return seal_alike(envelopes, self._config.max_message_bytes, pattern, capacity)
 
     def _envelopes(

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import hashlib
 import logging
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import copy_context
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -16,16 +19,22 @@ from taskmq.envelope import Envelope, fingerprint, is_debounced
 from taskmq.errors import DecodeError, DecryptionError, EncodeError, PayloadLost, PayloadUnavailable
 from taskmq.model.payload_references import OFFLOADED, Reference, dump_reference, load_reference
 from taskmq.support.active_job import AppWithStore, call_in_job
+from taskmq.support.bounded_waits import long_wait
 
 from .names import DEBOUNCED, Kind, is_name, name_of
 from .store import PayloadStore
 
 if TYPE_CHECKING:
+    from concurrent.futures import Future
+
     from taskmq.encryption.cipher import Cipher
 
 __all__ = ["Offload"]
 
 logger = logging.getLogger("taskmq.payloads")
+
+WRITES_AT_ONCE = 16
+"""The most payloads of a batch that are being written or wait for a thread."""
 
 
 class _Arguments(msgspec.Struct, frozen=True):
@@ -74,7 +83,33 @@ class Offload:
 
     # -- arguments -----------------------------------------------------------------------------
 
-    def send(self, envelope: Envelope) -> Envelope:
+    @contextmanager
+    def sending(self) -> Iterator[Callable[[Envelope], Envelope]]:
+        """A `send` for a batch, which writes several payloads at a time. They are all stored when
+        the block ends."""
+        from taskmq.support.store_threads import STORE_THREADS  # imported late, to save memory
+
+        writes: deque[Future[None]] = deque()
+
+        def wait(at_most: int) -> None:
+            with long_wait():  # this may itself be one of those threads
+                while len(writes) > at_most:
+                    writes.popleft().result()
+
+        def start(write: Callable[[], None]) -> None:
+            if len(writes) >= WRITES_AT_ONCE:
+                wait(WRITES_AT_ONCE // 2)
+            writes.append(STORE_THREADS.submit(partial(copy_context().run, write)))
+
+        yield partial(self.send, start=start)
+        if writes:
+            wait(0)
+
+    def send(
+        self,
+        envelope: Envelope,
+        start: Callable[[Callable[[], None]], None] = lambda write: write(),
+    ) -> Envelope:
         """An envelope whose arguments are stored, if they are large.
 
         Raises `PayloadUnavailable`, and `EncodeError` for a job id that cannot be a name.
@@ -89,8 +124,9 @@ class Offload:
         name = name_of(
             envelope.id, Kind.ARGUMENTS, digest, DEBOUNCED if is_debounced(envelope) else None
         )
-        reference = call_in_job(
-            partial(self._put, name, digest, data, envelope.codec, mark), self._app
+        start(partial(call_in_job, partial(self.store.put, name, data), self._app))
+        reference = Reference(
+            name=name, size=len(data), sha256=digest, codec=envelope.codec, fingerprint=mark
         )
         return msgspec.structs.replace(
             envelope,
@@ -132,10 +168,11 @@ class Offload:
         digest = hashlib.sha256(data).hexdigest()
         try:
             name = name_of(job_id, Kind.RESULT, digest, workflow)
-            reference = self._put(name, digest, data, payload.codec)
+            self.store.put(name, data)
         except (EncodeError, PayloadUnavailable) as error:
             logger.warning("the result of job %s stays in the job store: %s", job_id, error)
             return payload
+        reference = Reference(name=name, size=len(data), sha256=digest, codec=payload.codec)
         return Payload(OFFLOADED, dump_reference(reference))
 
     def fetch_result(self, payload: Payload) -> Payload:
@@ -151,10 +188,6 @@ class Offload:
     def _encrypted(self, data: bytes) -> bytes:
         """Names and digests are made from this, so that they say nothing about the content."""
         return data if self._cipher is None else self._cipher.encrypt(data)
-
-    def _put(self, name: str, digest: str, data: bytes, codec: str, mark: str = "") -> Reference:
-        self.store.put(name, data)
-        return Reference(name=name, size=len(data), sha256=digest, codec=codec, fingerprint=mark)
 
     def _get(self, reference: Reference) -> bytes:
         if not is_name(reference.name):
