@@ -16,6 +16,7 @@ import pytest
 
 from celery import states, uuid
 from celery._bridge.engine import engine_for
+from celery._bridge.results import custom_states
 from celery._bridge.results.exceptions import rebuild_exception
 from celery.backends.base import DisabledBackend
 from celery.exceptions import Reject, TaskRevokedError, TimeoutError
@@ -274,6 +275,37 @@ def test_custom_states_are_kept_until_the_end(app: Any, work: Any) -> None:
     assert (result.get(timeout=1), result.state) == ("ok", "SUCCESS")
     result.forget()
     assert result.state == "PENDING"
+
+
+def test_an_update_costs_three_reads_and_one_write(app: Any) -> None:
+    store = engine_for(app).transport
+    with (
+        patch.object(custom_states, "random_bits", return_value=custom_states.SWEEP_EVERY - 1),
+        patch.object(store, "documents", wraps=store.documents) as reads,
+        patch.object(store, "write", wraps=store.write) as writes,
+    ):
+        for done in range(300):
+            app.backend.store_result("upload", {"done": done}, "PROGRESS")
+        assert (reads.call_count, writes.call_count) == (900, 300)
+        custom_states.write(app, custom_states.CANVAS, "new", "first")
+        assert (reads.call_count, writes.call_count) == (900, 301)
+    custom_states.write(app, custom_states.CANVAS, "new", "second")
+    assert custom_states.read(app, custom_states.CANVAS, "new") == "second"
+    assert app.AsyncResult("upload").info == {"done": 299}
+
+
+def test_expired_states_are_deleted_without_reading_all_at_each_write(app: Any) -> None:
+    store, kind = engine_for(app).transport, custom_states.SAVED_GROUP
+    with patch.object(custom_states, "random_bits", return_value=1), patch("time.time", lambda: 0):
+        custom_states.write(app, kind, "old", "")
+    with (
+        patch.object(custom_states, "random_bits", return_value=0),  # every write tries to sweep
+        patch.object(store, "documents", wraps=store.documents) as reads,
+    ):
+        for name in "abc":
+            custom_states.write(app, kind, name, "")
+    assert reads.call_count == 1
+    assert [each.name for each in store.documents(kind)] == ["a", "b", "c"]
 
 
 def test_states_compare_by_precedence() -> None:

@@ -272,9 +272,10 @@ class NativeBackend(StoreChords):
         meta = self._get_result_meta(result, state, traceback, request)
         with properly_configured():
             payload = self.encode({**meta, "task_id": task_id})
-            custom_states.write(self.app, TASK, task_id, payload)
+            payloads = {(TASK, task_id): payload}
             if state not in self.READY_STATES and self._keeps_progress:
-                progress.append(self.app, task_id, payload)
+                payloads |= progress.appending(self.app, task_id, payload)
+            custom_states.write_many(self.app, payloads)
         return result
 
     @property

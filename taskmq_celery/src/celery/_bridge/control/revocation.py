@@ -71,7 +71,7 @@ def report_revoked(app: Celery, job_ids: list[str], *, terminate: bool) -> None:
 
 def _report(app: Celery, ended: list[JobRecord], *, terminate: bool) -> None:
     report_dropped(app, ended)
-    custom_states.write_many(app, UNANNOUNCED, [each.id for each in ended if job_of(app, each)], "")
+    custom_states.write_many(app, {(UNANNOUNCED, job.id): "" for job in ended if job_of(app, job)})
     revoke_children(app, [record.id for record in ended if record.deliveries], terminate=terminate)
 
 
@@ -109,7 +109,7 @@ def _ended_records(app: Celery, job_ids: list[str]) -> list[JobRecord]:
 
 def _request_signal(app: Celery, job_ids: list[str], signum: int) -> None:
     if signum != SIGTERM:
-        custom_states.write_many(app, SIGNALS, job_ids, str(int(signum)))
+        custom_states.write_many(app, {(SIGNALS, each): str(int(signum)) for each in job_ids})
     elif job_ids:
         with suppress(OperationalError):  # an earlier call may have named another signal
             custom_states.delete(app, SIGNALS, *job_ids)

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import itertools
 import time
-from collections.abc import Callable, Sequence
+from collections import Counter
+from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, TypeVar
 
 import msgspec
@@ -17,6 +18,7 @@ from kombu.utils.encoding import str_to_bytes
 from celery._bridge.engine import engine_for, translated
 from taskmq.model.documents import Document, DocumentChange
 from taskmq.model.ids import new_id, random_bits
+from taskmq.support.slices import pages_of
 from taskmq.transport import Documents
 from taskmq_celery.configuration.engine_config import result_ttl
 from taskmq_celery.message import MAILBOX, SAVED_GROUP
@@ -35,7 +37,6 @@ __all__ = [
     "read",
     "read_many",
     "remove",
-    "sweep",
     "update",
     "write",
     "write_many",
@@ -47,6 +48,9 @@ LIFETIMES = {CANVAS: 30 * 86_400.0, MAILBOX: 30 * 86_400.0, PROGRESS: 60.0, SIGN
 SWEEP_EVERY = 500
 """One write in this many also sweeps, at random: a process may exit before it has made that
 many."""
+SWEEPS_PER_LIFETIME, MAX_SWEEP_PAUSE = 4, 86_400.0
+"""A sweep reads every document of its kind, so a named lease limits how often the fleet sweeps."""
+SWEEP_PAGE = 1000
 
 Payload = TypeVar("Payload", bound=str | bytes)
 
@@ -60,8 +64,8 @@ class StoredState(msgspec.Struct, array_like=True):
 _pack, _unpack = msgspec.msgpack.Encoder().encode, msgspec.msgpack.Decoder(StoredState).decode
 
 
-def _oldest(app: Celery, kind: str) -> float:
-    return time.time() - (LIFETIMES.get(kind) or result_ttl(app.conf.result_expires))
+def _lifetime(app: Celery, kind: str) -> float:
+    return LIFETIMES.get(kind) or result_ttl(app.conf.result_expires)
 
 
 def payload_of(document: Document) -> bytes:
@@ -78,7 +82,7 @@ def read_many(app: Celery, kind: str, names: list[str]) -> dict[str, str | bytes
     """`read` for several names in one round trip. Missing ones are left out."""
     with translated():
         found = engine_for(app).transport.documents(kind, names) if names else []
-    oldest = _oldest(app, kind)
+    oldest = time.time() - _lifetime(app, kind)
     states = {each.name: _unpack(each.data) for each in found}
     return {
         name: state.payload.decode() if state.text else state.payload
@@ -88,21 +92,35 @@ def read_many(app: Celery, kind: str, names: list[str]) -> dict[str, str | bytes
 
 
 def write(app: Celery, kind: str, name: str, payload: str | bytes) -> None:
-    """Write a payload under a name. The last writer wins."""
-    update(app, kind, name, lambda _: payload)
-
-
-def write_many(app: Celery, kind: str, names: Sequence[str], payload: str) -> None:
-    """`write` the same payload under several names, in two round trips."""
-    if random_bits(32) % SWEEP_EVERY < len(names):
-        sweep(app, kind)
-    data, left = _pack(StoredState(time.time(), True, payload.encode())), list(dict.fromkeys(names))
+    """Write a payload under a name, in one round trip if that is new. The last writer wins."""
+    _sweep_at_times(app, kind)
     with translated():
-        while left:
-            transport = engine_for(app).transport
-            old = {each.name: each for each in transport.documents(kind, left)}
-            done = transport.write([change(kind, name, data, old.get(name)) for name in left])
-            left = [name for name, is_written in zip(left, done, strict=True) if not is_written]
+        store, data = engine_for(app).transport, _packed(payload)
+        if not store.write([change(kind, name, data)])[0]:
+            _overwrite(store, {(kind, name): data})
+
+
+def write_many(app: Celery, payloads: Mapping[tuple[str, str], str | bytes]) -> None:
+    """`write` payloads by kind and name, with one read for each kind and one write."""
+    for kind, count in Counter(kind for kind, _ in payloads).items():
+        _sweep_at_times(app, kind, count)
+    with translated():
+        _overwrite(engine_for(app).transport, {key: _packed(v) for key, v in payloads.items()})
+
+
+def _overwrite(store: Documents, left: Mapping[tuple[str, str], bytes]) -> None:
+    while left:
+        old = {
+            (kind, each.name): each
+            for kind in {kind for kind, _ in left}
+            for each in store.documents(kind, [name for own, name in left if own == kind])
+        }
+        done = store.write([change(*key, data, old.get(key)) for key, data in left.items()])
+        left = {key: left[key] for key, is_done in zip(left, done, strict=True) if not is_done}
+
+
+def _packed(payload: str | bytes) -> bytes:
+    return _pack(StoredState(time.time(), isinstance(payload, str), bytes(str_to_bytes(payload))))
 
 
 def delete(app: Celery, kind: str, *names: str) -> list[str]:
@@ -126,24 +144,25 @@ def change(kind: str, name: str, data: bytes | None, old: Document | None = None
 
 def update(app: Celery, kind: str, name: str, edit: Callable[[bytes | None], Payload]) -> Payload:
     """Atomically replace a payload by ``edit(old)``, which may be called more than once."""
-    if random_bits(32) % SWEEP_EVERY == 0:
-        sweep(app, kind)
+    _sweep_at_times(app, kind)
     with translated():
         transport = engine_for(app).transport
         while True:
             old = next(iter(transport.documents(kind, [name])), None)
             new = edit(None if old is None else _unpack(old.data).payload)
-            data = _pack(StoredState(time.time(), isinstance(new, str), bytes(str_to_bytes(new))))
-            if transport.write([change(kind, name, data, old)])[0]:
+            if transport.write([change(kind, name, _packed(new), old)])[0]:
                 return new
 
 
-def sweep(app: Celery, kind: str) -> int:
-    """Delete expired documents and return their number."""
-    oldest = _oldest(app, kind)
+def _sweep_at_times(app: Celery, kind: str, writes: int = 1) -> None:
+    """Delete the expired documents of a kind, if that is due."""
+    if random_bits(32) % SWEEP_EVERY >= writes:
+        return
+    lifetime = _lifetime(app, kind)
+    pause, oldest = min(lifetime / SWEEPS_PER_LIFETIME, MAX_SWEEP_PAUSE), time.time() - lifetime
     with translated():
-        transport = engine_for(app).transport
-        old = [
-            document for document in transport.documents(kind) if _unpack(document.data).at < oldest
-        ]
-        return len(remove(transport, old))
+        store = engine_for(app).transport
+        if store.acquire(f"celery:sweep:{kind}", new_id(), pause):
+            expired = [each for each in store.documents(kind) if _unpack(each.data).at < oldest]
+            for page in pages_of(expired, SWEEP_PAGE):
+                remove(store, page)

@@ -11,19 +11,20 @@ from . import custom_states
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ["append", "read_new"]
+__all__ = ["appending", "read_new"]
 
 KIND = custom_states.PROGRESS
 MAX_UPDATES = 256
 """How many updates of one task are kept for a slow reader."""
 
 
-def append(app: Celery, task_id: str, payload: str | bytes) -> None:
-    """Add an update. Only the running task calls this."""
+def appending(
+    app: Celery, task_id: str, payload: str | bytes
+) -> dict[tuple[str, str], str | bytes]:
+    """The payloads to write for an update. Only the running task calls this."""
     # After a long pause the counter has expired: restart above any number that a reader has seen.
     count = int(custom_states.read(app, KIND, task_id) or time.time() * 1e6)
-    custom_states.write(app, KIND, f"{task_id}/{count % MAX_UPDATES}", payload)
-    custom_states.write(app, KIND, task_id, str(count + 1))
+    return {(KIND, f"{task_id}/{count % MAX_UPDATES}"): payload, (KIND, task_id): str(count + 1)}
 
 
 def read_new(app: Celery, task_ids: Iterable[str], seen: dict[str, int]) -> Iterator[str | bytes]:
