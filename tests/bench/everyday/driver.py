@@ -25,6 +25,9 @@ from .program import SETUP, STAMP, STAMPS, add_up, increment, pause, price
 PATIENCE = 120
 ROUND_TRIPS = 2000
 """The median of 200 varies by a quarter within one run."""
+POLLED_DURATIONS = [tenths / 10 + 0.05 for tenths in range(10)]
+"""Spread over two of Celery's polling intervals. With an empty task, or with one duration, a round
+trip would show only whose poll is lucky."""
 MIXED_SLOTS, MIXED_LOAD, MIXED_TASKS = 16, 0.8, 1000
 SHORTEST, LONGEST = 0.001, 1.0
 
@@ -80,6 +83,14 @@ def latency(submit, expected, repeats):
     return statistics.median(samples) * 1000
 
 
+def polled_latency():
+    """The mean milliseconds from submitting to having the result, of tasks that take time."""
+    began = time.perf_counter()
+    for seconds in POLLED_DURATIONS:
+        pause.delay(time.monotonic(), seconds).get(timeout=PATIENCE)
+    return (time.perf_counter() - began) / len(POLLED_DURATIONS) * 1000
+
+
 def data_bytes():
     """The memory of all keys, without that of clients and scripts."""
     total = 0
@@ -101,10 +112,10 @@ def throughput(count):
         if SETUP == "redis":
             increment.delay(0).get(timeout=PATIENCE)
             figures["Redis per finished task (bytes)"] = data_bytes() / count
-        # Celery polls a database twice a second, so a round trip would measure only that.
-        is_polled = SETUP in ("django-db", "sqlalchemy")
-        repeats = 5 if is_polled else ROUND_TRIPS
-        figures["round trip (ms)"] = latency(lambda: increment.delay(1), 2, repeats)
+        if SETUP in ("django-db", "sqlalchemy"):
+            figures["round trip, tasks of 0.05 to 0.95 s (ms)"] = polled_latency()
+        else:
+            figures["round trip (ms)"] = latency(lambda: increment.delay(1), 2, ROUND_TRIPS)
         if SETUP in ("redis", "otel"):
             members, steps = [increment.s(0)] * 500, [increment.s()] * 49
             figures["chord of 500 (ms)"] = latency(lambda: chord(members)(add_up.s()), 500, 3)
