@@ -8,7 +8,8 @@ CPU       microseconds per item, of the client, its worker and the server
 requests  round trips per item; for SQLite, calls to the store
 growth    the larger size's CPU or bytes over the smaller size's, whichever grew more; 10 is linear
 beside    CPU as a multiple of the control's: plain jobs on the same store, submitted in one batch
-          or, for features named single..., one by one; real Celery on Redis and RabbitMQ
+          or, for features named single..., one by one; for payloads, the same large jobs in the
+          store; for Celery programs on Redis and RabbitMQ, real Celery
 
 To measure another source tree, put its src folders on PYTHONPATH. The exit code is 1 if a cell
 fails or its growth is above 15.
@@ -24,7 +25,7 @@ from fnmatch import fnmatch
 from functools import cache
 
 from tests.bench.shapes.main import FLOORS, MAX_GROWTH
-from tests.bench.shapes.measuring import Bench, Cost, a_bench
+from tests.bench.shapes.measuring import Bench, Cost, SharedRedis, a_bench
 
 from . import celery_programs, native
 from .cells import APIS, DJANGO_FEATURES, STORES, Cell
@@ -89,7 +90,8 @@ def rows_of(bench: Bench, cells: Sequence[Cell], size: int) -> Iterator[Row]:
     for cell in cells:
         is_single = cell.feature.startswith("single") or cell.api == "celery"
         api = "async" if cell.api == "async" else "sync"
-        control = Cell(cell.store, api, "single" if is_single else "plain")
+        plain = "large" if cell.feature == "payloads" else "single" if is_single else "plain"
+        control = Cell(cell.store, api, plain)
         is_real = cell.api == "celery" and cell.store in ("redis", "rabbitmq")
         small = cost(cell, size)
         large = small if small.error else cost(cell, 10 * size)
@@ -121,7 +123,7 @@ def main(arguments: Sequence[str]) -> int:
             f"nothing matches; choose from {', '.join(sorted({c.feature for c in all_cells()}))}"
         )
     rows = []
-    with a_bench(options.seconds) as bench:
+    with a_bench(options.seconds, redis=SharedRedis) as bench:
         for cell in {(cell.store, cell.api): cell for cell in cells}.values():
             bench.cost(cell, 2)  # for the imports
         for row in rows_of(bench, cells, options.size):

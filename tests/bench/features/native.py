@@ -129,13 +129,17 @@ def progress(run):
     jobs(run, body=lambda ctx, order: run.method(ctx, "progress")("SENDING", {"id": order["id"]}))
 
 
+def charge(order: dict) -> int:
+    return order["id"]
+
+
 def one_step(run):
-    jobs(run, body=lambda ctx, order: run.method(ctx, "step")("charge", len, order))
+    jobs(run, body=lambda ctx, order: run.method(ctx, "step")("charge", charge, order))
 
 
 def steps(ctx, items):
     for order in items:
-        ctx.step("charge", len, order)
+        ctx.step("charge", charge, order)
 
 
 def iterate(ctx, items):

@@ -89,6 +89,17 @@ class Redis(Store):
             return client.info("memory")["used_memory_peak"]
 
 
+class SharedRedis(Store):
+    """One server for all runs, which is faster if its memory is of no interest."""
+
+    def __init__(self, stack: ExitStack) -> None:
+        self.server = stack.enter_context(services.Redis())
+
+    def empty(self) -> str:
+        self.server.cli("FLUSHALL")
+        return self.server.url
+
+
 class Postgres(Store):
     def __init__(self, stack: ExitStack) -> None:
         self.server = stack.enter_context(services.Postgres(fsync=False))
@@ -137,14 +148,14 @@ def _with_schema(url: str) -> str:
 class Bench:
     """Starts each store and each client process when it is first needed."""
 
-    def __init__(self, stack: ExitStack, seconds: int) -> None:
-        self._stack, self._seconds = stack, seconds
+    def __init__(self, stack: ExitStack, seconds: int, kinds: dict[str, type[Store]]) -> None:
+        self._stack, self._seconds, self._kinds = stack, seconds, kinds
         self._stores: dict[str, Store] = {}
         self._children: dict[tuple[str, bool], subprocess.Popen[str]] = {}
 
     def cost(self, cell: Cell, size: int, *, on_real_celery: bool = False) -> Cost:
         if cell.store not in self._stores:
-            self._stores[cell.store] = KINDS[cell.store](self._stack)
+            self._stores[cell.store] = self._kinds[cell.store](self._stack)
         store, child = self._stores[cell.store], self._child(cell.program, on_real_celery)
         url = store.empty()
         if isinstance(store, Redis) and not on_real_celery:  # a server loads each script once
@@ -198,7 +209,7 @@ def _measured(child: subprocess.Popen[str], store: Store) -> Cost:
 
 
 @contextmanager
-def a_bench(seconds: int) -> Iterator[Bench]:
-    """A `Bench` whose runs may each take so many seconds."""
+def a_bench(seconds: int, **kinds: type[Store]) -> Iterator[Bench]:
+    """A `Bench` whose runs may each take so many seconds. ``kinds`` replace some of `KINDS`."""
     with ExitStack() as stack:
-        yield Bench(stack, seconds)
+        yield Bench(stack, seconds, KINDS | kinds)
