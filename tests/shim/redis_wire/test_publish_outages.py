@@ -179,13 +179,38 @@ def test_a_producer_that_ignores_the_result_does_not_wait(site, proxy, caplog):
     assert "Connection to Redis lost" not in caplog.text
 
 
-def test_a_producer_leaves_a_half_open_connection(site, proxy, monkeypatch):
+@pytest.mark.parametrize("name", ["plain", "countdown", "group", "chain"])
+def test_a_producer_leaves_a_half_open_connection(site, proxy, name, monkeypatch):
     monkeypatch.setattr(Options, "timeout", 0.2)
-    app = producer(site, proxy, broker_transport_options=WITH_LUA)
-    for number in range(3):
-        if number == 2:
-            proxy.strand()
-        app.send_task("mark", [number])
+    settings = {"taskmq_wire": "celery", "task_publish_retry": False}
+    app = producer(site, proxy, broker_transport_options=WITH_LUA, **settings)
+    call = CALLS[name][0]
+    call(app), call(app)
+    each = site.redis.llen("celery") // 2
+    proxy.strand()
+    with ThreadPoolExecutor(1) as threads:
+        try:
+            threads.submit(call, app).result(PATIENCE)
+        finally:
+            proxy.reset()
+    assert site.redis.llen("celery") == 3 * each
+
+
+def test_a_push_that_arrives_after_its_repeat_is_dropped(site, proxy, monkeypatch):
+    monkeypatch.setattr(Options, "timeout", 0.2)
+    app, commands = producer(site, proxy, broker_transport_options=WITH_LUA), []
+    push_command = pushes.push_command
+
+    def record(*arguments):
+        commands.append(push_command(*arguments))
+        return commands[-1]
+
+    CALLS["countdown"][0](app)
+    monkeypatch.setattr(pushes, "push_command", record)
+    proxy.strand()
+    for _ in range(2):
+        CALLS["countdown"][0](app)
+    site.redis.execute_command(*commands[0])
     assert site.redis.llen("celery") == 3
 
 

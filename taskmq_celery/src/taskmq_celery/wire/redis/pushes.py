@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from functools import partial, wraps
 from typing import Any, NamedTuple
@@ -18,6 +18,7 @@ from kombu.transport.redis import Channel
 from kombu.utils.json import dumps
 from redis import ConnectionError as RedisConnectionError
 from redis import ConnectionPool, ResponseError
+from redis import TimeoutError as RedisTimeoutError
 
 from _taskmq_first_use import once
 from taskmq.errors import ConfigError
@@ -61,7 +62,7 @@ def _receipt_key(prefix: str, receipt: Receipt) -> str:
     return f"{prefix}{{{Options.namespace}}}:{receipt.name}"
 
 
-_Send = Callable[[Sequence[Command], ReplicaWait | None], list[Any]]
+_Wait = ReplicaWait | None
 
 
 class _Publish(NamedTuple):
@@ -92,6 +93,10 @@ def pushing_once(*, may_use_lua: bool, min_replicas: object = None) -> Iterator[
         _publish.reset(token)
 
 
+class _NoReplyError(RedisTimeoutError):
+    """A push has got no reply in time. Its receipt makes it safe to repeat."""
+
+
 class _Pusher:
     """Pushes over the connections of one kombu channel, in the best way that the server allows."""
 
@@ -102,6 +107,7 @@ class _Pusher:
         keys = f"{self._prefix}{{{Options.namespace}}}:"
         self._connections = _following_primary(self.pool, f"{keys}none")
         timeout = float(channel.socket_timeout or Options.timeout)
+        self._reply_limit = None if channel.socket_timeout else timeout
         self.replica_wait = ReplicaWait.unless_off(
             publish.min_replicas, timeout, f"{keys}replicated"
         )
@@ -128,7 +134,7 @@ class _Pusher:
                 with self._connection() as connection:
                     if wait is not None:
                         wait.require(connection)
-                    method(partial(_send, connection), key, payload, receipt, wait)
+                    method(connection, key, payload, receipt, wait)
                 break
             except ResponseError as error:
                 is_final = is_temporary(error) or str(error).startswith("min_replicas")
@@ -155,14 +161,25 @@ class _Pusher:
             self._connections.release(connection)
 
     def _by_script(
-        self, send: _Send, key: str, payload: str, receipt: Receipt, wait: ReplicaWait | None
+        self, connection: FollowsPrimary, key: str, payload: str, receipt: Receipt, wait: _Wait
     ) -> None:
-        send([push_command(self._prefix, key, payload, receipt)], wait)
+        """Without a ``socket_timeout``, a silent connection is given up early. The other methods
+        cannot do that: their first attempt would not notice that its repeat has overtaken it."""
+        connection.reply_limit = self._reply_limit
+        try:
+            _send(connection, [push_command(self._prefix, key, payload, receipt)], wait)
+        except RedisTimeoutError as error:
+            if self._reply_limit is None:
+                raise
+            self._connections.disconnect(inuse_connections=False)  # they may be half-open too
+            raise _NoReplyError(*error.args) from error
+        finally:
+            connection.reply_limit = None
 
     def _by_transaction(
-        self, send: _Send, key: str, payload: str, receipt: Receipt, wait: ReplicaWait | None
+        self, connection: FollowsPrimary, key: str, payload: str, receipt: Receipt, wait: _Wait
     ) -> None:
-        name = _receipt_key(self._prefix, receipt)
+        send, name = partial(_send, connection), _receipt_key(self._prefix, receipt)
         if not self._has_tried_multi:  # where MULTI is refused, the commands after it still run
             send([("MULTI",), ("EXISTS", name), ("EXEC",)], None)
             self._has_tried_multi = True
@@ -178,9 +195,9 @@ class _Pusher:
                 raise reply
 
     def _without_receipt(
-        self, send: _Send, key: str, payload: str, receipt: Receipt, wait: ReplicaWait | None
+        self, connection: FollowsPrimary, key: str, payload: str, receipt: Receipt, wait: _Wait
     ) -> None:
-        send([("LPUSH", key, payload)], wait)
+        _send(connection, [("LPUSH", key, payload)], wait)
 
 
 def _send(
@@ -233,9 +250,10 @@ def _put_once(publish: _Publish, channel: Any, queue: str, message: Any) -> None
     pusher = _pusher_of(channel, publish)
     key = channel._q_for_pri(queue, channel._get_message_priority(message, reverse=False))
     identity = identity_of((channel.global_keyprefix or "") + key, message)
-    if identity not in publish.pushed:
-        push_once(pusher, identity, partial(pusher.push, key, dumps(message)))
-        publish.pushed.add(identity)
+    while identity not in publish.pushed:
+        with suppress(_NoReplyError):  # kombu would wait for a paused server too
+            push_once(pusher, identity, partial(pusher.push, key, dumps(message)))
+            publish.pushed.add(identity)
     if lifetime := vars(channel).get("_expires", {}).get(queue):  # kombu 5.7 and later
         pusher.expire(
             [channel._q_for_pri(queue, step) for step in channel.priority_steps], lifetime

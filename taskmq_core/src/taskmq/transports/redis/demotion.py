@@ -57,6 +57,8 @@ class FollowsPrimary(ExplainsLoginErrors):
     """Whether it stays on an old primary while that is drained."""
     is_polled = False
     """Whether an event loop holds its socket."""
+    reply_limit: float | None = None
+    """Seconds to wait for a reply, if a borrower wants less than the socket's timeout."""
 
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         self._forget_socket()
@@ -111,12 +113,15 @@ class FollowsPrimary(ExplainsLoginErrors):
 
     @property
     def checks_while_waiting(self) -> bool:
-        """Whether a wait for a reply ends when the sentinels name another primary."""
+        """Whether a wait for a reply ends at `reply_limit`, or when the sentinels name another
+        primary."""
+        if self.sentinels is None and self.reply_limit is None:
+            return False
         # redis-py 8 may need select.poll to wait, which eventlet removes.
-        return self.sentinels is not None and not self._is_subscriber and hasattr(select, "poll")
+        return not self._is_subscriber and hasattr(select, "poll")
 
     def reply_timeout(self) -> float:
-        return float(self.socket_timeout or math.inf)
+        return float(self.reply_limit or self.socket_timeout or math.inf)
 
     def begin_use(self, *, may_probe: bool = True) -> None:
         """Declare that the next request depends on no earlier one, so another socket can serve it.
@@ -185,7 +190,7 @@ class FollowsPrimary(ExplainsLoginErrors):
             self._probe_at = time.monotonic() + PROBE_INTERVAL
 
     def read_response(self, *args: Any, **kwargs: Any) -> Any:
-        if self.sentinels is not None and self.checks_while_waiting and "timeout" not in kwargs:
+        if self.checks_while_waiting and "timeout" not in kwargs:
             self._wait_for_reply()
         if self._awaits_probe:
             self._awaits_probe = False
