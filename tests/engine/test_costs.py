@@ -214,14 +214,14 @@ CEILINGS = {
         "run_workflow": Cost(119, 0.018, 0.018),
     },
     "sqlite": {
-        "submit": Cost(49, 1, 1.1),
+        "submit": Cost(52, 1, 1.1),
         "run": Cost(47, 0.018, 0.3),
         "submit_many": Cost(1.4, 0.001, 0.01),
         "submit_workflow": Cost(39, 0.002, 1.1),
         "run_workflow": Cost(51, 0.018, 3.6),
     },
     "redis": {
-        "submit": Cost(100, 1, 11),  # two of the commands are for the receipt
+        "submit": Cost(104, 1, 11),  # two of the commands are for the receipt
         "run": Cost(48, 0.018, 2.3),  # one is HSTRLEN, which bounds a batch in bytes
         "submit_many": Cost(1.4, 0.001, 0.02),
         "submit_workflow": Cost(31, 0.002, 0.03),

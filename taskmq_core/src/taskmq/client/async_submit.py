@@ -13,6 +13,7 @@ from taskmq.envelope import Sealed
 from taskmq.errors import TransportUnavailable
 from taskmq.result import Result
 from taskmq.support.active_job import without_retries
+from taskmq.support.group_commit import MAX_REQUEST_BYTES
 from taskmq.support.overrides import are_loop_safe
 from taskmq.support.to_thread import in_thread
 from taskmq.transport import Enqueued
@@ -28,9 +29,6 @@ if TYPE_CHECKING:
 __all__ = ["runs_blocking_code", "submit_on_loop"]
 
 R = TypeVar("R")
-
-MAX_JOB_BYTES = 64 * 1024
-"""A larger job would delay the others of its round trip."""
 
 
 class ToThread(Protocol):
@@ -80,8 +78,9 @@ async def submit_on_loop(
 
 async def _store(app: App, session: LoopSession, job: Sealed, to_thread: ToThread) -> Enqueued:
     answer = None
-    if len(job.data) <= MAX_JOB_BYTES and (app.spool is None or app.spool.is_idle):
-        future = session.writes.request(job, partial(_finish_without_caller, app))
+    may_join = len(job.data) <= MAX_REQUEST_BYTES and (app.spool is None or app.spool.is_idle)
+    if may_join and (writes := session.writes_for(job)) is not None:
+        future = writes.request(job, partial(_finish_without_caller, app))
         try:
             answer = await future
         except BaseException:

@@ -8,11 +8,14 @@ import weakref
 from contextlib import suppress
 from contextvars import Context
 
+from taskmq.envelope import Sealed
 from taskmq.model.loop_io import HasLoopIO
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL, JobState
+from taskmq.transport import Enqueued
 
 from .round_trips import RoundTrips
+from .thread_writer import ThreadWriter
 
 __all__ = ["LoopSession", "LoopSessions"]
 
@@ -34,22 +37,31 @@ class LoopSession:
         self.is_closed = False
         self._loop = asyncio.get_running_loop()
         self._io = io = transport.loop_io(publish_timeout)
-        self.writes = RoundTrips(io.writer)
-        self._reads = RoundTrips(io.reader)
+        self._writes = [RoundTrips(io.writer)] if io else []
+        self._writes.append(RoundTrips(ThreadWriter(transport, publish_timeout)))
+        self._reads = RoundTrips(io.reader) if io else None
         self._waiters = 0
         self._close_if_idle()
 
+    def writes_for(self, job: Sealed) -> RoundTrips[Sealed, Enqueued] | None:
+        """The round trips that a job with a new id can join."""
+        for writes in self._writes:
+            if writes.accepts(job):
+                return writes
+        return None
+
     async def finished(self, job_id: str, timeout: float | None) -> JobRecord | None:
         """The job if it succeeds or fails soon. After ``None``, the caller has to wait on."""
-        if self._waiters >= MAX_WAITERS or not self._io.reader.accepts(job_id):
+        io, reads = self._io, self._reads
+        if not (io and reads and self._waiters < MAX_WAITERS and reads.accepts(job_id)):
             return None
         seconds = LONGEST_WAIT if timeout is None else min(timeout, LONGEST_WAIT)
         wait = _Wait(self._loop)
         timer, stop = self._loop.call_later(seconds, wait.expire), None
         self._waiters += 1
         try:
-            stop = await self._io.watcher.watch(job_id, wait.notify, wait.expire)
-            record = None if stop is None else await wait.until_finished(job_id, self._reads)
+            stop = await io.watcher.watch(job_id, wait.notify, wait.expire)
+            record = None if stop is None else await wait.until_finished(job_id, reads)
         finally:
             self._waiters -= 1
             timer.cancel()
@@ -71,8 +83,9 @@ class LoopSession:
         self._closing = asyncio.Task(self._close(), loop=self._loop, name="taskmq-closing")
 
     async def _close(self) -> None:
-        for part in self._io.writer, self._io.reader, self._io.watcher:
-            await part.close()
+        if (io := self._io) is not None:
+            for part in io.writer, io.reader, io.watcher:
+                await part.close()
 
     def _close_if_idle(self) -> None:
         if self.is_used:
@@ -105,6 +118,8 @@ class _Wait:
         self, job_id: str, reads: RoundTrips[str, JobRecord]
     ) -> JobRecord | None:
         while (record := await self._changed) is None and not self._has_expired:
+            if not reads.accepts(job_id):
+                return None
             self._changed, self._read = self._loop.create_future(), reads.request(job_id)
             if not isinstance(found := await self._read, JobRecord):
                 return None  # `ResultWatcher` waits out an outage, and reports other errors

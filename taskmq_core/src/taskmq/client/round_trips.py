@@ -3,20 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-import copy
 from collections.abc import Callable
 from contextvars import Context
 from dataclasses import dataclass
 from typing import Generic, TypeVar
 
 from taskmq.model.loop_io import Sender
+from taskmq.support.group_commit import MAX_GROUP, own_copy
 
 __all__ = ["RoundTrips"]
 
 Q = TypeVar("Q")
 A = TypeVar("A")
 
-MAX_BATCH = 128
 TICKS = 20
 """A timeout is counted in this many timer ticks. While the program blocks its loop only one tick
 passes, so that time is not taken for the server's silence."""
@@ -53,15 +52,18 @@ class RoundTrips(Generic[Q, A]):
         self._ticks = 0
         self._is_ticking = False
 
+    def accepts(self, value: Q) -> bool:
+        return self._sender.accepts(value)
+
     def request(
         self, value: Q, if_cancelled: Callable[[Q, A | Exception | None], None] | None = None
     ) -> asyncio.Future[A | Exception | None]:
-        """A future for the answer or the error of `Sender.send`.
+        """A future for the answer or the error of `Sender.send`, for a request that it `accepts`.
 
         If it is cancelled, the request is still sent, and ``if_cancelled`` gets its outcome.
         """
         answer: asyncio.Future[A | Exception | None] = self._loop.create_future()
-        if self._ticks >= STALLED_AFTER or not self._sender.accepts(value):
+        if self._ticks >= STALLED_AFTER:
             answer.set_result(None)
             return answer
         self._queued.append(_Request(value, answer, if_cancelled))
@@ -77,15 +79,13 @@ class RoundTrips(Generic[Q, A]):
 
     async def _run(self) -> None:
         while self._queued:
-            self._sent = sent = self._queued[:MAX_BATCH]
-            del self._queued[:MAX_BATCH]
+            self._sent = sent = self._queued[:MAX_GROUP]
+            del self._queued[:MAX_GROUP]
             try:
                 answers = await self._sender.send([each.value for each in sent])
             except Exception as error:
                 for each in sent:
-                    own = copy.copy(error)  # each caller adds to its traceback
-                    own.__cause__ = error.__cause__ or error
-                    each.resolve(own)
+                    each.resolve(own_copy(error))
                 self._release_queued()
             else:
                 for each, answer in zip(sent, answers, strict=True):

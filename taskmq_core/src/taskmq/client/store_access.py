@@ -16,7 +16,6 @@ from taskmq.model.loop_io import HasLoopIO
 from taskmq.model.wrapper_checks import checked
 from taskmq.plugins import Plugins
 from taskmq.support.active_job import without_retries
-from taskmq.support.overrides import are_loop_safe
 from taskmq.transport import Capabilities, Transport
 
 from .capability_checks import check_required
@@ -83,7 +82,7 @@ class StoreAccess(QueueOperations):
         store = self._transport
         if not isinstance(store, HasLoopIO) or self._no_transport or self._eager is not None:
             return None
-        if not are_loop_safe(store.enqueue, store.get):
+        if not store.is_unchanged():
             return None
         return self._loop_sessions.current(store, self.config.publish_timeout)
 

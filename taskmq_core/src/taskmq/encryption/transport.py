@@ -14,9 +14,10 @@ from taskmq.envelope import Sealed, has_keys, try_load
 from taskmq.errors import IdempotencyConflict
 from taskmq.model.deliveries import DEDUP_PREFIX, as_stored
 from taskmq.model.documents import JOB_KIND_PREFIX, Document, DocumentChange, job_kind
-from taskmq.model.forwarding import ForwardingTransport
 from taskmq.model.scans import JobScan, ScanPage
+from taskmq.model.shared_submits import SharingWrapper
 from taskmq.records import JobFilter, JobRecord
+from taskmq.support.overrides import loop_safe
 from taskmq.support.warn_once import warn_once
 from taskmq.transport import (
     Delivery,
@@ -44,7 +45,7 @@ __all__ = ["EncryptedTransport"]
 PROBE_TTL = 1.0
 
 
-class EncryptedTransport(ForwardingTransport):
+class EncryptedTransport(SharingWrapper):
     """It has to override every method that carries a user's value or key."""
 
     def __init__(self, inner: Transport, config: Config, clock: Clock) -> None:
@@ -56,6 +57,7 @@ class EncryptedTransport(ForwardingTransport):
 
     # -- writing jobs ------------------------------------------------------------------------
 
+    @loop_safe
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
         return _enqueue(self.inner.enqueue, sealed, self._encrypt(sealed))
 

@@ -8,6 +8,7 @@ from typing import Protocol, TypeVar
 
 from taskmq.envelope import Sealed
 from taskmq.records import JobRecord
+from taskmq.support.overrides import are_loop_safe
 from taskmq.transport import Enqueued
 
 __all__ = ["HasLoopIO", "JobWatcher", "LoopIO", "OnChange", "Sender"]
@@ -28,8 +29,8 @@ class Sender(Protocol[Q_contra, A_co]):
     def accepts(self, request: Q_contra) -> bool:
         """Whether the request can be sent now. It does no I/O."""
 
-    async def send(self, requests: Sequence[Q_contra]) -> Sequence[A_co | None]:
-        """The answers, with ``None`` where the blocking call has to repeat the request.
+    async def send(self, requests: Sequence[Q_contra]) -> Sequence[A_co | Exception | None]:
+        """The answers or errors, with ``None`` where the blocking call has to repeat the request.
 
         Raises `TransportUnavailable` where the blocking call would have.
         """
@@ -66,8 +67,24 @@ class LoopIO:
 
 
 class HasLoopIO:
-    """A transport whose ``enqueue`` and ``get`` can be bypassed on an event loop."""
+    """A transport whose ``enqueue`` does not depend on its caller's thread or context. An event
+    loop may merge its calls, and bypass ``enqueue`` and ``get`` through `loop_io`."""
 
-    def loop_io(self, publish_timeout: float) -> LoopIO:
-        """New access for the running loop. It connects later."""
+    def keys_can_block(self) -> bool:
+        """Whether a job with a key may have to wait for an application's transaction, which would
+        delay the others of its batch."""
+        return False
+
+    def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
         raise NotImplementedError
+
+    def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
+        raise NotImplementedError
+
+    def is_unchanged(self) -> bool:
+        """Whether the program has replaced none of these methods, so they may be skipped."""
+        return are_loop_safe(self.enqueue, self.get)
+
+    def loop_io(self, publish_timeout: float) -> LoopIO | None:
+        """New access for the running loop, if the store has any. It connects later."""
+        return None

@@ -9,11 +9,11 @@ import contextlib
 import os
 import socket
 import ssl
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Sequence
 from typing import Any
 from urllib.parse import urlsplit
 
-from amqp import PreconditionFailed, spec
+from amqp import PreconditionFailed
 from kombu.connection import Connection
 
 from taskmq.errors import ConfigError
@@ -22,7 +22,9 @@ from taskmq.support.deadlines import left
 from taskmq.support.redis_tls import verified
 from taskmq.transports._poll import POLLIN, new_poll
 
+from .notice import CONTENT_TYPE
 from .options import GENERIC, Options
+from .publish_frames import TRANSIENT, Outgoing, frames_of
 
 __all__ = ["Broker", "Link"]
 
@@ -180,44 +182,23 @@ class Link:
 
     # -- sending -----------------------------------------------------------------------------
 
-    def publish(
-        self, body: bytes, properties: dict[str, Any], exchange: str, routing_key: str
-    ) -> None:
-        """Send a mandatory message: it is returned (``basic_return``) if no queue accepts it."""
-        priority, headers = properties.pop("priority", 0), properties.pop("headers", None)
-        message = self.channel.prepare_message(
-            body,
-            priority=priority,
-            content_type=properties.pop("content_type"),
-            content_encoding="utf-8",
-            headers=headers,
-            properties=properties,
-        )
+    def publish(self, messages: Sequence[Outgoing]) -> None:
+        """With AMQP, that is one write: with a packet each, every message would wake the broker."""
         if self._is_amqp:
-            # basic_publish would poll for replies before each message, with up to five system
-            # calls.
-            values = (0, exchange, routing_key, True, False)
-            self.channel.send_method(spec.Basic.Publish, "Bssbb", values, message)
-        else:
-            self.channel.basic_publish(message, exchange=exchange, routing_key=routing_key)
-
-    @contextlib.contextmanager
-    def corked(self, count: int) -> Iterator[None]:
-        """Send the ``count`` messages published in this block in few packets.
-
-        With one packet each, every message would wake the broker.
-        """
-        cork = getattr(socket, "TCP_CORK", None)  # Linux
-        if not self._is_amqp or cork is None or count == 1:
-            yield
+            channel = self.channel.channel_id
+            self._raw.transport.write(b"".join([frames_of(channel, each) for each in messages]))
             return
-        held = self._socket
-        held.setsockopt(socket.IPPROTO_TCP, cork, 1)
-        try:
-            yield
-        finally:
-            with contextlib.suppress(OSError):
-                held.setsockopt(socket.IPPROTO_TCP, cork, 0)
+        for each in messages:
+            message = self.channel.prepare_message(
+                each.body,
+                priority=each.priority,
+                content_type=CONTENT_TYPE,
+                content_encoding="utf-8",
+                properties={"delivery_mode": TRANSIENT, "message_id": each.message_id},
+            )
+            self.channel.basic_publish(
+                message, exchange=each.exchange, routing_key=each.routing_key
+            )
 
     # -- receiving ---------------------------------------------------------------------------
 

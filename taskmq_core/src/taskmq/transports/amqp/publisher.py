@@ -10,25 +10,24 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence, Set
 from contextlib import contextmanager
 from typing import Any
 
 from taskmq.errors import TransportError, TransportUnavailable
 from taskmq.support.deadlines import left
+from taskmq.support.group_commit import GroupCommit, own_copy
 
 from .broker import Broker, Link
 from .errors import translate
-from .notice import CONTENT_TYPE, Notice, dump
+from .notice import Notice, dump
+from .publish_frames import Outgoing
 from .topology import Declared, Topology, delay_step
 
 __all__ = ["Publisher"]
 
 logger = logging.getLogger("taskmq.amqp")
 
-TRANSIENT = 1
-"""The delivery mode. The store has the job, so messages lost in a broker restart do no harm, and
-persistent messages would make each submit wait for the disk."""
 WINDOW = 2_000
 """The most messages sent before waiting for confirms."""
 FRESH = 1.0
@@ -37,6 +36,8 @@ UNREAD = 256
 """The most confirms that `Publisher.offer` leaves unread."""
 FAILURE_BACKOFF = 5.0
 """Seconds after a failure in which optional messages are not attempted."""
+
+_Request = tuple[Notice, float | None]
 
 
 class Publisher:
@@ -47,6 +48,7 @@ class Publisher:
         self._topology = Topology(broker)
         self._timeout = broker.options.publish_timeout
         self._link: Link | None = None
+        self._groups: GroupCommit[_Request, bool] = GroupCommit(1, self._timeout)
         self.renew()
 
     def renew(self) -> None:
@@ -65,12 +67,15 @@ class Publisher:
         self._sent = 0
         self._confirmed = 0
 
-    def prepare(self, queues: Iterable[str]) -> None:
+    def prepare(self, queues: Set[str]) -> None:
         """Make sure that the broker takes messages for these queues, now.
 
         Raises `TransportUnavailable` within ``publish_timeout``, and `SchemaMismatch` where a queue
         has other properties.
         """
+        known, is_fresh = self._declared, time.monotonic() - self._answered_at <= FRESH
+        if is_fresh and known is not None and known.has(queues):
+            return  # without the lock, which another thread may hold for its confirm
         with self._use() as (link, declared, deadline):
             for queue in queues:
                 declared.queue(queue)
@@ -81,8 +86,21 @@ class Publisher:
     def publish(self, notices: Sequence[Notice], now: float | None) -> None:
         """Send notices and wait until the broker has them. Raises what `prepare` does.
 
-        With ``now``, those that are due later wait at the broker.
+        With ``now``, those that are due later wait at the broker. Concurrent calls share one wait.
         """
+        with self._groups as is_alone:
+            may_join = len(notices) == 1 and not is_alone
+            if not (may_join and self._groups.join((notices[0], now), self._publish_group)):
+                self._publish(notices, now)
+
+    def _publish_group(self, requests: Sequence[_Request]) -> Sequence[bool | Exception]:
+        try:
+            self._publish([notice for notice, _ in requests], requests[-1][1])
+        except TransportError as error:
+            return [own_copy(error) for _ in requests]
+        return [True] * len(requests)
+
+    def _publish(self, notices: Sequence[Notice], now: float | None) -> None:
         with self._use() as (link, declared, deadline):
             self._send(link, declared, notices, now, deadline)
             self._confirm(link, deadline)
@@ -198,44 +216,30 @@ class Publisher:
             declared.queue(queue)
         for lifetime in {step for step in steps if step is not None}:
             declared.delay(lifetime)
-        for start in range(0, len(notices), WINDOW):
-            with link.corked(len(notices)):
-                for notice, step in zip(
-                    notices[start : start + WINDOW], steps[start : start + WINDOW], strict=True
-                ):
-                    self._send_one(link, notice, step)
-            if start + WINDOW < len(notices):
+        messages = list(map(self._message_of, notices, steps))
+        for start in range(0, len(messages), WINDOW):
+            if start:
                 self._confirm(link, deadline)
+            self._write(link, messages[start : start + WINDOW])
 
-    def _send_one(self, link: Link, notice: Notice, step: float | None) -> None:
-        properties = self._properties(notice)
-        exchange = self._topology.exchange
-        if step is not None:
-            exchange = self._topology.delay_exchange
-            properties["headers"] = {"delay": f"{step:g}"}
-        self._sent += 1
+    def _message_of(self, notice: Notice, step: float | None) -> Outgoing:
+        topology, priority = self._topology, self._broker.priority_of(notice.priority)
+        exchange, delay = (
+            (topology.exchange, None) if step is None else (topology.delay_exchange, f"{step:g}")
+        )
+        return Outgoing(dump(notice), notice.job, exchange, notice.queue, priority, delay)
+
+    def _write(self, link: Link, messages: Sequence[Outgoing]) -> None:
+        first, self._sent = self._sent + 1, self._sent + len(messages)
         if self._broker.is_amqp:
-            self._unconfirmed.add(self._sent)
-        link.publish(dump(notice), properties, exchange, notice.queue)
-
-    def _properties(self, notice: Notice) -> dict[str, Any]:
-        return {
-            "content_type": CONTENT_TYPE,
-            "delivery_mode": TRANSIENT,
-            "message_id": notice.job,
-            "priority": self._broker.priority_of(notice.priority),
-        }
+            self._unconfirmed.update(range(first, self._sent + 1))
+        link.publish(messages)
 
     def _probe(self, link: Link, deadline: float) -> None:
         """Send an unroutable message, which the broker confirms if it is accepting messages."""
-        if not self._broker.is_amqp:
-            return
-        self._sent += 1
-        self._unconfirmed.add(self._sent)
-        properties = {"content_type": CONTENT_TYPE}
-        link.publish(b"", properties, self._topology.exchange, "\0probe")
-        self._confirm(link, deadline)
-        self._returned.discard("\0probe")
+        if self._broker.is_amqp:
+            self._write(link, [Outgoing(b"{}", "", self._topology.exchange, "\0probe")])
+            self._confirm(link, deadline)
 
     def _confirm(self, link: Link, deadline: float) -> None:
         while self._unconfirmed or self._blocked:

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import math
 import time
+from collections.abc import Set
 from typing import Any
 
 from .broker import Broker, Link
@@ -103,6 +104,9 @@ class Declared:
         self._link = link
         self._queues: set[str] = set()
         self._delays: dict[float, float] = {}
+
+    def has(self, queues: Set[str]) -> bool:
+        return queues <= self._queues
 
     def queue(self, name: str) -> None:
         if name not in self._queues:

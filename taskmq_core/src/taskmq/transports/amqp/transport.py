@@ -5,15 +5,16 @@ from __future__ import annotations
 import logging
 import threading
 import weakref
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence, Set
 from itertools import compress
 
 from taskmq.clock import Clock
 from taskmq.envelope import Sealed
 from taskmq.errors import ConfigError, TransportError
-from taskmq.model.forwarding import ForwardingTransport
 from taskmq.model.job_states import states_of
+from taskmq.model.shared_submits import SharingWrapper
 from taskmq.states import JobState
+from taskmq.support.overrides import loop_safe
 from taskmq.transport import (
     Capabilities,
     Enqueued,
@@ -41,7 +42,7 @@ __all__ = ["AmqpTransport"]
 logger = logging.getLogger("taskmq.amqp")
 
 
-class AmqpTransport(ForwardingTransport):
+class AmqpTransport(SharingWrapper):
     """A `taskmq.transport.Transport` that stores jobs in ``state`` and delivers them by a
     broker.
 
@@ -81,6 +82,7 @@ class AmqpTransport(ForwardingTransport):
 
     # -- producers ---------------------------------------------------------------------------
 
+    @loop_safe
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
         """See `taskmq.transport.Producer.enqueue`.
 
@@ -105,7 +107,7 @@ class AmqpTransport(ForwardingTransport):
             )
         return self.state.enqueue_within(sealed, connection)
 
-    def _prepare(self, queues: Iterable[str]) -> bool:
+    def _prepare(self, queues: Set[str]) -> bool:
         if self._options.without_broker == "store" and self._publisher.has_failed:
             return False
         try:

@@ -32,6 +32,7 @@ from .errors import (
     SilentAfterLogin,
     breaks_connection,
     is_conflict,
+    is_outcome_unknown,
     translate,
 )
 from .lock_waits import LOCK_NOT_AVAILABLE, OLDEST_TRANSACTION, describe_holder, waited_for
@@ -161,6 +162,15 @@ class Database:
                     raise translate(error, self.options) from error
             time.sleep(pause)
             attempt_began = time.monotonic()
+
+    def try_call(self, query: str, values: Values) -> Rows | None:
+        """One attempt of `call`. ``None`` if the server has refused it, so nothing has changed."""
+        try:
+            return self._with_connection(_execute, self.named(query), values, self.options.timeout)
+        except psycopg.Error as error:
+            if is_outcome_unknown(error):
+                raise translate(error, self.options) from error
+            return None
 
     def lock_timeout(self, error: psycopg.Error, waited: float, keys: str) -> TransportError:
         """The error for a statement that has given up on a lock. It asks who holds it."""

@@ -23,6 +23,7 @@ __all__ = [
     "breaks_connection",
     "is_conflict",
     "is_out_of_connections",
+    "is_outcome_unknown",
     "translate",
 ]
 
@@ -94,6 +95,11 @@ def _may_be_full_pooler(error: psycopg.Error, options: Options) -> bool:
     if isinstance(error, SilentAfterLogin) or "query_wait_timeout" in _first_line(error):
         return True
     return options.pooler and not error.sqlstate and _first_line(error).startswith(NO_ANSWER)
+
+
+def is_outcome_unknown(error: psycopg.Error) -> bool:
+    """Whether the connection was lost or the statement cancelled."""
+    return (error.sqlstate or "")[:2] in ("", "08", "57")
 
 
 def is_conflict(error: psycopg.Error) -> bool:

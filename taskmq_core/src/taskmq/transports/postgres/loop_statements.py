@@ -25,7 +25,7 @@ from taskmq.support.to_thread import in_thread
 
 from .connection import NO_ANSWER, Connection, Rows
 from .database import Database
-from .errors import translate
+from .errors import is_outcome_unknown, translate
 from .lock_waits import LOCK_NOT_AVAILABLE
 
 __all__ = ["LoopStatements"]
@@ -34,8 +34,6 @@ R = TypeVar("R")
 
 UNKNOWN_STATEMENT = "26000"
 """psycopg deallocates all prepared statements after a rollback."""
-NOT_REPEATED = ("", "08", "57")
-"""SQLSTATE classes of a lost connection and of a cancelled statement."""
 
 
 class LoopStatements:
@@ -62,11 +60,10 @@ class LoopStatements:
             database.release(pool, connection, error)
             if not isinstance(error, psycopg.Error):
                 raise
-            code = error.sqlstate or ""
-            if code == LOCK_NOT_AVAILABLE:
+            if error.sqlstate == LOCK_NOT_AVAILABLE:
                 waited = time.monotonic() - began
                 raise await in_thread(database.lock_timeout, error, waited, "") from error
-            if code[:2] in NOT_REPEATED:
+            if is_outcome_unknown(error):
                 raise translate(error, database.options) from error
             return None
         database.release(pool, connection, None)

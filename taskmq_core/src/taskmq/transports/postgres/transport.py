@@ -14,6 +14,7 @@ from taskmq.errors import TransportUnavailable
 from taskmq.model.documents import JOB_REVISION, Document, DocumentChange, job_kind
 from taskmq.model.loop_io import HasLoopIO, LoopIO
 from taskmq.model.server_clock import ServerClock
+from taskmq.model.shared_submits import SharedSubmits
 from taskmq.model.storage import StorageUsage
 from taskmq.records import (
     Dropped,
@@ -26,6 +27,7 @@ from taskmq.records import (
     Reclaimed,
     WorkerRecord,
 )
+from taskmq.support.group_commit import MAX_IN_FLIGHT
 from taskmq.support.overrides import loop_safe
 from taskmq.transport import (
     Capabilities,
@@ -45,6 +47,7 @@ from .database import Database
 from .declarations import declare_tasks
 from .enqueue import Execute, enqueue, enqueue_within
 from .exchange import Exchanger
+from .group_enqueue import enqueue_group
 from .listener import Hub
 from .options import Options, parse
 from .queue_order import position, reschedule
@@ -129,6 +132,10 @@ class PostgresTransport(HasLoopIO):
         self._server_clock = ServerClock(clock, partial(_time_of, self.database.call))
         self._exchanger = Exchanger(self.database)
         self._hub = Hub(self.database)
+        in_flight = min(MAX_IN_FLIGHT, options.connections)
+        self._submits = SharedSubmits(
+            in_flight, options.timeout, with_keys=not self.keys_can_block()
+        )
         self._maintenance_batch = MAX_MAINTENANCE_BATCH
 
     @property
@@ -155,6 +162,9 @@ class PostgresTransport(HasLoopIO):
 
     # -- producers ---------------------------------------------------------------------------
 
+    def keys_can_block(self) -> bool:
+        return True
+
     def loop_io(self, publish_timeout: float) -> LoopIO:
         from .loop_io import loop_io  # imported lazily: only async callers need it
 
@@ -164,7 +174,13 @@ class PostgresTransport(HasLoopIO):
 
     @loop_safe
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
-        return enqueue(self.database, self._server_clock.jobs(sealed), self._now) if sealed else []
+        return self._submits.enqueue(self, sealed, self._store, self._store_group)
+
+    def _store(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
+        return enqueue(self.database, self._server_clock.jobs(sealed), self._now)
+
+    def _store_group(self, sealed: Sequence[Sealed]) -> Sequence[Enqueued | None]:
+        return enqueue_group(self.database, self._server_clock.jobs(sealed), self._now)
 
     def enqueue_within(self, sealed: Sequence[Sealed], connection: object) -> list[Enqueued]:
         if not sealed:

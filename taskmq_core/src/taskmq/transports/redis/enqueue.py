@@ -12,13 +12,14 @@ from taskmq.transports._shared_fields import all_plain
 
 from .batch_limit import check_batch_size
 from .plain import is_plain, one_of, runs_of
-from .receipts import receipt_for
+from .receipts import Receipt
 from .refusals import answers_of
+from .repeats import store_once
 from .server import Server
 from .slices import enqueue_in_slices, needs_slices
 from .wire import encode, entry_of
 
-__all__ = ["TURNS", "enqueue", "general_command", "identity_of", "plain_command"]
+__all__ = ["TURNS", "enqueue", "general_command", "plain_command"]
 
 TURNS = b"turns"
 
@@ -27,10 +28,16 @@ def enqueue(
     server: Server, sealed: Sequence[Sealed], now: float | None, lists: object = None
 ) -> list[Enqueued]:
     """See `taskmq.transport.Producer.enqueue`. ``lists``: see inbound.py."""
+    return store_once(server, sealed, partial(_store, server, now, lists))
+
+
+def _store(
+    server: Server, now: float | None, lists: object, sealed: Sequence[Sealed], receipt: Receipt
+) -> list[Enqueued]:
     if all_plain(sealed, is_plain):
         if len(sealed) > 1:
             check_batch_size(sealed, server.max_batch)
-        answer = _send_once(server, sealed, *plain_command(sealed, now))
+        answer = _send(server, receipt, *plain_command(sealed, now))
         if answer != TURNS:
             return answers_of(sealed, answer)
     if len(sealed) > 1:
@@ -39,7 +46,7 @@ def enqueue(
             check_batch_size(sealed, server.max_batch)
         if is_sliced:
             return server.submit_in_steps(partial(enqueue_in_slices, server, sealed, now, lists))
-    return answers_of(sealed, _send_once(server, sealed, *general_command(sealed, now, lists)))
+    return answers_of(sealed, _send(server, receipt, *general_command(sealed, now, lists)))
 
 
 def general_command(
@@ -59,14 +66,5 @@ def plain_command(sealed: Sequence[Sealed], now: float | None) -> tuple[str, Seq
     return "enqueue_plain", (encode(arguments), b"".join(envelopes))
 
 
-def _send_once(
-    server: Server, sealed: Sequence[Sealed], command: str, values: Sequence[Any]
-) -> Any:
-    """Job ids do not reveal every repeat: a job may have run and been deleted since."""
-    with receipt_for(identity_of, server, sealed) as receipt:
-        return server.submit(lambda wait: server.send(command, *values, receipt=receipt, wait=wait))
-
-
-def identity_of(server: Server, sealed: Sequence[Sealed]) -> tuple[str, int]:
-    """What identifies the repeats of a batch; see `receipt_for`."""
-    return server.prefix, hash(tuple([each.envelope.id for each in sealed]))
+def _send(server: Server, receipt: Receipt, command: str, values: Sequence[Any]) -> Any:
+    return server.submit(lambda wait: server.send(command, *values, receipt=receipt, wait=wait))

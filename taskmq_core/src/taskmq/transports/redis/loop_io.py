@@ -6,9 +6,11 @@ import asyncio
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from contextvars import Context
 from dataclasses import dataclass
 from functools import partial
+from itertools import filterfalse
 
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportError
@@ -18,12 +20,13 @@ from taskmq.records import JobRecord
 from taskmq.transport import Enqueued
 from taskmq.transports._shared_fields import all_plain
 
-from .enqueue import TURNS, general_command, identity_of, plain_command
+from .enqueue import TURNS, general_command, plain_command
 from .listener import MAX_UNUSED_CHANNELS, SILENCE, record_in
 from .loop_connection import BROKEN, AsyncConnection, LoopConnection, write
 from .plain import is_plain
-from .receipts import keep_for_repeat, new_receipt, release
+from .receipts import Receipt, new_receipt, release
 from .refusals import answers_of
+from .repeats import keep_unanswered
 from .server import Command, Server
 from .wire import encode, records_of
 
@@ -37,7 +40,7 @@ def loop_io(
 
 
 class Writer(LoopConnection):
-    """Sends one script for each job, so that each has its own receipt and its own outcome."""
+    """Sends one script for the plain jobs, and one for each job that the store may refuse."""
 
     def __init__(
         self,
@@ -50,6 +53,7 @@ class Writer(LoopConnection):
         self.timeout = min(self.timeout, publish_timeout)
         self._now, self._clock = now, clock
         self._needs_turns = False
+        self._loaded: set[str] = set()
 
     def accepts(self, request: Sealed) -> bool:
         if not self._clock.needs_no_change(request):
@@ -57,31 +61,53 @@ class Writer(LoopConnection):
         return self.is_available() and not self._server.count_sent(len(request.data))
 
     async def send(self, requests: Sequence[Sealed]) -> list[Enqueued | None]:
-        now, receipts, commands = self._now(), [], []
-        for job in requests:
-            is_simple = all_plain((job,), is_plain) and not self._needs_turns
-            name, values = (plain_command if is_simple else general_command)((job,), now)
-            receipts.append(receipt := new_receipt())
-            commands.append(self._server.command(name, values, receipt)[1])
-        replies: list[object] = [None] * len(requests)
+        plain, others = self._split(requests)
+        now, batches = self._now(), [*([plain] if plain else []), *([job] for job in others)]
+        receipts, commands = [new_receipt() for _ in batches], []
+        for batch, receipt in zip(batches, receipts, strict=True):
+            name, values = (plain_command if batch is plain else general_command)(batch, now)
+            commands.append(self._command(name, values, receipt))
+        replies: list[object] = [None] * len(batches)
         try:
             replies = await self.pipeline(commands, self._server.replica_wait)
         finally:
-            for job, receipt, reply in zip(requests, receipts, replies, strict=True):
+            for batch, receipt, reply in zip(batches, receipts, replies, strict=True):
                 if reply is None:
-                    keep_for_repeat(identity_of(self._server, (job,)), receipt)
+                    self._loaded.clear()
+                    keep_unanswered(self._server, batch, receipt)
                 else:
                     release(receipt)
-        return list(map(self._answer, requests, replies))
+        if not others:
+            return self._answers(plain, replies[0])
+        by_job = {
+            id(job): answer
+            for batch, reply in zip(batches, replies, strict=True)
+            for job, answer in zip(batch, self._answers(batch, reply), strict=True)
+        }
+        return [by_job[id(job)] for job in requests]
 
-    def _answer(self, job: Sealed, reply: object) -> Enqueued | None:
+    def _command(self, name: str, values: Sequence[bytes | str], receipt: Receipt) -> Command:
+        """The first call of a script has its source: the blocking calls may never load it."""
+        script, command = self._server.command(name, values, receipt)
+        if name in self._loaded:
+            return command
+        self._loaded.add(name)
+        return "EVAL", script.source, *command[2:]
+
+    def _split(self, jobs: Sequence[Sealed]) -> tuple[Sequence[Sealed], Sequence[Sealed]]:
+        if self._needs_turns:
+            return (), jobs
+        if all_plain(jobs, is_plain):
+            return jobs, ()
+        return list(filter(is_plain, jobs)), list(filterfalse(is_plain, jobs))
+
+    def _answers(self, batch: Sequence[Sealed], reply: object) -> list[Enqueued | None]:
         if reply == TURNS:
             self._needs_turns = True
-            return None
-        try:
-            return answers_of((job,), reply)[0] if isinstance(reply, bytes) else None
-        except TransportError:  # refused, and nothing was stored
-            return None
+        elif isinstance(reply, bytes):
+            with suppress(TransportError):  # refused, and nothing was stored
+                return list(answers_of(batch, reply))
+        return [None] * len(batch)
 
 
 class Reader(LoopConnection):

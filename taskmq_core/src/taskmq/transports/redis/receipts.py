@@ -11,14 +11,27 @@ from __future__ import annotations
 import os
 import threading
 from collections import deque
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterable
 from typing import NamedTuple
 
-__all__ = ["RECEIPT_TTL", "Receipt", "keep_for_repeat", "new_receipt", "receipt_for", "release"]
+__all__ = [
+    "CANCELLED",
+    "RECEIPT_TTL",
+    "Receipt",
+    "any_unanswered",
+    "forget",
+    "keep_for_repeat",
+    "new_receipt",
+    "receipt_for",
+    "release",
+    "unanswered",
+]
 
 RECEIPT_TTL = 600
 """Seconds for which the server recognizes a repeat."""
 MAX_UNANSWERED = 1000
+CANCELLED = ":cancelled"
+"""The suffix of a key whose tag stops a write as its receipt would; see repeats.py."""
 
 
 class Receipt(NamedTuple):
@@ -61,8 +74,8 @@ class receipt_for:  # noqa: N801  # used like a statement
         self._identify, self._args = identify, args
 
     def __enter__(self) -> Receipt:
-        unanswered = _state.unanswered
-        earlier = unanswered.pop(self._identify(*self._args), None) if unanswered else None
+        kept = _state.unanswered
+        earlier = kept.pop(self._identify(*self._args), None) if kept else None
         self._receipt = earlier or new_receipt()
         return self._receipt
 
@@ -94,3 +107,18 @@ def keep_for_repeat(identity: Hashable, receipt: Receipt) -> None:
         state.unanswered[identity] = receipt._replace(is_repeat=True)
         for oldest in list(state.unanswered)[:-MAX_UNANSWERED]:
             state.unanswered.pop(oldest, None)
+
+
+def any_unanswered() -> bool:
+    return bool(_state.unanswered)
+
+
+def unanswered(identities: Iterable[Hashable]) -> list[Receipt | None]:
+    """The receipts from `keep_for_repeat`."""
+    return list(map(_state.unanswered.get, identities))
+
+
+def forget(identities: Iterable[Hashable]) -> None:
+    """These writes have been answered."""
+    for identity in identities:
+        _state.unanswered.pop(identity, None)

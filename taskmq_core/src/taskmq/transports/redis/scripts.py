@@ -18,7 +18,7 @@ from taskmq.transport import MOST_READIED
 from taskmq.transports._unique import CHECK_INTERVAL, ID_PREFIX, KEY_PREFIX
 
 from .lua_files import PATHS
-from .receipts import RECEIPT_TTL
+from .receipts import CANCELLED, RECEIPT_TTL
 from .shared_results import MAX_COPIED, SHARED_CODEC, SILENCE, WORKER_MARK
 
 __all__ = ["COMMANDS", "Script", "script", "script_with_receipt"]
@@ -131,7 +131,8 @@ BEGIN_WRITING = "redis.call('DEL', KEYS[2])"
 """A full server refuses commands that allocate, unless the script has already written. This write
 allocates nothing, because its key never exists."""
 WITH_RECEIPT = """
-if redis.call('GET', KEYS[3]) == ARGV[#ARGV] then return '' end
+local tags = redis.call('MGET', KEYS[3], KEYS[3] .. '{cancelled}')
+if tags[1] == ARGV[#ARGV] or tags[2] == ARGV[#ARGV] then return '' end
 local answer = (function()
 {source}
 end)()
@@ -164,7 +165,8 @@ def script_with_receipt(name: str) -> Script:
 
     It takes the receipt's key as its third key, and the tag as its last argument.
     """
-    return _hashed(name, WITH_RECEIPT.format(source=script(name).source, ttl=RECEIPT_TTL))
+    source = script(name).source
+    return _hashed(name, WITH_RECEIPT.format(source=source, ttl=RECEIPT_TTL, cancelled=CANCELLED))
 
 
 def _hashed(name: str, source: str) -> Script:

@@ -18,6 +18,7 @@ from taskmq.errors import TransportError, TransportUnavailable
 from taskmq.model.documents import Document, DocumentChange, has_future_jobs
 from taskmq.model.loop_io import HasLoopIO, LoopIO
 from taskmq.model.server_clock import ServerClock
+from taskmq.model.shared_submits import SharedSubmits
 from taskmq.records import (
     WORKER_MEMORY,
     Dropped,
@@ -31,6 +32,7 @@ from taskmq.records import (
     Reclaimed,
     WorkerRecord,
 )
+from taskmq.support.group_commit import MAX_IN_FLIGHT
 from taskmq.support.overrides import loop_safe
 from taskmq.support.slices import in_slices, pages_of
 from taskmq.transport import (
@@ -181,6 +183,7 @@ class RedisTransport(HasLoopIO):
         self.server_clock = ServerClock(clock, self._server.time)
         self._failure_ttl = options.failure_ttl
         self._hub = Hub(self._server)
+        self._submits = SharedSubmits(MAX_IN_FLIGHT, options.timeout, with_keys=True)
         self._watchers = WorkerWatchers(self._server)
         self._server.make_room = lambda size: self._retention.make_room(size)
         self._server.trim = lambda: self._retention.trim_after_writes()
@@ -237,7 +240,10 @@ class RedisTransport(HasLoopIO):
 
     @loop_safe
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
-        return self._enqueue(self.server_clock.jobs(sealed)) if sealed else []
+        return self._submits.enqueue(self, sealed, self._store)
+
+    def _store(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
+        return self._enqueue(self.server_clock.jobs(sealed))
 
     def _enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
         return enqueue(self._server, sealed, self._now())

@@ -16,7 +16,9 @@ from taskmq.clock import Clock, SystemClock
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportError
 from taskmq.model.documents import Document, DocumentChange, has_future_jobs
+from taskmq.model.loop_io import HasLoopIO
 from taskmq.model.repeated_calls import as_new_generation
+from taskmq.model.shared_submits import SharedSubmits
 from taskmq.model.weighted_turns import Turns
 from taskmq.records import (
     JobFilter,
@@ -28,6 +30,7 @@ from taskmq.records import (
     Reclaimed,
     WorkerRecord,
 )
+from taskmq.support.overrides import loop_safe
 from taskmq.support.slices import MAX_SLICES, in_slices, pages_of
 from taskmq.transport import (
     MOST_READIED,
@@ -99,7 +102,7 @@ def reopen(options: dict[str, Any]) -> SqliteTransport:
     return SqliteTransport(Options(**{**options, "path": Path(options["path"])}), SystemClock())
 
 
-class SqliteTransport:
+class SqliteTransport(HasLoopIO):
     """A `taskmq.transport.Transport` in one SQLite file.
 
     Every write is one transaction. Once it returns, it survives a process crash. A caller's
@@ -114,6 +117,7 @@ class SqliteTransport:
         self._hub = Hub(self._database)
         self._turns = Turns()
         self._options = options
+        self._submits = SharedSubmits(1, options.busy_timeout, with_keys=True)
 
     def reopen_specs(self) -> list[ReopenSpec]:
         """See `taskmq.transport.reopen_specs`."""
@@ -124,9 +128,11 @@ class SqliteTransport:
 
     # -- producers ---------------------------------------------------------------------------
 
+    @loop_safe
     def enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
-        if not sealed:
-            return []
+        return self._submits.enqueue(self, sealed, self._enqueue)
+
+    def _enqueue(self, sealed: Sequence[Sealed]) -> list[Enqueued]:
         now = self._clock.now()
         if len(sealed) == 1:
             row = single_row(sealed[0], now)
@@ -225,6 +231,7 @@ class SqliteTransport:
 
     # -- jobs --------------------------------------------------------------------------------
 
+    @loop_safe
     def get(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
         return self._database.read(query.get, job_ids) if job_ids else []
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
+from functools import partial
 
 from taskmq.envelope import Sealed
 from taskmq.errors import UnsupportedJob
@@ -10,8 +11,8 @@ from taskmq.transport import Enqueued
 from taskmq.transports._shared_fields import is_unconstrained
 from taskmq.transports.memory import enqueue as rules
 from taskmq.transports.redis.batch_limit import check_batch_size
-from taskmq.transports.redis.enqueue import identity_of
-from taskmq.transports.redis.receipts import RECEIPT_TTL, Receipt, receipt_for
+from taskmq.transports.redis.receipts import CANCELLED, RECEIPT_TTL, Receipt
+from taskmq.transports.redis.repeats import store_once
 from taskmq.transports.redis.replication import ReplicaWait
 
 from . import query
@@ -34,8 +35,7 @@ def enqueue(
     if all(sealed.envelope.result_ttl >= RECEIPT_TTL for sealed in batch):
         # Their records reveal a repeat.
         return _store(database, batch, None, wait)
-    with receipt_for(identity_of, database.server, batch) as receipt:
-        return _store(database, batch, receipt, wait)
+    return store_once(database.server, batch, partial(_store, database, wait=wait))
 
 
 def _store(
@@ -53,10 +53,11 @@ def _store(
         reads += [("WATCH", *watched), ("MGET", *watched)]
     if receipt is not None:
         receipt_key = database.server.name(receipt.name)
-        reads += [("WATCH", receipt_key), ("GET", receipt_key)]
+        tags = receipt_key, receipt_key + CANCELLED
+        reads += [("WATCH", *tags), ("MGET", *tags)]
 
     def step(transaction: Transaction) -> list[Enqueued]:
-        if receipt is not None and transaction.replies[-1] == receipt.tag.encode():
+        if receipt is not None and receipt.tag.encode() in transaction.replies[-1]:
             return [Enqueued(job_id, True) for job_id in ids]
         store = WorkingSet(transaction)
         store.number_from(transaction.replies[0], len(batch))
