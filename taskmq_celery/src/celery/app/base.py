@@ -571,7 +571,9 @@ class Celery(Configured, Connected, Declared, Subscriptable):
 
     async def asend_task(self, name: str, *args: Any, **options: Any) -> Any:
         """`send_task` for coroutines: it does not block the event loop."""
-        return await in_thread(self, lambda: self.send_task(name, *args, **options))
+        return await in_thread(
+            self, lambda: self.send_task(name, *args, **options), is_plain_publish=True
+        )
 
     @property
     def backend(self) -> Backend:

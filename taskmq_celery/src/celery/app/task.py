@@ -329,11 +329,11 @@ class Task(Subscriptable):
 
     async def adelay(self, /, *args: Any, **kwargs: Any) -> AsyncResult:
         """`delay` for coroutines: it does not block the event loop."""
-        return await in_thread(self.app, partial(self.delay, *args, **kwargs))
+        return await _publish_in_thread(self, partial(self.delay, *args, **kwargs))
 
     async def aapply_async(self, *args: Any, **options: Any) -> AsyncResult:
         """`apply_async` for coroutines: it does not block the event loop."""
-        return await in_thread(self.app, partial(self.apply_async, *args, **options))
+        return await _publish_in_thread(self, partial(self.apply_async, *args, **options))
 
     def apply_async(
         self,
@@ -685,6 +685,11 @@ class Header:
         check = self._check()
         setattr(owner, "__header__", staticmethod(check))  # noqa: B010  # setattr avoids name mangling
         return check
+
+
+async def _publish_in_thread(task: Task, send: Callable[[], AsyncResult]) -> AsyncResult:
+    is_plain = type(task).apply_async is Task.apply_async and type(task).delay is Task.delay
+    return await in_thread(task.app, send, is_plain_publish=is_plain)
 
 
 def _refuse_conflicting_limits(task: Task) -> None:

@@ -25,7 +25,7 @@ from taskmq_celery.execution.shutdown_deadline import ShutdownDeadline, should_r
 from .amqp_publishers import Watch
 from .amqp_routes import Declarations, RemembersRoutes, Route
 
-__all__ = ["Batch", "Publisher", "confirm_publishes"]
+__all__ = ["Batch", "ConfirmTimeout", "Publisher", "confirm_publishes"]
 
 logger = logging.getLogger("celery.worker.consumer.consumer")
 
@@ -40,6 +40,10 @@ BLOCKED = (
 )
 UNCONFIRMED = "no confirm within {:g} s: RabbitMQ {}. The message may still arrive"
 REFUSED = "RabbitMQ has refused the message: its queue is full or missing, or has no leader"
+
+
+class ConfirmTimeout(OperationalError):
+    """The message may still arrive, so it is not sent again."""
 
 
 class Publisher(Enum):
@@ -148,7 +152,7 @@ class _ConfirmedChannel(RemembersRoutes):
                 elif not watch.wait_until(deadline):
                     cause = "has a memory or disk alarm" if watch.is_blocked else "does not answer"
                     watch.disconnect()
-                    raise OperationalError(UNCONFIRMED.format(TIMEOUT, cause))
+                    raise ConfirmTimeout(UNCONFIRMED.format(TIMEOUT, cause))
         return True
 
 

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from celery import _state
 from celery._bridge.execution.coroutines import caller_loop, current_run
+from celery._bridge.publishing.hooks import is_observed
 
 from .body import portable_context
 
@@ -22,6 +23,9 @@ __all__ = ["call_in_thread"]
 T = TypeVar("T")
 
 MAX_THREADS = 8
+MAX_PUBLISHING_THREADS = 64
+"""For publishes that run none of the program's hooks. Those would open a database connection for
+each thread; these only wait, and share their round trips."""
 
 
 class _Executor(threading.local):
@@ -29,6 +33,7 @@ class _Executor(threading.local):
 
     pid: int | None = None
     threads: ThreadPoolExecutor
+    publishers: ThreadPoolExecutor
 
 
 _executor = _Executor()
@@ -38,7 +43,9 @@ def _new_executor(size: int) -> ThreadPoolExecutor:
     return ThreadPoolExecutor(size, "celery-call", _state.act_for, (_state.thread_id(),))
 
 
-async def call_in_thread(app: Celery, call: Callable[[], T]) -> T:
+async def call_in_thread(
+    app: Celery, call: Callable[[], T], *, is_plain_publish: bool = False
+) -> T:
     """Await ``call``, which sees the caller's current app, task and context variables."""
     loop, variables = asyncio.get_running_loop(), portable_context()
     variables.run(caller_loop.set, loop)
@@ -55,5 +62,7 @@ async def call_in_thread(app: Celery, call: Callable[[], T]) -> T:
     else:
         if _executor.pid != os.getpid():
             _executor.pid, _executor.threads = os.getpid(), _new_executor(MAX_THREADS)
-        executor = _executor.threads
+            _executor.publishers = _new_executor(MAX_PUBLISHING_THREADS)
+        has_no_hook = is_plain_publish and not (is_observed() or app.amqp.has_router_function)
+        executor = _executor.publishers if has_no_hook else _executor.threads
     return await loop.run_in_executor(executor, as_caller)

@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 
     from celery.app.amqp import AMQP
     from celery.app.utils import Settings
+    from taskmq.support.group_commit import GroupCommit
 
 __all__ = ("Connected",)
 
@@ -36,6 +37,7 @@ class Connected:
 
     amqp_cls: Any = "celery.app.amqp:AMQP"
     conf: Settings
+    _amqp_groups: GroupCommit[Any, bool] | None = None
     _templates: dict[str, Any]
     """By task name; see `celery._bridge.publishing.templates`."""
     _redis_clients: dict[object, Any]
@@ -228,9 +230,12 @@ class Connected:
 
     def producer_or_acquire(self, producer: Any = None) -> AbstractContextManager[Any]:
         """``producer``, or a pooled one that is released at the end of the ``with`` block."""
-        if not producer and (held := _held.get()) and held[:2] == (id(self), get_ident()):
-            producer = held[2]
+        producer = producer or self._held_producer()
         return nullcontext(producer) if producer else self._acquired_producer()
+
+    def _held_producer(self) -> Any:
+        held = _held.get()
+        return held[2] if held and held[:2] == (id(self), get_ident()) else None
 
     @contextmanager
     def _holding_producer(self, given: Any) -> Iterator[Any]:

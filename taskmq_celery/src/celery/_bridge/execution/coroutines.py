@@ -141,11 +141,11 @@ def run_coroutine(app: Celery, value: Any) -> Any:
     return run_on_loop(loop, value)
 
 
-async def in_thread(app: Celery, call: Callable[[], T]) -> T:
+async def in_thread(app: Celery, call: Callable[[], T], *, is_plain_publish: bool = False) -> T:
     """Await a blocking call of Celery's API; see `celery._bridge.aio.calls`."""
     from celery._bridge.aio.calls import call_in_thread  # loads asyncio
 
-    return await call_in_thread(app, call)
+    return await call_in_thread(app, call, is_plain_publish=is_plain_publish)
 
 
 def finish_hook(app: Celery, returned: Any) -> None:

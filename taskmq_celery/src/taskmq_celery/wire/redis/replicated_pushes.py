@@ -20,7 +20,7 @@ from taskmq.transports.redis.receipts import Receipt, receipt_for
 from taskmq.transports.redis.replicas import Replicas
 from taskmq.transports.redis.replication import DeferredWait, ReplicaWait
 
-__all__ = ["Push", "Target", "push_once", "waiting_once"]
+__all__ = ["Push", "Target", "is_in_batch", "push_once", "waiting_once"]
 
 MAX_BATCH = 1000
 """Messages after which a batch waits, since it keeps them until then."""
@@ -86,6 +86,10 @@ def waiting_once() -> Iterator[None]:
             batch.confirm()
     finally:
         _batch.reset(token)
+
+
+def is_in_batch() -> bool:
+    return _batch.get() is not None
 
 
 def push_once(target: Target, identity: Hashable, push: Push) -> None:
