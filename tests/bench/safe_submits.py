@@ -3,8 +3,9 @@
 python -m tests.bench.safe_submits [--rounds 5] [--only SETUP]
 
 Each run is a producer process on an empty store, without a worker. It times single submits, and
-batches: a group in the Celery API, and ``submit_many`` in the native one. With Django, each call
-is one transaction that also inserts a row.
+batches: a group in the Celery API, and ``submit_many`` in the native one. It also counts the
+submits of 64 threads and of 64 coroutines. With Django, each call is one transaction that also
+inserts a row. Ratios are the medians of the rounds' own ratios, and above 1 is faster.
 """
 
 from __future__ import annotations
@@ -19,6 +20,7 @@ import uuid
 from collections import defaultdict
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from operator import truediv
 from pathlib import Path
 from statistics import median
 from typing import NamedTuple
@@ -26,7 +28,8 @@ from typing import NamedTuple
 from tests import services
 from tests.real_celery import celery_folder
 
-BATCH = 500
+BATCH, CALLERS = 500, 64
+COLUMNS = ("one", f"{BATCH}", "threads", "coroutines")
 CELERY = """
 from celery import Celery, group
 app = Celery("shop", broker={url!r})
@@ -34,6 +37,7 @@ app.conf.broker_transport_options = {options!r}
 @app.task(name="mark")
 def mark(number): ...
 def one(): mark.delay(1)
+def awaited(): return mark.adelay(1)
 def many(): group(mark.s(number) for number in range({batch})).delay()
 """
 NATIVE = """
@@ -42,6 +46,7 @@ app = App(Config(transport={url!r}))
 @app.task(name="mark")
 def mark(number: int) -> None: ...
 def one(): mark.delay(1)
+def awaited(): return mark.adelay(1)
 def many(): mark.submit_many([(number,) for number in range({batch})])
 """
 DJANGO = """
@@ -67,8 +72,9 @@ def with_an_order(submit):
     return run
 one, many = with_an_order(one), with_an_order(many)
 """
-TIMING = """
-import json, statistics, time
+TIMING = f"""
+import asyncio, json, statistics, time
+from concurrent.futures import ThreadPoolExecutor
 def milliseconds(call, count):
     times = []
     for _ in range(count):
@@ -76,7 +82,34 @@ def milliseconds(call, count):
         call()
         times.append(time.perf_counter() - began)
     return 1000 * statistics.median(times[count // 5 :])
-print(json.dumps([milliseconds(one, 500), milliseconds(many, 5)]))
+def call_until(end):
+    count = 0
+    while time.perf_counter() < end:
+        one()
+        count += 1
+    return count
+async def await_until(end):
+    count = 0
+    while time.perf_counter() < end:
+        await awaited()
+        count += 1
+    return count
+def in_threads(pool, seconds):
+    began = time.perf_counter()
+    count = sum(pool.map(call_until, [began + seconds] * {CALLERS}))
+    return 1000 * (time.perf_counter() - began) / count
+async def in_coroutines():
+    for seconds in 0.2, 0.7:
+        began = time.perf_counter()
+        count = sum(await asyncio.gather(*map(await_until, [began + seconds] * {CALLERS})))
+    return 1000 * (time.perf_counter() - began) / count
+figures = [milliseconds(one, 500), milliseconds(many, 5), float("nan"), float("nan")]
+if "with_an_order" not in dir():
+    with ThreadPoolExecutor({CALLERS}) as pool:
+        figures[2] = [in_threads(pool, seconds) for seconds in (0.2, 0.7)][-1]
+    if hasattr(mark, "adelay"):
+        figures[3] = asyncio.run(in_coroutines())
+print(json.dumps(figures))
 """
 
 
@@ -151,6 +184,21 @@ def sqlite() -> Setup:
 
 
 @contextmanager
+def postgres() -> Setup:
+    def contestants() -> dict[str, Contestant]:
+        unsynced = "?options=-c%20synchronous_commit%3Doff"
+        return {
+            "native": native(server.create_database(f"a{uuid.uuid4().hex}")),
+            "native, synchronous_commit=off": native(
+                server.create_database(f"a{uuid.uuid4().hex}") + unsynced
+            ),
+        }
+
+    with services.Postgres(fsync=True) as server:
+        yield contestants
+
+
+@contextmanager
 def django() -> Setup:
     def inside(each: Contestant, *apps: str, on_commit: bool) -> Contestant:
         values = {"port": database.port, "url": store.url, "apps": apps, "on_commit": on_commit}
@@ -172,7 +220,8 @@ def django() -> Setup:
 
 
 SETUPS = {
-    each.__name__: each for each in (redis_alone, redis_with_a_replica, rabbitmq, sqlite, django)
+    each.__name__: each
+    for each in (redis_alone, redis_with_a_replica, rabbitmq, sqlite, postgres, django)
 }
 
 
@@ -187,7 +236,7 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--only", action="append", choices=SETUPS)
     options = parser.parse_args()
-    print(f"{'median milliseconds':<44}{'one':>8}{BATCH:>8}")
+    print(f"{'median milliseconds per call':<52}", *(f"{each:>10}" for each in COLUMNS))
     for name in options.only or SETUPS:
         rounds = defaultdict(list)
         with SETUPS[name]() as contestants:
@@ -196,8 +245,19 @@ def main() -> None:
                     rounds[label].append(measure(contestant))
         print(name)
         for label, figures in rounds.items():
-            one, many = map(median, zip(*figures, strict=True))
-            print(f"  {label:<42}{one:8.3f}{many:8.1f}", flush=True)
+            _print_row(label, figures)
+        for label, figures in rounds.items():
+            ours = next(each for each in ("celery package", "native") if each in rounds)
+            ours = "native" if label.startswith("native") else ours
+            if label != ours:
+                pairs = zip(figures, rounds[ours], strict=True)
+                ratios = [list(map(truediv, *pair)) for pair in pairs]
+                _print_row(f"{ours} / {label.removeprefix(ours + ', ')}", ratios)
+
+
+def _print_row(label: str, rounds: list[list[float]]) -> None:
+    medians = map(median, zip(*rounds, strict=True))
+    print(f"  {label:<50}", *(f"{each:10.3f}" for each in medians), flush=True)
 
 
 if __name__ == "__main__":
