@@ -50,6 +50,7 @@ __all__ = [
     "delivery_of",
     "goes_behind",
     "is_full",
+    "is_lost_in_a_crash",
     "jobs_of",
     "size_of",
     "total_size",
@@ -210,6 +211,10 @@ class Reservation(msgspec.Struct, frozen=True, kw_only=True):
 
     ``idle_slots`` are the worker's free slots if its jobs are short, and otherwise 0. Until they
     are used, a store may wake the same worker again instead of another one.
+
+    With ``free_slots``, only so many deliveries start at once. The reservation then ends before any
+    later job that `is_lost_in_a_crash`, and `Exchange.next_due_at` is the present. A worker
+    releases such jobs if it gets them anyway.
     """
 
     queues: Mapping[str, int]
@@ -221,6 +226,24 @@ class Reservation(msgspec.Struct, frozen=True, kw_only=True):
     rates: Mapping[str, Limit] = {}
     aging: float | None = None
     idle_slots: int = 0
+    free_slots: int | None = None
+
+    def is_slot_free(self, delivered: int) -> bool:
+        """Whether the job that follows so many deliveries may be any job."""
+        return self.free_slots is None or delivered < self.free_slots
+
+    def is_cut_at(self, delivered: int) -> bool:
+        """Whether ``free_slots`` may be why only so many jobs were delivered."""
+        return not self.is_slot_free(delivered) and delivered < self.limit
+
+    def free_slots_after(self, delivered: int) -> int | None:
+        """``free_slots`` for the rest of the reservation."""
+        return None if self.free_slots is None else max(0, self.free_slots - delivered)
+
+
+def is_lost_in_a_crash(ack: str, max_deliveries: int) -> bool:
+    """Whether a job is a dead letter if its worker dies, even before it has started."""
+    return ack == "on_receipt" or max_deliveries == 1
 
 
 class Ack(msgspec.Struct, frozen=True):

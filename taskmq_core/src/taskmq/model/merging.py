@@ -18,7 +18,9 @@ def remainder(wanted: Reservation, answer: Exchange) -> Reservation:
     """The part of a reservation that ``answer`` has not filled."""
     taken = Counter(delivery.queue for delivery in answer.deliveries) if wanted.quotas else {}
     quotas = {queue: quota - taken[queue] for queue, quota in wanted.quotas.items()}
-    return replace(wanted, limit=wanted.limit - len(answer.deliveries), quotas=quotas)
+    count = len(answer.deliveries)
+    free_slots = wanted.free_slots_after(count)
+    return replace(wanted, limit=wanted.limit - count, quotas=quotas, free_slots=free_slots)
 
 
 def combined(first: Exchange, second: Exchange) -> Exchange:

@@ -31,6 +31,7 @@ SHUTDOWN_TIMED_OUT = "the shutdown timeout expired"
 STOPPING = "the worker is stopping"
 HIGHER_PRIORITY_WAITING = "a job with a higher priority is waiting"
 NO_FREE_SLOT = "no slot is free for jobs that have lost a worker before"
+AT_MOST_ONCE = "no slot is free for an at-most-once job"
 Take = Callable[[Sequence[Delivery]], Collection[Delivery]]
 """Offers deliveries to the hooks and returns those taken (`taskmq.hooks.WorkerHook.take`)."""
 _reclaims = attrgetter("reclaims")
@@ -106,6 +107,7 @@ class Dispatcher:
         self._fetcher = parts.fetcher
         self._throttle = parts.throttle
         self._batches = parts.batches
+        self._at_most_once = parts.at_most_once
         self._running = parts.running
         self._monotonic = parts.timing.monotonic
         self._hook_deliveries = hook_deliveries
@@ -124,6 +126,11 @@ class Dispatcher:
         self.lowest_priority = 0
         """The priority of the least urgent delivery that may be unstarted."""
         self._stalled = False  # no job has finished recently, so all running jobs count as long
+
+    @property
+    def free_slots(self) -> int:
+        """How many more deliveries would start at once."""
+        return max(0, self._pool.slots - self.in_pool)
 
     def finish(self, outcomes: Sequence[Outcome]) -> Sequence[Outcome]:
         """Record outcomes from the pool. Returns them with each batch replaced by its jobs."""
@@ -163,8 +170,12 @@ class Dispatcher:
             if surplus:
                 self.look_ahead.record_returned(len(surplus))
                 self._give_back(surplus)  # without events: it happens to the same jobs repeatedly
+        free = self.free_slots
+        if self._at_most_once is not None and len(deliveries) > free:
+            count = self._at_most_once.count_to_keep(deliveries, free)
+            self.release_unsubmitted(list(deliveries[count:]), AT_MOST_ONCE)
+            deliveries = deliveries[:count]
         if has_reclaimed(deliveries):
-            free = max(0, self._pool.slots - self.in_pool)
             waiting = deliveries[free:]
             deliveries = [*deliveries[:free], *(d for d in waiting if d.yields >= MAX_YIELDS)]
             self.release_unsubmitted([d for d in waiting if d.yields < MAX_YIELDS], NO_FREE_SLOT)
@@ -199,7 +210,7 @@ class Dispatcher:
         if self.is_stopping:
             self.release_collected()
             return
-        free = max(0, self._pool.slots - self.in_pool)
+        free = self.free_slots
         if self.look_ahead is not None and (alone := batches.next_alone) is not None:
             threads = self.look_ahead.threads  # in the store, it would join a batch again
             free = min(free, threads.free) if threads.needs_thread(alone) else free

@@ -83,6 +83,7 @@ class Loop:
         self._has_reclaimed = False
         """Whether the last reservation had a job that has lost a worker. Prefetch is then off."""
         self._prefetch = parts.prefetch
+        self._at_most_once = parts.at_most_once
         self._on_deliveries = on_deliveries
         self.journal = OutcomeJournal(app.transport, make_cipher(app.config))
         self._reconnection = Reconnection(app.transport, parts.lease_grace)
@@ -332,7 +333,9 @@ class Loop:
         held_bytes = self._fetcher.held_bytes if self._dispatcher.in_pool else 0
         wanted = max(0, self._prefetch.target(stuck, held_bytes) - self._dispatcher.in_pool)
         if self._has_reclaimed:
-            wanted = min(wanted, max(0, self._pool.slots - self._dispatcher.in_pool))
+            wanted = min(wanted, self._dispatcher.free_slots)
+        if self._at_most_once is not None:
+            wanted = self._at_most_once.limit(wanted, self._dispatcher.free_slots)
         if self._throttle.is_in_use and self._is_release_pending():
             return 0
         if self._batches is not None:
@@ -368,7 +371,8 @@ class Loop:
         requested_at = self._app.clock.now() if self._throttle.is_in_use else 0.0
         self._fetcher.rates = self._throttle.rates
         started_at = self._monotonic()
-        response = self._fetcher.exchange(wanted, self._idle_slots(limit or 0))
+        free_slots = self._free_slots(wanted or 0)
+        response = self._fetcher.exchange(wanted, self._idle_slots(limit or 0), free_slots)
         if response is not None and limit and not self._pool.inline:
             seconds = self._monotonic() - started_at
             self._prefetch.observe_call(seconds, limit, len(response.deliveries))
@@ -380,8 +384,16 @@ class Loop:
             self._should_poll = True
         else:
             self._should_poll = len(response.deliveries) >= (wanted or 0)
+            if self._at_most_once is not None:
+                self._at_most_once.record_reservation(response, wanted or 0, free_slots)
             self._receive(response, limit, requested_at)
             self._should_poll |= self._fetcher.has_added_jobs
+
+    def _free_slots(self, limit: int) -> int | None:
+        """See `Reservation.free_slots`."""
+        if self._at_most_once is None:
+            return None
+        return self._at_most_once.free_slots(limit, self._dispatcher.free_slots)
 
     def _idle_slots(self, limit: int) -> int:
         """See `Reservation.idle_slots`. Rate limits apply to each worker, so those take turns."""

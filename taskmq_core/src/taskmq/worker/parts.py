@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from taskmq.pools import Pool, RunningJob
 
+from .flow.at_most_once import AtMostOnce
 from .flow.prefetch import Prefetch
 from .flow.rate_limits import Throttle
 from .inbox import Inbox, WakeupWatcher
@@ -37,5 +38,7 @@ class Parts:
     timing: Timing = REAL
     batches: BatchCollector | None = None
     """Set if the app has batch tasks."""
+    at_most_once: AtMostOnce | None = None
+    """Set unless the prefetch is configured."""
     lease_grace: float | None = None
     """Seconds that the store is asked to give other workers after an outage."""

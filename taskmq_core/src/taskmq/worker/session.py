@@ -29,6 +29,7 @@ from taskmq.support.stall_detection import STORE_TIMEOUT, STUCK_AFTER
 from taskmq.transport import Delivery, Release, Settled, Settlement, keeps_jobs
 
 from .dispatcher import HookDeliveries, Take
+from .flow.at_most_once import AtMostOnce
 from .flow.autoscale import INTERVAL, Autoscale
 from .flow.batches import BatchCollector
 from .flow.pauses import Pauses
@@ -143,10 +144,7 @@ class Session:
             on_dropped=on_dropped,
             on_leases_lost=on_leases_lost,
         )
-        most_held = config.prefetch
-        if most_held is None and _has_at_most_once_tasks(app, queues):
-            most_held = self.pool.slots  # a crash would fail the held jobs before they have run
-        prefetch = Prefetch(self.pool.slots, most_held, has_children=self.pool.has_children)
+        prefetch = Prefetch(self.pool.slots, config.prefetch, has_children=self.pool.has_children)
         self.watchdog = Watchdog(
             self.pool, self._transport, self.keeper, inbox, long_job=prefetch.max_wait
         )
@@ -203,6 +201,7 @@ class Session:
             turn=self.watchdog.turn if self.pool.inline else self.pool.turn,
             timing=timing,
             batches=self._batch_collector(timing) if self._runner.has_batches else None,
+            at_most_once=AtMostOnce(self._app.tasks) if config.prefetch is None else None,
             lease_grace=record.meta.get(lease_grace.META_KEY) if keeps_jobs(store) else None,
         )
 
@@ -500,14 +499,6 @@ class Session:
 
     def _load(self) -> tuple[int, int]:
         return len(self._runner.running), self.fetcher.counts.processed
-
-
-def _has_at_most_once_tasks(app: App, queues: Collection[str]) -> bool:
-    return any(
-        app.routing.usual_queue(task, app.config.default_queue) in queues
-        for task in app.tasks
-        if task.policy.ack == "on_receipt" or task.policy.max_deliveries == 1
-    )
 
 
 def _history_of(app: App, config: Config) -> HistoryRecorder | None:

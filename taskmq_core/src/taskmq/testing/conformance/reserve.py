@@ -230,3 +230,26 @@ def inputs_count_towards_the_size(subject: Subject) -> None:
     sizes = [len(subject.reserve(limit=24)) for _ in range(24)]
     equal(sum(sizes), 24, "deliveries in all")
     holds(max(sizes) <= 12, "a reservation has about MAX_BATCH_BYTES of inputs")
+
+
+def _check_free_slots(subject: Subject, *, by_name: bool) -> None:
+    for policy in ({"ack": "on_receipt"}, {"max_deliveries": 1}):
+        ids = [subject.add(**(policy if index in (0, 3) else {})) for index in range(5)]
+        for free, expected in ((0, []), (1, ids[:3]), (0, []), (1, ids[3:])):
+            answer = subject.exchange(limit=9, free_slots=free, jobs=ids if by_name else None)
+            equal([each.job_id for each in answer.deliveries], expected, f"with {free} free slots")
+            if expected != ids[3:]:
+                equal(answer.waiting_priority, 0, "the waiting priority")
+                near(answer.next_due_at, subject.clock.now(), "next_due_at")
+
+
+@case("fifo")
+def at_most_once_job_is_reserved_only_for_a_free_slot(subject: Subject) -> None:
+    """The jobs before it are prefetched, and those behind it do not overtake it."""
+    _check_free_slots(subject, by_name=False)
+
+
+@case()
+def named_at_most_once_job_is_reserved_only_for_a_free_slot(subject: Subject) -> None:
+    """`Reservation.free_slots` also holds for `Reservation.jobs`."""
+    _check_free_slots(subject, by_name=True)

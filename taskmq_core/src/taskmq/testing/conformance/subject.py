@@ -143,11 +143,18 @@ class Subject:
         lease: float = LEASE,
         jobs: Sequence[str] | None = None,
         aging: float | None = None,
+        free_slots: int | None = None,
     ) -> Exchange:
         """Settle and reserve."""
         weights = queues if isinstance(queues, Mapping) else dict.fromkeys(queues, 1)
         wanted = Reservation(
-            queues=weights, worker=worker, lease=lease, limit=limit, jobs=jobs, aging=aging
+            queues=weights,
+            worker=worker,
+            lease=lease,
+            limit=limit,
+            jobs=jobs,
+            aging=aging,
+            free_slots=free_slots,
         )
         return self.transport.exchange(settlements, wanted)
 

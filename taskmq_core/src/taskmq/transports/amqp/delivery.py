@@ -17,6 +17,7 @@ from taskmq.clock import Clock, SystemClock
 from taskmq.envelope import Sealed
 from taskmq.errors import TransportError
 from taskmq.model.deliveries import MAX_BATCH_BYTES, is_full, total_size
+from taskmq.model.merging import remainder
 from taskmq.records import Readied
 from taskmq.transport import (
     Ack,
@@ -80,7 +81,9 @@ class Deliveries:
             answer = self._take_readied(answer, reservation, queues)
             self._announce(settlements, answer)
             while len(answer.deliveries) < reservation.limit and not _is_large(answer):
-                rest = _rest(reservation, answer)
+                if self._needs_free_slot(reservation, answer):
+                    return answer
+                rest = remainder(reservation, answer)
                 if answer.waiting_priority is None:
                     if not self._consumer.buffer.count(queues):
                         self._sweep.done(reservation.queues)
@@ -127,7 +130,7 @@ class Deliveries:
 
         That saves each step of a chain a round trip through the broker.
         """
-        rest = _rest(wanted, answer)
+        rest = remainder(wanted, answer)
         ready = [job for job in answer.readied if job.queue in queues]
         if not ready or rest.limit < 1 or _is_large(answer) or self._consumer.buffer.count(queues):
             return answer
@@ -178,7 +181,8 @@ class Deliveries:
         The store delivers refused jobs later. Arrivals that did not fit stay in the buffer.
         """
         got = {delivery.job_id for delivery in answer.deliveries}
-        if len(got) < wanted.limit and not is_full(answer.deliveries):
+        is_cut_short = is_full(answer.deliveries) or self._needs_free_slot(wanted, answer)
+        if len(got) < wanted.limit and not is_cut_short:
             self._consumer.done(arrivals)
             return
         now = self._clock.now()
@@ -190,6 +194,11 @@ class Deliveries:
         keep = set(map(id, kept))
         self._consumer.done(each for each in arrivals if id(each) not in keep)
         self._consumer.buffer.put_back(kept)
+
+    def _needs_free_slot(self, wanted: Reservation, answer: Exchange) -> bool:
+        """Whether the store may have stopped at an at-most-once job."""
+        is_due = answer.next_due_at is not None and answer.next_due_at <= self._clock.now()
+        return is_due and wanted.is_cut_at(len(answer.deliveries))
 
     # -- announcements after settlements -----------------------------------------------------
 
@@ -237,16 +246,6 @@ def _later(instant: float, now: float) -> float | None:
 def _is_large(answer: Exchange) -> bool:
     """Whether an answer is too large for another step, which can add a whole batch to it."""
     return total_size(answer.deliveries) >= MAX_BATCH_BYTES // 8
-
-
-def _rest(reservation: Reservation, answer: Exchange) -> Reservation:
-    """What is left of a reservation after its first deliveries."""
-    quotas = dict(reservation.quotas)
-    for delivery in answer.deliveries:
-        if delivery.queue in quotas:
-            quotas[delivery.queue] -= 1
-    limit = reservation.limit - len(answer.deliveries)
-    return msgspec.structs.replace(reservation, limit=limit, quotas=quotas)
 
 
 def _merge(first: Exchange, second: Exchange) -> Exchange:

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
-from taskmq.model.deliveries import is_full
+from taskmq.model.deliveries import is_full, is_lost_in_a_crash
 from taskmq.model.weighted_turns import Turns
 from taskmq.records import Dropped
 from taskmq.states import TERMINAL, Event, JobState
@@ -27,6 +27,7 @@ __all__ = [
     "drop_expired",
     "dropped_of",
     "lease",
+    "needs_free_slot",
     "open_queues",
     "quotas_left",
     "reclaim",
@@ -133,7 +134,16 @@ def _reserve_ready(
             available[queue] = min(available.get(queue, 0), quota)
         shares = turns.share(available, wanted.queues, left)
         for queue, count in shares.items():
-            deliveries += _take(store, gates, Line(queue, priority), count, wanted, now)
+            rest = _rest(wanted, count, len(deliveries))
+            taken, is_cut_short = _take(store, gates, Line(queue, priority), rest, now)
+            deliveries += taken
+            if is_cut_short:
+                return
+
+
+def _rest(wanted: Reservation, limit: int, delivered: int) -> Reservation:
+    free_slots = wanted.free_slots_after(delivered)
+    return msgspec.structs.replace(wanted, limit=limit, free_slots=free_slots)
 
 
 def _next_steps(
@@ -167,6 +177,8 @@ def _reserve_named(
             break
         if job.queue not in open_queues(wanted, deliveries) or not store.is_ready(job):
             continue
+        if not wanted.is_slot_free(len(deliveries)) and needs_free_slot(job):
+            break
         delivery = _try_lease(store, gates, job, wanted, now)
         if delivery is not None:
             deliveries.append(delivery)
@@ -174,14 +186,18 @@ def _reserve_named(
 
 
 def _take(
-    store: Store, gates: Gates, line: Line, count: int, wanted: Reservation, now: float
-) -> list[Delivery]:
-    """Lease the first jobs of a line that may run."""
+    store: Store, gates: Gates, line: Line, wanted: Reservation, now: float
+) -> tuple[list[Delivery], bool]:
+    """Lease the first jobs of a line that may run. Also returns whether the next one is left
+    because it needs a free slot."""
     ready = store.lanes[line.queue].ready[line.priority]
     taken: list[Delivery] = []
     turns: list[Turn | None] = []
-    size = 0
-    while ready and len(taken) < count and size < MAX_BATCH_BYTES:
+    size, is_cut_short = 0, False
+    while ready and len(taken) < wanted.limit and size < MAX_BATCH_BYTES:
+        if not wanted.is_slot_free(len(taken)) and needs_free_slot(store.jobs[ready.lowest(1)[0]]):
+            is_cut_short = True
+            break
         job = store.jobs[ready.pop()]
         delivery = _try_lease(store, gates, job, wanted, now)
         if delivery is not None:
@@ -189,7 +205,12 @@ def _take(
             turns.append(job.turn)
             size += job.delivery_size if job.edges else len(job.data)
     _serve(store, line, turns)
-    return taken
+    return taken, is_cut_short
+
+
+def needs_free_slot(job: Job) -> bool:
+    """See `Reservation.free_slots`."""
+    return is_lost_in_a_crash(job.ack, job.max_deliveries)
 
 
 def _try_lease(

@@ -123,11 +123,11 @@ class Exchanger:
         queues, turns, quotas = list(wanted.queues), None, None
         if wanted.quotas:
             quotas = numbers([wanted.quotas.get(queue) for queue in queues])
-        if len(queues) > 1 or wanted.aging is not None:
+        if len(queues) > 1 or wanted.aging is not None or wanted.free_slots is not None:
             with self._lock:
                 served = [self._served.get(queue) for queue in queues]
                 state = {"present": self._present, "served": served, "aging": wanted.aging}
-            turns = encode(state).decode()
+            turns = encode({**state, "free_slots": wanted.free_slots}).decode()
         return (
             texts(queues),
             numbers(wanted.queues.values()),
@@ -142,7 +142,7 @@ class Exchanger:
 
 def _is_for_any_of_one_queue(wanted: Reservation) -> bool:
     has_rules = wanted.jobs is not None or wanted.quotas or wanted.aging is not None
-    return len(wanted.queues) == 1 and not has_rules
+    return len(wanted.queues) == 1 and not has_rules and wanted.free_slots is None
 
 
 def _instant(at: float | None) -> float | None:

@@ -130,6 +130,8 @@ def reservation_of(wanted: Reservation) -> Arguments:
     }
     if wanted.aging is not None:
         reservation["aging"], reservation["lookahead"] = wanted.aging, LOOKAHEAD
+    if wanted.free_slots is not None:
+        reservation["free_slots"] = wanted.free_slots
     if wanted.jobs is not None:
         reservation["jobs"] = list(wanted.jobs)
     return reservation

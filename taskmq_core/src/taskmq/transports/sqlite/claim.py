@@ -59,6 +59,7 @@ class Claim:
         self._gates: Gates | None = None  # until a job with limits is seen
         self._held = 0
         self._bytes = 0
+        self._needs_slot = False  # the next job does: see `Reservation.free_slots`
         stopped = connection.execute(CONTROL["any_stopped_workflow"]).fetchone()
         self._has_paused_workflow, self._has_failed_workflow = stopped
         self._quotas = dict(wanted.quotas)
@@ -70,8 +71,8 @@ class Claim:
 
     @property
     def is_unfinished(self) -> bool:
-        """Whether the claim stopped at a size limit, so more jobs may be available now."""
-        return self._held >= MAX_HELD or self._bytes >= MAX_BATCH_BYTES
+        """Whether the claim stopped early, so more jobs may be available now."""
+        return self._held >= MAX_HELD or self._bytes >= MAX_BATCH_BYTES or self._needs_slot
 
     def run(self, tops: Tops) -> Tops:
         """Lease jobs by priority or by id. Returns the remaining top priorities."""
@@ -185,6 +186,9 @@ class Claim:
                 and self._gates.refill_urgent()
             ):
                 return 0, True
+        found = len(rows)
+        if self._wanted.free_slots is not None:
+            rows = self._until_slot_is_needed(rows, count)
         controlled = [row[SEQ] for row in rows if row[CONTROLLED]]
         is_stale = False
         if controlled:
@@ -194,7 +198,20 @@ class Claim:
             self._lease(queue, rows[:count])
         if queue in self._quotas:
             self._quotas[queue] -= taken
-        return taken, is_stale
+        return taken, is_stale or len(rows) < found
+
+    def _until_slot_is_needed(self, rows: list[Claimed], count: int) -> list[Claimed]:
+        """The jobs before the first at-most-once job that would get no free slot."""
+        free = self._wanted.free_slots_after(len(self.deliveries)) or 0
+        if self._needs_slot or count <= free:
+            return [] if self._needs_slot else rows
+        seqs = json_of_numbers([row[SEQ] for row in rows[free:]])
+        (first,) = self._connection.execute(SQL["first_at_most_once"], (seqs,)).fetchone()
+        if first is None:
+            return rows
+        # If earlier jobs are held, they leave it a slot. Named jobs are read only once.
+        self._needs_slot = free + first == 0 or self._wanted.jobs is not None
+        return rows[: free + first]
 
     def _select(self, queue: str, level: int | None, count: int) -> list[Claimed]:
         if level is None:

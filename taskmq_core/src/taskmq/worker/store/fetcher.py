@@ -132,11 +132,13 @@ class Fetcher:
         """Whether the last call to the store succeeded."""
         return not self._backoff.failures
 
-    def exchange(self, limit: int | None, idle_slots: int = 0) -> Exchange | None:
+    def exchange(
+        self, limit: int | None, idle_slots: int = 0, free_slots: int | None = None
+    ) -> Exchange | None:
         """Send the unsent settlements and reserve up to ``limit`` deliveries.
 
         With a ``limit`` of ``None``, the queues are not read at all. Returns ``None`` if the call
-        failed. See `Reservation` for ``idle_slots``. Raises `StoreCorrupt` and `SchemaMismatch`.
+        failed. See `Reservation` for the slots. Raises `StoreCorrupt` and `SchemaMismatch`.
         """
         settlements, self.unsent = self.unsent, []
         if len(settlements) > 1:
@@ -151,7 +153,7 @@ class Fetcher:
         reserves = limit is not None and self._queues
         if reserves:
             self.protect_own_jobs()
-        reservation = self._reservation(limit or 0, idle_slots) if reserves else None
+        reservation = self._reservation(limit or 0, idle_slots, free_slots) if reserves else None
         started_at, requested_at = self._monotonic(), self._keeper.now()
         try:
             response = self._call(settlements, reservation)
@@ -209,7 +211,7 @@ class Fetcher:
         if self._quotas is not None:
             self._quotas.hold(deliveries)
 
-    def _reservation(self, limit: int, idle_slots: int) -> Reservation:
+    def _reservation(self, limit: int, idle_slots: int, free_slots: int | None) -> Reservation:
         queues = self._queues  # another thread may replace them
         return Reservation(
             queues=queues,
@@ -220,6 +222,7 @@ class Fetcher:
             rates=self.rates,
             aging=self.aging,
             idle_slots=idle_slots,
+            free_slots=free_slots,
         )
 
     def _record_settled(

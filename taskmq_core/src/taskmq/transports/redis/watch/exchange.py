@@ -23,7 +23,7 @@ from taskmq.transport import (
     RetryLater,
     Settlement,
 )
-from taskmq.transports.memory.reserve import lease, open_queues, quotas_left
+from taskmq.transports.memory.reserve import lease, needs_free_slot, open_queues, quotas_left
 from taskmq.transports.memory.settle import settle
 from taskmq.transports.redis.batch_limit import check_batch_size
 
@@ -78,6 +78,7 @@ def exchange(
         _announce_leases(transaction, deliveries, deadlines, database.server.sender())
         due, waiting = _commit(transaction, queues, open_queues(allowed, deliveries))
         may_leave_jobs = large or store.has_revoked_candidates or is_full(deliveries)
+        may_leave_jobs = may_leave_jobs or wanted.is_cut_at(len(deliveries))
         is_cut_short = may_leave_jobs and waiting is not None and len(deliveries) < limit
         return replace(
             answer,
@@ -139,6 +140,8 @@ def _reserve(
         if len(deliveries) >= wanted.limit or size >= MAX_BATCH_BYTES:
             break
         if job.is_ready and (wanted.jobs is None or job.queue in open_queues(wanted, deliveries)):
+            if not wanted.is_slot_free(len(deliveries)) and needs_free_slot(job):
+                break
             delivery = lease(store, job, wanted, now)
             if delivery.inputs:
                 delivery = replace(delivery, inputs=store.shared.resolve(delivery.inputs))

@@ -78,6 +78,12 @@ CROSS JOIN jobs ON jobs.id = named.value
 WHERE +jobs.phase = {READY} AND (jobs.expires_at IS NULL OR jobs.expires_at > :now)
 AND +jobs.queue IN (SELECT value FROM json_each(:queues));
 
+-- name: first_at_most_once
+-- The index of the first of these jobs that is a dead letter if its worker dies.
+SELECT min(given.key) FROM json_each(?) AS given
+CROSS JOIN jobs ON jobs.seq = given.value
+WHERE jobs.on_receipt OR jobs.max_deliveries = 1;
+
 -- name: patterns
 -- The shared envelope parts with these ids.
 SELECT seq, head, middle, tail FROM patterns WHERE seq IN (SELECT value FROM json_each(?));

@@ -77,6 +77,23 @@ BEGIN
     END LOOP;
 END $$;
 
+-- See `Reservation.free_slots`.
+CREATE OR REPLACE FUNCTION taskmq.needs_free_slot(p_on_receipt boolean, p_max_deliveries integer)
+RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
+    SELECT p_on_receipt OR p_max_deliveries = 1
+$$;
+
+-- The position of the first job that needs a free slot, among the first `p_count` of a priority; or NULL.
+CREATE OR REPLACE FUNCTION taskmq.first_to_need_slot(p_queue text, p_level integer, p_count integer)
+RETURNS integer LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN array_position(ARRAY(
+        SELECT taskmq.needs_free_slot(on_receipt, max_deliveries) FROM taskmq.jobs
+        WHERE phase = {READY} AND queue = p_queue AND priority = p_level
+        AND (rank, seq) >= ((SELECT taskmq.scan_rank(p_queue, p_level)), (SELECT taskmq.scan_floor(p_queue, p_level)))
+        ORDER BY rank, seq LIMIT p_count), true);
+END $$;
+
 -- Record the reservation batches of jobs that were just leased, and return their deliveries.
 CREATE OR REPLACE FUNCTION taskmq.record_deliveries(p_seqs bigint[])
 RETURNS SETOF taskmq.answer LANGUAGE plpgsql AS $$
@@ -93,10 +110,10 @@ END $$;
 
 -- Lease the first ready jobs of a queue, of one priority or (NULL) any, under the shared lock. A
 -- locked row keeps its ctid, so the update needs no second index lookup. `p_stopped`: paused
--- workflows.
+-- workflows. `p_has_slots`: all the jobs start at once.
 CREATE OR REPLACE FUNCTION taskmq.claim(
     p_queue text, p_level integer, p_count integer, p_now double precision,
-    p_lease_until double precision, p_worker text, p_handout bigint, p_stopped text[]
+    p_lease_until double precision, p_worker text, p_handout bigint, p_stopped text[], p_has_slots boolean
 ) RETURNS SETOF taskmq.answer LANGUAGE plpgsql AS $$
 BEGIN
     IF p_level IS NULL THEN
@@ -112,6 +129,7 @@ BEGIN
                     WHERE phase = {READY} AND queue = p_queue
                     AND (expires_at IS NULL OR expires_at > p_now) AND limits IS NULL AND rank = 0
                     AND (p_stopped IS NULL OR workflow IS NULL OR workflow <> ALL (p_stopped))
+                    AND (p_has_slots OR NOT taskmq.needs_free_slot(on_receipt, max_deliveries))
                     ORDER BY priority DESC, rank, seq LIMIT p_count FOR UPDATE SKIP LOCKED))
                 RETURNING seq, id, queue, priority, token, attempt, deliveries, reclaims, yields,
                     parked_at, envelope
@@ -137,6 +155,7 @@ BEGIN
                     AND (rank, seq) >= (0, (SELECT taskmq.scan_floor(p_queue, p_level))) AND rank <= 0
                     AND (expires_at IS NULL OR expires_at > p_now) AND limits IS NULL
                     AND (p_stopped IS NULL OR workflow IS NULL OR workflow <> ALL (p_stopped))
+                    AND (p_has_slots OR NOT taskmq.needs_free_slot(on_receipt, max_deliveries))
                     ORDER BY rank, seq LIMIT p_count FOR UPDATE SKIP LOCKED))
                 RETURNING seq, id, queue, priority, token, attempt, deliveries, reclaims, yields,
                     parked_at, envelope
@@ -230,7 +249,7 @@ END $$;
 CREATE OR REPLACE FUNCTION taskmq.claim_exclusive(
     p_queue text, p_level integer, p_count integer, p_now double precision,
     p_lease_until double precision, p_worker text, p_handout bigint,
-    p_stopped text[], INOUT lanes taskmq.lane[], INOUT held integer, OUT seqs bigint[]
+    p_stopped text[], p_has_slots boolean, INOUT lanes taskmq.lane[], INOUT held integer, OUT seqs bigint[]
 ) LANGUAGE plpgsql AS $$
 DECLARE
     r record;
@@ -244,7 +263,8 @@ BEGIN
     WHILE v_is_stale LOOP
         v_is_stale := false;
         FOR r IN
-            SELECT seq, limits, rank, workflow FROM taskmq.jobs
+            SELECT seq, limits, rank, workflow, taskmq.needs_free_slot(on_receipt, max_deliveries) AS needs_slot
+            FROM taskmq.jobs
             WHERE phase = {READY} AND queue = p_queue AND priority = p_level
             AND (rank, seq) >= ((SELECT taskmq.scan_rank(p_queue, p_level)), (SELECT taskmq.scan_floor(p_queue, p_level)))
             AND (expires_at IS NULL OR expires_at > p_now)
@@ -252,6 +272,7 @@ BEGIN
         LOOP
             -- The limit on held jobs lets other transactions get the lock.
             EXIT WHEN v_is_stale OR cardinality(seqs) >= p_count OR held >= {MAX_HELD};
+            EXIT WHEN r.needs_slot AND NOT p_has_slots;
             IF r.limits IS NOT NULL THEN
                 FOREACH v_lane IN ARRAY taskmq.lanes_of(r.limits, p_queue, p_level) LOOP
                     lanes := lanes || v_lane;
@@ -278,11 +299,13 @@ BEGIN
 END $$;
 
 -- Lease the named jobs, in the given order, under either lock. Only queues whose entry in `p_tops`
--- is not NULL are used. `left_of` has their remaining quotas.
+-- is not NULL are used. `left_of` has their remaining quotas. `needs_slot`: it has stopped at a job that would
+-- not get one of `p_free_slots`.
 CREATE OR REPLACE FUNCTION taskmq.claim_named(
     p_names text[], p_queues text[], p_tops integer[], p_count integer, p_now double precision,
     p_lease_until double precision, p_worker text, p_handouts bigint[], p_stopped text[], p_alone boolean,
-    INOUT left_of integer[], INOUT lanes taskmq.lane[], INOUT held integer, OUT seqs bigint[]
+    p_free_slots integer, INOUT left_of integer[], INOUT lanes taskmq.lane[], INOUT held integer,
+    OUT seqs bigint[], OUT needs_slot boolean
 ) LANGUAGE plpgsql AS $$
 DECLARE
     r record;
@@ -296,7 +319,8 @@ BEGIN
         v_is_stale := false;
         FOR r IN
             SELECT j.seq, j.queue, j.priority, j.limits, j.rank, j.workflow, array_position(p_queues, j.queue) AS i,
-                taskmq.delivery_size(j.seq, j.dependencies, j.envelope) AS size
+                taskmq.delivery_size(j.seq, j.dependencies, j.envelope) AS size,
+                taskmq.needs_free_slot(j.on_receipt, j.max_deliveries) AS is_at_most_once
             FROM (SELECT name, min(n) AS n FROM unnest(p_names) WITH ORDINALITY AS g (name, n) GROUP BY name) AS named
             JOIN taskmq.jobs AS j ON j.id = ANY (ARRAY[named.name])
             WHERE j.phase + 0 = {READY} AND j.queue = ANY (p_queues) AND (j.expires_at IS NULL OR j.expires_at > p_now)
@@ -305,6 +329,8 @@ BEGIN
             EXIT WHEN v_is_stale OR cardinality(seqs) >= p_count OR held >= {MAX_HELD} OR v_room <= 0;
             CONTINUE WHEN p_tops[r.i] IS NULL OR left_of[r.i] < 1;
             CONTINUE WHEN NOT p_alone AND (r.limits IS NOT NULL OR r.rank > 0);
+            needs_slot := r.is_at_most_once AND cardinality(seqs) >= p_free_slots;
+            EXIT WHEN needs_slot;
             IF r.limits IS NOT NULL THEN
                 lanes := lanes || taskmq.lanes_of(r.limits, r.queue, r.priority);
             END IF;

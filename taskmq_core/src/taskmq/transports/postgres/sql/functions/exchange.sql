@@ -61,7 +61,8 @@ BEGIN
 END $$;
 
 -- Settle finished deliveries and reserve new ones, atomically. See
--- taskmq.transport.Reserver.exchange. `p_turns` has the state of `share_between_queues`, and `aging`.
+-- taskmq.transport.Reserver.exchange. `p_turns` has the state of `share_between_queues`, `aging` and
+-- `free_slots`.
 CREATE OR REPLACE FUNCTION taskmq.exchange(
     p_now double precision, p_alone boolean,
     p_ids text[], p_tokens bigint[], p_codecs text[], p_ends integer[], p_blob bytea,
@@ -110,6 +111,10 @@ DECLARE
     v_top integer;
     v_level integer;  -- the priority that a claim takes; NULL: all
     v_aging CONSTANT double precision := p_turns->>'aging';
+    v_free_slots CONSTANT integer := p_turns->>'free_slots';
+    v_has_slots boolean;  -- the jobs of a claim start at once
+    v_needs_slot boolean;
+    v_first integer;
     v_steps jsonb;  -- the rest of `aging_steps`
     v_planned_at integer;  -- the jobs leased or held when those were planned
     v_step_quotas integer[];  -- `v_quotas` and `v_tops`, as far as aging allows now
@@ -124,7 +129,7 @@ DECLARE
     v_held integer := 0;
     v_held_before integer;
     v_bytes bigint := 0;
-    v_is_full boolean := false;  -- the batch has reached its size in bytes
+    v_is_full boolean := false;  -- the batch has reached its size in bytes, or a job that needs a free slot
     v_has_advanced boolean;
     v_has_skipped boolean := false;  -- a ready job is locked
     v_has_used_gates boolean := false;
@@ -230,9 +235,9 @@ BEGIN
             IF p_jobs IS NOT NULL THEN
                 v_new_handouts := ARRAY(SELECT nextval('taskmq.handouts_id_seq') FROM unnest(p_queues));
                 v_handouts := v_handouts || v_new_handouts;
-                SELECT * INTO v_quotas, v_lanes, v_held, v_seqs FROM taskmq.claim_named(
+                SELECT * INTO v_quotas, v_lanes, v_held, v_seqs, v_needs_slot FROM taskmq.claim_named(
                     p_jobs, p_queues, v_tops, p_limit - v_leased, p_now, v_lease_until, p_worker, v_new_handouts,
-                    v_paused_workflows, v_is_exclusive,
+                    v_paused_workflows, v_is_exclusive, v_free_slots - v_leased,
                     coalesce(v_quotas, array_fill(NULL::integer, ARRAY[cardinality(p_queues)])),
                     v_lanes, v_held);
                 RETURN QUERY SELECT * FROM taskmq.record_deliveries(v_seqs);
@@ -241,6 +246,7 @@ BEGIN
                     SELECT sum(taskmq.delivery_size(seq, dependencies, envelope)) >= {MAX_BATCH_BYTES} INTO v_is_full
                     FROM taskmq.jobs WHERE seq = ANY (v_seqs);
                 END IF;
+                v_is_full := v_is_full OR coalesce(v_needs_slot, false);
                 v_tops := taskmq.top_priorities(p_queues, v_quotas, p_now);
                 EXIT;
             END IF;
@@ -248,7 +254,7 @@ BEGIN
             -- Decide how many jobs each queue gives.
             IF v_aging IS NULL THEN
                 v_level := CASE WHEN cardinality(p_queues) > 1 OR v_is_exclusive OR taskmq.scan_hints() ? p_queues[1]
-                    THEN v_top END;
+                    OR v_free_slots IS NOT NULL THEN v_top END;
                 v_step_quotas := v_quotas;
                 v_step_tops := v_tops;
             ELSE
@@ -282,20 +288,31 @@ BEGIN
                 IF p_limit > 1 THEN
                     SELECT * INTO v_bytes, v_count, v_is_full FROM taskmq.fit_batch(p_queues[i], v_level, v_count, v_bytes);
                 END IF;
+                v_has_slots := coalesce(v_leased + v_count <= v_free_slots, true);
+                v_first := CASE WHEN NOT v_has_slots THEN taskmq.first_to_need_slot(p_queues[i], v_level, v_count) END;
+                IF v_leased + v_first <= v_free_slots THEN
+                    v_count := v_free_slots - v_leased;
+                    v_has_slots := true;
+                ELSIF v_first IS NOT NULL THEN
+                    v_count := v_first - 1;
+                    v_is_full := v_is_full OR v_count = 0;
+                    EXIT WHEN v_count = 0;
+                END IF;
                 v_handout := nextval('taskmq.handouts_id_seq');
                 v_handouts := v_handouts || v_handout;
                 v_held_before := v_held;
                 IF v_is_exclusive THEN
                     SELECT * INTO v_lanes, v_held, v_seqs FROM taskmq.claim_exclusive(
                         p_queues[i], v_level, v_count, p_now, v_lease_until, p_worker, v_handout,
-                        v_paused_workflows, v_lanes, v_held);
+                        v_paused_workflows, v_has_slots, v_lanes, v_held);
                     RETURN QUERY SELECT * FROM taskmq.record_deliveries(v_seqs);
                 ELSE
                     IF v_paused_workflows IS NOT NULL THEN
                         v_held := taskmq.hold_paused_jobs(p_queues[i], v_level, v_paused_workflows, v_held);
                     END IF;
                     RETURN QUERY SELECT * FROM taskmq.claim(
-                        p_queues[i], v_level, v_count, p_now, v_lease_until, p_worker, v_handout, v_paused_workflows);
+                        p_queues[i], v_level, v_count, p_now, v_lease_until, p_worker, v_handout, v_paused_workflows,
+                        v_has_slots);
                 END IF;
                 GET DIAGNOSTICS v_count = ROW_COUNT;
                 v_leased := v_leased + v_count;

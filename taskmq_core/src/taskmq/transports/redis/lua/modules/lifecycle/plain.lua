@@ -22,9 +22,14 @@ local function prepare(wanted)
   leased_heads = memoize_by_head(function(head) return PlainRecord.leased(head, lease_until) end)
 end
 
--- Lease up to "limit" jobs from the head of a line, stopping at the first that is not plain.
--- Returns the number leased.
-function Plain.lease(queue, priority, ids, limit, wanted)
+-- Whether a record may be that of an at-most-once job: it has one of these two encoded fields.
+local function may_need_free_slot(data)
+  return string.find(data, '\170on_receipt\195', FIELDS, true) or string.find(data, '\174max_deliveries\1', FIELDS, true)
+end
+
+-- Lease up to "limit" jobs from the head of a line, stopping at the first that is not plain, or that
+-- may need one of the "free" slots and comes too late. Returns the number leased.
+function Plain.lease(queue, priority, ids, limit, wanted, free)
   if not leased_heads then prepare(wanted) end
   local found, has_loaded_jobs = Store.fields('jobs', ids), is_loaded(Jobs)
   local jobs, leases, size = {}, {}, 0
@@ -33,6 +38,7 @@ function Plain.lease(queue, priority, ids, limit, wanted)
     local id, data = ids[index], found[index]
     local head = data and leased_heads[sub(data, 1, FIELDS - 1)]
     if not head or has_loaded_jobs and Jobs.is_known(id) then break end
+    if free and index > free and may_need_free_slot(data) then break end
     jobs[size + 1], jobs[size + 2] = id, head .. sub(data, FIELDS) .. lease_suffix
     leases[size + 1], leases[size + 2] = lease_until, Indexes.leased_member(id)
     size = size + 2

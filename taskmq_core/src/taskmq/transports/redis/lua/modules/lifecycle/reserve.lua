@@ -11,8 +11,20 @@ local held, bytes = 0, 0  -- bytes of the envelopes and inputs of leased jobs
 local sizes = {}  -- of the envelopes of candidates, by id
 local paused = {}  -- cache, by workflow id
 
+local needs_slot  -- the next job does: see Reservation.free_slots
+
 local function is_unfinished()
-  return held >= MAX_HELD or bytes >= wanted.max_bytes
+  return held >= MAX_HELD or bytes >= wanted.max_bytes or needs_slot == true
+end
+
+local function free_slots()
+  return wanted.free_slots and wanted.free_slots - #leased
+end
+
+-- Whether the reservation ends before this job.
+local function stops_at(job)
+  needs_slot = needs_slot or wanted.free_slots and free_slots() < 1 and (job.on_receipt == true or job.max_deliveries == 1)
+  return needs_slot
 end
 
 local function lease(job)
@@ -76,7 +88,7 @@ end
 
 -- Lease the plain jobs at the head of a line. Returns their number.
 local function take_plain(queue, priority, ids, limit)
-  local count = Plain.lease(queue, priority, ids, limit, wanted)
+  local count = Plain.lease(queue, priority, ids, limit, wanted, free_slots())
   if count > 0 then
     for index = 1, count do
       leased[#leased + 1] = ids[index]
@@ -125,7 +137,7 @@ local function take(queue, priority, count)
     missing = missing - plain
     local others = plain < #ids and Indexes.jobs_in(key, rest(members, plain), rest(ids, plain), is_in_line)
     for _, job in ipairs(others or {}) do
-      if missing == 0 or is_stale or bytes >= wanted.max_bytes then break end
+      if missing == 0 or is_stale or bytes >= wanted.max_bytes or stops_at(job) then break end
       local is_leased
       is_leased, is_stale = try_lease(job)
       if is_leased then
@@ -206,7 +218,9 @@ local function take_named(ids)
   for _, job in ipairs(Jobs.all(ids)) do
     local queue = open[job.queue]
     if left() < 1 or bytes >= wanted.max_bytes then break end
-    if queue and is_open(queue) and Indexes.is_ready(job) and try_lease(job) then
+    local is_candidate = queue and is_open(queue) and Indexes.is_ready(job)
+    if is_candidate and stops_at(job) then break end
+    if is_candidate and try_lease(job) then
       bytes = bytes + Store.call('HSTRLEN', 'envelopes', job.id)
       if queue.quota then queue.quota = queue.quota - 1 end
       serve({job})
@@ -216,7 +230,7 @@ end
 
 -- Lease jobs for a reservation. Expired jobs are appended to "gone".
 function Reserve.run(reservation, gone)
-  wanted, dropped = reservation, gone
+  wanted, dropped, needs_slot = reservation, gone, false
   for _, queue in ipairs(wanted.queues) do Signals.watch(queue.name) end
   repeat
     if wanted.jobs then take_named(wanted.jobs) else take_ready() end
