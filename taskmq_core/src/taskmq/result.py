@@ -298,7 +298,7 @@ class Result(Generic[R]):
         Counting stops at 100,000, which bounds the cost. Raises `ConfigError` if the store cannot
         tell.
         """
-        return queue_position(self.app.job_store, self._job_id())
+        return queue_position(self.app.job_store, self._job_id(), self.app.config.priority_aging)
 
     async def aposition(self) -> int | None:
         """`position` for asyncio callers."""

@@ -112,7 +112,8 @@ Rules that all stores follow:
   interval since ``visible_at``. A rate limit moves that time, so a job in its lane counts from its
   last start, or else its enqueue. Higher levels go first, and of equal ones the lower priority,
   which has waited longer. The order within a queue and priority stays: a job has the highest level
-  of those behind it, of which a store reads at least 32. Deliveries and `Exchange.waiting_priority`
+  of those behind it, of which a store reads at least 32. Of more than 16 queues, it may read only
+  those whose first jobs have the highest levels. Deliveries and `Exchange.waiting_priority`
   have the jobs' own priorities.
 * *Replacing.* A replacement envelope sets the job's task, queue, priority, expiry, ack policy,
   ``max_deliveries``, limits and result settings. In another queue or priority the job loses its
@@ -678,9 +679,10 @@ class Rescheduling(Protocol):
 class QueuePositions(Protocol):
     """A store that can tell how far a job is from the head of its queue."""
 
-    def queue_position(self, job_id: str) -> int | None:
+    def queue_position(self, job_id: str, aging: float | None = None) -> int | None:
         """The number of ready jobs that its queue delivers first, up to `MAX_POSITION`. ``None``
-        unless the job is queued or retrying, due, and not held. A pause makes no difference."""
+        unless the job is queued or retrying, due, and not held. A pause makes no difference.
+        ``aging`` is `Reservation.aging`, and is passed only if it is set."""
 
 
 @runtime_checkable
@@ -759,11 +761,13 @@ def reschedule(transport: object, job_id: str, eta: float) -> bool:
     return transport.reschedule(job_id, eta)
 
 
-def queue_position(transport: object, job_id: str) -> int | None:
+def queue_position(transport: object, job_id: str, aging: float | None = None) -> int | None:
     """`QueuePositions.queue_position`. Raises `ConfigError` if the transport lacks it."""
     if not isinstance(transport, QueuePositions):
         raise ConfigError(
             f"{type(transport).__name__} cannot tell a job's position: app.queue_length() counts "
             "its whole queue"
         )
-    return transport.queue_position(job_id)
+    if aging is None:
+        return transport.queue_position(job_id)
+    return transport.queue_position(job_id, aging)

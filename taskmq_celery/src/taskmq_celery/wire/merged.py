@@ -286,8 +286,8 @@ class MergedTransport(ForwardingTransport):
     def reschedule(self, job_id: str, eta: float) -> bool:
         return reschedule(self._store_of(job_id), job_id, eta)
 
-    def queue_position(self, job_id: str) -> int | None:
-        return queue_position(self._store_of(job_id), job_id)
+    def queue_position(self, job_id: str, aging: float | None = None) -> int | None:
+        return queue_position(self._store_of(job_id), job_id, aging)
 
     def _store_of(self, job_id: str) -> Transport:
         """The store that has a job, or else the primary."""

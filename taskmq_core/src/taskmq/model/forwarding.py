@@ -212,8 +212,8 @@ class ForwardingTransport:
     def reschedule(self, job_id: str, eta: float) -> bool:
         return reschedule(self.inner, job_id, eta)
 
-    def queue_position(self, job_id: str) -> int | None:
-        return queue_position(self.inner, job_id)
+    def queue_position(self, job_id: str, aging: float | None = None) -> int | None:
+        return queue_position(self.inner, job_id, aging)
 
     def reroute(self, sealed: Sequence[Sealed]) -> None:
         reroute(self.inner, sealed)

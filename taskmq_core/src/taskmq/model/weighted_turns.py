@@ -22,10 +22,13 @@ class Turns:
     def first(self, queues: Sequence[str], limit: int) -> Sequence[str]:
         """The queues that can be served within the next ``limit`` jobs, in their given order, so
         the others need not be read. At least two are returned if there are two."""
-        chosen = set(nsmallest(max(limit, 2), queues, key=lambda queue: (self._at(queue), queue)))
+        chosen = set(
+            nsmallest(max(limit, 2), queues, key=lambda queue: (self.next_at(queue), queue))
+        )
         return [queue for queue in queues if queue in chosen]
 
-    def _at(self, queue: str) -> float:
+    def next_at(self, queue: str) -> float:
+        """The virtual time of a queue's next turn."""
         return max(self._served.get(queue, self._present), self._present)
 
     def share(
@@ -37,7 +40,7 @@ class Turns:
             (queue,) = left
             return {queue: min(limit, left[queue])}
         taken = dict.fromkeys(left, 0)
-        turns = [(self._at(queue), queue) for queue in left]
+        turns = [(self.next_at(queue), queue) for queue in left]
         heapify(turns)
         while limit > 0 and turns:
             self._present, queue = turns[0]

@@ -17,7 +17,7 @@ from taskmq.model.limits import MAX_KEY_LENGTH
 from taskmq.model.storage import RECHECK_AFTER
 from taskmq.transport import MAX_BATCH_BYTES
 
-from ._aging import LOOKAHEAD
+from ._aging import FEW_QUEUES, LOOKAHEAD
 from ._fair import UNIT
 from ._suspension import SUSPENDED, WOKEN
 from ._unique import CHECK_INTERVAL, ID_PREFIX, KEY_PREFIX
@@ -117,6 +117,7 @@ CONSTANTS = {
     "LOCKED_JOB_PAUSE": 0.25,  # seconds until a worker looks at a locked job again
     # Sizes on PostgreSQL
     "AGING_LOOKAHEAD": LOOKAHEAD,
+    "AGING_FEW_QUEUES": FEW_QUEUES,
     "DELIVERY_BITS": 20,  # the low bits of a token, which count deliveries; the others are `seq`
     "MAX_BATCH_BYTES": MAX_BATCH_BYTES,
     "MAX_HELD": 5000,  # jobs that one exchange may hold at gates

@@ -95,7 +95,7 @@ class QueueTransport(ForwardingTransport):
     def reschedule(self, job_id: str, eta: float) -> bool:
         raise ConfigError(f"rescheduling a job {NEEDS_STORE}")
 
-    def queue_position(self, job_id: str) -> int | None:
+    def queue_position(self, job_id: str, aging: float | None = None) -> int | None:
         raise ConfigError(f"a job's position {NEEDS_STORE}")
 
     # -- workers

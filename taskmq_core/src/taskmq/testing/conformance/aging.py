@@ -113,3 +113,21 @@ def job_ages_behind_a_limit(subject: Subject) -> None:
             subject.done(Ack(delivery))
         equal(ran, [3, 3, 3, 0], f"the priorities that ran under a {limit.kind} limit")
         subject.transport.purge("q")
+
+
+@case(*AGING, "weighted_turns")
+def many_queues_are_served_by_level_and_in_turn(subject: Subject) -> None:
+    """That also holds for jobs that arrive, or reach the head of a queue, between reservations."""
+    queues = [f"q{number:02}" for number in range(20)]
+    oldest = subject.add(queue="q13", priority=-1)
+    subject.clock.advance(MINUTE * 3)
+    old = [subject.add(queue=queue) for queue in queues]
+    subject.clock.advance(MINUTE * 2)
+    new = [subject.add(queue=queue, priority=1) for queue in queues]
+    equal(subject.take(queues=queues, aging=MINUTE).job_id, oldest, "the first job")
+    urgent = subject.add(queue="q07", priority=3)
+    equal(subject.take(queues=queues, aging=MINUTE).job_id, urgent, "the job that has arrived")
+    batch = [each.job_id for each in subject.reserve(5, queues=queues, aging=MINUTE)]
+    ran = batch + _drain(subject, queues=queues)
+    equal((set(ran[:20]), set(ran[20:])), (set(old), set(new)), "the two levels")
+    equal(batch, old[:5], "the first turns")

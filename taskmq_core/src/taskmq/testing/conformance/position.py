@@ -37,6 +37,19 @@ def positions_are_the_order_of_delivery(subject: Subject) -> None:
     _check_against_deliveries(subject, [retried.job_id, *ids])
 
 
+@case("fifo", "global_priority", "priority_aging")
+def positions_follow_aged_priorities(subject: Subject) -> None:
+    """Older jobs of a lower priority are ahead, and newer ones of a higher priority may not be."""
+    ids = [subject.add(priority=2, eta=subject.clock.now() + 175)]
+    for _ in range(3):
+        ids += [subject.add(priority=each) for each in (-2, 0, 0, 1)]
+        subject.clock.advance(60)
+    positions = [queue_position(subject.transport, job_id, 60.0) for job_id in ids]
+    order = [subject.take(aging=60.0).job_id for _ in ids]
+    equal(positions, list(map(order.index, ids)), "positions")
+    equal(queue_position(subject.transport, ids[0], 60.0), None, "the position of a running job")
+
+
 @case("fifo", "fair_turns")
 def positions_follow_fair_turns(subject: Subject) -> None:
     """A later job of another key can be ahead."""

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from taskmq.model.rescheduling import stays_due, why_not_movable, with_eta
 from taskmq.transport import MAX_POSITION
+from taskmq.transports._aging import aged_position
 
 from .store import Store
 
@@ -22,7 +25,7 @@ def reschedule(store: Store, job_id: str, eta: float, now: float) -> bool:
     return True
 
 
-def position(store: Store, job_id: str, now: float) -> int | None:
+def position(store: Store, job_id: str, now: float, aging: float | None) -> int | None:
     """See `taskmq.transport.QueuePositions`."""
     job = store.jobs.get(job_id)
     if job is None:
@@ -31,6 +34,14 @@ def position(store: Store, job_id: str, now: float) -> int | None:
     if not store.is_ready(job):
         return None
     ready, place = store.lanes[job.queue].ready, job.place
-    ahead = sum(len(line) for priority, line in ready.items() if priority > job.priority)
-    ahead += sum(store.jobs[other].place < place for other in ready[job.priority])
-    return min(ahead, MAX_POSITION)
+    index = sum(store.jobs[other].place < place for other in ready[job.priority])
+    if aging is not None:
+        lines = {priority: _waiting_times(store, line) for priority, line in ready.items()}
+        return aged_position(lines, job.priority, index, now, aging)
+    higher = sum(len(line) for priority, line in ready.items() if priority > job.priority)
+    return min(index + higher, MAX_POSITION)
+
+
+def _waiting_times(store: Store, ids: Iterable[str]) -> list[float]:
+    jobs = sorted((store.jobs[job_id] for job_id in ids), key=lambda job: job.place)
+    return [job.waiting_since for job in jobs]

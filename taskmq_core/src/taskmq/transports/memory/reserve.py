@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
@@ -12,7 +12,7 @@ from taskmq.model.weighted_turns import Turns
 from taskmq.records import Dropped
 from taskmq.states import TERMINAL, Event, JobState
 from taskmq.transport import MAX_BATCH_BYTES, Delivery, Reservation
-from taskmq.transports._aging import LOOKAHEAD, plan_steps
+from taskmq.transports._aging import FEW_QUEUES, LOOKAHEAD, oldest_queues, plan_steps
 from taskmq.transports._fair import FairScheduler, Line, Turn
 from taskmq.transports._gates import Gates, pause_gate
 
@@ -125,7 +125,7 @@ def _reserve_ready(
 ) -> None:
     steps: list[tuple[int, Mapping[str, int]]] = []
     while (left := wanted.limit - len(deliveries)) > 0 and not is_full(deliveries):
-        steps = steps or _next_steps(store, wanted, deliveries, now)
+        steps = steps or _next_steps(store, turns, wanted, deliveries, now)
         if not steps:
             break
         priority, counts = steps.pop(0)
@@ -147,20 +147,27 @@ def _rest(wanted: Reservation, limit: int, delivered: int) -> Reservation:
 
 
 def _next_steps(
-    store: Store, wanted: Reservation, deliveries: list[Delivery], now: float
+    store: Store, turns: Turns, wanted: Reservation, deliveries: list[Delivery], now: float
 ) -> list[tuple[int, Mapping[str, int]]]:
     """The priorities to reserve next, each with the number of jobs that each queue has for it."""
     queues = open_queues(wanted, deliveries)
     if wanted.aging is None:
         top = top_priority(store, queues)
         return [] if top is None else [(top, _available(store, wanted.queues, top))]
-    count = max(LOOKAHEAD, wanted.limit - len(deliveries))
-    lines = (
-        (queue, priority, [store.jobs[job_id].waiting_since for job_id in line.lowest(count)])
-        for queue in queues
-        for priority, line in store.lanes[queue].ready.items()
-    )
-    return plan_steps(lines, now, wanted.aging)
+    left = wanted.limit - len(deliveries)
+    queues = [queue for queue in queues if any(store.lanes[queue].ready.values())]
+    if len(queues) > FEW_QUEUES:
+        heads = ((queue, level, times[0]) for queue, level, times in _lines(store, queues, 1))
+        queues = oldest_queues(heads, turns, left, now, wanted.aging)
+    return plan_steps(_lines(store, queues, max(LOOKAHEAD, left)), now, wanted.aging)
+
+
+def _lines(store: Store, queues: list[str], count: int) -> Iterator[tuple[str, int, list[float]]]:
+    """The ready lines of these queues, with the times since which their first jobs have waited."""
+    for queue in queues:
+        for priority, line in store.lanes[queue].ready.items():
+            if line:
+                yield queue, priority, [store.jobs[id].waiting_since for id in line.lowest(count)]
 
 
 def _reserve_named(

@@ -149,7 +149,8 @@ class MemoryTransport:
         deliveries = reserve(store, self._turns, reservation, now)
         dues = (store.lanes[queue].next_due_at() for queue in queues)
         due = min((at for at in dues if at is not None), default=None)
-        if is_full(deliveries):
+        waiting = top_priority(store, open_queues(reservation, deliveries))
+        if is_full(deliveries) or (waiting is not None and reservation.is_cut_at(len(deliveries))):
             due = now
         return Exchange(
             settled=settled,
@@ -157,7 +158,7 @@ class MemoryTransport:
             dropped=dropped,
             readied=readied,
             next_due_at=None if due is None else max(due, now),
-            waiting_priority=top_priority(store, open_queues(reservation, deliveries)),
+            waiting_priority=waiting,
         )
 
     def reserve(self, reservation: Reservation) -> Sequence[Delivery]:
@@ -239,8 +240,8 @@ class MemoryTransport:
         return reschedule(self._store, job_id, eta, self._clock.now())
 
     @_atomic
-    def queue_position(self, job_id: str) -> int | None:
-        return position(self._store, job_id, self._clock.now())
+    def queue_position(self, job_id: str, aging: float | None = None) -> int | None:
+        return position(self._store, job_id, self._clock.now(), aging)
 
     @_atomic
     def forget(self, job_ids: Sequence[str]) -> int:

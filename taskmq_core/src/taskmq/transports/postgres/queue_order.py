@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import msgspec
+
 from taskmq.model.rescheduling import with_eta
 from taskmq.transport import MAX_POSITION
+from taskmq.transports._aging import aged_position
 from taskmq.transports._files import load_blocks
 
 from .database import Database
@@ -24,7 +27,18 @@ def reschedule(database: Database, job_id: str, eta: float, now: float | None) -
     return bool(database.call(RESCHEDULE, values)[0][0])
 
 
-def position(database: Database, job_id: str, now: float | None) -> int | None:
+def position(database: Database, job_id: str, now: float | None, aging: float | None) -> int | None:
     """See `taskmq.transport.QueuePositions`. Without a stored function, it needs no migration."""
+    if aging is not None:
+        return _aged_position(database, job_id, now, aging)
     rows = database.call(SQL["position"], (job_id, now, MAX_POSITION))
     return int(rows[0][0]) if rows else None
+
+
+def _aged_position(database: Database, job_id: str, now: float | None, aging: float) -> int | None:
+    rows = database.call(SQL["lines"], (job_id, now, MAX_POSITION))
+    lines = {row[0]: msgspec.json.decode(row[1], type=list[float]) for row in rows}
+    for priority, _, server_now, index in rows:
+        if index is not None:
+            return aged_position(lines, priority, index, server_now, aging)
+    return None

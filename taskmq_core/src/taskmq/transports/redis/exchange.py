@@ -25,7 +25,7 @@ from taskmq.transport import (
     Revoke,
     Settlement,
 )
-from taskmq.transports._aging import LOOKAHEAD
+from taskmq.transports._aging import FEW_QUEUES, LOOKAHEAD
 
 from .batch_limit import check_batch_size
 from .wire import Arguments, entry_of, packed, payload_of, raw_bytes, replacement_of
@@ -130,6 +130,7 @@ def reservation_of(wanted: Reservation) -> Arguments:
     }
     if wanted.aging is not None:
         reservation["aging"], reservation["lookahead"] = wanted.aging, LOOKAHEAD
+        reservation["few_queues"] = FEW_QUEUES
     if wanted.free_slots is not None:
         reservation["free_slots"] = wanted.free_slots
     if wanted.jobs is not None:

@@ -13,7 +13,7 @@ from taskmq.codec import Payload
 from taskmq.envelope import try_load
 from taskmq.model.weighted_turns import Turns
 from taskmq.transport import MAX_BATCH_BYTES, Delivery, Reservation
-from taskmq.transports._aging import LOOKAHEAD, plan_steps
+from taskmq.transports._aging import FEW_QUEUES, LOOKAHEAD, oldest_queues, plan_steps
 from taskmq.transports._gates import Gates, pause_gate
 
 from . import dependencies, fair, patterns
@@ -111,6 +111,13 @@ class Claim:
         return tops
 
     def _take_by_age(self, tops: Tops, interval: float) -> None:
+        ready = [queue for queue, top in tops.items() if top is not None]
+        if len(ready) > FEW_QUEUES:
+            heads = self._connection.execute(
+                SQL["heads"], {"queues": json_of(ready), "now": self._now}
+            )
+            chosen = oldest_queues(heads, self._turns, self._left, self._now, interval)
+            tops = {queue: tops[queue] for queue in chosen}
         for priority, counts in plan_steps(self._lines(tops), self._now, interval):
             if self._left < 1 or self.is_unfinished:
                 break

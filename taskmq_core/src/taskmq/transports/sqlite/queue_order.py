@@ -6,7 +6,9 @@ from sqlite3 import Connection
 
 from taskmq.model.rescheduling import stays_due, why_not_movable, with_eta
 from taskmq.states import JobState
+from taskmq.support.validation import PRIORITY_MAX, PRIORITY_MIN
 from taskmq.transport import MAX_POSITION
+from taskmq.transports._aging import aged_position
 
 from .gates import refill
 from .query import get
@@ -36,8 +38,19 @@ def reschedule(connection: Connection, job_id: str, eta: float, now: float) -> b
     return True
 
 
-def position(connection: Connection, job_id: str, now: float) -> int | None:
+def position(connection: Connection, job_id: str, now: float, aging: float | None) -> int | None:
     """See `taskmq.transport.QueuePositions`."""
     values = {"id": job_id, "now": now, "most": MAX_POSITION}
     rows = connection.execute(SQL["position"], values).fetchall()
-    return int(rows[0][0]) if rows else None
+    if not rows or aging is None:
+        return int(rows[0][0]) if rows else None
+    (job,) = get(connection, [job_id])
+    if job is None:
+        return None
+    lines, index = {}, MAX_POSITION
+    for priority in range(PRIORITY_MIN, PRIORITY_MAX + 1):
+        line = {**values, "queue": job.queue, "priority": priority}
+        jobs = connection.execute(SQL["line"], line).fetchall()
+        lines[priority] = [since for _, since in jobs]
+        index = next((n for n, (is_own, _) in enumerate(jobs) if is_own), index)
+    return aged_position(lines, job.priority, index, now, aging)

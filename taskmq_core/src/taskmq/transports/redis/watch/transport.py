@@ -206,7 +206,7 @@ class WatchTransport:
     def reschedule(self, job_id: str, eta: float) -> bool:
         return self._change([job_id], lambda store, now: reschedule(store, job_id, eta, now))
 
-    def queue_position(self, job_id: str) -> int | None:
+    def queue_position(self, job_id: str, aging: float | None = None) -> int | None:
         return position(self._database, self._change, job_id)
 
     def reroute(self, sealed: Sequence[Sealed]) -> None:

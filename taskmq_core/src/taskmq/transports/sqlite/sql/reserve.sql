@@ -40,6 +40,24 @@ WHERE phase = {READY} AND queue = ? AND priority = ? AND (expires_at IS NULL OR 
 ORDER BY rank, seq
 LIMIT ?;
 
+-- name: heads
+-- The first result of `waiting_since` for each ready priority of these queues.
+WITH RECURSIVE heads (queue, priority) AS (
+    SELECT value, (SELECT max(priority) FROM jobs WHERE phase = {READY} AND queue = value) FROM json_each(:queues)
+    UNION ALL
+    SELECT queue, (
+        SELECT max(priority) FROM jobs WHERE phase = {READY} AND queue = heads.queue AND priority < heads.priority)
+    FROM heads WHERE priority IS NOT NULL
+)
+SELECT heads.queue, heads.priority,
+    CASE WHEN instr(gate, 'next rate:') = 1 THEN coalesce(started_at, enqueued_at) ELSE visible_at END
+FROM heads CROSS JOIN jobs ON jobs.seq = (
+    SELECT seq FROM jobs
+    WHERE phase = {READY} AND queue = heads.queue AND priority = heads.priority
+    AND (expires_at IS NULL OR expires_at > :now)
+    ORDER BY rank, seq LIMIT 1
+);
+
 -- name: claim
 -- The most urgent ready jobs of a queue that have not expired, in the order of the store.
 SELECT

@@ -116,7 +116,8 @@ DECLARE
     v_needs_slot boolean;
     v_first integer;
     v_steps jsonb;  -- the rest of `aging_steps`
-    v_planned_at integer;  -- the jobs leased or held when those were planned
+    v_progress integer;  -- the jobs leased or held, and the queues skipped
+    v_planned_at integer;  -- `v_progress` when those were planned
     v_step_quotas integer[];  -- `v_quotas` and `v_tops`, as far as aging allows now
     v_step_tops integer[];
     v_claiming integer[];  -- positions of queues
@@ -258,9 +259,14 @@ BEGIN
                 v_step_quotas := v_quotas;
                 v_step_tops := v_tops;
             ELSE
-                IF v_steps IS NULL OR v_steps = '[]' AND v_leased + v_held > v_planned_at THEN
-                    v_steps := taskmq.aging_steps(p_queues, v_tops, p_limit - v_leased, p_now, v_aging);
-                    v_planned_at := v_leased + v_held;
+                v_progress := v_leased + v_held + coalesce((SELECT count(line) FROM unnest(v_ceilings) AS line), 0);
+                IF v_steps IS NULL OR v_steps = '[]' AND v_progress > v_planned_at THEN
+                    v_step_tops := taskmq.oldest_queues(
+                        p_queues, v_tops, v_ceilings,
+                        coalesce(v_served, ARRAY(SELECT json_array_elements_text(p_turns->'served')::double precision)),
+                        v_present, p_limit - v_leased, p_now, v_aging);
+                    v_steps := taskmq.aging_steps(p_queues, v_step_tops, p_limit - v_leased, p_now, v_aging);
+                    v_planned_at := v_progress;
                 END IF;
                 EXIT WHEN v_steps = '[]';
                 v_level := v_steps->0->>'priority';

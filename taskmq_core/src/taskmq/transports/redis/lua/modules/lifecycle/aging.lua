@@ -1,4 +1,12 @@
 -- Order ready jobs by priority and age. taskmq.transports._aging has the design.
+--
+-- With many queues, the hash "ages" caches what was last read of each: when, and the time since which
+-- the first job of each line has waited. Jobs only leave a line's head or join its end, so that gives
+-- an upper bound for the queue's level, and a queue is read again only once it may be next. A job that
+-- returns to the head can be older, so each reservation also renews a few entries.
+
+local MAX_RENEWED = 8
+local CACHE_SECONDS = 3600  -- the hash is then built anew, without the queues that are gone
 
 -- The time from which a ready job ages. "data" is its stored record. It is not loaded into Jobs,
 -- which would keep it from the fast path for plain jobs.
@@ -16,6 +24,75 @@ end
 
 local function is_before(one, other)
   return one.level > other.level or one.level == other.level and one.priority < other.priority
+end
+
+-- Read the heads of a queue's lines. Returns its cache entry: {now, priority, since, priority, ...}.
+local function read_heads(queue)
+  local key, entry = 'ready:' .. queue.name, {NOW}
+  local head = Store.call('ZRANGE', key, 0, 0, 'WITHSCORES')
+  while head[1] do
+    local id = Indexes.id(head[1])
+    entry[#entry + 1] = 0 - tonumber(head[2])
+    entry[#entry + 1] = waiting_since(id, Store.call('HGET', 'jobs', id))
+    head = Store.call('ZRANGEBYSCORE', key, '(' .. head[2], '+inf', 'WITHSCORES', 'LIMIT', 0, 1)
+  end
+  Store.write('HSET', 'ages', queue.name, cmsgpack.pack(entry))
+  queue.is_read = true
+  return entry
+end
+
+-- Set "level" and "priority" on a queue, from its best line. A line that is new since the entry was
+-- read has waited no longer than that, and is no higher than the top one.
+local function rank(queue, entry, interval)
+  local best, best_priority = queue.top + math.floor(math.max(0, NOW - entry[1]) / interval), queue.top
+  for index = 2, #entry, 2 do
+    local priority = entry[index]
+    local level = priority + math.floor(math.max(0, NOW - entry[index + 1]) / interval)
+    if level >= best then best, best_priority = level, priority end
+  end
+  queue.level, queue.priority = best, best_priority
+end
+
+local function is_next(one, other)
+  if one.level == other.level and one.priority == other.priority then return Turns.is_before(one, other) end
+  return is_before(one, other)
+end
+
+local function rank_from_cache(queues, interval)
+  local names, renewed = {}, 0
+  for index, queue in ipairs(queues) do names[index] = queue.name end
+  for index, cached in ipairs(Store.fields('ages', names)) do
+    local queue, entry = queues[index], cached and cmsgpack.unpack(cached)
+    queue.is_read = false
+    if not entry then
+      entry = read_heads(queue)
+    elseif renewed < MAX_RENEWED and math.abs(NOW - entry[1]) >= interval then
+      entry, renewed = read_heads(queue), renewed + 1
+    end
+    rank(queue, entry, interval)
+  end
+end
+
+-- Those of the queues that have the next "count" jobs, as far as their first jobs tell. Each queue
+-- must have its "top" priority set.
+function Aging.oldest_queues(queues, count, interval)
+  Turns.load(queues)
+  rank_from_cache(queues, interval)
+  local depth = count
+  repeat
+    table.sort(queues, is_next)
+    local has_moved = false
+    for index = 1, math.min(depth, #queues) do
+      local queue = queues[index]
+      local level, priority = queue.level, queue.priority
+      if not queue.is_read then rank(queue, read_heads(queue), interval) end
+      has_moved = has_moved or level ~= queue.level or priority ~= queue.priority
+    end
+    depth = 2 * depth
+  until not has_moved
+  if Store.call('TTL', 'ages') == -1 then Store.call('EXPIRE', 'ages', CACHE_SECONDS) end
+  for index = #queues, count + 1, -1 do queues[index] = nil end
+  return queues
 end
 
 -- The priorities to reserve in turn, from the first "count" jobs of each line. A step has a

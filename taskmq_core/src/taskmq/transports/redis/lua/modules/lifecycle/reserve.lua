@@ -160,11 +160,12 @@ local function is_open(queue)
   return not queue.quota or queue.quota > 0
 end
 
--- The highest ready priority of the open queues, and the queues that have it.
+-- The highest ready priority of the open queues, and the queues that have it. Sets each queue's "top".
 function Reserve.top()
   local highest, level = nil, {}
   for _, queue in ipairs(wanted.queues) do
     local top = is_open(queue) and Signals.top(queue.name)
+    queue.top = top
     if top and (not highest or top > highest) then
       highest, level = top, {queue}
     elseif top and top == highest then
@@ -186,17 +187,22 @@ local function take_priority(level, priority, counts)
   end
 end
 
--- The open queues; with "counts", only those that it names.
+-- The open queues that "counts" names.
 local function open_queues(counts)
   local open = {}
   for _, queue in ipairs(wanted.queues) do
-    if is_open(queue) and (not counts or counts[queue.name]) then open[#open + 1] = queue end
+    if is_open(queue) and counts[queue.name] then open[#open + 1] = queue end
   end
   return open
 end
 
 local function take_by_age()
-  for _, step in ipairs(Aging.plan_steps(open_queues(), math.max(left(), wanted.lookahead), wanted.aging)) do
+  local ready = {}
+  for _, queue in ipairs(wanted.queues) do
+    if queue.top then ready[#ready + 1] = queue end
+  end
+  if #ready > wanted.few_queues then ready = Aging.oldest_queues(ready, left(), wanted.aging) end
+  for _, step in ipairs(Aging.plan_steps(ready, math.max(left(), wanted.lookahead), wanted.aging)) do
     if left() < 1 or is_unfinished() then return end
     local level = open_queues(step.counts)
     if #level > 0 then take_priority(level, step.priority, step.counts) end

@@ -4,15 +4,25 @@ local function is_before(one, other)
   return one.served < other.served or one.served == other.served and one.place < other.place
 end
 
+Turns.is_before = is_before
+
+-- Set "served" on each queue, the virtual time of its next turn. Returns the current virtual time.
+function Turns.load(queues)
+  local names = {''}
+  for index, queue in ipairs(queues) do names[index + 1] = queue.name end
+  local served = Store.fields('turns', names)
+  local present = tonumber(served[1] or 0)
+  for index, queue in ipairs(queues) do
+    queue.served = math.max(tonumber(served[index + 1] or present), present)
+  end
+  return present
+end
+
 -- Returns the current virtual time, and the queues that can be served within the next "limit" jobs.
 -- The other queues' jobs need not be counted.
 local function next_queues(level, limit)
-  local names, line = {''}, {}
-  for index, queue in ipairs(level) do names[index + 1] = queue.name end
-  local served = Store.fields('turns', names)
-  local present = tonumber(served[1] or 0)
+  local present, line = Turns.load(level), {}
   for index, queue in ipairs(level) do
-    queue.served = math.max(tonumber(served[index + 1] or present), present)
     queue.taken = 0
     line[index] = queue
   end
