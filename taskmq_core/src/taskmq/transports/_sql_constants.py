@@ -117,7 +117,7 @@ CONSTANTS = {
     "LOCKED_JOB_PAUSE": 0.25,  # seconds until a worker looks at a locked job again
     # Sizes on PostgreSQL
     "AGING_LOOKAHEAD": LOOKAHEAD,
-    "AGING_FEW_QUEUES": FEW_QUEUES,
+    "FEW_QUEUES": FEW_QUEUES,
     "DELIVERY_BITS": 20,  # the low bits of a token, which count deliveries; the others are `seq`
     "MAX_BATCH_BYTES": MAX_BATCH_BYTES,
     "MAX_HELD": 5000,  # jobs that one exchange may hold at gates

@@ -103,7 +103,7 @@ def test_the_version_rises_when_the_functions_change() -> None:
         8: "b2707c79a8210a1c",
         9: "20ef910757eee24c",
         10: "b0eb4739e2846f3b",
-        11: "ff28867d07a59a4e",
+        11: "76b9bbe1a7e75cdc",
     }
     scripts = "".join(map(read_script, [*MIGRATIONS.values(), *FUNCTION_FILES]))
     statements = re.sub(r"(?m)^--.*\n", "", scripts)

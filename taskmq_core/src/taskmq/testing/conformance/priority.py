@@ -131,3 +131,20 @@ def unused_turns_go_to_the_others(subject: Subject) -> None:
     subject.add_many(20, queue="light")
     counts = _shares(subject, {"heavy": 9, "light": 1}, 1, 10)
     equal(dict(counts), {"heavy": 2, "light": 8}, "jobs of the batch")
+
+
+@case("global_priority")
+def many_queues_keep_their_priorities_and_deadlines(subject: Subject) -> None:
+    """A store may take shortcuts for a long list of queues, most of which are empty."""
+    queues, start = [f"q{number:03}" for number in range(100)], subject.clock.now()
+    low, high = subject.add(queue="q001"), subject.add(queue="q099", priority=5)
+    delayed = subject.add(queue="q040", priority=9, eta=start + 10)
+    expiring = subject.add(queue="q070", priority=-1, expires_at=start + 10)
+    answer = subject.exchange(queues=queues, lease=5.0)
+    equal([each.job_id for each in answer.deliveries], [high], "the first job")
+    equal((answer.waiting_priority, answer.next_due_at), (0, start + 5), "what is next")
+    subject.clock.advance(10)
+    answer = subject.exchange(queues=queues, limit=9)
+    equal([each.job_id for each in answer.deliveries], [delayed, high, low], "the other jobs")
+    equal([each.job_id for each in answer.dropped], [expiring], "the dropped jobs")
+    equal(answer.waiting_priority, None, "the waiting priority")

@@ -130,6 +130,7 @@ def reservation_of(wanted: Reservation) -> Arguments:
     }
     if wanted.aging is not None:
         reservation["aging"], reservation["lookahead"] = wanted.aging, LOOKAHEAD
+    if len(queues) > FEW_QUEUES:
         reservation["few_queues"] = FEW_QUEUES
     if wanted.free_slots is not None:
         reservation["free_slots"] = wanted.free_slots

@@ -12,7 +12,7 @@ DECLARE
     v_tops integer[] := array_fill(NULL::integer, ARRAY[cardinality(p_queues)]);
     i integer;
 BEGIN
-    IF cardinality(array_remove(p_tops, NULL)) <= {AGING_FEW_QUEUES} THEN
+    IF cardinality(array_remove(p_tops, NULL)) <= {FEW_QUEUES} THEN
         RETURN p_tops;
     END IF;
     FOR i IN

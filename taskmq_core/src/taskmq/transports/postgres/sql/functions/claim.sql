@@ -1,6 +1,29 @@
 -- Find ready jobs and lease them: under the shared lock, or under the exclusive lock if limits or
 -- fair turns apply.
 
+-- `survey` in one statement, for many queues that have no scan hints. Few of them have deadlines, so an
+-- index that is empty is not searched for each.
+CREATE OR REPLACE FUNCTION taskmq.survey_at_once(
+    p_queues text[], OUT tops integer[], OUT visible_at double precision,
+    OUT lease_until double precision, OUT expires_at double precision
+) LANGUAGE plpgsql AS $$
+DECLARE
+    v_first_delayed CONSTANT text := (SELECT queue FROM taskmq.jobs WHERE phase = {DELAYED} ORDER BY queue LIMIT 1);
+    v_first_expiring CONSTANT text := (SELECT queue FROM taskmq.jobs
+        WHERE phase IN ({HELD}, {WAITING}, {READY}, {DELAYED}) AND jobs.expires_at IS NOT NULL ORDER BY queue LIMIT 1);
+BEGIN
+    SELECT
+        array_agg((SELECT priority FROM taskmq.jobs
+            WHERE phase = {READY} AND queue = name ORDER BY priority DESC LIMIT 1) ORDER BY n),
+        min((SELECT jobs.visible_at FROM taskmq.jobs
+            WHERE phase = {DELAYED} AND queue = name ORDER BY jobs.visible_at LIMIT 1)) FILTER (WHERE v_first_delayed IS NOT NULL),
+        min((SELECT jobs.expires_at FROM taskmq.jobs
+            WHERE phase IN ({HELD}, {WAITING}, {READY}, {DELAYED}) AND queue = name AND jobs.expires_at IS NOT NULL
+            ORDER BY jobs.expires_at LIMIT 1)) FILTER (WHERE v_first_expiring IS NOT NULL)
+    INTO tops, visible_at, expires_at FROM unnest(p_queues) WITH ORDINALITY AS q (name, n);
+    lease_until := (SELECT min(due_at) FROM taskmq.handouts WHERE queue = ANY (p_queues));
+END $$;
+
 -- The highest ready priority of each queue, and the earliest delayed job, lease end and expiry over
 -- all of them. Four index lookups per queue.
 CREATE OR REPLACE FUNCTION taskmq.survey(
@@ -10,7 +33,15 @@ CREATE OR REPLACE FUNCTION taskmq.survey(
 DECLARE
     q text;
     v_head record;
+    v_reads bigint;
 BEGIN
+    IF cardinality(p_queues) > {FEW_QUEUES} AND NOT coalesce(taskmq.scan_hints() ?| p_queues, false) THEN
+        v_reads := taskmq.index_reads();
+        SELECT * INTO tops, visible_at, lease_until, expires_at FROM taskmq.survey_at_once(p_queues);
+        IF taskmq.index_reads() - v_reads < {SLOW_SCAN} + 4 * cardinality(p_queues) THEN
+            RETURN;
+        END IF;
+    END IF;
     tops := '{}';
     FOREACH q IN ARRAY p_queues LOOP
         v_head := taskmq.queue_head(q, p_now);

@@ -331,7 +331,13 @@ BEGIN
                 v_has_advanced := true;
             END LOOP;
 
-            v_tops := taskmq.top_priorities(p_queues, v_quotas, p_now);
+            IF v_leased >= p_limit AND cardinality(p_queues) > {FEW_QUEUES} THEN
+                FOREACH i IN ARRAY v_claiming LOOP
+                    v_tops[i] := (taskmq.top_priorities(p_queues[i:i], ARRAY[v_quotas[i]], p_now))[1];
+                END LOOP;
+            ELSE
+                v_tops := taskmq.top_priorities(p_queues, v_quotas, p_now);
+            END IF;
             IF v_leased < p_limit AND NOT v_is_full AND NOT v_is_exclusive AND taskmq.scan_hints() ?| p_queues THEN
                 -- The batch has room: a queue that ran out may have ready jobs below its floors.
                 FOREACH i IN ARRAY v_claiming LOOP

@@ -68,15 +68,16 @@ local function earliest_deadline(queue_names, deadline_of)
 end
 
 -- Lease ready jobs, and find the next deadline. Returns the jobs, and whether work is left.
-local function lease_stored_jobs(queue_names)
+local function lease_stored_jobs(queue_names, timed_names)
   if ARGS.lists and reservation.limit == 0 then  -- Inbound.take left no room for stored jobs
     answer.due = earliest_deadline(queue_names, Signals.watch)
     return {}, false
   end
-  local jobs, lines, has_more_work = Reserve.run(reservation, answer.dropped)
+  Signals.watch_all(queue_names, timed_names)
+  local jobs, lines, has_more_work = Reserve.run(reservation, answer.dropped, queue_names)
   answer.lines = lines
   answer.waiting = Reserve.top()
-  answer.due = earliest_deadline(queue_names, Signals.watched_due)
+  answer.due = earliest_deadline(Signals.with_keys(queue_names, {'delayed:', 'leased:'}), Signals.watched_due)
   return jobs, has_more_work
 end
 
@@ -86,7 +87,8 @@ local function reserve()
   refill_gates()
   local queue_names = exclude_paused(reservation.queues)
   answer.dropped = {}
-  local has_more_to_sweep = Sweep.is_due(queue_names) and Sweep.run(queue_names, answer.dropped)
+  local timed_names = Signals.with_keys(queue_names, {'delayed:', 'leased:', 'expiring:'})
+  local has_more_to_sweep = Sweep.is_due(timed_names) and Sweep.run(timed_names, answer.dropped)
   refill_gates()
   local messages, message_envelopes = {}, {}
   if ARGS.lists and reservation.jobs then
@@ -95,7 +97,7 @@ local function reserve()
     messages, message_envelopes = Inbound.take(reservation)
     answer.is_throttled = Inbound.is_throttled
   end
-  local jobs, has_more_work = lease_stored_jobs(queue_names)
+  local jobs, has_more_work = lease_stored_jobs(queue_names, timed_names)
   if has_more_work or has_more_to_sweep or ARGS.lists and Inbound.is_unfinished(reservation) then
     answer.due = NOW  -- the worker calls again at once
   end

@@ -149,6 +149,7 @@ local function take(queue, priority, count)
     size = math.max(missing, CHUNK)
   end
   if queue.quota then queue.quota = queue.quota - (count - missing) end
+  queue.is_top_known = false
   serve(taken)
 end
 
@@ -163,9 +164,13 @@ end
 -- The highest ready priority of the open queues, and the queues that have it. Sets each queue's "top".
 function Reserve.top()
   local highest, level = nil, {}
+  local is_cached = wanted.few_queues and not wanted.jobs
   for _, queue in ipairs(wanted.queues) do
-    local top = is_open(queue) and Signals.top(queue.name)
-    queue.top = top
+    if not queue.is_top_known or Signals.has_added_job(queue.name) then
+      queue.top = is_open(queue) and Signals.top(queue.name)
+      queue.is_top_known = is_cached
+    end
+    local top = queue.top
     if top and (not highest or top > highest) then
       highest, level = top, {queue}
     elseif top and top == highest then
@@ -201,7 +206,7 @@ local function take_by_age()
   for _, queue in ipairs(wanted.queues) do
     if queue.top then ready[#ready + 1] = queue end
   end
-  if #ready > wanted.few_queues then ready = Aging.oldest_queues(ready, left(), wanted.aging) end
+  if wanted.few_queues and #ready > wanted.few_queues then ready = Aging.oldest_queues(ready, left(), wanted.aging) end
   for _, step in ipairs(Aging.plan_steps(ready, math.max(left(), wanted.lookahead), wanted.aging)) do
     if left() < 1 or is_unfinished() then return end
     local level = open_queues(step.counts)
@@ -234,10 +239,18 @@ local function take_named(ids)
   end
 end
 
--- Lease jobs for a reservation. Expired jobs are appended to "gone".
-function Reserve.run(reservation, gone)
+local function skip_empty_queues(names)
+  local others = Signals.with_keys(names, {'ready:'})
+  if #others == #names then return end
+  local may_have_jobs = {}
+  for _, name in ipairs(others) do may_have_jobs[name] = true end
+  for _, queue in ipairs(wanted.queues) do queue.is_top_known = not may_have_jobs[queue.name] end
+end
+
+-- Lease jobs for a reservation, whose queues have these "names". Expired jobs are appended to "gone".
+function Reserve.run(reservation, gone, names)
   wanted, dropped, needs_slot = reservation, gone, false
-  for _, queue in ipairs(wanted.queues) do Signals.watch(queue.name) end
+  if not wanted.jobs then skip_empty_queues(names) end
   repeat
     if wanted.jobs then take_named(wanted.jobs) else take_ready() end
     local has_released = is_loaded(Ordering) and Ordering.release_first_jobs()

@@ -9,6 +9,27 @@ local settled = {}  -- by queue: the earliest end of the leases that this call h
 local changed = {}  -- by queue: the message to publish
 local readied = {}
 
+local CHUNK = 32
+
+-- The queues that may have a key of one of these kinds. Of many queues, most have none, and one
+-- command rules out a whole chunk of them.
+function Signals.with_keys(names, kinds)
+  if #names <= CHUNK then return names end
+  Store.flush_all()
+  local found = {}
+  for first = 1, #names, CHUNK do
+    local last, keys = math.min(first + CHUNK - 1, #names), {}
+    for _, kind in ipairs(kinds) do
+      local prefix = PREFIX .. kind
+      for index = first, last do keys[#keys + 1] = prefix .. names[index] end
+    end
+    if call('EXISTS', unpack(keys)) > 0 then
+      for index = first, last do found[#found + 1] = names[index] end
+    end
+  end
+  return found
+end
+
 -- The highest ready priority of a queue, or nil.
 function Signals.top(queue)
   local first = Store.call('ZRANGE', 'ready:' .. queue, 0, 0, 'WITHSCORES')
@@ -30,6 +51,17 @@ end
 function Signals.watch(queue)
   watched[queue] = Signals.due(queue) or false
   return watched[queue]
+end
+
+-- `watch` for these queues, of which only "timed" may have a deadline.
+function Signals.watch_all(names, timed)
+  for _, name in ipairs(names) do watched[name] = false end
+  for _, name in ipairs(timed) do Signals.watch(name) end
+end
+
+-- Whether this call has added a job to a queue.
+function Signals.has_added_job(queue)
+  return readied[queue] or changed[queue]
 end
 
 -- Record the end of a removed lease. Listeners still expect to wake by then.
