@@ -283,8 +283,8 @@ class PostgresTransport(HasLoopIO):
     def reschedule(self, job_id: str, eta: float) -> bool:
         return reschedule(self.database, job_id, eta + self._server_clock.offset(), self._now)
 
-    def queue_position(self, job_id: str) -> int | None:
-        return position(self.database, job_id, self._now)
+    def queue_position(self, job_id: str, aging: float | None = None) -> int | None:
+        return position(self.database, job_id, self._now, aging)
 
     def reroute(self, sealed: Sequence[Sealed]) -> None:
         rerouting.reroute(self.database, self._server_clock.jobs(sealed))

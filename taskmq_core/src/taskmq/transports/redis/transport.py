@@ -435,8 +435,8 @@ class RedisTransport(HasLoopIO):
     def _reschedule(self, job_id: str, eta: float) -> bool:
         return reschedule(self._server, job_id, eta, self._now())
 
-    def queue_position(self, job_id: str) -> int | None:
-        return position(self._server, job_id, self._now())
+    def queue_position(self, job_id: str, aging: float | None = None) -> int | None:
+        return position(self._server, job_id, self._now(), aging)
 
     def reroute(self, sealed: Sequence[Sealed]) -> None:
         self._reroute(self.server_clock.jobs(sealed))

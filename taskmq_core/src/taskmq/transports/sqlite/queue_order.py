@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from sqlite3 import Connection
 
 from taskmq.model.rescheduling import stays_due, why_not_movable, with_eta
+from taskmq.records import JobRecord
 from taskmq.states import JobState
 from taskmq.support.validation import PRIORITY_MAX, PRIORITY_MIN
 from taskmq.transport import MAX_POSITION
@@ -45,12 +47,17 @@ def position(connection: Connection, job_id: str, now: float, aging: float | Non
     if not rows or aging is None:
         return int(rows[0][0]) if rows else None
     (job,) = get(connection, [job_id])
-    if job is None:
-        return None
-    lines, index = {}, MAX_POSITION
+    return None if job is None else _aged_position(connection, job, now, aging)
+
+
+def _aged_position(connection: Connection, job: JobRecord, now: float, aging: float) -> int:
+    values = {"queue": job.queue, "now": now, "most": MAX_POSITION}
+    rows = connection.execute(SQL["due_jobs"], values).fetchall()
     for priority in range(PRIORITY_MIN, PRIORITY_MAX + 1):
-        line = {**values, "queue": job.queue, "priority": priority}
-        jobs = connection.execute(SQL["line"], line).fetchall()
-        lines[priority] = [since for _, since in jobs]
-        index = next((n for n, (is_own, _) in enumerate(jobs) if is_own), index)
+        rows += connection.execute(SQL["ready_line"], {**values, "priority": priority})
+    lines, index = defaultdict[int, list[float]](list), MAX_POSITION
+    for priority, _, _, job_id, since in sorted(rows):
+        if job_id == job.id:
+            index = len(lines[priority])
+        lines[priority].append(since)
     return aged_position(lines, job.priority, index, now, aging)

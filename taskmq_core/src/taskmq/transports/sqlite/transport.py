@@ -290,8 +290,8 @@ class SqliteTransport(HasLoopIO):
             lambda db: reschedule(db, job_id, eta, self._clock.now())
         )
 
-    def queue_position(self, job_id: str) -> int | None:
-        return self._database.read(position, job_id, self._clock.now())
+    def queue_position(self, job_id: str, aging: float | None = None) -> int | None:
+        return self._database.read(position, job_id, self._clock.now(), aging)
 
     def reroute(self, sealed: Sequence[Sealed]) -> None:
         self._database.write(maintenance.reroute, sealed)

@@ -247,19 +247,15 @@ SELECT (
 FROM jobs AS own
 WHERE own.id = :id AND (own.phase = {READY} OR own.phase = {DELAYED} AND own.due_at <= :now);
 
--- name: line
--- The first ready jobs of a queue and priority, due ones included: whether each is the given job, and the
--- time from which it ages.
-SELECT id = :id,
+-- name: ready_line
+-- The first ready jobs of a queue and priority: their places, ids, and the times from which they age.
+SELECT priority, rank, seq, id,
     CASE WHEN instr(gate, 'next rate:') = 1 THEN coalesce(started_at, enqueued_at) ELSE visible_at END
-FROM jobs WHERE seq IN (
-    SELECT * FROM (
-        SELECT seq FROM jobs WHERE phase = {READY} AND queue = :queue AND priority = :priority
-        ORDER BY rank, seq LIMIT :most)
-    UNION ALL
-    SELECT seq FROM (
-        SELECT seq, priority FROM jobs WHERE phase = {DELAYED} AND queue = :queue AND due_at <= :now
-        ORDER BY due_at LIMIT :most
-    ) WHERE priority = :priority
-)
-ORDER BY rank, seq;
+FROM jobs WHERE phase = {READY} AND queue = :queue AND priority = :priority
+ORDER BY rank, seq LIMIT :most;
+
+-- name: due_jobs
+-- The same for the due jobs of a queue that still have the phase of delayed ones.
+SELECT priority, rank, seq, id, visible_at FROM jobs
+WHERE phase = {DELAYED} AND queue = :queue AND due_at <= :now
+ORDER BY due_at LIMIT :most;
