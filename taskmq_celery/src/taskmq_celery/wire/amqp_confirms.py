@@ -17,6 +17,7 @@ from enum import Enum, auto
 from threading import get_ident
 from typing import Any, NamedTuple
 
+from amqp import spec
 from amqp.exceptions import MessageNacked
 from kombu.exceptions import OperationalError
 
@@ -34,6 +35,7 @@ TIMEOUT = 15.0
 MAX_UNCONFIRMED, MAX_UNCONFIRMED_BYTES = 2000, 8 << 20
 """A batch keeps its messages until they are confirmed, and waits early at either limit."""
 SHUTDOWN_CHECK_INTERVAL = 0.5
+PLAIN_OPTIONS = frozenset({"mandatory"})
 BLOCKED = (
     "RabbitMQ blocks publishers during a memory or disk alarm. This call waits until the alarm "
     "ends, so that its message is not lost. Give RabbitMQ more memory or disk."
@@ -110,7 +112,12 @@ class _ConfirmedChannel(RemembersRoutes):
         options = {key: value for key, value in publish.options.items() if key != "confirm_timeout"}
         if publish.declarations:
             options["mandatory"] = True
-        super().basic_publish(publish.message, *publish.route, *publish.args, **options)
+        if self.confirms.pending and not publish.args and options.keys() <= PLAIN_OPTIONS:
+            # Within a batch: py-amqp would poll for replies before each message.
+            values = 0, *publish.route, bool(options.get("mandatory")), False
+            self.send_method(spec.Basic.Publish, "Bssbb", values, publish.message)
+        else:
+            super().basic_publish(publish.message, *publish.route, *publish.args, **options)
         return self.confirms.add(publish)
 
     def _on_return(self, error: Exception, exchange: str, routing_key: str, message: Any) -> None:

@@ -15,6 +15,7 @@ from amqp.basic_message import Message
 from celery import signals
 from taskmq.support.group_commit import MAX_IN_FLIGHT, MAX_REQUEST_BYTES, GroupCommit, own_copy
 from taskmq_celery.wire.amqp_confirms import TIMEOUT, Batch, ConfirmTimeout
+from taskmq_celery.wire.amqp_messages import MessageTemplate
 from taskmq_celery.wire.kombu_sockets import is_py_amqp
 from taskmq_celery.wire.send_time import stamp
 
@@ -46,7 +47,9 @@ def keep_amqp_template(
     amqp, queue, ignored = app.amqp, built.routing["queue"], bool(options.get("ignore_result"))
     own_headers = call_headers(amqp, (), {}, options)
     shared = {key: value for key, value in built.message.headers.items() if key not in own_headers}
-    delivery_mode, priority = delivery_mode_of(app, queue), built.routing.get("priority") or 0
+    template = MessageTemplate(
+        shared, delivery_mode_of(app, queue), built.routing.get("priority") or 0
+    )
     if (groups := app._amqp_groups) is None:
         groups = app._amqp_groups = GroupCommit(MAX_IN_FLIGHT, 2 * TIMEOUT)
 
@@ -55,21 +58,13 @@ def keep_amqp_template(
         if is_observed or app._confirms_publishes or not app.conf.task_publish_retry:
             return None
         task_id, headers = options["task_id"], call_headers(amqp, args, kwargs, options)
+        reply_to = options["reply_to"] or app.thread_oid
         try:
-            body = encode_body(args, kwargs)
+            message = template.message(
+                encode_body(args, kwargs), headers, task_id, reply_to, stamp()
+            )
         except Exception:  # kombu's path raises the error that callers expect
             return None
-        message = Message(
-            body,
-            content_type="application/json",
-            content_encoding="utf-8",
-            application_headers={**shared, **headers},
-            delivery_mode=delivery_mode,
-            priority=priority,
-            correlation_id=task_id,
-            reply_to=options["reply_to"] or app.thread_oid,
-            app_id=stamp(),
-        )
         if not ignored and wants_task_calls(backend := app.backend):
             with app.producer_or_acquire() as producer, as_operational_error(producer.connection):
                 backend.on_task_call(producer, task_id)
