@@ -9,7 +9,7 @@ import stat
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +20,7 @@ from tests.waiting import PATIENCE, wait_for, wait_for_success
 
 from taskmq import App, Config, QueueConfig
 from taskmq.cli.main import main
-from taskmq.envelope import Dependency
+from taskmq.envelope import Dependency, Sealed
 from taskmq.errors import StoreCorrupt, StoreFull, TransportUnavailable
 from taskmq.records import JobFilter
 from taskmq.spool import Spool, SpoolFile
@@ -343,3 +343,55 @@ def test_a_file_that_is_not_a_spool_is_refused(place: Place) -> None:
     with pytest.raises(StoreCorrupt, match=r"spool\.db"):
         echo(app, 1)
     assert "diary" in place.path.read_text()
+
+
+class CountingFile(SpoolFile):
+    """Counts the instructions that SQLite runs."""
+
+    instructions = 0
+
+    def _connect(self) -> sqlite3.Connection:
+        connection = super()._connect()
+        connection.set_progress_handler(self._count, 1)
+        return connection
+
+    def _count(self) -> None:
+        self.instructions += 1
+
+
+def sealed_jobs(count: int) -> list[Sealed]:
+    app = App(Config(transport="memory://"))
+    task = app.task(name="echo")(lambda value: value)
+    return app.seal_many([task.call(number) for number in range(count)], time.time())
+
+
+def test_no_operation_on_a_batch_reads_the_backlog(tmp_path: Path) -> None:
+    def instructions(backlog: int) -> int:
+        file = CountingFile(str(tmp_path / f"{backlog}.db"))
+        first, *middle, last, newest = sealed_jobs(backlog)
+        for batch in ([first], middle, [last]):
+            file.put(batch)
+        numbers = [batch.number for batch in file.batches(0, backlog)]
+        file.instructions = 0
+        file.put([newest])
+        (oldest,) = file.batches(0, 1)
+        (blocked,) = file.batches(numbers[2], 1)
+        assert (oldest.jobs[0].data, blocked.jobs[0].data) == (first.data, newest.data)
+        file.remove([oldest])
+        file.refuse(blocked, "too large")
+        return file.instructions
+
+    assert instructions(1000) == instructions(10)
+
+
+def test_a_forwarded_job_that_is_still_in_the_file_can_be_spooled_again(tmp_path: Path) -> None:
+    file, jobs = SpoolFile(str(tmp_path / "spool.db")), sealed_jobs(3)
+    for job in jobs:
+        file.put([job])
+    ids = [job.envelope.id for job in jobs]
+    with closing(sqlite3.connect(file.path)) as connection, connection:  # as on a full disk
+        connection.execute("UPDATE jobs SET spooled_at = -1 WHERE id <> ?", [ids[1]])
+    file.put(jobs[2:])
+    assert [batch.jobs[0].envelope.id for batch in file.batches(0, 10)] == ids[1:]
+    with closing(sqlite3.connect(file.path)) as connection:
+        assert connection.execute("SELECT count(*) FROM jobs").fetchone() == (2,)

@@ -46,7 +46,13 @@ CREATE TABLE jobs (
 """
 WAITS = "refused IS NULL AND spooled_at >= 0"
 """A negative time marks a forwarded job that could not be deleted; see `SpoolFile.remove`."""
-DELETE_MARKED = "DELETE FROM jobs WHERE spooled_at < 0"
+DELETE_MARKED = (
+    "DELETE FROM jobs WHERE spooled_at < 0 AND place < "  # noqa: S608  # a constant
+    f"coalesce((SELECT place FROM jobs WHERE {WAITS} ORDER BY place LIMIT 1), 1 << 62)"
+)
+"""Only up to the first waiting job, so that it does not read the backlog."""
+OF_BATCH = "id = ? AND batch = ? AND refused IS NULL"
+"""Selects one of `_rows_of`. Only ``id`` and ``place`` have an index."""
 
 
 @dataclass(frozen=True)
@@ -87,7 +93,10 @@ class SpoolFile:
         now = time.time()
         with self._open(write=True) as connection:
             connection.execute(DELETE_MARKED)
-            (last,) = connection.execute("SELECT coalesce(max(batch), 0) FROM jobs").fetchone()
+            ids = [(each.envelope.id,) for each in jobs]
+            connection.executemany("DELETE FROM jobs WHERE id = ? AND spooled_at < 0", ids)
+            # No batch's number is above the places of its jobs, which `batches` relies on.
+            (last,) = connection.execute("SELECT coalesce(max(place), 0) FROM jobs").fetchone()
             connection.executemany(
                 "INSERT OR IGNORE INTO jobs (batch, id, envelope, capacity, spooled_at) "
                 "VALUES (?, ?, ?, ?, ?)",
@@ -98,16 +107,16 @@ class SpoolFile:
         """The next whole batches after number ``after``, about ``jobs`` jobs in all."""
         if not self.exists:
             return []
-        with self._open() as connection:
-            rows = connection.execute(
-                f"SELECT batch, envelope, capacity FROM jobs WHERE {WAITS} AND batch > ?1 "  # noqa: S608  # a constant
-                "AND batch <= (SELECT max(batch) FROM (SELECT batch FROM jobs "
-                f"WHERE {WAITS} AND batch > ?1 ORDER BY place LIMIT ?2)) ORDER BY place",
-                (after, jobs),
-            ).fetchall()
+        query = (
+            f"SELECT batch, envelope, capacity FROM jobs WHERE {WAITS} "  # noqa: S608  # a constant
+            "AND place > ?1 AND batch > ?1 ORDER BY place"
+        )
         found: dict[int, list[Sealed]] = {}
-        for number, envelope, capacity in rows:
-            found.setdefault(number, []).append(_sealed(envelope, capacity))
+        with self._open() as connection, closing(connection.execute(query, (after,))) as rows:
+            for count, (number, envelope, capacity) in enumerate(rows):
+                if count >= jobs and number not in found:
+                    break
+                found.setdefault(number, []).append(_sealed(envelope, capacity))
         return [Batch(number, tuple(jobs)) for number, jobs in found.items()]
 
     def remove(self, batches: Iterable[Batch]) -> None:
@@ -117,26 +126,24 @@ class SpoolFile:
         later write deletes them. The mark overwrites a value with one of the same size, so it needs
         no room, and a crash cannot damage the file although there is no journal.
         """
-        numbers = [(each.number,) for each in batches]
+        rows = _rows_of(batches)
         try:
             with self._open(write=True) as connection:
+                connection.executemany(f"DELETE FROM jobs WHERE {OF_BATCH}", rows)  # noqa: S608  # a constant
                 connection.execute(DELETE_MARKED)
-                connection.executemany(
-                    "DELETE FROM jobs WHERE batch = ? AND refused IS NULL", numbers
-                )
         except (StoreFull, TransportUnavailable):  # SQLite reports a quota as an I/O error
             with self._open(write=True, journal="MEMORY") as connection:
                 connection.executemany(
-                    "UPDATE jobs SET spooled_at = -abs(spooled_at) "
-                    "WHERE batch = ? AND refused IS NULL",
-                    numbers,
+                    f"UPDATE jobs SET spooled_at = -abs(spooled_at) WHERE {OF_BATCH}",  # noqa: S608  # a constant
+                    rows,
                 )
 
     def refuse(self, batch: Batch, reason: str) -> None:
         """Mark a batch as rejected by the store. It is kept for an operator to resolve."""
         with self._open(write=True) as connection:
-            connection.execute(
-                "UPDATE jobs SET refused = ? WHERE batch = ?", (reason, batch.number)
+            connection.executemany(
+                f"UPDATE jobs SET refused = ? WHERE {OF_BATCH}",  # noqa: S608  # a constant
+                [(reason, *row) for row in _rows_of([batch])],
             )
 
     def reconsider(self) -> int:
@@ -256,6 +263,10 @@ class SpoolFile:
                 f"spool {self.path}: {text}; move the file aside to start a new spool"
             )
         return TransportUnavailable(f"spool {self.path}: {text}")
+
+
+def _rows_of(batches: Iterable[Batch]) -> list[tuple[str, int]]:
+    return [(job.envelope.id, batch.number) for batch in batches for job in batch.jobs]
 
 
 def _packed(job: Sealed) -> bytes | None:
