@@ -63,6 +63,8 @@ def run(cell: Cell, size: int, url: str, begin: Callable[[], None]) -> None:
     else:
         app = Celery("features", broker=url, backend=url if cell.store == "redis" else "rpc://")
     app.conf.update(task_acks_late=True, worker_hijack_root_logger=False)
+    # With a limit, Celery's solo worker waits for its next timer before it sends acknowledgements.
+    app.conf.worker_prefetch_multiplier = 0
     scenario(app, size, begin, **FEATURES[cell.feature])
 
 

@@ -5,6 +5,7 @@
 An item is a job, a step, a signal or a stream entry. The table has the larger size, worst first:
 
 CPU       microseconds per item, of the client, its worker and the server
+time      microseconds per item by the clock, which shows waits, but depends on the machine's load
 requests  round trips per item; for SQLite, calls to the store
 growth    the larger size's CPU or bytes over the smaller size's, whichever grew more; 10 is linear
 beside    CPU as a multiple of the control's: plain jobs on the same store, submitted in one batch
@@ -33,8 +34,8 @@ from .cells import APIS, DJANGO_FEATURES, STORES, Cell
 ON_RABBITMQ = ("plain", "single", "delays", "retries", "priorities", "concurrency", "results")
 """The other native features do not involve the broker."""
 HEADING = (
-    "| feature | interface | store | CPU, µs | requests | KB | growth | beside | control |\n"
-    "|---|---|---|--:|--:|--:|--:|--:|---|"
+    "| feature | interface | store | CPU, µs | time, µs | requests | KB | growth | beside | control |\n"
+    "|---|---|---|--:|--:|--:|--:|--:|--:|---|"
 )
 
 
@@ -67,8 +68,8 @@ class Row:
         name, cost = f"| {self.cell.feature} | {self.cell.api} | {self.cell.store} |", self.large
         if self.error:
             return f"{name} {self.error} |"
-        each = f"{cost.cpu / self.items * 1e6:.0f} | {cost.requests / self.items:.2f}"
-        each += f" | {cost.bytes / self.items / 1000:.1f}"
+        each = f"{cost.cpu / self.items * 1e6:.0f} | {cost.seconds / self.items * 1e6:.0f}"
+        each += f" | {cost.requests / self.items:.2f} | {cost.bytes / self.items / 1000:.1f}"
         beside = self.control.error or f"{self.beside:.1f}"
         return f"{name} {each} | {self.growth:.1f} | {beside} | {self.control_name} |"
 

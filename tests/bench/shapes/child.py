@@ -26,22 +26,23 @@ def measure(program: Program, cell: Cell, size: int, url: str) -> dict[str, obje
         from .local_traffic import LocalTraffic  # real Celery's process needs no taskmq
 
         traffic = LocalTraffic(url.rpartition("?state=")[2])
-    cpu = memory = 0
+    cpu = memory = began = 0
 
     def begin() -> None:
         """Start measuring, here and in the parent: the app and its worker are ready."""
-        nonlocal cpu, memory
+        nonlocal cpu, memory, began
         os.write(1, BEGIN.encode())
         os.read(0, 1)
         if traffic:
             traffic.requests = traffic.bytes = 0
-        cpu, memory = time.process_time(), _peak_memory()
+        cpu, memory, began = time.process_time(), _peak_memory(), time.monotonic()
 
     try:
         program(cell, size, url, begin)
     except Exception as error:
         return {"error": f"{type(error).__name__}: {error}"[:120]}
     cost = {"cpu": time.process_time() - cpu, "memory": _peak_memory() - memory}
+    cost["seconds"] = time.monotonic() - began
     return cost | ({"requests": traffic.requests, "bytes": traffic.bytes} if traffic else {})
 
 

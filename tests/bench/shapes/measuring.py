@@ -33,6 +33,7 @@ class Cost:
     bytes: int = 0
     memory: int = 0
     error: str = ""
+    seconds: float = 0.0
 
 
 class Store:
