@@ -29,6 +29,19 @@ def set_isolation(url, level):
     execute(url, f"ALTER DATABASE \"{name}\" SET default_transaction_isolation = '{level}'")
 
 
+@pytest.mark.parametrize("chosen", [None, "pglz"])
+def test_large_jobs_are_compressed_with_lz4_unless_the_server_has_a_setting(postgres_url, chosen):
+    if not execute(postgres_url, "SELECT 1 FROM pg_settings WHERE 'lz4' = ANY (enumvals)"):
+        pytest.skip("this server has no lz4")
+    if chosen:
+        name = postgres_url.rpartition("/")[2]
+        execute(postgres_url, f'ALTER DATABASE "{name}" SET default_toast_compression = {chosen}')
+    with App(Config(transport=postgres_url)) as app:
+        app.task(name="measure")(len).delay("order " * 5000)
+    used = execute(postgres_url, "SELECT pg_column_compression(envelope) FROM taskmq.jobs")
+    assert used == [(chosen or "lz4",)]
+
+
 @pytest.mark.parametrize("options", ["", "?pooler=transaction"])
 @pytest.mark.parametrize("level", ["repeatable read", "serializable"])
 def test_limits_hold_at_any_default_isolation(postgres_url, level, options):

@@ -70,6 +70,12 @@ IN_TRANSACTION = (TransactionStatus.INTRANS, TransactionStatus.INERROR)
 CREATE_SCHEMA_TIMEOUT = 60.0
 """The timeout for creating a missing schema, regardless of the caller's deadline."""
 
+USE_LZ4 = (
+    "SELECT set_config(name, 'lz4', false) FROM pg_settings "
+    "WHERE name = 'default_toast_compression' AND source = 'default' AND 'lz4' = ANY (enumvals)"
+)
+"""The server's default, pglz, takes two thirds of its time for a job of 20 KB."""
+
 
 def _configure_session(connection: Connection, options: Options) -> None:
     """Our functions take a lock and then read, so each statement must see the latest commits.
@@ -81,7 +87,8 @@ def _configure_session(connection: Connection, options: Options) -> None:
         connection.execute(
             "SET default_transaction_isolation = 'read committed';"
             " SET enable_seqscan = off; SET jit = off;"
-            f" SET lock_timeout = {round(1000 * LOCK_TIMEOUT_SHARE * options.timeout)}"
+            f" SET lock_timeout = {round(1000 * LOCK_TIMEOUT_SHARE * options.timeout)};"
+            f" {USE_LZ4}"
         )
         return
     # Behind a pooler a setting would stay in a session that others get.
