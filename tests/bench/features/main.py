@@ -34,7 +34,8 @@ from .cells import APIS, DJANGO_FEATURES, STORES, Cell
 ON_RABBITMQ = ("plain", "single", "delays", "retries", "priorities", "concurrency", "results")
 """The other native features do not involve the broker."""
 HEADING = (
-    "| feature | interface | store | CPU, µs | time, µs | requests | KB | growth | beside | control |\n"
+    "| feature | interface | store | CPU, µs | time, µs | requests | KB "
+    "| growth | beside | control |\n"
     "|---|---|---|--:|--:|--:|--:|--:|--:|---|"
 )
 

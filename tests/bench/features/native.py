@@ -159,6 +159,11 @@ def payloads(run):
     jobs(run, settings=settings, text_bytes=20_000, body=lambda _, order: order)
 
 
+def unused_payload_store(run):
+    settings = {"payload_store": run.folder.as_uri(), "offload_above": 4096}
+    jobs(run, settings=settings, body=succeed)
+
+
 def batches(run):
     app = run.app()
     handle = app.task(batch(100)(lambda items: run.done.extend(items)), name="handle")
@@ -318,6 +323,7 @@ FEATURES: dict[str, tuple[tuple[str, ...], Callable[[Run], None]]] = {
     "plain": (BOTH, jobs),
     "large": (SYNC, partial(jobs, text_bytes=20_000, body=lambda _, order: order)),
     "payloads": (BOTH, payloads),
+    "payloads-unused": (BOTH, unused_payload_store),
     "encryption": (
         SYNC,
         partial(jobs, settings={"encryption_keys": [Fernet.generate_key().decode()]}),

@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -66,6 +67,14 @@ def test_large_arguments_and_results_round_trip(app: App, folder: Path, pool: st
     assert kept is not None
     assert kept.result is not None
     assert len(kept.result.data) < 300
+
+
+def test_a_small_result_needs_no_thread_in_the_asyncio_pool(app: App) -> None:
+    small, large = app.tasks["adouble"].delay("ab"), app.tasks["adouble"].delay(BIG)
+    with patch.object(app.offload, "send_result", wraps=app.offload.send_result) as blocking:
+        assert work(app, pool="asyncio").succeeded == 2
+    assert [call.args[0] for call in blocking.call_args_list] == [large.id]
+    assert small.get(0) == "abab"
 
 
 @pytest.mark.parametrize("method", ["fork", "spawn"])

@@ -252,7 +252,8 @@ class Executor:
         settlement = self._outcomes.on_result(
             result, attempt.delivery, envelope, attempt.task, context
         )
-        if self._offload is not None:
+        offload = self._offload
+        if offload and isinstance(settlement, Ack) and offload.is_large(settlement.result):
             settlement = await caller.block(self._offload_result, settlement, envelope)
         if job.run is not None:
             job.run.result = result

@@ -156,13 +156,16 @@ class Offload:
 
     # -- results -------------------------------------------------------------------------------
 
+    def is_large(self, result: Payload | None) -> bool:
+        return self.above is not None and result is not None and len(result.data) > self.above
+
     def send_result(self, job_id: str, payload: Payload, workflow: str | None = None) -> Payload:
         """A reference to a result, if that is large.
 
         If the payload store fails, the result stays in the job store: the task has run,
         and running it again would not help.
         """
-        if self.above is None or len(payload.data) <= self.above:
+        if not self.is_large(payload):
             return payload
         data = self._encrypted(payload.data)
         digest = hashlib.sha256(data).hexdigest()
