@@ -1,6 +1,6 @@
 """What each feature costs through each interface, with a usual number of items and ten times that.
 
-    python -m tests.bench features [NAME...] [--size 100] [--store redis] [--api celery]
+    python -m tests.bench features [NAME...] [--size 50] [--store redis] [--api celery]
 
 An item is a job, a step, a signal or a stream entry. The table has the larger size, worst first:
 
@@ -108,7 +108,7 @@ def main(arguments: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.bench features", description=__doc__)
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
     parser.add_argument("names", nargs="*", default=["*"], help="features, or globs; default: all")
-    parser.add_argument("--size", type=int, default=100, help="the smaller size (default: 100)")
+    parser.add_argument("--size", type=int, default=50, help="the smaller size (default: 50)")
     parser.add_argument("--seconds", type=int, default=30, help="each run's limit (default: 30)")
     parser.add_argument("--store", action="append", choices=STORES, help="default: all")
     parser.add_argument("--api", action="append", choices=APIS, help="default: all")

@@ -190,13 +190,20 @@ def signals(run, *, is_paced):
     """One job receives them all: early, or each while it waits."""
     app, received = run.app(), threading.Semaphore(0)
 
+    def note(number):
+        if number == len(run.done):
+            run.done.append(number)
+            received.release()
+
     def receive():
-        ctx = current_task()
         for number in range(run.size):
-            ctx.wait_for("order")
-            if number == len(run.done):
-                run.done.append(number)
-                received.release()
+            current_task().wait_for("order")
+            note(number)
+
+    async def areceive():
+        for number in range(run.size):
+            await current_task().await_for("order")
+            note(number)
 
     def send():
         for order in run.orders:
@@ -204,7 +211,7 @@ def signals(run, *, is_paced):
             if is_paced:
                 received.acquire()
 
-    job = app.task(receive, name="receive").delay()
+    job = app.task(areceive if run.is_async else receive, name="receive").delay()
     run.begin()
     threading.Thread(target=send).start() if is_paced else send()
     run.drain(app)
@@ -350,8 +357,8 @@ FEATURES: dict[str, tuple[tuple[str, ...], Callable[[Run], None]]] = {
     "many-steps": (SYNC, partial(long_job, body=steps)),
     "iterate": (SYNC, partial(long_job, body=iterate)),
     "children": (SYNC, children),
-    "early-signals": (SYNC, partial(signals, is_paced=False)),
-    "paced-signals": (SYNC, partial(signals, is_paced=True)),
+    "early-signals": (BOTH, partial(signals, is_paced=False)),
+    "paced-signals": (BOTH, partial(signals, is_paced=True)),
     "stream": (BOTH, stream),
     "stream-dedup": (SYNC, partial(stream, task={"dedup": "{order[id]}"})),
     "stream-retries": (SYNC, partial(stream, task={"retry": RETRY}, body=fail_once)),

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from taskmq import current_task
+from taskmq.steps import aio
 
 CUSTOMERS = range(4)
 
@@ -182,3 +183,35 @@ def test_the_loser_of_a_race_leaves_its_signal_to_the_next_wait(app, async_worke
     job.signal("b", 2)
     async_worker.run_until_idle()
     assert job.get(0) == [[1], [2]]
+
+
+def test_one_coroutine_replays_without_threads_and_shares_the_loop(app, async_worker, monkeypatch):
+    hops, turns, blocking = [], [], aio.blocking
+    monkeypatch.setattr(aio, "blocking", lambda call: hops.append(call) or blocking(call))
+
+    async def count_turns():
+        while True:
+            turns.append(await asyncio.sleep(0))
+
+    async def receive(count):
+        ctx, total = current_task(), 0
+        for _ in range(count):
+            total += await ctx.astep("double", lambda n: 2 * n, await ctx.await_for("number"))
+            if total == 2:  # the first operations have read the records
+                hops.clear()
+                counter = asyncio.create_task(count_turns())
+        counter.cancel()
+        replay = len(hops), len(turns)
+        await ctx.await_for("end")
+        return total, *replay
+
+    job = app.task(receive).delay(50)
+    for _ in range(50):
+        job.signal("number", 1)
+    async_worker.run_until_idle()
+    turns.clear()
+    job.signal("end")
+    async_worker.run_until_idle()
+    total, replay_hops, replay_turns = job.get(0)
+    assert (total, replay_hops) == (100, 0)
+    assert replay_turns >= 49

@@ -6,6 +6,7 @@ import asyncio
 import inspect
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
 from typing import Any, NoReturn, TypeVar
 from weakref import WeakKeyDictionary
 
@@ -71,6 +72,14 @@ class Callers:
             self.in_flight -= 1
             self.finished += 1
 
+    async def is_alone(self, journal: Journal) -> bool:
+        """Whether the caller may replay on the loop, which saves two thread hops for each recorded
+        operation. Concurrent tasks keep the hops, so that they interleave as in their first run."""
+        if self._count > 1 or not journal.has_records:
+            return False
+        await asyncio.sleep(0)  # lets a new task begin, and a long replay share the loop
+        return self._count == 1 and not has_transaction_thread()
+
     async def let_others_run(self) -> None:
         for _ in range(LOOP_TURNS if self._count > 1 else 0):
             await asyncio.sleep(0)
@@ -124,11 +133,16 @@ async def run_step(
     call = StepCall(journal, name, function, args, kwargs, id(_current_task()), callers.first_key)
     is_first = callers.note(call.key)
     with callers.operation():
-        must_run = await blocking(call.start)
+        is_alone = await callers.is_alone(journal)
+        if not is_alone:
+            must_run = await blocking(call.start)
+        elif must_run := not call.find():
+            await blocking(call.begin)
         if is_first:
             callers.open_branch(journal, call.key)
         if not must_run:
-            return await blocking(call.recorded_value)
+            is_ready = is_alone and journal.replays_from_memory(call.key)
+            return call.recorded_value() if is_ready else await blocking(call.recorded_value)
         if call.atomic is None:
             value = await _run(call, function, args, kwargs, journal)
         elif call.atomic.to_async is None:
@@ -178,11 +192,13 @@ async def wait(journal: Journal, operation: Wait) -> object:
     is_first, caller = callers.note(operation.key), id(_current_task())
     with callers.operation():
         async with callers.turn:
-            has_ended = await blocking(lambda: operation.find(caller))
+            is_alone, find = await callers.is_alone(journal), partial(operation.find, caller)
+            has_ended = find() if is_alone else await blocking(find)
             if is_first:
                 callers.open_branch(journal, operation.key)
             if has_ended:
-                answer = await blocking(operation.attempt)
+                is_ready = is_alone and journal.replays_from_memory(operation.key)
+                answer = operation.attempt() if is_ready else await blocking(operation.attempt)
         if not has_ended:
             async with callers.turn:
                 await callers.let_others_run()

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from msgspec.structs import replace
 
-from taskmq.codec import Payload
+from taskmq.codec import JSON, TAGGED, Payload
 from taskmq.errors import (
     ControlSignal,
     DecryptionError,
@@ -150,6 +150,18 @@ class Journal:
                     self._records = known
         return self._records
 
+    @property
+    def has_records(self) -> bool:
+        """Whether `records` and `find` no longer block."""
+        return self._records is not None
+
+    def replays_from_memory(self, key: str) -> bool:
+        """Whether the result of this finished operation can be returned without blocking."""
+        step = self.records.steps[key]
+        if step.kind == "run" or step.has_handles or step.changed_states:
+            return False
+        return _is_inline(self.records.signals[step.signal].value if step.signal else step.value)
+
     def refresh(self) -> None:
         """Read the signals and outcomes that have arrived since the run began."""
         with self._lock:
@@ -251,6 +263,8 @@ class Journal:
 
     def decode(self, payload: Payload | None, hint: object = None) -> Any:
         """A stored value. Raises `DecodeError`."""
+        if _is_inline(payload):  # each resumption decodes every step's value
+            return decode_value(self.app, payload, hint)
         return self.through_outage(lambda: decode_value(self.app, payload, hint))
 
     def put(self, key: str, step: Step) -> None:
@@ -533,3 +547,8 @@ class Journal:
         except TaskmqError as error:
             logger.warning("job %s resumes early: %s", self.context.id, error)
             suspension.delay = min(suspension.delay, OUTAGE_DELAY)
+
+
+def _is_inline(payload: Payload | None) -> bool:
+    """Whether decoding needs neither the payload store nor one of the application's codecs."""
+    return payload is None or payload.codec in (JSON, TAGGED)

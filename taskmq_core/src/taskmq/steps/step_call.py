@@ -81,13 +81,19 @@ class StepCall:
 
     def start(self) -> bool:
         """Whether the function has to run."""
-        journal = self._journal
-        self.key = journal.find(self.key, self._invocation)
-        if self.key in journal.records.steps:
-            return False
-        self._step = journal.begin("step", self._name, self._invocation)
+        if must_run := not self.find():
+            self.begin()
+        return must_run
+
+    def find(self) -> bool:
+        """The first half of `start`: whether the step is recorded."""
+        self.key = self._journal.find(self.key, self._invocation)
+        return self.key in self._journal.records.steps
+
+    def begin(self) -> None:
+        """The second half, for a step that is not."""
+        self._step = self._journal.begin("step", self._name, self._invocation)
         self._state_changes = {key: each.watch() for key, each in self._states.items()}
-        return True
 
     def recorded_value(self) -> Any:
         """The value of an earlier run. What that has changed in a loop's state is restored."""
