@@ -42,6 +42,7 @@ from taskmq.retry import DEFAULT_RETRY, Retry, policy_of_job
 from taskmq.states import JobState
 from taskmq.support.active_job import without_retries
 from taskmq.support.celery_words import advice_for_retry_call
+from taskmq.support.first_warnings import FirstWarnings
 from taskmq.transport import (
     Ack,
     DeadLetter,
@@ -97,6 +98,7 @@ class OutcomeResolver:
         self._app = app
         self._clock = app.clock
         self._codecs = app.codecs
+        self._warnings = FirstWarnings()
         is_offloaded = app.offload is not None and app.config.offload_above is not None
         self._max_result_bytes = math.inf if is_offloaded else app.config.max_result_bytes
 
@@ -126,7 +128,8 @@ class OutcomeResolver:
             elif envelope.store_result:
                 payload = context.reported_result or self._payload(envelope, task, result)
         except PayloadUnavailable as error:  # the added jobs can be stored later
-            logger.warning("job %s is deferred: %s", delivery.job_id, error)
+            level = self._warnings.level(envelope.task, "payload_store", self._clock.now())
+            logger.log(level, "job %s is deferred: %s", delivery.job_id, error)
             return Defer(delivery, OUTAGE_DELAY, behind=True)
         except EncodeError as error:  # running again would not help
             call_hook(task, "on_failure", context, error)

@@ -71,6 +71,10 @@ class OutboxTable(ABC):
     def relay_lock(self) -> AbstractContextManager[bool]:
         """Try to become the only relay; yield whether that succeeded."""
 
+    def lacks_wakeups(self) -> bool:
+        """Whether `listen` misses every commit, so that the relay has to poll often."""
+        return False
+
     def renew_relay_lock(self) -> bool:
         """Keep the lock during a long pass; false if another relay has taken it."""
         return True

@@ -24,6 +24,8 @@ logger = logging.getLogger("taskmq.outbox")
 
 POLL_INTERVAL = 1.0
 """Seconds between two checks without a wake-up, which cover another relay's death."""
+BLIND_POLL_INTERVAL = 0.1
+"""The same for a table whose commits wake nobody."""
 FIRST_POLL_INTERVAL = 0.02
 """The same after jobs were relayed, doubled each time: of concurrent commits, few notify."""
 RETRY_INTERVAL = 0.5
@@ -124,7 +126,8 @@ class Relay:
             self._stopping.wait(max(FULL_QUEUE_PAUSE, FULL_QUEUE_FACTOR * worked))
         elif not done.waiting and not self._stopping.is_set():
             interval = FIRST_POLL_INTERVAL if done.stored else 2 * self._poll_interval
-            self._poll_interval = min(interval, POLL_INTERVAL)
+            longest = BLIND_POLL_INTERVAL if table.lacks_wakeups() else POLL_INTERVAL
+            self._poll_interval = min(interval, longest)
             self._listener.wait(self._poll_interval)
 
     def _should_yield(self) -> bool:

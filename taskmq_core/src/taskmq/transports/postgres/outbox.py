@@ -54,6 +54,7 @@ END IF;
 END $$
 """
 WITH_IDS = "SELECT id FROM taskmq.outbox WHERE channel = %s::text AND id = ANY (%s::text[])"
+TWO_PHASE = "current_setting('max_prepared_transactions') <> '0'"
 INSERT = f"""
 WITH batch AS MATERIALIZED (SELECT nextval('taskmq.outbox_place_seq') AS number),
 added AS (
@@ -63,8 +64,7 @@ added AS (
         WITH ORDINALITY AS job (id, workflow, envelope, extras, position)
     ORDER BY job.position
 )
-SELECT number, CASE WHEN current_setting('max_prepared_transactions') = '0'
-AND pg_try_advisory_xact_lock(
+SELECT number, CASE WHEN NOT ({TWO_PHASE}) AND pg_try_advisory_xact_lock(
     hashtext('taskmq'), {CONSTANTS["FIRST_OUTBOX_LOCK"]}
         + mod((20 * date_part('epoch', clock_timestamp()))::int8, 1024)::int
 ) THEN pg_notify('taskmq' || '.kinds', '["outbox"]')::text END FROM batch
@@ -82,6 +82,7 @@ class PostgresOutbox(OutboxTable):
         self._relay_id = new_id()
         self._renew_at = 0.0
         self._is_prepared = False
+        self._allows_two_phase_commit: bool | None = None
 
     def insert(self, rows: Sequence[NewRow], now: float, connection: object) -> int:
         caller = CallersConnection(self._database, connection, "outbox")
@@ -124,6 +125,11 @@ class PostgresOutbox(OutboxTable):
     def _lease(self) -> tuple[str, str]:
         """The name of the relay's lease, and this process as its owner."""
         return f"outbox:{self._channel}", f"{self._relay_id}:{os.getpid()}"
+
+    def lacks_wakeups(self) -> bool:
+        if self._allows_two_phase_commit is None:
+            ((self._allows_two_phase_commit,),) = self._database.call(f"SELECT {TWO_PHASE}")
+        return bool(self._allows_two_phase_commit)
 
     def listen(self) -> CommitListener:
         return self._hub.listen((), (), ["outbox"])

@@ -98,6 +98,14 @@ def test_an_interval_counts_from_the_last_run_and_missed_runs_become_one(poll):
     assert (row.total_run_count, row.last_run_at) == (3, START + timedelta(minutes=690))
 
 
+def test_a_run_between_two_polls_reads_no_other_row(poll):
+    add("often", interval=models.IntervalSchedule.objects.create(every=1, period="seconds"))
+    assert poll() == []
+    add("new", start_time=START)
+    assert len(poll(seconds=1)) == 1
+    assert len(poll(seconds=2)) == 2
+
+
 def test_a_crontab_uses_its_zone_and_needs_both_day_fields(poll):
     fields = {"minute": 0, "hour": 9, "day_of_month": 13, "day_of_week": "friday"}
     add(crontab=crontab(**fields, timezone=ZoneInfo("Asia/Tokyo")))

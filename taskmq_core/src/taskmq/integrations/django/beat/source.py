@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import datetime
 import logging
+import math
 from contextlib import suppress
 
 from django.db import Error, connections, reset_queries, router
@@ -26,6 +27,8 @@ logger = logging.getLogger("taskmq.scheduler")
 
 POLL_INTERVAL = 2.0
 """The longest time in seconds until an edit takes effect."""
+MAX_NAMED_ROWS = 500
+"""Between two such reads, the due rows are read by their keys, if there are at most so many."""
 CELERY_CLEANUP = "celery.backend_cleanup"
 """Celery adds a row for this task. Results expire without it."""
 PAUSED_BY = "its disabled periodic task in Django"
@@ -41,15 +44,26 @@ class PeriodicTaskSource:
         self._app = app
         self._problems: dict[str, str] = {}
         self._inherited: set[str] = set()
+        self._read_at = -math.inf
+        self._upcoming: dict[int, float] = {}
+        """The time of each row's next run, by its primary key."""
 
     def poll(self, now: float) -> float:
         reset_queries()  # With DEBUG, Django keeps their text.
+        due = [pk for pk, at in self._upcoming.items() if at <= now]
+        is_recent = self._read_at <= now < self._read_at + POLL_INTERVAL
+        only = due if is_recent and 0 < len(due) <= MAX_NAMED_ROWS else None
+        read_at, self._read_at = self._read_at, -math.inf  # after an error, all rows are read
         try:
-            due_at = self._enqueue_due(datetime.datetime.fromtimestamp(now, datetime.timezone.utc))
+            instant = datetime.datetime.fromtimestamp(now, datetime.timezone.utc)
+            self._enqueue_due(instant, only)
         except Error:
             self.close()  # The next poll reconnects.
             raise
-        return min([now + POLL_INTERVAL, *due_at]) - self._app.clock.now()
+        self._read_at = now if only is None else read_at
+        return (
+            min([self._read_at + POLL_INTERVAL, *self._upcoming.values()]) - self._app.clock.now()
+        )
 
     def all(self) -> list[ExternalSchedule]:
         """See `taskmq.admin.schedules.ExternalSchedules`."""
@@ -68,11 +82,17 @@ class PeriodicTaskSource:
     def close(self) -> None:
         connections.close_all()
 
-    def _enqueue_due(self, now: datetime.datetime) -> list[float]:
-        """Return the times of the next runs."""
+    def _enqueue_due(self, now: datetime.datetime, only: list[int] | None) -> None:
+        """Process all rows, or only those with these primary keys."""
         # A replica may not have the last run yet.
         rows = PeriodicTask.objects.using(router.db_for_write(PeriodicTask))
-        upcoming, problems, disabled = [], {}, set()
+        if only is None:
+            self._upcoming = {}
+        else:
+            rows = rows.filter(pk__in=only)
+            for pk in only:
+                del self._upcoming[pk]
+        problems, disabled = {}, set()
         names = [schedule.name for schedule in self._app.schedules]
         wanted = (
             Q(enabled=True) | Q(name__in=names) | Q(name__startswith=Concat("task", Value("(")))
@@ -85,16 +105,18 @@ class PeriodicTaskSource:
                     else:
                         self._inherit_run(schedule.name, row)
                 elif row.enabled and (due := self._process(row, now)):
-                    upcoming.append(due.timestamp())
+                    self._upcoming[row.pk] = due.timestamp()
             except Exception as error:  # also those of routers and middleware
                 if isinstance(error, Error | TransportError) and not isinstance(error, QueueFull):
                     raise
                 problems[row.name] = str(error)
                 if self._problems.get(row.name) != str(error):
                     logger.error("periodic task %r cannot run: %s", row.name, error)
-        self._problems = problems
-        self._pause_disabled(names, disabled)
-        return upcoming
+        if only is None:
+            self._problems = problems
+            self._pause_disabled(names, disabled)
+        else:
+            self._problems |= problems
 
     def _process(self, row: PeriodicTask, now: datetime.datetime) -> datetime.datetime | None:
         """Enqueue the row's run if it is due, and return the time of its next one."""
