@@ -33,6 +33,8 @@ from .cells import APIS, DJANGO_FEATURES, STORES, Cell
 
 ON_RABBITMQ = ("plain", "single", "delays", "retries", "priorities", "concurrency", "results")
 """The other native features do not involve the broker."""
+STALL_IN_CELERY = [Cell("rabbitmq", "celery", f"single-{each}") for each in ("countdown", "rate")]
+"""Celery's solo worker often does not finish these in a thread, so plain jobs are their control."""
 HEADING = (
     "| feature | interface | store | CPU, µs | time, µs | requests | KB "
     "| growth | beside | control |\n"
@@ -95,6 +97,7 @@ def rows_of(bench: Bench, cells: Sequence[Cell], size: int) -> Iterator[Row]:
         plain = "large" if cell.feature == "payloads" else "single" if is_single else "plain"
         control = Cell(cell.store, api, plain)
         is_real = cell.api == "celery" and cell.store in ("redis", "rabbitmq")
+        is_real = is_real and cell not in STALL_IN_CELERY
         small = cost(cell, size)
         large = small if small.error else cost(cell, 10 * size)
         if is_real:
