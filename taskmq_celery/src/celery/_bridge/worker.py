@@ -26,6 +26,7 @@ from taskmq.worker import Worker, WorkerHook, WorkerReport
 from taskmq_celery.configuration.switches import is_on
 from taskmq_celery.configuration.worker_rates import tasks_with_native_rates
 from taskmq_celery.message import limits
+from taskmq_celery.wire.capabilities import REDIS
 from taskmq_celery.wire.mode import broker_of
 from taskmq_celery.wire.policy import at_most_once_tasks
 from taskmq_celery.wire.polling import check_interval, idle_interval, lease_settings
@@ -146,8 +147,11 @@ class EngineWorker:
             )
         celery_app.finalize(auto=True)
         _warn_of_kept_rates(celery_app)
-        # A crash loses every at-most-once job that the worker holds: it holds only running ones.
-        prefetch = plan.concurrency if at_most_once_tasks(celery_app) else plan.prefetch
+        # A crash loses every at-most-once job that the worker holds. Redis's lists cannot leave
+        # them out of a prefetch, so there it holds only running jobs.
+        at_most_once = at_most_once_tasks(celery_app)
+        is_limited = at_most_once and broker_of(celery_app.conf) is REDIS
+        prefetch = plan.concurrency if is_limited else plan.prefetch
         timing = lease_settings(celery_app.conf) or (GREEN_LEASE if pool in LIBRARIES else {})
         if broker_of(celery_app.conf).polls_rarely:
             timing = _with_idle_intervals(celery_app.conf, timing)
@@ -167,10 +171,11 @@ class EngineWorker:
         )
         kills = is_on(celery_app.conf, "taskmq_kill_after_terminate")
         self.engine._front_end.kills_after_sigterm = kills
+        self.engine._front_end.at_most_once_tasks = at_most_once
         self.has_stopped = False
         self._is_solo = pool == "solo"
         cannot_kill = pool in ("solo", "threads")
-        self.must_finish_tasks = cannot_kill and bool(at_most_once_tasks(celery_app))
+        self.must_finish_tasks = cannot_kill and bool(at_most_once)
         """Whether every stop waits for the running tasks, as with Celery's threads. Nothing would
         run an abandoned at-most-once task again."""
         self._held_queues = plan.queues

@@ -176,6 +176,10 @@ class FrontEnd:
     hard_limit_grace = 0.0
     """Seconds between SIGTERM and SIGKILL at a ``hard_timeout``. With 0 there is no SIGTERM."""
 
+    at_most_once_tasks: frozenset[str] = frozenset()
+    """See `taskmq.transport.Reservation.at_most_once`. They are not prefetched, whatever the
+    ``prefetch`` setting is."""
+
     kills_after_sigterm = True
     """Whether SIGKILL follows if `termination_signal` is SIGTERM and the job goes on."""
 

@@ -214,7 +214,8 @@ class Reservation(msgspec.Struct, frozen=True, kw_only=True):
 
     With ``free_slots``, only so many deliveries start at once. The reservation then ends before any
     later job that `is_lost_in_a_crash`, and `Exchange.next_due_at` is the present. A worker
-    releases such jobs if it gets them anyway.
+    releases such jobs if it gets them anyway. The jobs of the tasks in ``at_most_once`` count too,
+    whatever their envelopes say.
     """
 
     queues: Mapping[str, int]
@@ -227,6 +228,7 @@ class Reservation(msgspec.Struct, frozen=True, kw_only=True):
     aging: float | None = None
     idle_slots: int = 0
     free_slots: int | None = None
+    at_most_once: frozenset[str] = frozenset()
 
     def is_slot_free(self, delivered: int) -> bool:
         """Whether the job that follows so many deliveries may be any job."""

@@ -39,6 +39,6 @@ class Parts:
     batches: BatchCollector | None = None
     """Set if the app has batch tasks."""
     at_most_once: AtMostOnce | None = None
-    """Set unless the prefetch is configured."""
+    """Not set if a configured prefetch applies to all jobs."""
     lease_grace: float | None = None
     """Seconds that the store is asked to give other workers after an outage."""

@@ -188,6 +188,7 @@ class Session:
 
     def _loop_parts(self, record: WorkerRecord, prefetch: Prefetch, timing: Timing) -> Parts:
         store, inbox, config = self._transport, self._inbox, self._config
+        once = self._app._front_end.at_most_once_tasks
         return Parts(
             pool=self.pool,
             inbox=inbox,
@@ -201,7 +202,9 @@ class Session:
             turn=self.watchdog.turn if self.pool.inline else self.pool.turn,
             timing=timing,
             batches=self._batch_collector(timing) if self._runner.has_batches else None,
-            at_most_once=AtMostOnce(self._app.tasks) if config.prefetch is None else None,
+            at_most_once=AtMostOnce(self._app.tasks, once)
+            if once or config.prefetch is None
+            else None,
             lease_grace=record.meta.get(lease_grace.META_KEY) if keeps_jobs(store) else None,
         )
 

@@ -104,6 +104,7 @@ def test_the_version_rises_when_the_functions_change() -> None:
         9: "20ef910757eee24c",
         10: "b0eb4739e2846f3b",
         11: "76b9bbe1a7e75cdc",
+        12: "08684757360c26f5",
     }
     scripts = "".join(map(read_script, [*MIGRATIONS.values(), *FUNCTION_FILES]))
     statements = re.sub(r"(?m)^--.*\n", "", scripts)

@@ -111,7 +111,7 @@ def _tasks(app: Celery) -> Iterator[Finding]:
         )
         yield Finding("differs", "delivery", text)
     if once := list(at_most_once_tasks(app) & tasks.keys()):
-        text = "run at most once (acks_late=False), so their workers do not prefetch"
+        text = "run at most once (acks_late=False), which limits prefetching"
         yield Finding("differs", "delivery", f"these tasks {text}: {_summarize_names(once)}")
 
 

@@ -142,6 +142,8 @@ class QueueConsumer:
             self._unmet = wanted.limit - len(deliveries) if wanted else 0
             if wanted is None:
                 return Exchange()
+            if dispatcher.jobs.ready and wanted.is_cut_at(len(deliveries)):
+                self._unmet = 0  # more messages would wait behind an at-most-once job
             dropped, dispatcher.dropped = dispatcher.dropped, []
             due_at = dispatcher.jobs.next_due_at()
         return Exchange(deliveries=deliveries, dropped=dropped, next_due_at=due_at)

@@ -213,6 +213,10 @@ class Dispatcher:
             if job.is_doubtful and not job.is_acked and driver.can_requeue(job.fetched):
                 self.give_back([job])
                 continue
+            envelope = job.sealed.envelope
+            needs_slot = envelope.ack == "on_receipt" or envelope.task in wanted.at_most_once
+            if is_wanted and needs_slot and not wanted.is_slot_free(len(chosen)):
+                break
             if is_wanted and job.crashes is None and not driver.load_crashes(job.fetched):
                 return None
             if is_wanted and self._may_start(driver, job, chosen):

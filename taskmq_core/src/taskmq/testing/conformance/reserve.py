@@ -233,10 +233,11 @@ def inputs_count_towards_the_size(subject: Subject) -> None:
 
 
 def _check_free_slots(subject: Subject, *, by_name: bool) -> None:
-    for policy in ({"ack": "on_receipt"}, {"max_deliveries": 1}):
+    for policy in ({"ack": "on_receipt"}, {"max_deliveries": 1}, {"task": "demo.once"}):
         ids = [subject.add(**(policy if index in (0, 3) else {})) for index in range(5)]
         for free, expected in ((0, []), (1, ids[:3]), (0, []), (1, ids[3:])):
-            answer = subject.exchange(limit=9, free_slots=free, jobs=ids if by_name else None)
+            names, tasks = ids if by_name else None, frozenset({"demo.once"})
+            answer = subject.exchange(limit=9, free_slots=free, at_most_once=tasks, jobs=names)
             equal([each.job_id for each in answer.deliveries], expected, f"with {free} free slots")
             if expected != ids[3:]:
                 equal(answer.waiting_priority, 0, "the waiting priority")

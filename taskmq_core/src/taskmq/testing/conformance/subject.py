@@ -144,6 +144,7 @@ class Subject:
         jobs: Sequence[str] | None = None,
         aging: float | None = None,
         free_slots: int | None = None,
+        at_most_once: frozenset[str] = frozenset(),
     ) -> Exchange:
         """Settle and reserve."""
         weights = queues if isinstance(queues, Mapping) else dict.fromkeys(queues, 1)
@@ -155,6 +156,7 @@ class Subject:
             jobs=jobs,
             aging=aging,
             free_slots=free_slots,
+            at_most_once=at_most_once,
         )
         return self.transport.exchange(settlements, wanted)
 

@@ -184,7 +184,7 @@ def _reserve_named(
             break
         if job.queue not in open_queues(wanted, deliveries) or not store.is_ready(job):
             continue
-        if not wanted.is_slot_free(len(deliveries)) and needs_free_slot(job):
+        if not wanted.is_slot_free(len(deliveries)) and needs_free_slot(job, wanted):
             break
         delivery = _try_lease(store, gates, job, wanted, now)
         if delivery is not None:
@@ -202,9 +202,10 @@ def _take(
     turns: list[Turn | None] = []
     size, is_cut_short = 0, False
     while ready and len(taken) < wanted.limit and size < MAX_BATCH_BYTES:
-        if not wanted.is_slot_free(len(taken)) and needs_free_slot(store.jobs[ready.lowest(1)[0]]):
-            is_cut_short = True
-            break
+        if not wanted.is_slot_free(len(taken)):
+            is_cut_short = needs_free_slot(store.jobs[ready.lowest(1)[0]], wanted)
+            if is_cut_short:
+                break
         job = store.jobs[ready.pop()]
         delivery = _try_lease(store, gates, job, wanted, now)
         if delivery is not None:
@@ -215,9 +216,9 @@ def _take(
     return taken, is_cut_short
 
 
-def needs_free_slot(job: Job) -> bool:
+def needs_free_slot(job: Job, wanted: Reservation) -> bool:
     """See `Reservation.free_slots`."""
-    return is_lost_in_a_crash(job.ack, job.max_deliveries)
+    return is_lost_in_a_crash(job.ack, job.max_deliveries) or job.task in wanted.at_most_once
 
 
 def _try_lease(

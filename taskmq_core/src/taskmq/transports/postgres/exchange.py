@@ -127,7 +127,8 @@ class Exchanger:
             with self._lock:
                 served = [self._served.get(queue) for queue in queues]
                 state = {"present": self._present, "served": served, "aging": wanted.aging}
-            turns = encode({**state, "free_slots": wanted.free_slots}).decode()
+            slots = {"free_slots": wanted.free_slots, "at_most_once": wanted.at_most_once}
+            turns = encode(state | slots).decode()
         return (
             texts(queues),
             numbers(wanted.queues.values()),

@@ -134,6 +134,8 @@ def reservation_of(wanted: Reservation) -> Arguments:
         reservation["few_queues"] = FEW_QUEUES
     if wanted.free_slots is not None:
         reservation["free_slots"] = wanted.free_slots
+        if wanted.at_most_once:
+            reservation["at_most_once"] = dict.fromkeys(wanted.at_most_once, True)
     if wanted.jobs is not None:
         reservation["jobs"] = list(wanted.jobs)
     return reservation

@@ -213,7 +213,8 @@ class Claim:
         if self._needs_slot or count <= free:
             return [] if self._needs_slot else rows
         seqs = json_of_numbers([row[SEQ] for row in rows[free:]])
-        (first,) = self._connection.execute(SQL["first_at_most_once"], (seqs,)).fetchone()
+        tasks = json_of(self._wanted.at_most_once)
+        (first,) = self._connection.execute(SQL["first_at_most_once"], (seqs, tasks)).fetchone()
         if first is None:
             return rows
         # If earlier jobs are held, they leave it a slot. Named jobs are read only once.

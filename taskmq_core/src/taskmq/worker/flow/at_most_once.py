@@ -26,9 +26,10 @@ GROWTH = 3
 class AtMostOnce:
     """Only the loop's thread may use it."""
 
-    def __init__(self, tasks: Iterable[Task[..., Any]]) -> None:
+    def __init__(self, tasks: Iterable[Task[..., Any]], names: frozenset[str]) -> None:
+        """``names``: the tasks that a front end runs at most once."""
         found = [t for t in tasks if is_lost_in_a_crash(t.policy.ack, t.policy.max_deliveries)]
-        self._is_in_use = bool(found)
+        self._is_in_use = bool(found or names)
         self._has_batches = any(map(batch_policy_of, found))  # their jobs have to wait here
         self._ahead = MOST_HELD
 

@@ -223,6 +223,7 @@ class Fetcher:
             aging=self.aging,
             idle_slots=idle_slots,
             free_slots=free_slots,
+            at_most_once=self._app._front_end.at_most_once_tasks,
         )
 
     def _record_settled(

@@ -140,7 +140,7 @@ def _reserve(
         if len(deliveries) >= wanted.limit or size >= MAX_BATCH_BYTES:
             break
         if job.is_ready and (wanted.jobs is None or job.queue in open_queues(wanted, deliveries)):
-            if not wanted.is_slot_free(len(deliveries)) and needs_free_slot(job):
+            if not wanted.is_slot_free(len(deliveries)) and needs_free_slot(job, wanted):
                 break
             delivery = lease(store, job, wanted, now)
             if delivery.inputs:

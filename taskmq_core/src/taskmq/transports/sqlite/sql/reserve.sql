@@ -97,10 +97,10 @@ WHERE +jobs.phase = {READY} AND (jobs.expires_at IS NULL OR jobs.expires_at > :n
 AND +jobs.queue IN (SELECT value FROM json_each(:queues));
 
 -- name: first_at_most_once
--- The index of the first of these jobs that is a dead letter if its worker dies.
+-- The index of the first of these jobs that is a dead letter if its worker dies, or of these tasks.
 SELECT min(given.key) FROM json_each(?) AS given
 CROSS JOIN jobs ON jobs.seq = given.value
-WHERE jobs.on_receipt OR jobs.max_deliveries = 1;
+WHERE jobs.on_receipt OR jobs.max_deliveries = 1 OR jobs.task IN (SELECT value FROM json_each(?));
 
 -- name: patterns
 -- The shared envelope parts with these ids.

@@ -108,18 +108,18 @@ BEGIN
     END LOOP;
 END $$;
 
--- See `Reservation.free_slots`.
-CREATE OR REPLACE FUNCTION taskmq.needs_free_slot(p_on_receipt boolean, p_max_deliveries integer)
+-- See `Reservation.free_slots`. Here and below, `p_tasks` is `Reservation.at_most_once`.
+CREATE OR REPLACE FUNCTION taskmq.needs_free_slot(p_on_receipt boolean, p_max_deliveries integer, p_task text, p_tasks text[])
 RETURNS boolean LANGUAGE sql IMMUTABLE AS $$
-    SELECT p_on_receipt OR p_max_deliveries = 1
+    SELECT p_on_receipt OR p_max_deliveries = 1 OR p_task = ANY (p_tasks)
 $$;
 
 -- The position of the first job that needs a free slot, among the first `p_count` of a priority; or NULL.
-CREATE OR REPLACE FUNCTION taskmq.first_to_need_slot(p_queue text, p_level integer, p_count integer)
+CREATE OR REPLACE FUNCTION taskmq.first_to_need_slot(p_queue text, p_level integer, p_count integer, p_tasks text[])
 RETURNS integer LANGUAGE plpgsql AS $$
 BEGIN
     RETURN array_position(ARRAY(
-        SELECT taskmq.needs_free_slot(on_receipt, max_deliveries) FROM taskmq.jobs
+        SELECT taskmq.needs_free_slot(on_receipt, max_deliveries, task, p_tasks) FROM taskmq.jobs
         WHERE phase = {READY} AND queue = p_queue AND priority = p_level
         AND (rank, seq) >= ((SELECT taskmq.scan_rank(p_queue, p_level)), (SELECT taskmq.scan_floor(p_queue, p_level)))
         ORDER BY rank, seq LIMIT p_count), true);
@@ -144,7 +144,7 @@ END $$;
 -- workflows. `p_has_slots`: all the jobs start at once.
 CREATE OR REPLACE FUNCTION taskmq.claim(
     p_queue text, p_level integer, p_count integer, p_now double precision,
-    p_lease_until double precision, p_worker text, p_handout bigint, p_stopped text[], p_has_slots boolean
+    p_lease_until double precision, p_worker text, p_handout bigint, p_stopped text[], p_has_slots boolean, p_tasks text[]
 ) RETURNS SETOF taskmq.answer LANGUAGE plpgsql AS $$
 BEGIN
     IF p_level IS NULL THEN
@@ -160,7 +160,7 @@ BEGIN
                     WHERE phase = {READY} AND queue = p_queue
                     AND (expires_at IS NULL OR expires_at > p_now) AND limits IS NULL AND rank = 0
                     AND (p_stopped IS NULL OR workflow IS NULL OR workflow <> ALL (p_stopped))
-                    AND (p_has_slots OR NOT taskmq.needs_free_slot(on_receipt, max_deliveries))
+                    AND (p_has_slots OR NOT taskmq.needs_free_slot(on_receipt, max_deliveries, task, p_tasks))
                     ORDER BY priority DESC, rank, seq LIMIT p_count FOR UPDATE SKIP LOCKED))
                 RETURNING seq, id, queue, priority, token, attempt, deliveries, reclaims, yields,
                     parked_at, envelope
@@ -186,7 +186,7 @@ BEGIN
                     AND (rank, seq) >= (0, (SELECT taskmq.scan_floor(p_queue, p_level))) AND rank <= 0
                     AND (expires_at IS NULL OR expires_at > p_now) AND limits IS NULL
                     AND (p_stopped IS NULL OR workflow IS NULL OR workflow <> ALL (p_stopped))
-                    AND (p_has_slots OR NOT taskmq.needs_free_slot(on_receipt, max_deliveries))
+                    AND (p_has_slots OR NOT taskmq.needs_free_slot(on_receipt, max_deliveries, task, p_tasks))
                     ORDER BY rank, seq LIMIT p_count FOR UPDATE SKIP LOCKED))
                 RETURNING seq, id, queue, priority, token, attempt, deliveries, reclaims, yields,
                     parked_at, envelope
@@ -280,7 +280,7 @@ END $$;
 CREATE OR REPLACE FUNCTION taskmq.claim_exclusive(
     p_queue text, p_level integer, p_count integer, p_now double precision,
     p_lease_until double precision, p_worker text, p_handout bigint,
-    p_stopped text[], p_has_slots boolean, INOUT lanes taskmq.lane[], INOUT held integer, OUT seqs bigint[]
+    p_stopped text[], p_has_slots boolean, p_tasks text[], INOUT lanes taskmq.lane[], INOUT held integer, OUT seqs bigint[]
 ) LANGUAGE plpgsql AS $$
 DECLARE
     r record;
@@ -294,7 +294,7 @@ BEGIN
     WHILE v_is_stale LOOP
         v_is_stale := false;
         FOR r IN
-            SELECT seq, limits, rank, workflow, taskmq.needs_free_slot(on_receipt, max_deliveries) AS needs_slot
+            SELECT seq, limits, rank, workflow, taskmq.needs_free_slot(on_receipt, max_deliveries, task, p_tasks) AS needs_slot
             FROM taskmq.jobs
             WHERE phase = {READY} AND queue = p_queue AND priority = p_level
             AND (rank, seq) >= ((SELECT taskmq.scan_rank(p_queue, p_level)), (SELECT taskmq.scan_floor(p_queue, p_level)))
@@ -335,7 +335,7 @@ END $$;
 CREATE OR REPLACE FUNCTION taskmq.claim_named(
     p_names text[], p_queues text[], p_tops integer[], p_count integer, p_now double precision,
     p_lease_until double precision, p_worker text, p_handouts bigint[], p_stopped text[], p_alone boolean,
-    p_free_slots integer, INOUT left_of integer[], INOUT lanes taskmq.lane[], INOUT held integer,
+    p_free_slots integer, p_tasks text[], INOUT left_of integer[], INOUT lanes taskmq.lane[], INOUT held integer,
     OUT seqs bigint[], OUT needs_slot boolean
 ) LANGUAGE plpgsql AS $$
 DECLARE
@@ -351,7 +351,7 @@ BEGIN
         FOR r IN
             SELECT j.seq, j.queue, j.priority, j.limits, j.rank, j.workflow, array_position(p_queues, j.queue) AS i,
                 taskmq.delivery_size(j.seq, j.dependencies, j.envelope) AS size,
-                taskmq.needs_free_slot(j.on_receipt, j.max_deliveries) AS is_at_most_once
+                taskmq.needs_free_slot(j.on_receipt, j.max_deliveries, j.task, p_tasks) AS is_at_most_once
             FROM (SELECT name, min(n) AS n FROM unnest(p_names) WITH ORDINALITY AS g (name, n) GROUP BY name) AS named
             JOIN taskmq.jobs AS j ON j.id = ANY (ARRAY[named.name])
             WHERE j.phase + 0 = {READY} AND j.queue = ANY (p_queues) AND (j.expires_at IS NULL OR j.expires_at > p_now)

@@ -61,8 +61,8 @@ BEGIN
 END $$;
 
 -- Settle finished deliveries and reserve new ones, atomically. See
--- taskmq.transport.Reserver.exchange. `p_turns` has the state of `share_between_queues`, `aging` and
--- `free_slots`.
+-- taskmq.transport.Reserver.exchange. `p_turns` has the state of `share_between_queues`, `aging`,
+-- `free_slots` and `at_most_once`.
 CREATE OR REPLACE FUNCTION taskmq.exchange(
     p_now double precision, p_alone boolean,
     p_ids text[], p_tokens bigint[], p_codecs text[], p_ends integer[], p_blob bytea,
@@ -112,6 +112,8 @@ DECLARE
     v_level integer;  -- the priority that a claim takes; NULL: all
     v_aging CONSTANT double precision := p_turns->>'aging';
     v_free_slots CONSTANT integer := p_turns->>'free_slots';
+    v_tasks CONSTANT text[] := CASE WHEN v_free_slots IS NULL THEN '{}'
+        ELSE ARRAY(SELECT json_array_elements_text(p_turns->'at_most_once')) END;
     v_has_slots boolean;  -- the jobs of a claim start at once
     v_needs_slot boolean;
     v_first integer;
@@ -238,7 +240,7 @@ BEGIN
                 v_handouts := v_handouts || v_new_handouts;
                 SELECT * INTO v_quotas, v_lanes, v_held, v_seqs, v_needs_slot FROM taskmq.claim_named(
                     p_jobs, p_queues, v_tops, p_limit - v_leased, p_now, v_lease_until, p_worker, v_new_handouts,
-                    v_paused_workflows, v_is_exclusive, v_free_slots - v_leased,
+                    v_paused_workflows, v_is_exclusive, v_free_slots - v_leased, v_tasks,
                     coalesce(v_quotas, array_fill(NULL::integer, ARRAY[cardinality(p_queues)])),
                     v_lanes, v_held);
                 RETURN QUERY SELECT * FROM taskmq.record_deliveries(v_seqs);
@@ -295,7 +297,7 @@ BEGIN
                     SELECT * INTO v_bytes, v_count, v_is_full FROM taskmq.fit_batch(p_queues[i], v_level, v_count, v_bytes);
                 END IF;
                 v_has_slots := coalesce(v_leased + v_count <= v_free_slots, true);
-                v_first := CASE WHEN NOT v_has_slots THEN taskmq.first_to_need_slot(p_queues[i], v_level, v_count) END;
+                v_first := CASE WHEN NOT v_has_slots THEN taskmq.first_to_need_slot(p_queues[i], v_level, v_count, v_tasks) END;
                 IF v_leased + v_first <= v_free_slots THEN
                     v_count := v_free_slots - v_leased;
                     v_has_slots := true;
@@ -310,7 +312,7 @@ BEGIN
                 IF v_is_exclusive THEN
                     SELECT * INTO v_lanes, v_held, v_seqs FROM taskmq.claim_exclusive(
                         p_queues[i], v_level, v_count, p_now, v_lease_until, p_worker, v_handout,
-                        v_paused_workflows, v_has_slots, v_lanes, v_held);
+                        v_paused_workflows, v_has_slots, v_tasks, v_lanes, v_held);
                     RETURN QUERY SELECT * FROM taskmq.record_deliveries(v_seqs);
                 ELSE
                     IF v_paused_workflows IS NOT NULL THEN
@@ -318,7 +320,7 @@ BEGIN
                     END IF;
                     RETURN QUERY SELECT * FROM taskmq.claim(
                         p_queues[i], v_level, v_count, p_now, v_lease_until, p_worker, v_handout, v_paused_workflows,
-                        v_has_slots);
+                        v_has_slots, v_tasks);
                 END IF;
                 GET DIAGNOSTICS v_count = ROW_COUNT;
                 v_leased := v_leased + v_count;

@@ -50,7 +50,7 @@ BEGIN
         v_handout := nextval('taskmq.handouts_id_seq');
         RETURN QUERY SELECT * FROM taskmq.claim(
             p_queue, NULL, p_limit, v_now, v_lease_until, p_worker, v_handout,
-            (SELECT array_agg(workflow) FROM taskmq.paused_workflows), true);
+            (SELECT array_agg(workflow) FROM taskmq.paused_workflows), true, '{}');
         GET DIAGNOSTICS v_count = ROW_COUNT;
         IF v_count > 0 THEN
             IF EXISTS (SELECT 1 FROM taskmq.edges) THEN

@@ -38,7 +38,7 @@ function Plain.lease(queue, priority, ids, limit, wanted, free)
     local id, data = ids[index], found[index]
     local head = data and leased_heads[sub(data, 1, FIELDS - 1)]
     if not head or has_loaded_jobs and Jobs.is_known(id) then break end
-    if free and index > free and may_need_free_slot(data) then break end
+    if free and index > free and (wanted.at_most_once or may_need_free_slot(data)) then break end
     jobs[size + 1], jobs[size + 2] = id, head .. sub(data, FIELDS) .. lease_suffix
     leases[size + 1], leases[size + 2] = lease_until, Indexes.leased_member(id)
     size = size + 2

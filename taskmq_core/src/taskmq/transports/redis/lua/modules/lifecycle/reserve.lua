@@ -23,7 +23,9 @@ end
 
 -- Whether the reservation ends before this job.
 local function stops_at(job)
-  needs_slot = needs_slot or wanted.free_slots and free_slots() < 1 and (job.on_receipt == true or job.max_deliveries == 1)
+  if not needs_slot and wanted.free_slots and free_slots() < 1 then
+    needs_slot = job.on_receipt == true or job.max_deliveries == 1 or (wanted.at_most_once or {})[job.task] == true
+  end
   return needs_slot
 end
 
