@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Collection, Sequence
 
 from taskmq.clock import Clock
+from taskmq.model.deliveries import is_lost_in_a_crash
 from taskmq.records import Dropped
 from taskmq.states import TERMINAL
 from taskmq.transport import Delivery, Exchange, Reservation, Settlement
@@ -107,7 +108,9 @@ class ModelChecker:
             for rule, text in self.model.jobs[delivery.job_id].delivery_differences(delivery):
                 self.findings.add(rule, text, delivery.job_id)
         left = self.model.ready(open_queues_of(reservation, taken), now)
-        if left and len(deliveries) < reservation.limit:
+        waiting = self.model.waiting(open_queues_of(reservation, taken), now)
+        is_cut = _is_cut(reservation, deliveries, waiting)
+        if left and len(deliveries) < reservation.limit and not is_cut:
             names = ", ".join(job.id for job in left)
             text = f"{len(left)} ready jobs were not delivered: {names}"
             self.findings.add("due", text, left[0].id)
@@ -130,6 +133,12 @@ class ModelChecker:
             ):
                 self.expect("exchange (waiting_priority)", reported, top)
         reported_due = answer.next_due_at
+        if (
+            reported_due == now
+            and top_waiting is not None
+            and reservation.is_cut_at(len(answer.deliveries))
+        ):
+            return
         due = self.model.next_due_at(reservation.queues, now)
         if self._has_limits(reservation.queues):
             # Stores check a limit only when a job is next to be delivered, so they know nothing
@@ -218,6 +227,13 @@ def open_queues_of(reservation: Reservation, taken: Counter[str]) -> list[str]:
     """The queues whose quota is not used up."""
     quotas = reservation.quotas
     return [queue for queue in reservation.queues if taken[queue] < quotas.get(queue, math.inf)]
+
+
+def _is_cut(reservation: Reservation, deliveries: Sequence[Delivery], left: Sequence[Job]) -> bool:
+    """Whether a due job may have ended the reservation, for lack of a free slot."""
+    return reservation.is_cut_at(len(deliveries)) and any(
+        is_lost_in_a_crash(job.envelope.ack, job.envelope.max_deliveries) for job in left
+    )
 
 
 def _top_priority(jobs: Sequence[Job]) -> int | None:

@@ -96,6 +96,13 @@ class Flow:
         rank = max([self._virtual_time[subqueue], self._served.get((subqueue, key), 0), *before])
         job.turn = Turn(rank, rank + length, key)
 
+    def clear_idle_charges(self) -> None:
+        """Forget the charges in the queues that have no unfinished job, as maintenance does."""
+        busy = {job.envelope.queue for job in self._jobs.values() if job.state not in TERMINAL}
+        for (subqueue, _), end in self._served.items():
+            if subqueue[0] not in busy:
+                self._virtual_time[subqueue] = max(self._virtual_time[subqueue], end)
+
     def refund_turn(self, job: Job) -> None:
         """Do not charge the job's key for its turn, because the job never ran."""
         if job.turn is not None:

@@ -146,6 +146,7 @@ class Model(Lifecycle):
         ]
         for job in past:
             self._delete(job, "its retention", now)
+        self.flow.clear_idle_charges()
         ended_keys = [
             name for name, key in self.keys.items() if name in gone and key.has_ended(now)
         ]

@@ -78,9 +78,11 @@ def settle(
 ) -> tuple[list[Settled], list[Readied]]:
     """Apply the settlements of current deliveries. Returns the outcomes and the readied jobs."""
     fails = any(isinstance(settlement, (DeadLetter, Expire)) for settlement in settlements)
-    if not fails or len(settlements) == 1 or not dependencies.any_nodes(connection):
+    # The order of settlements matters if a failure may revoke other jobs of its workflow, or if
+    # both new and returned jobs go to the end.
+    is_ordered = len(settlements) > 1 and fails and dependencies.any_nodes(connection)
+    if not is_ordered and not _spawns_and_requeues(settlements):
         return _settle_together(connection, settlements, now)
-    # A failure may revoke other jobs of its workflow, so the order of settlements matters.
     outcomes: list[Settled] = []
     readied: list[Readied] = []
     for settlement in settlements:
@@ -88,6 +90,11 @@ def settle(
         outcomes += outcome
         readied += more
     return outcomes, readied
+
+
+def _spawns_and_requeues(settlements: Sequence[Settlement]) -> bool:
+    others = [each for each in settlements if not isinstance(each, Ack) or each.spawn]
+    return any(isinstance(each, Ack) for each in others) and any(map(goes_behind, others))
 
 
 def _settle_together(
