@@ -19,7 +19,7 @@ def note_arrival(request, **_):
 """
 
 
-@pytest.mark.parametrize("site", ["rabbit", "sqlite"], indirect=True)
+@pytest.mark.parametrize("site", ["rabbit", "sqlite", "with_lua", "no_lua"], indirect=True)
 def test_a_crash_amid_short_tasks_loses_no_waiting_task(site):
     site.configure("worker_prefetch_multiplier=50", code=TASKS)
     for name, count in (("note", 40), ("die", 1), ("charge", 10)):

@@ -26,7 +26,6 @@ from taskmq.worker import Worker, WorkerHook, WorkerReport
 from taskmq_celery.configuration.switches import is_on
 from taskmq_celery.configuration.worker_rates import tasks_with_native_rates
 from taskmq_celery.message import limits
-from taskmq_celery.wire.capabilities import REDIS
 from taskmq_celery.wire.mode import broker_of
 from taskmq_celery.wire.policy import at_most_once_tasks
 from taskmq_celery.wire.polling import check_interval, idle_interval, lease_settings
@@ -147,11 +146,7 @@ class EngineWorker:
             )
         celery_app.finalize(auto=True)
         _warn_of_kept_rates(celery_app)
-        # A crash loses every at-most-once job that the worker holds. Redis's lists cannot leave
-        # them out of a prefetch, so there it holds only running jobs.
         at_most_once = at_most_once_tasks(celery_app)
-        is_limited = at_most_once and broker_of(celery_app.conf) is REDIS
-        prefetch = plan.concurrency if is_limited else plan.prefetch
         timing = lease_settings(celery_app.conf) or (GREEN_LEASE if pool in LIBRARIES else {})
         if broker_of(celery_app.conf).polls_rarely:
             timing = _with_idle_intervals(celery_app.conf, timing)
@@ -162,7 +157,7 @@ class EngineWorker:
             celery_app,
             concurrency=plan.concurrency,
             pool=pool,
-            **({} if prefetch is None else {"prefetch": prefetch}),
+            **({} if plan.prefetch is None else {"prefetch": plan.prefetch}),
             **timing,
             metrics=variable_value(os.environ, "TASKMQ_METRICS")
             or celery_app.conf.get("taskmq_metrics"),

@@ -128,6 +128,8 @@ class Intake(ForwardingTransport):
             if not unsent:
                 break
             room = reservation.limit - len(ready) if rounds_left and not is_full(ready) else 0
+            if reservation.free_slots is not None and ready:  # later jobs may be sorted first
+                room = max(0, min(room, reservation.free_slots - len(ready)))
             try:
                 last = self._call_store((), replace(self._ordered(reservation), limit=room), unsent)
             except TransportError:  # the caller's settlements are done; ours go with the next
@@ -144,6 +146,7 @@ class Intake(ForwardingTransport):
             deliveries=sorted(ready, key=lambda delivery: -delivery.priority),
             dropped=dropped,
             next_due_at=due_at,
+            waiting_priority=None if reservation.free_slots is None else last.waiting_priority,
             is_throttled=last.is_throttled,
         )
 

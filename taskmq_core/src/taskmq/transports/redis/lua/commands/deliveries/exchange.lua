@@ -98,6 +98,7 @@ local function reserve()
     answer.is_throttled = Inbound.is_throttled
   end
   local jobs, has_more_work = lease_stored_jobs(queue_names, timed_names)
+  if ARGS.lists then answer.waiting = Inbound.waiting or answer.waiting end
   if has_more_work or has_more_to_sweep or ARGS.lists and Inbound.is_unfinished(reservation) then
     answer.due = NOW  -- the worker calls again at once
   end

@@ -73,7 +73,7 @@ local function identify_all(messages)
     local message = messages[index]
     if is_placeholder(lists, message) then return end
     local task, id = identify(message)
-    if not (task and id) then return end
+    if not (task and id) or wanted.at_most_once and wanted.at_most_once[task] then return end
     items[#items + 1], bytes = {message = message, task = task, id = id}, bytes + #message
     if bytes >= wanted.max_bytes then break end
   end

@@ -1,4 +1,4 @@
--- Leave rate-limited tasks and ETA tasks in their list if the worker has no room for them.
+-- Leave rate-limited, ETA and at-most-once tasks in their list if the worker has no room for them.
 -- Continues inbound.lua. See Room in inbound.py for ARGS.room.
 
 local room = ARGS.room
@@ -19,6 +19,14 @@ local function use_room(message)
   local is_limited, has_eta = needs_room(message)
   if is_limited then limited_taken = limited_taken + 1 end
   if has_eta then etas_taken = etas_taken + 1 end
+end
+
+-- Whether the next message of a list may be that of one of these at-most-once tasks.
+local function is_next_at_most_once(key, tasks)
+  local message = tasks and redis.pcall('LINDEX', key, -1)
+  if type(message) ~= 'string' or is_placeholder(lists, message) then return false end
+  local task = identify(message)
+  return not task or tasks[task] == true
 end
 
 -- Whether the next message of a list has to stay there.

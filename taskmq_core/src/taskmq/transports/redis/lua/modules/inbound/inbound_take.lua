@@ -1,5 +1,7 @@
 -- Choose between the messages and the ready jobs of each queue. Continues inbound.lua.
 
+local at_most_once_priority  -- of the last such message that has come up
+
 -- The state of a queue at one priority level, or nil if it is empty. Removes surplus placeholders
 -- that name no job. One that does stays until its turn, like the message of a revoked task.
 local function line_of(queue, level)
@@ -66,12 +68,16 @@ local function follow_placeholder(line, message)
 end
 
 -- Pop the next message of a line, or add its next ready job to the quota. False if it is empty.
-local function take_one(line, popped)
+local function take_one(line, popped, at_most_once, is_slot_free)
   release_retries(line)
   while line.size > 0 and is_turn_of_list(line) do
     if room and lacks_room(line.key) then
       if line.ready <= placeholders.get(line.key) then return false end  -- steps wait their turn
       break
+    end
+    if is_next_at_most_once(line.key, at_most_once) then
+      at_most_once_priority = line.priority
+      if not is_slot_free then return false end
     end
     local message = call('RPOP', line.key)
     if room and message then use_room(message) end
@@ -118,13 +124,16 @@ end
 function Inbound.is_unfinished(wanted)
   -- Only the worker knows how much of its room these messages have really used.
   if Inbound.is_throttled and limited_taken + etas_taken > 0 then return true end
-  return released >= MAX_RELEASED or bytes >= wanted.max_bytes
+  return Inbound.waiting ~= nil or released >= MAX_RELEASED or bytes >= wanted.max_bytes
 end
 
--- Lease messages, and narrow the reservation to the ready jobs whose turn has come.
+-- Lease messages, and narrow the reservation to the ready jobs whose turn has come. The worker sorts
+-- its deliveries, so with an at-most-once message it gets no more than it has free slots.
 function Inbound.take(wanted)
   save_lists()
   local popped, left = {}, wanted.limit
+  local function is_slot_free() return wanted.limit - left < (wanted.free_slots or math.huge) end
+  local function is_cut() return at_most_once_priority and not is_slot_free() end
   for _, queue in ipairs(wanted.queues) do
     queue.room, queue.quota = queue.quota or left, 0
     queue.top = Signals.top(queue.name)
@@ -134,14 +143,15 @@ function Inbound.take(wanted)
     queue.has_held, wanted.has_uncopied = keys > uncopied, wanted.has_uncopied or uncopied > 0
   end
   for level = 1, #lists.steps do
+    if is_cut() then break end
     if lists.in_order and #wanted.queues > 1 then left = take_timed(wanted.queues, level, left) end
     local lines, turn = {}, 1
     for _, queue in ipairs(wanted.queues) do
       if left > 0 and queue.room > 0 then lines[#lines + 1] = line_of(queue, level) end
     end
-    while left > 0 and #lines > 0 and bytes < wanted.max_bytes do
+    while left > 0 and #lines > 0 and bytes < wanted.max_bytes and not is_cut() do
       local line = lines[turn]
-      if line.queue.room > 0 and take_one(line, popped) then
+      if line.queue.room > 0 and take_one(line, popped, wanted.at_most_once, is_slot_free()) then
         left, line.queue.room = left - 1, line.queue.room - 1
         if not lists.in_order then turn = turn + 1 end
       else
@@ -150,6 +160,8 @@ function Inbound.take(wanted)
       if turn > #lines then turn = 1 end
     end
   end
+  Inbound.waiting = is_cut() and at_most_once_priority or nil
+  wanted.free_slots = wanted.free_slots and math.max(0, wanted.free_slots - #popped)
   wanted.limit = wanted.limit - left - #popped
   return lease_all(popped, wanted)
 end
