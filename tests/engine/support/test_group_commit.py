@@ -1,6 +1,8 @@
 """Threads that find the allowed requests under way share the next one."""
 
 import os
+import subprocess
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -122,3 +124,26 @@ def test_a_forked_child_inherits_no_request(server):
         with server.commit as is_alone:
             os._exit(7 if is_alone else 1)
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 7
+
+
+GREENLETS = """
+import faulthandler, time
+from taskmq.support.group_commit import GroupCommit
+commit = GroupCommit(1, 60)
+from gevent import monkey, pool
+monkey.patch_all()
+faulthandler.dump_traceback_later(60, exit=True)
+def send(values):
+    time.sleep(0.001)
+    return values
+def call(value):
+    with commit as is_alone:
+        return send([value])[0] if is_alone else commit.join(value, send)
+for pause in 0, 0.01, 0.1:
+    time.sleep(pause)
+    assert pool.Pool().map(call, range(20)) == list(range(20))
+"""
+
+
+def test_greenlets_can_share_one_that_was_made_before_the_patch():
+    subprocess.run([sys.executable, "-c", GREENLETS], check=True)

@@ -107,15 +107,12 @@ class GroupCommit(Generic[Q, A]):
         seconds = left(self._timeout)
         own = _Request(value, send, monotonic() + seconds)
         with self._changed:
-            if not self._has_sender:
-                try:
-                    SupervisedThread(Context().run, CALL_THREAD, (self._serve,)).start()
-                except RuntimeError:  # the system refuses threads, or the interpreter is exiting
-                    return None
-                self._has_sender = True
-            elif not self._queued:
+            had_sender, self._has_sender = self._has_sender, True
+            if not self._queued:
                 self._changed.notify()
             self._queued.append(own)
+        if not had_sender:
+            self._start_sender()
         # If an earlier group is stuck, half of the time is left for an attempt of its own.
         if not own.unanswered.acquire(timeout=min(seconds / 2, threading.TIMEOUT_MAX)):
             with self._changed:
@@ -124,6 +121,18 @@ class GroupCommit(Generic[Q, A]):
                     return None
             own.unanswered.acquire()
         return own.answer
+
+    def _start_sender(self) -> None:
+        """Not under the lock: a greenlet's start yields, and the lock may predate the patching."""
+        try:
+            SupervisedThread(Context().run, CALL_THREAD, (self._serve,)).start()
+        except BaseException as error:
+            with self._changed:
+                queued, self._queued, self._has_sender = self._queued, [], False
+            for each in queued:
+                each.unanswered.release()
+            if not isinstance(error, RuntimeError):  # which means that there can be no thread
+                raise
 
     def _serve(self) -> None:
         thread = threading.get_ident()
