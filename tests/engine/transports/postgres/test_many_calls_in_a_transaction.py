@@ -1,9 +1,11 @@
 """Many submits in one of the application's transactions do not pile up subtransactions."""
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
 import psycopg
 import pytest
+from tests.waiting import PATIENCE, wait_for
 
 from taskmq.envelope import Dependency
 from taskmq.errors import IdempotencyConflict, QueueFull, UnknownDependency
@@ -86,12 +88,23 @@ def test_beside_another_transaction_only_the_first_calls_keep_a_subtransaction(s
     assert other.execute(SUBTRANSACTIONS).fetchone() == (MOST,)
 
 
-@pytest.mark.parametrize("fields", [{"key": "k"}, {"unique": Unique("u")}], ids=["key", "unique"])
+def test_a_later_call_waits_for_a_key_and_learns_of_a_conflict(store, begin, busy):
+    other, blocked = begin(), "SELECT count(*) FROM pg_locks WHERE NOT granted AND pid = %s"
+    store.enqueue_within([job(key="k")], other)
+    with ThreadPoolExecutor(1) as pool:
+        call = pool.submit(store.enqueue_within, [job(key="k", task="other.task")], busy)
+        wait_for(
+            lambda: call.done() or other.execute(blocked, [busy.info.backend_pid]).fetchone()[0]
+        )
+        other.commit()
+        assert isinstance(call.exception(PATIENCE), IdempotencyConflict)
+
+
 @pytest.mark.parametrize("ending", ["commit", "rollback"])
-def test_a_later_call_whose_key_is_in_an_open_transaction_runs_once(
-    store, begin, busy, fields, ending
+def test_a_later_unique_call_whose_key_is_in_an_open_transaction_runs_once(
+    store, begin, busy, ending
 ):
-    other, first, second = begin(), job(**fields), job(**fields)
+    other, first, second = begin(), job(unique=Unique("u")), job(unique=Unique("u"))
     store.enqueue_within([first], other)
     store.enqueue_within([second], busy)
     getattr(other, ending)()

@@ -102,9 +102,7 @@ def test_the_version_rises_when_the_functions_change() -> None:
         7: "c04e6324d22e7e96",
         8: "b2707c79a8210a1c",
         9: "20ef910757eee24c",
-        10: "b0eb4739e2846f3b",
-        11: "76b9bbe1a7e75cdc",
-        12: "08684757360c26f5",
+        10: "aedb1b7bad59d485",
     }
     scripts = "".join(map(read_script, [*MIGRATIONS.values(), *FUNCTION_FILES]))
     statements = re.sub(r"(?m)^--.*\n", "", scripts)

@@ -4,7 +4,7 @@
 -- A lock error can only be caught in a subtransaction. Each one that writes gets a transaction id, and while
 -- a transaction has more than 64, the snapshots of all sessions overflow and visibility checks slow down.
 -- So a caller's transaction uses subtransactions only for its first calls. Later calls check beforehand
--- that nothing is in their way, and do not wait for a key.
+-- that nothing is in their way.
 
 -- Count a subtransaction of a caller's transaction, or return false if it has had its share.
 CREATE OR REPLACE FUNCTION taskmq.may_use_subtransaction() RETURNS boolean LANGUAGE plpgsql AS $$
@@ -26,14 +26,15 @@ $$;
 
 -- Whether no other transaction holds a key of the kind 'key' or 'unique' that the batch has. An uncommitted
 -- key shows only to an insert. That is rolled back, so its subtransaction does not stay in the snapshots.
-CREATE OR REPLACE FUNCTION taskmq.keys_are_free(p_ids text[], p_links json[], p_kind text)
+-- `p_wait` is as in `take_keys`.
+CREATE OR REPLACE FUNCTION taskmq.keys_are_free(p_ids text[], p_links json[], p_kind text, p_wait text)
 RETURNS boolean LANGUAGE plpgsql AS $$
 BEGIN
     IF taskmq.reads_committed() AND NOT taskmq.is_held({CALLERS_CLAIMS_LOCK}) THEN
         RETURN true;
     END IF;
     BEGIN
-        PERFORM taskmq.swap_lock_timeout('{NO_WAIT}');
+        PERFORM taskmq.swap_lock_timeout(p_wait);
         INSERT INTO taskmq.keys (key, job_id, fingerprint, expires_at)
         SELECT DISTINCT link->>p_kind COLLATE "C", '', '', 0
         FROM unnest(p_ids, p_links) AS job (id, link) WHERE id IS NOT NULL AND link->>p_kind IS NOT NULL ORDER BY 1
@@ -51,7 +52,7 @@ CREATE OR REPLACE FUNCTION taskmq.try_to_take_keys(
 ) RETURNS text[] LANGUAGE plpgsql AS $$
 BEGIN
     IF p_in_transaction AND NOT taskmq.may_use_subtransaction() THEN
-        IF NOT taskmq.keys_are_free(p_ids, p_links, 'key') THEN
+        IF NOT taskmq.keys_are_free(p_ids, p_links, 'key', p_wait) THEN
             RETURN NULL;
         END IF;
         RETURN taskmq.take_keys(p_now, p_ids, p_links, p_wait);
@@ -137,7 +138,7 @@ CREATE OR REPLACE FUNCTION taskmq.try_to_merge_calls(
 ) RETURNS text[] LANGUAGE plpgsql AS $$
 BEGIN
     IF p_in_transaction AND NOT taskmq.may_use_subtransaction() THEN
-        IF NOT taskmq.keys_are_free(p_ids, p_links, 'unique') THEN
+        IF NOT taskmq.keys_are_free(p_ids, p_links, 'unique', '{NO_WAIT}') THEN
             RETURN NULL;
         END IF;
         PERFORM pg_advisory_xact_lock_shared(hashtext('taskmq'), {CALLERS_KEYS_LOCK});
