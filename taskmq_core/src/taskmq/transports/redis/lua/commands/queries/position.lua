@@ -3,7 +3,8 @@
 -- KEYS   the common keys (see store.lua)
 -- ARGS   id: the job
 --        limit: the most due jobs to make ready first
--- Reply  {the count, or nil if the job is not ready; how many jobs were made ready}. With ARGS.lines,
+--        lines: whether to count each priority too
+-- Reply  {the count, or nil if the job is not ready; how many jobs were made ready}. With "lines",
 --        also the job's queue, the time, and each priority with its number of ready jobs, highest first
 
 local job = Jobs.get(ARGS.id)

@@ -10,7 +10,6 @@ local lines = {}  -- runs of plain jobs: queue, priority, count
 local held, bytes = 0, 0  -- bytes of the envelopes and inputs of leased jobs
 local sizes = {}  -- of the envelopes of candidates, by id
 local paused = {}  -- cache, by workflow id
-
 local needs_slot  -- the next job does: see Reservation.free_slots
 
 local function is_unfinished()
