@@ -177,7 +177,7 @@ class ServerLink:
     ) -> Any:
         try:
             connection.begin_use()
-            if wait is None:
+            if wait is None or wait.is_needless(connection):
                 reply = connection.request(command)
             else:
                 wait.require(connection)

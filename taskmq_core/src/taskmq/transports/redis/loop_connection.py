@@ -145,7 +145,7 @@ class LoopConnection:
     async def _exchange(
         self, connection: AsyncConnection, commands: Sequence[Command], wait: ReplicaWait | None
     ) -> list[object]:
-        steps = wait and wait.steps(self)
+        steps = None if wait is None or wait.is_needless(self) else wait.steps(self)
         extra = next(steps) if steps else []
         await write(connection, [*commands, *extra])
         replies = await _read(connection, len(commands))

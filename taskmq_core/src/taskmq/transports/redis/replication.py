@@ -124,6 +124,13 @@ class ReplicaWait:
         if connection.replicas is not primary:
             raise SupersededError("was replaced before its replicas had confirmed the jobs")
 
+    def is_needless(self, peer: Peer) -> bool:
+        """Whether `steps` would send nothing now. Most servers have no replica."""
+        replicas = peer.replicas
+        if replicas is None or replicas.expected or self.min_replicas:
+            return False
+        return time.monotonic() < replicas.count_at
+
     def needed(self, replicas: Replicas | None) -> int:
         """How many replicas have to confirm a submit."""
         if self.min_replicas:
