@@ -6,10 +6,10 @@ import copy
 import logging
 import os
 import threading
+import time
 import weakref
 from collections.abc import Callable, Sequence
 from contextvars import Context
-from time import monotonic
 from typing import Any, Generic, TypeVar
 
 from .deadlines import left, within
@@ -105,7 +105,7 @@ class GroupCommit(Generic[Q, A]):
 
     def _wait(self, value: Q, send: Send[Q, A]) -> A | Exception | None:
         seconds = left(self._timeout)
-        own = _Request(value, send, monotonic() + seconds)
+        own = _Request(value, send, time.monotonic() + seconds)
         with self._changed:
             had_sender, self._has_sender = self._has_sender, True
             if not self._queued:
@@ -138,7 +138,7 @@ class GroupCommit(Generic[Q, A]):
         thread = threading.get_ident()
         while group := self._next_group(thread):
             try:
-                with within(group[0].deadline - monotonic()):
+                with within(group[0].deadline - time.monotonic()):
                     answers = group[0].send([each.value for each in group])
                 for each, answer in zip(group, answers, strict=True):
                     each.answer = answer
