@@ -17,7 +17,7 @@ from taskmq import App
 from taskmq.admin.control import whoami
 from taskmq.cli.main import main
 from taskmq.envelope import Dependency
-from taskmq.execution import executor
+from taskmq.execution import parking
 from taskmq.records import WorkerRecord
 from taskmq.transport import Reservation
 from taskmq.worker import Worker
@@ -77,7 +77,7 @@ def run(
     monkeypatch.setattr(sys, "path", sys.path[:])
     monkeypatch.setattr(sys, "dont_write_bytecode", True)
     monkeypatch.setenv("TASKMQ_APP", "tasks:app")
-    monkeypatch.setattr(executor, "MIN_PARK_DELAY", 600.0)  # a job stays parked for a whole test
+    monkeypatch.setattr(parking, "MIN_DELAY", 600.0)  # a job stays parked for a whole test
 
     def once(*argv: str) -> Ran:
         code = main(argv)

@@ -1,10 +1,12 @@
 """Many submits in one of the application's transactions do not pile up subtransactions."""
 
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 
 import psycopg
 import pytest
+from tests import services
 from tests.waiting import PATIENCE, wait_for
 
 from taskmq.envelope import Dependency
@@ -20,6 +22,19 @@ MOST = CONSTANTS["MAX_SUBTRANSACTIONS"]
 CALLS = range(2 * MOST)
 ORDERED = (Limit("concurrency", "one", 1, ordered=True),)
 SUBTRANSACTIONS = "SELECT count(DISTINCT xmin::text) - 1 FROM taskmq.keys"
+
+
+@pytest.fixture(scope="module")
+def quiet_server(require_server):
+    """Transaction ids are counted for the whole server, so no other session may use any."""
+    require_server(services.Postgres.program)
+    with services.Postgres({"autovacuum": "off"}) as server:
+        yield server
+
+
+@pytest.fixture
+def postgres_url(quiet_server):
+    return quiet_server.create_database(f"shop_{uuid.uuid4().hex}")
 
 
 @pytest.fixture
