@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import contextlib
-import faulthandler
 import logging
 import os
 import sys
+import traceback
 from collections.abc import Callable
 from functools import partial
 from importlib import import_module
@@ -394,8 +394,14 @@ def install_worker_restart_handler(worker: Worker, sig: str = "SIGHUP") -> None:
 
 def install_cry_handler(sig: str = "SIGUSR1") -> None:
     """Print every thread's stack."""
-    # Not faulthandler.register: it reads the stacks of running threads without the GIL.
-    os_signals[sig] = lambda *_: faulthandler.dump_traceback(sys.__stderr__ or sys.stderr)
+    os_signals[sig] = _print_stacks
+
+
+def _print_stacks(*_: object) -> None:
+    """Not with faulthandler, which stops at a thread that is just starting."""
+    for ident, frame in sys._current_frames().items():
+        lines = reversed(traceback.format_stack(frame))
+        safe_say(f"Thread {ident:#x} (most recent call first):\n{''.join(lines)}")
 
 
 def install_rdb_handler(envvar: str = "CELERY_RDBSIG", sig: str = "SIGUSR2") -> None:
