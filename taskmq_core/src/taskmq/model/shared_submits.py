@@ -15,13 +15,13 @@ from .forwarding import ForwardingTransport
 from .loop_io import HasLoopIO
 from .repeated_calls import after_lost_reply
 
-__all__ = ["SharedSubmits", "SharingWrapper", "can_share", "has_key", "store_each"]
+__all__ = ["SharedSubmits", "SharingWrapper", "can_share", "store_each"]
 
 Store = Callable[[Sequence[Sealed]], list[Enqueued]]
 StoreGroup = Callable[[Sequence[Sealed]], Sequence[Enqueued | None]]
 
 
-def has_key(job: Sealed) -> bool:
+def _has_key(job: Sealed) -> bool:
     return job.envelope.key is not None or job.envelope.unique is not None
 
 
@@ -30,7 +30,7 @@ def can_share(job: Sealed, *, with_key: bool) -> bool:
     envelope = job.envelope
     if envelope.after or envelope.workflow is not None or job.capacity is not None:
         return False
-    return len(job.data) <= MAX_REQUEST_BYTES and (with_key or not has_key(job))
+    return len(job.data) <= MAX_REQUEST_BYTES and (with_key or not _has_key(job))
 
 
 def store_each(store: StoreGroup, jobs: Sequence[Sealed]) -> list[Enqueued | Exception | None]:
@@ -39,7 +39,7 @@ def store_each(store: StoreGroup, jobs: Sequence[Sealed]) -> list[Enqueued | Exc
 
     Jobs with keys form a batch of their own, since they are refused or merged far more often.
     """
-    keyed = list(map(has_key, jobs))
+    keyed = list(map(_has_key, jobs))
     if any(keyed) and not all(keyed):
         pairs = list(zip(jobs, keyed, strict=True))
         parts = [[job for job, its in pairs if its == kind] for kind in (False, True)]

@@ -21,7 +21,7 @@ from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.mode import connection_settings, has_socket_timeout, mode_of
 from taskmq_celery.wire.pool_timeout import pool_timeout_error
 
-from .pushes import identity_of, push_command
+from .pushes import identity_of, push_command, send_commands
 from .replicated_pushes import is_in_batch, push_once
 from .settings import store_options
 
@@ -53,10 +53,9 @@ def _itself(identity: Hashable) -> Hashable:
 def _send(
     commands: Sequence[Command], wait: ReplicaWait | None, connection: DeadlineConnection
 ) -> object:
-    if wait is None:
-        return connection.pipeline(commands)
-    wait.require(connection)
-    return wait.send(connection, commands)
+    if wait is not None:
+        wait.require(connection)
+    return send_commands(connection, commands, wait)
 
 
 class RedisClient:

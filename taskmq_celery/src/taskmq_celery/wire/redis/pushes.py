@@ -35,7 +35,7 @@ from .pipelines import Command
 from .replicated_pushes import push_once
 from .sentinel_pools import share_sentinels
 
-__all__ = ["identity_of", "push_command", "pushing_once"]
+__all__ = ["identity_of", "push_command", "pushing_once", "send_commands"]
 
 logger = logging.getLogger("taskmq.redis")
 
@@ -147,7 +147,9 @@ class _Pusher:
 
     def expire(self, keys: list[str], milliseconds: int) -> None:
         with self._connection() as connection:
-            _send(connection, [("PEXPIRE", self._prefix + key, milliseconds) for key in keys])
+            send_commands(
+                connection, [("PEXPIRE", self._prefix + key, milliseconds) for key in keys]
+            )
 
     @contextmanager
     def _connection(self) -> Iterator[FollowsPrimary]:
@@ -167,7 +169,7 @@ class _Pusher:
         cannot do that: their first attempt would not notice that its repeat has overtaken it."""
         connection.reply_limit = self._reply_limit
         try:
-            _send(connection, [push_command(self._prefix, key, payload, receipt)], wait)
+            send_commands(connection, [push_command(self._prefix, key, payload, receipt)], wait)
         except RedisTimeoutError as error:
             if self._reply_limit is None:
                 raise
@@ -179,7 +181,7 @@ class _Pusher:
     def _by_transaction(
         self, connection: FollowsPrimary, key: str, payload: str, receipt: Receipt, wait: _Wait
     ) -> None:
-        send, name = partial(_send, connection), _receipt_key(self._prefix, receipt)
+        send, name = partial(send_commands, connection), _receipt_key(self._prefix, receipt)
         if not self._has_tried_multi:  # where MULTI is refused, the commands after it still run
             send([("MULTI",), ("EXISTS", name), ("EXEC",)], None)
             self._has_tried_multi = True
@@ -197,10 +199,10 @@ class _Pusher:
     def _without_receipt(
         self, connection: FollowsPrimary, key: str, payload: str, receipt: Receipt, wait: _Wait
     ) -> None:
-        _send(connection, [("LPUSH", key, payload)], wait)
+        send_commands(connection, [("LPUSH", key, payload)], wait)
 
 
-def _send(
+def send_commands(
     connection: FollowsPrimary, commands: Sequence[Command], wait: ReplicaWait | None = None
 ) -> list[Any]:
     if wait is not None:
