@@ -249,7 +249,8 @@ class AsyncBackendMixin(EngineFallbackMixin):
 
     def on_result_fulfilled(self, result: Any) -> None:
         """Unsubscribe from a ready result, unless another object still waits for the same task."""
-        if not any(result.id in waiting for waiting in self._pending_results):
+        concrete, weak_results = self._pending_results
+        if result.id not in concrete and result.id not in weak_results:
             self.result_consumer.cancel_for(result.id)
 
     # -- waiting -----------------------------------------------------------------------------

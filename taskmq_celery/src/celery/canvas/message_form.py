@@ -182,7 +182,10 @@ def _members(
 ) -> Iterator[list[Any]]:
     for_first = tuple(map(immutable, inherited.links))  # as `group.link` does
     for member, given in members_of(group, inherited):
-        stages = _stages(app, member, replace(given, links=(*for_first, *for_each)))
+        links = (*for_first, *for_each)
+        stages = _stages(
+            app, member, replace(given, links=links) if links or given.links else given
+        )
         if not stages and contains_group(member):
             stages = [_Parallel(uuid(), [], {})]
         if stages:

@@ -67,8 +67,10 @@ def has_chord(signature: Any) -> bool:
         return True
     if signature["task"] == CHAIN and any(map(ends_as_group, list(steps_of(signature))[:-1])):
         return True
-    parts = _parts(signature) if is_canvas(signature) else []
-    return any(map(has_chord, (*parts, *listed(signature["options"].get("link")))))
+    if is_canvas(signature) and any(map(has_chord, _parts(signature))):
+        return True
+    links = signature["options"].get("link")
+    return links is not None and any(map(has_chord, listed(links)))
 
 
 def _parts(canvas: Any) -> list[Any]:

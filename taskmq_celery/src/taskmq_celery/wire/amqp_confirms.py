@@ -14,13 +14,16 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from enum import Enum, auto
+from functools import lru_cache
 from threading import get_ident
 from typing import Any, NamedTuple
 
 from amqp import spec
 from amqp.exceptions import MessageNacked
+from amqp.serialization import dumps
 from kombu.exceptions import OperationalError
 
+from taskmq.support.amqp_frames import METHOD
 from taskmq_celery.execution.shutdown_deadline import ShutdownDeadline, should_requeue
 
 from .amqp_publishers import Watch
@@ -112,10 +115,13 @@ class _ConfirmedChannel(RemembersRoutes):
         options = {key: value for key, value in publish.options.items() if key != "confirm_timeout"}
         if publish.declarations:
             options["mandatory"] = True
-        if self.confirms.pending and not publish.args and options.keys() <= PLAIN_OPTIONS:
+        is_plain = not publish.args and options.keys() <= PLAIN_OPTIONS
+        if is_plain and self.confirms.pending and self.connection is not None:
             # Within a batch: py-amqp would poll for replies before each message.
-            values = 0, *publish.route, bool(options.get("mandatory")), False
-            self.send_method(spec.Basic.Publish, "Bssbb", values, publish.message)
+            method = _publish_arguments(publish.route, bool(options.get("mandatory")))
+            self.connection.frame_writer(
+                METHOD, self.channel_id, spec.Basic.Publish, method, publish.message
+            )
         else:
             super().basic_publish(publish.message, *publish.route, *publish.args, **options)
         return self.confirms.add(publish)
@@ -161,6 +167,12 @@ class _ConfirmedChannel(RemembersRoutes):
                     watch.disconnect()
                     raise ConfirmTimeout(UNCONFIRMED.format(TIMEOUT, cause))
         return True
+
+
+@lru_cache(maxsize=1024)
+def _publish_arguments(route: Route, is_mandatory: bool) -> bytes:
+    encoded: bytes = dumps("Bssbb", (0, *route, is_mandatory, False))
+    return encoded
 
 
 def _wait_during_alarm(watch: Watch, confirms: _Confirms, number: int) -> None:

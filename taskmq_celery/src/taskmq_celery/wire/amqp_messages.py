@@ -20,6 +20,7 @@ FLAGS = 0xFE08
 ``correlation_id``, ``reply_to`` and ``app_id``."""
 START = dumps("Bss", (FLAGS, "application/json", "utf-8"))
 _length = struct.Struct(">I").pack
+_integer = struct.Struct(">i").pack
 _short_length = struct.Struct("B").pack
 
 
@@ -69,6 +70,8 @@ def _field(name: str, value: object) -> bytes:
     if type(value) is str:
         data = value.encode()
         return _name(name) + b"S" + _length(len(data)) + data
+    if type(value) is int and abs(value) < 2**31:
+        return _name(name) + b"I" + _integer(value)
     return _name(name) + b"V" if value is None else _fields_of({name: value})
 
 
