@@ -67,6 +67,8 @@ def connected(signal, receiver):
         {"time_limit": 2.5, "soft_time_limit": 1},
         {"group_id": "group", "group_index": 3, "root_id": "root", "parent_id": "parent"},
         {"reply_to": "réponse", "shadow": "名前", "retries": 2},
+        {"group_id": "group", "group_index": 2**31},
+        {"eta": datetime.datetime(2100, 1, 2, 3, tzinfo=datetime.timezone.utc)},
     ],
     ids=str,
 )

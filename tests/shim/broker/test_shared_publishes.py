@@ -61,10 +61,12 @@ def site(request, start_service):
         proxy.heal()
 
 
-def test_threads_share_a_wait(site, monkeypatch):
+@pytest.mark.parametrize("options", [{}, {"countdown": 60}], ids=["now", "later"])
+def test_threads_share_a_wait(site, monkeypatch, options):
     waits, finish = [], amqp_publishing.Batch._finish
     monkeypatch.setattr(amqp_publishing.Batch, "_finish", lambda x: waits.append(finish(x)))
-    results = site.together([partial(site.task.delay, number) for number in range(CALLERS)])
+    send = partial(site.task.apply_async, **options)
+    results = site.together([partial(send, [number]) for number in range(CALLERS)])
     assert (len(waits) or site.proxy.round_trips - site.before) <= 2
     assert len({each.id for each in results}) == site.count() == CALLERS
 

@@ -362,10 +362,10 @@ class AMQP:
             argsrepr = self._repr(args, self.argsrepr_maxsize)
         if kwargsrepr is None:
             kwargsrepr = self._repr(kwargs, self.kwargsrepr_maxsize)
-        _in_range(countdown, "countdown")
-        if countdown or eta is not None or expires is not None:
+        if expires is not None:
             now = now or self.app.now()
-            eta, expires = _iso(now, countdown or eta), _iso(now, expires)
+            expires = _iso(now, expires)
+        eta = self._eta(countdown, eta, now)
         root_id = root_id or task_id
         headers = {
             "lang": "py",
@@ -433,7 +433,6 @@ class AMQP:
     ) -> task_message:
         """A protocol 1 message, which has everything in its body. Only for old workers."""
         args, kwargs = arguments_of(args, kwargs)
-        _in_range(countdown, "countdown")
         now = now or self.app.now()
         body: Any = {
             "task": name,
@@ -443,7 +442,7 @@ class AMQP:
             "group": group_id,
             "group_index": group_index,
             "retries": retries,
-            "eta": _iso(now, countdown or eta),
+            "eta": self._eta(countdown, eta, now),
             "expires": _iso(now, expires),
             "utc": True,
             "callbacks": callbacks,
@@ -464,6 +463,13 @@ class AMQP:
         properties = {"correlation_id": task_id, "reply_to": reply_to or ""}
         is_wanted = create_sent_event and not has_sent_event(task_id)
         return task_message({}, properties, body, sent_event if is_wanted else None)
+
+    def _eta(self, countdown: Any, eta: Any, now: datetime.datetime | None = None) -> str | None:
+        """The field ``eta`` of a message. Raises ``ValueError`` for a countdown out of range."""
+        if countdown is not None and countdown < INT_MIN:
+            raise ValueError(f"countdown is out of range: {countdown!r}")
+        when = countdown or eta
+        return None if when is None else _iso(now or self.app.now(), when)
 
     def _repr(self, value: Any, max_length: int) -> str:
         return saferepr(value, max_length, self.app.conf.task_repr_maxlevels or sys.maxsize)
@@ -529,11 +535,6 @@ class AMQP:
         return any(type(route) is not routes.MapRoute for route in self.router.routes)
 
     publish = publish
-
-
-def _in_range(seconds: float | None, name: str) -> None:
-    if seconds is not None and seconds < INT_MIN:
-        raise ValueError(f"{name} is out of range: {seconds!r}")
 
 
 AS_TASK_V2, SEND = AMQP.as_task_v2, AMQP.send_task_message

@@ -23,7 +23,7 @@ from .message_builder import BuiltMessage
 from .message_publishing import as_operational_error, wants_task_calls
 from .republishing import policy_with
 from .route import Form
-from .templates import Sent, call_headers, delivery_mode_of, encode_body, is_plain, keep_template
+from .templates import Sent, call_headers, delivery_mode_of, encode_body, keep_template
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -39,8 +39,8 @@ class _Publish(NamedTuple):
 def keep_amqp_template(
     app: Celery, name: str, options: Mapping[str, Any], built: BuiltMessage
 ) -> None:
-    """Remember a message that kombu has published, if later calls can be made from it."""
-    if app._confirms_publishes or not app.conf.task_publish_retry or not is_plain(app, built):
+    """Remember a plain message that kombu has published, if later calls can be made from it."""
+    if app._confirms_publishes or not app.conf.task_publish_retry:
         return
     if not is_py_amqp(app.pool.connection):
         return

@@ -15,7 +15,7 @@ from .hooks import is_observed
 from .message_builder import BuiltMessage, arguments_of
 from .message_publishing import broker_message, send_message
 from .route import Form, captured_steps, compiling, in_steps, route_of
-from .templates import Sent, can_have_template, find_template
+from .templates import Sent, can_have_template, find_template, is_plain
 
 if TYPE_CHECKING:
     from celery.app.amqp import AMQP
@@ -41,10 +41,11 @@ def publish(amqp: AMQP, name: str, args: Any, kwargs: Any, options: dict[str, An
         if template is not None and (sent := template.send(args, kwargs, options)):
             return sent
         form = route_of(app, name, options).form
-        may_cache = may_cache and form is not Form.STEP and can_have_template(app, options, form)
+        may_cache = may_cache and form is not Form.STEP
         if form is Form.JOB:
             from .job_publishing import publish_job, publish_repeatable_job
 
+            may_cache = may_cache and can_have_template(app, name, options, form)
             store = publish_repeatable_job if may_cache else publish_job
             return store(app, name, args, kwargs, options)
         built = broker_message(app, name, args, kwargs, options)
@@ -56,7 +57,7 @@ def publish(amqp: AMQP, name: str, args: Any, kwargs: Any, options: dict[str, An
             send_step(app, name, built.message, built.routing)
         else:
             send_message(app, name, built.message, built.routing, options.get("producer"))
-            if may_cache:
+            if may_cache and is_plain(app, built) and can_have_template(app, name, options, form):
                 _keep_template(app, name, options, built)
     return Sent(options["task_id"], bool(options.get("ignore_result")), form is Form.MESSAGE)
 

@@ -18,7 +18,7 @@ from taskmq_celery.wire.send_time import PROPERTY, stamp
 from .message_builder import BuiltMessage
 from .message_publishing import wants_task_calls
 from .route import Form
-from .templates import Sent, call_headers, delivery_mode_of, encode_body, is_plain, keep_template
+from .templates import Sent, call_headers, delivery_mode_of, encode_body, keep_template
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -31,8 +31,8 @@ _encode_payload = msgspec.json.Encoder().encode
 def keep_list_template(
     app: Celery, name: str, options: Mapping[str, Any], built: BuiltMessage
 ) -> None:
-    """Remember a message that kombu has published, if later calls can be made from it."""
-    if not is_plain(app, built) or wants_task_calls(app.backend):
+    """Remember a plain message that kombu has published, if later calls can be made from it."""
+    if wants_task_calls(app.backend):
         return
     amqp, queue, priority = app.amqp, built.routing["queue"], built.routing.get("priority") or 0
     client, lists = client_of(app), list_layout(app)

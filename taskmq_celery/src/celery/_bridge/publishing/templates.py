@@ -1,4 +1,4 @@
-"""Cache the message for repeated calls that differ only in their id and arguments.
+"""Cache the message for repeated calls that differ only in their id, arguments and delay.
 
 Most calls have no options, or the same ones each time. Each task keeps one template, from its last
 such call, until one of its inputs changes. A template is filled into a job for the store
@@ -57,7 +57,10 @@ unnoticed; otherwise the revision of the settings is."""
 PER_CALL = {
     Form.JOB: dict.fromkeys(("task_id", "producer")),
     Form.MESSAGE: dict.fromkeys(
-        ("task_id", "root_id", "parent_id", "group_id", "group_index", "reply_to")
+        (
+            *("task_id", "root_id", "parent_id", "group_id", "group_index", "reply_to"),
+            *("countdown", "eta"),
+        )
     ),
 }
 """The options that may differ between the calls that share a template."""
@@ -102,15 +105,17 @@ def find_template(app: Celery, name: str, options: Mapping[str, Any]) -> Templat
     return template if template.inputs == _inputs(app, name, template.queue) else None
 
 
-def can_have_template(app: Celery, options: Mapping[str, Any], form: Form) -> bool:
+def can_have_template(app: Celery, name: str, options: Mapping[str, Any], form: Form) -> bool:
     """Whether all calls with these options give the same message."""
     shared = {**options, **PER_CALL[form], "task_type": None}
     if type(options["task_id"]) is not str or not PLAIN.issuperset(map(type, shared.values())):
         return False
-    if options["eta"] is not None or isinstance(options["expires"], str):
+    if shared["eta"] is not None or isinstance(options["expires"], str):
         return False  # a point in time, possibly in the app's zone
     if app.amqp.has_router_function or INDEPENDENT in options or awaits_lua_probe(app.conf):
         return False
+    if PER_CALL[form].keys() & (app.amqp.router.lookup_route(name) or ()):
+        return False  # a template would take them from the call alone
     return app.amqp.makes_usual_messages and not app.conf.task_send_sent_event
 
 
@@ -145,7 +150,7 @@ def is_plain(app: Celery, built: BuiltMessage) -> bool:
     all such calls as messages."""
     conf, routing, headers = app.conf, built.routing, built.message.headers
     queue = routing.get("queue")
-    if conf.task_protocol == 1 or headers["eta"] or headers["expires"] or queue is None:
+    if conf.task_protocol == 1 or headers["expires"] or queue is None:
         return False
     if any(value is not None for key, value in routing.items() if key not in TEMPLATE_ROUTING):
         return False
@@ -173,6 +178,7 @@ def call_headers(amqp: AMQP, args: Any, kwargs: Any, options: Mapping[str, Any])
     task_id = options["task_id"]
     return {
         "id": task_id,
+        "eta": amqp._eta(options["countdown"], options["eta"]),
         "root_id": options["root_id"] or task_id,
         "parent_id": options["parent_id"],
         "group": options["group_id"],
