@@ -59,7 +59,7 @@ def with_own_connection(task, number):
 
 WAYS = {
     "delay": lambda task, number: task.delay(number),
-    "countdown": lambda task, number: task.apply_async([number], countdown=60),
+    "expires": lambda task, number: task.apply_async([number], expires=600),
     "group": lambda task, number: group(task.s(number)).delay(),
     "own connection": with_own_connection,
 }
@@ -77,7 +77,7 @@ def test_a_full_queue_raises(task_on, rabbitmq_url, way):
     assert queued(rabbitmq_url) == [6]
 
 
-@pytest.mark.parametrize("way", ["delay", "countdown", "group"])
+@pytest.mark.parametrize("way", ["delay", "expires", "group"])
 @pytest.mark.parametrize("exchange", ["direct", "topic"])
 def test_a_deleted_queue_is_declared_again(task_on, rabbitmq_url, way, exchange):
     queues = [Queue("celery", Exchange("celery", exchange), "celery")]

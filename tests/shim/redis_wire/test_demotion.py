@@ -43,7 +43,7 @@ def has_published(server):
 
 @pytest.mark.extended_cases("options0-lua", "options1-no_lua")
 @both_modes
-@pytest.mark.parametrize("options", [{}, {"countdown": 60}])
+@pytest.mark.parametrize("options", [{}, {"expires": 600}])
 def test_a_producer_sees_no_error_even_without_retries(site, hosted, options):
     app = app_on(site, hosted, task_publish_retry=False)
     for _ in range(2):

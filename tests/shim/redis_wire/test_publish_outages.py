@@ -32,7 +32,7 @@ def mark(app, text):
 
 CALLS = {
     "plain": (lambda app: app.send_task("mark", ["a"]), 1),
-    "countdown": (lambda app: app.send_task("mark", ["a"], countdown=0.01), 1),
+    "expires": (lambda app: app.send_task("mark", ["a"], expires=600), 1),
     "group": (lambda app: group([mark(app, "a"), mark(app, "b")], app=app).delay(), 2),
     "chain": (lambda app: chain(mark(app, "a"), mark(app, "b"), app=app).delay(), 2),
     "chord": (lambda app: chord([mark(app, "a")], mark(app, "b"), app=app).delay(), 2),
@@ -81,14 +81,14 @@ def test_both_paths_share_the_receipt_of_a_message(site, proxy):
 @pytest.mark.parametrize("lua", [True, False], ids=["lua", "no lua"])
 def test_a_caller_may_repeat_a_call_that_raised(site, proxy, lua):
     app = producer(site, proxy, broker_transport_options={"lua": lua})
-    app.send_task("mark", ["warm"], countdown=1)
+    app.send_task("mark", ["warm"], expires=600)
     proxy.reset_after(0, ANSWERS)
     proxy.refuse()
     with pytest.raises(OperationalError):
-        app.send_task("mark", ["first"], task_id="x", countdown=1)
+        app.send_task("mark", ["first"], task_id="x", expires=600)
     proxy.heal()
     for text in ("other", "first", "first"):  # the last is a new call with the same id
-        app.send_task("mark", [text], task_id="x", countdown=1)
+        app.send_task("mark", [text], task_id="x", expires=600)
     texts = [each["body"][0][0] for each in site.queued()]
     assert texts == ["warm", "first", "other", "first"]
 
@@ -154,7 +154,7 @@ def test_a_producer_waits_through_a_pause(site, server, proxy, name, monkeypatch
     assert len(site.notes(0)) == 3 * runs + 1
 
 
-@pytest.mark.extended_cases("countdown-lua", "group-no lua", "chain-lua")
+@pytest.mark.extended_cases("expires-lua", "group-no lua", "chain-lua")
 @pytest.mark.parametrize("lua", [True, False], ids=["lua", "no lua"])
 @pytest.mark.parametrize("name", CALLS)
 def test_a_producer_waits_for_a_server_that_is_also_its_backend(site, proxy, name, lua, caplog):
@@ -179,7 +179,7 @@ def test_a_producer_that_ignores_the_result_does_not_wait(site, proxy, caplog):
     assert "Connection to Redis lost" not in caplog.text
 
 
-@pytest.mark.parametrize("name", ["plain", "countdown", "group", "chain"])
+@pytest.mark.parametrize("name", ["plain", "expires", "group", "chain"])
 def test_a_producer_leaves_a_half_open_connection(site, proxy, name, monkeypatch):
     monkeypatch.setattr(Options, "timeout", 0.2)
     settings = {"taskmq_wire": "celery", "task_publish_retry": False}
@@ -205,11 +205,11 @@ def test_a_push_that_arrives_after_its_repeat_is_dropped(site, proxy, monkeypatc
         commands.append(push_command(*arguments))
         return commands[-1]
 
-    CALLS["countdown"][0](app)
+    CALLS["expires"][0](app)
     monkeypatch.setattr(pushes, "push_command", record)
     proxy.strand()
     for _ in range(2):
-        CALLS["countdown"][0](app)
+        CALLS["expires"][0](app)
     site.redis.execute_command(*commands[0])
     assert site.redis.llen("celery") == 3
 
