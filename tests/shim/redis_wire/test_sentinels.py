@@ -1,5 +1,6 @@
 """A Celery deployment follows the sentinels, and waits for replicas."""
 
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from secrets import token_hex
 from types import SimpleNamespace
@@ -13,13 +14,14 @@ from tests.waiting import PATIENCE, wait_for
 from celery import chord
 from celery import group as celery_group
 from celery._bridge.control.doctor import examine
+from celery._bridge.publishing.republishing import resuming
 from celery.exceptions import ImproperlyConfigured
 from taskmq.transports.redis import replicas, replication, sentinels
 from taskmq_celery.wire.redis import sentinel_pools
 
 pytestmark = pytest.mark.integration
 both_modes = pytest.mark.parametrize("lua", ["on", "off"])
-both_paths = pytest.mark.parametrize("options", [{}, {"countdown": 60}], ids=["plain", "kombu"])
+both_paths = pytest.mark.parametrize("options", [{}, {"expires": 600}], ids=["plain", "kombu"])
 
 
 @pytest.fixture
@@ -188,6 +190,47 @@ def test_a_group_is_repeated_on_the_new_primary(site, group):
         group.switch()
         waiting.result(PATIENCE)
     assert group.new.cli("LLEN", "celery") == "5"
+
+
+def publish_in_two_attempts(app, options, between=lambda: None):
+    """As a worker does with a task's successors: an outage interrupts a group of 6 after 4."""
+    tasks = celery_group([app.signature("mark", [n], **options) for n in range(6)], app=app)
+    tasks.freeze()
+    published, send_task = Counter(), app.send_task
+
+    def interrupted(name, args, *others, **named):
+        if args == (4,):
+            raise OperationalError("outage")
+        return send_task(name, args, *others, **named)
+
+    app.send_task = interrupted
+    with resuming(published), pytest.raises(OperationalError, match="outage"):
+        tasks.delay()
+    del app.send_task
+    between()
+    with resuming(published):
+        tasks.delay()
+
+
+@both_modes
+@both_paths
+@pytest.mark.parametrize("has_replica", [False, True])
+def test_a_resumed_group_pushes_each_task_once(
+    site, server, start_service, lua, options, has_replica
+):
+    if has_replica:
+        follow(start_service(services.Redis), server)
+    publish_in_two_attempts(site.app(broker_url=f"{server.url}?lua={lua}"), options)
+    assert server.cli("LLEN", "celery") == "6"
+
+
+@both_paths
+def test_a_resumed_group_repeats_what_no_replica_had_confirmed(site, group, monkeypatch, options):
+    monkeypatch.setattr(sentinels, "CHECK_INTERVAL", 0)
+    monkeypatch.setattr(sentinels, "CHECK_TIMEOUT", PATIENCE)
+    group.add_replica(group.old).pause()
+    publish_in_two_attempts(site.app(**settings_for(group)), options, group.switch)
+    assert group.new.cli("LLEN", "celery") == "6"
 
 
 def test_a_batch_of_kombus_waits_only_where_there_are_replicas(site, server, start_service):

@@ -23,7 +23,7 @@ def as_one_batch(app: Celery, options: Mapping[str, Any]) -> AbstractContextMana
     if scheme.startswith(REDIS_TRANSPORTS):
         from taskmq_celery.wire.redis.replicated_pushes import waiting_once  # needs redis-py
 
-        return waiting_once()
+        return waiting_once(count_as_unpublished)
     is_amqp = (scheme or None) in AMQP_TRANSPORTS
     return _confirmed_together(app, options) if is_amqp else nullcontext()
 

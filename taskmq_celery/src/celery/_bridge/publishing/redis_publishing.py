@@ -17,6 +17,7 @@ from taskmq_celery.wire.send_time import PROPERTY, stamp
 
 from .message_builder import BuiltMessage
 from .message_publishing import wants_task_calls
+from .republishing import unless_published
 from .route import Form
 from .templates import Sent, call_headers, delivery_mode_of, encode_body, keep_template
 
@@ -68,6 +69,7 @@ def keep_list_template(
             payload = _encode_payload(message)
         except Exception:  # kombu's path raises the error that callers expect
             return None
-        return Sent(task_id, ignored, True) if client.push(key, message, payload) else None
+        pushed = unless_published(task_id, lambda: client.push(key, message, payload))
+        return None if pushed is False else Sent(task_id, ignored, True)
 
     keep_template(app, name, options, queue.name, Form.MESSAGE, send)

@@ -57,14 +57,16 @@ def resuming(published: Counter[Any]) -> Iterator[None]:
 
 
 def unless_published(task_id: Any, publish: Callable[[], Any]) -> Any:
-    """Call ``publish``, unless `resuming` skips this message."""
+    """Call ``publish``, unless `resuming` skips this message. It returns ``False`` if the message
+    is still to be sent."""
     attempt = _attempt.get()
     if attempt is None:
         return publish()
     published, passed = attempt
     result = None
     if passed[task_id] == published[task_id]:
-        result = publish()
+        if (result := publish()) is False:
+            return False
         published[task_id] += 1
     passed[task_id] += 1
     return result

@@ -8,7 +8,7 @@ and applications bring their own producers, so its channel's ``_put`` is wrapped
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from functools import partial, wraps
@@ -32,7 +32,7 @@ from taskmq.transports.redis.replication import DeferredWait, ReplicaWait
 from taskmq_celery.kombu_private import KOMBU, can_push_once
 
 from .pipelines import Command
-from .replicated_pushes import push_once
+from .replicated_pushes import Identity, push_once
 from .sentinel_pools import share_sentinels
 
 __all__ = ["identity_of", "push_command", "pushing_once", "send_commands"]
@@ -49,13 +49,12 @@ def push_command(prefix: str, key: str, payload: bytes | str, receipt: Receipt) 
     return "EVAL", PUSH, "2", key, _receipt_key(prefix, receipt), payload, receipt.tag
 
 
-def identity_of(key: str, message: Mapping[str, Any]) -> Hashable:
-    """A key that is equal for all repeats of one push, whose delivery tags differ."""
+def identity_of(key: str, message: Mapping[str, Any]) -> Identity:
     task_id, retries = (
         message["properties"].get("correlation_id"),
         message["headers"].get("retries"),
     )
-    return key, task_id, retries, hash(message["body"])
+    return Identity(key, task_id, retries, hash(message["body"]))
 
 
 def _receipt_key(prefix: str, receipt: Receipt) -> str:
@@ -68,7 +67,7 @@ _Wait = ReplicaWait | None
 class _Publish(NamedTuple):
     may_use_lua: bool
     min_replicas: int | None
-    pushed: set[Hashable]
+    pushed: set[Identity]
     """The lists already pushed to. An exchange may route to several, and kombu retries all of
     them."""
 

@@ -6,11 +6,11 @@ pushed again, and the receipts skip those that the new primary has.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from functools import partial
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from kombu.exceptions import OperationalError
 
@@ -20,12 +20,21 @@ from taskmq.transports.redis.receipts import Receipt, receipt_for
 from taskmq.transports.redis.replicas import Replicas
 from taskmq.transports.redis.replication import DeferredWait, ReplicaWait
 
-__all__ = ["Push", "Target", "is_in_batch", "push_once", "waiting_once"]
+__all__ = ["Identity", "Push", "Target", "is_in_batch", "push_once", "waiting_once"]
 
 MAX_BATCH = 1000
 """Messages after which a batch waits, since it keeps them until then."""
 
 Push = Callable[[Receipt, ReplicaWait | None], object]
+
+
+class Identity(NamedTuple):
+    """Equal for all repeats of one push, whose delivery tags differ."""
+
+    key: str
+    task_id: str | None
+    retries: int | None
+    body_hash: int
 
 
 class Target(Protocol):
@@ -41,10 +50,11 @@ class _Batch:
     def __init__(self) -> None:
         self.unconfirmed: dict[Replicas, tuple[Target, list[Callable[[], object]]]] = {}
         """For each primary, the functions that repeat its pushes."""
+        self.unconfirmed_ids: list[str | None] = []
         self.receipts = ExitStack()
 
-    def add(self, target: Target, identity: Hashable, push: Push, wait: DeferredWait) -> None:
-        if sum(len(repeats) for _, repeats in self.unconfirmed.values()) >= MAX_BATCH:
+    def add(self, target: Target, identity: Identity, push: Push, wait: DeferredWait) -> None:
+        if len(self.unconfirmed_ids) >= MAX_BATCH:
             self.confirm()
         with ExitStack() as stack:
             receipt = stack.enter_context(receipt_for(lambda: identity))
@@ -52,6 +62,7 @@ class _Batch:
             if wait.primary is not None:
                 repeat = partial(push, receipt._replace(is_repeat=True), target.replica_wait)
                 self.unconfirmed.setdefault(wait.primary, (target, []))[1].append(repeat)
+                self.unconfirmed_ids.append(identity.task_id)
                 self.receipts.push(stack.pop_all())
 
     def confirm(self) -> None:
@@ -67,14 +78,18 @@ class _Batch:
                             repeat()
         except (TransportError, *FAILURES) as error:
             raise OperationalError(str(error)) from error
+        self.unconfirmed_ids.clear()
 
 
 _batch: ContextVar[_Batch | None] = ContextVar("replicated_batch", default=None)
 
 
 @contextmanager
-def waiting_once() -> Iterator[None]:
-    """Confirm the messages of this block together, at its end. Raises ``OperationalError``."""
+def waiting_once(on_error: Callable[[list[str | None]], None]) -> Iterator[None]:
+    """Confirm the messages of this block together, at its end. Raises ``OperationalError``.
+
+    After any error, ``on_error`` gets the task ids of the messages that a failover could lose.
+    """
     if _batch.get() is not None:
         yield
         return
@@ -84,6 +99,9 @@ def waiting_once() -> Iterator[None]:
         with batch.receipts:
             yield
             batch.confirm()
+    except BaseException:
+        on_error(batch.unconfirmed_ids)
+        raise
     finally:
         _batch.reset(token)
 
@@ -92,9 +110,9 @@ def is_in_batch() -> bool:
     return _batch.get() is not None
 
 
-def push_once(target: Target, identity: Hashable, push: Push) -> None:
+def push_once(target: Target, identity: Identity, push: Push) -> None:
     """Push a message with its receipt, and wait for the replicas, now or at the end of
-    `waiting_once`. ``identity`` is equal for all repeats of the push."""
+    `waiting_once`."""
     batch = _batch.get()
     if batch is not None and target.replica_wait is not None:
         batch.add(target, identity, push, DeferredWait(target.replica_wait))
