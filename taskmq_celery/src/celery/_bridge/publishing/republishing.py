@@ -57,8 +57,8 @@ def resuming(published: Counter[Any]) -> Iterator[None]:
 
 
 def unless_published(task_id: Any, publish: Callable[[], Any]) -> Any:
-    """Call ``publish``, unless `resuming` skips this message. It returns ``False`` if the message
-    is still to be sent."""
+    """Call ``publish``, unless `resuming` skips this message. If ``publish`` returns ``False``,
+    the message does not count as sent."""
     attempt = _attempt.get()
     if attempt is None:
         return publish()
