@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 import os
 from collections.abc import Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -69,7 +70,7 @@ def keep_list_template(
             payload = _encode_payload(message)
         except Exception:  # kombu's path raises the error that callers expect
             return None
-        pushed = unless_published(task_id, lambda: client.push(key, message, payload))
+        pushed = unless_published(task_id, partial(client.push, key, message, payload))
         return None if pushed is False else Sent(task_id, ignored, True)
 
     keep_template(app, name, options, queue.name, Form.MESSAGE, send)
