@@ -29,7 +29,7 @@ HERE = Path(__file__).parent
 PAGE = HERE.parents[2] / "docs/explanation/pool-matrix.md"
 WORKER = HERE / "pool_matrix_worker.py"
 SLOTS = 4
-RUNNING_BLOCKS = JobFilter(states=(JobState.RUNNING,), task="blocks")
+UNFINISHED = JobFilter(states=(JobState.QUEUED, JobState.RUNNING))
 COLUMNS = {
     "`solo`": ("solo", "def"),
     "`threads`": ("threads", "def"),
@@ -238,7 +238,9 @@ def submit_kept(ground: Ground, name: str) -> Result[Any]:
     wanted = Reservation(queues={"default": 1}, worker="", lease=60.0, limit=1)
     store = ground.app.transport
     for _ in range(MAX_YIELDS):
-        store.settle([Release(delivery) for delivery in store.reserve(wanted)])
+        (delivery,) = store.reserve(wanted)
+        assert delivery.job_id == job.id, "the queue must hold no other job"
+        store.settle([Release(delivery)])
     return job
 
 
@@ -256,8 +258,9 @@ def block_every_slot(ground: Ground, job: Result[Any]) -> bool:
 
 
 def unblock(ground: Ground) -> None:
+    """Free the slots, and wait until the quick jobs that the worker gave back have run too."""
     ground.app.revoke(task="blocks")
-    ground.until(lambda: not ground.app.transport.find(RUNNING_BLOCKS))
+    ground.until(lambda: not ground.app.transport.find(UNFINISHED))
 
 
 def observe_all(folder: Path) -> Table:
