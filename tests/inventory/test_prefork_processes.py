@@ -15,14 +15,12 @@ shows = pytest.mark.shows
 )
 def test_each_child_is_forked_from_the_process_that_ran_the_hook(deploy):
     site = deploy("""
-        import gc
         forks = 0
 
         @signals.worker_before_create_process.connect
         def before(**_):
             global forks
             forks += 1
-            gc.freeze()
 
         @signals.worker_process_init.connect
         def started(sender, **_):
@@ -34,7 +32,7 @@ def test_each_child_is_forked_from_the_process_that_ran_the_hook(deploy):
 
         @signals.worker_ready.connect
         def ready(**_):
-            note("worker is frozen", gc.get_freeze_count() > 0)
+            note("ran in the worker", forks > 0)
 
         @app.task(name="look")
         def look():
@@ -46,7 +44,7 @@ def test_each_child_is_forked_from_the_process_that_ran_the_hook(deploy):
     sender = None if FOLLOWS_5_6 else "w@test"
     assert site.notes("init", 3)[:3] == [[sender, pid] for pid in pids]
     assert site.notes("shutdown", 2)[:2] == list(pids[:2])
-    assert site.notes("worker is frozen", 1) == [True]
+    assert site.notes("ran in the worker", 1) == [True]
 
 
 @needs_5_7

@@ -2,6 +2,8 @@
 
 import gc
 import os
+import subprocess
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -88,6 +90,31 @@ def test_a_childs_collector_leaves_shared_objects_alone(app: App) -> None:
     assert visits_shared()
     Worker(app).run_until_idle(PATIENCE)
     assert result.get() is False
+
+
+CYCLE_WITH_A_FILE = """
+import gc
+from taskmq import App, Config
+from taskmq.worker import Worker
+
+class Log:
+    def __init__(self):
+        self.file, self.cycle = open("log", "w"), self
+
+    def __del__(self):
+        self.file.close()
+
+log = Log()
+app = App(Config(transport="sqlite:///jobs.db", pool="processes", start_method="fork"))
+Worker(app).run_until_idle(60)
+log.file.write(f"visited: {any(each is log for each in gc.get_objects())}")
+del log
+"""
+
+
+def test_the_workers_collector_visits_shared_objects_only_at_exit(tmp_path: Path) -> None:
+    subprocess.run([sys.executable, "-c", CYCLE_WITH_A_FILE], cwd=tmp_path, check=True)
+    assert (tmp_path / "log").read_text() == "visited: False"
 
 
 def test_slots_can_be_resized_while_the_worker_runs(app: App) -> None:

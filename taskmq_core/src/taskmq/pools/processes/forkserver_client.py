@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import atexit
 import contextlib
+import gc
 import logging
 import os
 import signal
@@ -114,12 +116,13 @@ class ForkServerClient:
 
     def _fork(self, settings: ChildSettings, server_socket: socket.socket) -> None:
         parent = os.getpid()
-        # Run the hooks here rather than in the fork server, so that their effects (`gc.freeze`)
-        # also apply to the worker, which shares its memory with the children.
+        # Run the hooks here rather than in the fork server, so that they also affect the worker.
         settings.before_fork()
         flush_standard_streams()
+        gc.freeze()  # or the worker's next full collection would copy the memory that it shares
         self.pid = os.fork()
         if self.pid:
+            atexit.register(gc.unfreeze)  # so that finalizers still run, such as a file's flush
             return
         try:
             ignore_terminal_and_terminate()
