@@ -9,7 +9,7 @@ import inspect
 import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
 
@@ -97,6 +97,8 @@ class TaskSpec:
     """What a job calls; ``None`` for ``run``."""
     native_run: Callable[..., Any] | None = None
     """``run``, if a front end has given that name another meaning."""
+    native_hooks: frozenset[str] | None = None
+    """`hooks`, if a front end has given the names of the others another meaning."""
     own_signature: inspect.Signature | None = None
     """Replaces the signature of `function`, if that only passes arguments on."""
     described: Callable[..., Any] | None = None
@@ -107,6 +109,10 @@ class TaskSpec:
     """The name by which the task asked for its retry policy, once an app has looked it up."""
     celery_base: type | None = None
     """A Celery task class given as ``base=``. It wraps the task while a Celery app runs it."""
+    celery_options: Mapping[str, Any] = field(default_factory=dict)
+    """The options given as ``celery=``, for the Celery task through which it runs."""
+    has_default_name: bool = False
+    """Whether it is named after its function."""
     shares_context: bool = False
     """Whether context variables that a job sets remain for later jobs in the same thread."""
     applies_middleware: bool = False
@@ -155,6 +161,8 @@ class TaskSpec:
     @cached_property
     def hooks(self) -> frozenset[str]:
         """The lifecycle hooks that the task defines."""
+        if self.native_hooks is not None:
+            return self.native_hooks
         return frozenset(name for name in HOOKS if not is_default(getattr(self.task, name)))
 
     # -- signatures --------------------------------------------------------------------------

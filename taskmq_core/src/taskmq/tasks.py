@@ -276,11 +276,11 @@ class Task(Generic[P, R]):
     def submit_call(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
         """Store a call of this task. `delay`, `submit`, `Call.submit` and their async forms all go
         through this method, so one patch of it in a test catches them."""
-        return (self._app or self.app).submit(call, connection=connection)
+        return (self._app or self._taskmq_app()).submit(call, connection=connection)
 
     def _asubmit_call(self, call: Call[R], connection: object | None) -> Awaitable[Result[R]]:
         if are_loop_safe(self.submit_call):
-            return (self._app or self.app).asubmit(call, connection=connection)
+            return (self._app or self._taskmq_app()).asubmit(call, connection=connection)
         return submit_in_thread(self.submit_call, call, connection=connection)
 
     def _unique_key(self, call: Call[R]) -> str | None:
@@ -333,14 +333,18 @@ class Task(Generic[P, R]):
             if not minimum <= len(args) <= maximum:
                 check_arguments(self, args, {})
             made.append(Call(self, args, {}, shared))
-        return self.app.submit_many(made, connection=connection)
+        return self._taskmq_app().submit_many(made, connection=connection)
 
     # -- the app and the spec --------------------------------------------------------------
 
     @property
     def app(self) -> App:
         """The task's app. A task in a module named in ``include=`` finds its app automatically.
-        Raises `TaskNotBound` if it has none."""
+        Raises `TaskNotBound` if it has none. In a Celery app, it is that app."""
+        return self._taskmq_app()
+
+    def _taskmq_app(self) -> App:
+        """The engine's app, also in a Celery app."""
         if self._app is None:
             find_app(self)
         if self._app is None:

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from taskmq.errors import ConfigError
 from taskmq.injection import injection_of
+from taskmq.support.celery_words import advice
 
 if TYPE_CHECKING:
     from taskmq.app import App
@@ -19,17 +20,28 @@ def bind(task: Task[..., Any], app: App) -> None:
     if not is_free_for(task, app):
         raise ConfigError(f"task {task.name!r} belongs to another app already")
     task._taskmq_before_bind()
-    base = task._taskmq_spec.celery_base
-    if base is not None and not app._front_end.runs_celery_bases:
-        raise ConfigError(
-            f"task {task.name!r}: base={base.__name__} is a Celery class, which "
-            "needs a Celery app. Derive it from taskmq.Task"
-        )
+    if not app._front_end.runs_celery_bases:
+        _refuse_celery_parts(task, app)
     find_injected(task, app)
     if task.policy.router is not None:
         app.routing.active = True
     app._front_end.on_bind(task)
     task._app = app  # last, because other threads submit as soon as it is set
+
+
+def _refuse_celery_parts(task: Task[..., Any], app: App) -> None:
+    spec = task._taskmq_spec
+    if spec.celery_base is not None:
+        raise ConfigError(
+            f"task {task.name!r}: base={spec.celery_base.__name__} is a Celery class, which "
+            "needs a Celery app. Derive it from taskmq.Task"
+        )
+    if refused := spec.celery_options.keys() - app._front_end.celery_task_options:
+        name = min(refused)
+        raise ConfigError(
+            f"task {task.name!r}: celery={{{name!r}: ...}} needs a Celery app"
+            f"{advice('option', name) or '. Remove it'}"
+        )
 
 
 def unbind(task: Task[..., Any]) -> None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Protocol, TypeVar, overload
 
 from taskmq.context import TaskContext
@@ -32,9 +32,11 @@ R = TypeVar("R")
 class TaskOptions(PolicyOptions, total=False):
     """The keywords of ``@app.task(...)`` and ``@task(...)``, besides ``bind``, ``name`` and
     ``base``. A hook is a plain or ``async def`` function with the parameters of the `Task` method
-    of that name, including the task itself."""
+    of that name, including the task itself. ``celery`` holds options of Celery's decorator, and
+    needs a Celery app."""
 
     serializer: str | None
+    celery: Mapping[str, Any]
     before_start: Callable[[Any, TaskContext], object]
     on_success: Callable[[Any, TaskContext, Any], object]
     on_failure: Callable[[Any, TaskContext, Any], object]

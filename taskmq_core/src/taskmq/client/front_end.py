@@ -69,7 +69,10 @@ class FrontEnd:
     """Whether ``"3"`` becomes 3 for an ``int`` parameter. Celery passes values unchanged."""
 
     runs_celery_bases = False
-    """Whether a task's ``base=`` can be a Celery class."""
+    """Whether a task's ``base=`` can be a Celery class, and ``celery=`` can hold any option."""
+
+    celery_task_options: frozenset[str] = frozenset()
+    """What ``celery=`` can hold otherwise."""
 
     def refresh_settings(self) -> None:
         """Apply changed settings before a submit."""

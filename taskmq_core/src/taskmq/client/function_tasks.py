@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
@@ -13,9 +13,9 @@ from taskmq.errors import ConfigError
 from taskmq.model.policy import TaskPolicy
 from taskmq.support.celery_words import suggestion
 from taskmq.task_spec import HOOKS
-from taskmq.tasks import POLICY, CoroutineTask, FunctionTask, Task, options_of_class
+from taskmq.tasks import POLICY, CoroutineTask, FunctionTask, Task, options_of_class, task_name
 
-__all__ = ["TaskBase", "apply_default_base", "task_of"]
+__all__ = ["TaskBase", "apply_default_base", "is_defined_again", "task_of"]
 
 TaskBase = type[Task[..., Any]]
 
@@ -31,8 +31,15 @@ def task_of(
     """Build the task for a function. ``options`` override the policy of ``base``. Raises
     `ConfigError`."""
     kind: type[FunctionTask[..., Any]]
+    celery = _celery_options(options.get("celery", {}))
+    name, bind, base = celery.pop("name", name), celery.pop("bind", bind), celery.pop("base", base)
+    is_default_name = not name
+    if is_default_name and "celery" in options:
+        name = _celery_name(function)
     hooks = {each: options[each] for each in HOOKS if each in options}
-    options = _serializer_as_codec({k: v for k, v in options.items() if k not in hooks})
+    options = _serializer_as_codec(
+        {k: v for k, v in options.items() if k not in (*hooks, "celery")}
+    )
     kind = CoroutineTask if inspect.iscoroutinefunction(function) else FunctionTask
     given = frozenset(options)
     is_celerys = _is_celery_class(base)
@@ -47,7 +54,10 @@ def task_of(
     if "__wrapped__" not in vars(made):
         raise ConfigError(f"{kind.__name__}.__init__ must call super().__init__(*args, **kwargs)")
     made._taskmq_change(
-        declared_options=given | options_of_class(kind), celery_base=base if is_celerys else None
+        declared_options=given | options_of_class(kind),
+        celery_base=base if is_celerys else None,
+        celery_options=celery,
+        has_default_name=is_default_name,
     )
     for each, hook in hooks.items():
         if not callable(hook):
@@ -69,6 +79,31 @@ def apply_default_base(task: Task[..., Any], base: TaskBase | None) -> None:
     task.__class__ = kind
     is_wrapped = base is not None and base.run is not Task.run
     task._taskmq_change(entry=None if is_wrapped else task._taskmq_spec.function)
+
+
+def is_defined_again(known: Task[..., Any], task: Task[..., Any]) -> bool:
+    """Whether the definition of a function task has run again. Celery keeps the first task."""
+    first, second = (each._taskmq_spec.declared for each in (known, task))
+    first, second = first and inspect.unwrap(first), second and inspect.unwrap(second)
+    return (
+        known is not task
+        and inspect.isfunction(first)
+        and inspect.isfunction(second)
+        and first.__code__ == second.__code__
+    )
+
+
+def _celery_options(given: object) -> dict[str, Any]:
+    if not isinstance(given, Mapping):
+        raise ConfigError(f"celery= must be a dict of Celery's task options, got {given!r}")
+    return dict(given)
+
+
+def _celery_name(function: Callable[..., Any]) -> str:
+    """Celery leaves out the class or function around the definition."""
+    native = task_name(function)
+    module = native.removesuffix(function.__qualname__.replace(".<locals>", ""))
+    return module + function.__name__
 
 
 def _is_celery_class(base: object) -> bool:

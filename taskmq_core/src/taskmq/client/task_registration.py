@@ -123,6 +123,7 @@ class TaskRegistration:
         if not hasattr(made, "policy"):
             raise ConfigError(f"{type(made).__name__}.__init__ must call super().__init__()")
         if binding.is_free_for(made, self._app):
+            made._taskmq_before_bind()
             apply_own_options(made)
             check_methods(made)
             has_settings = not self._app._front_end.reads_settings_later

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import importlib.util
-import inspect
 import logging
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -15,7 +14,7 @@ from taskmq.call import Call
 from taskmq.client.adoption import set_adopter
 from taskmq.client.binding import is_free_for
 from taskmq.client.front_end import FrontEnd
-from taskmq.client.function_tasks import TaskBase, apply_default_base
+from taskmq.client.function_tasks import TaskBase, apply_default_base, is_defined_again
 from taskmq.context import TaskContext
 from taskmq.envelope import Envelope
 from taskmq.errors import ConfigError
@@ -90,6 +89,8 @@ class _ConvertedFrontEnd(FrontEnd):
 
     def failure_of(self, error: BaseException, envelope: Envelope) -> Failure:
         return describe_with_values(error)
+
+    celery_task_options = frozenset({"track_started"})
 
     def plain_result(self, result: object) -> object:
         return as_stored(result)
@@ -255,7 +256,7 @@ class ConvertedApp(LazyApp):
         known = self.tasks.find(task.name) if isinstance(task, NativeTask) else None
         if known is not None and known is task and known._app is self:
             return task  # Other threads may be using it, so its class must not change.
-        if self.celery_calls and known is not None and _is_defined_again(known, task):
+        if self.celery_calls and known is not None and is_defined_again(known, task):
             return known
         is_new = isinstance(task, FunctionTask) and is_free_for(task, self)
         if is_new and not self._converts and "convert" not in task._taskmq_spec.declared_options:
@@ -446,13 +447,6 @@ class ConvertedApp(LazyApp):
 
     def _stored_outcome(self, task_id: str) -> StoredOutcome | None:
         return self._drained.outcome(task_id) if self._drained else None
-
-
-def _is_defined_again(known: NativeTask[..., Any], task: NativeTask[..., Any]) -> bool:
-    """Whether a function that defines a task has run again. Celery keeps the first task."""
-    first, second = (inspect.unwrap(each) for each in (known, task))
-    is_function = inspect.isfunction(first) and inspect.isfunction(second)
-    return is_function and known is not task and first.__code__ is second.__code__
 
 
 def _exists(module: str) -> bool:

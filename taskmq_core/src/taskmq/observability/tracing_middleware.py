@@ -91,7 +91,7 @@ class SubmitTracing(Middleware):
 
     def on_submit_error(self, call: Call[Any], error: BaseException) -> None:
         with self._ending(call) as span:
-            job = MaskedCall(call.task.app, call.task.name, call.args, call.kwargs)
+            job = MaskedCall(call.task._taskmq_app(), call.task.name, call.args, call.kwargs)
             record_error(span, error, [job])
 
     @contextmanager
@@ -121,7 +121,7 @@ def _span_id(carrier: Mapping[str, str]) -> int:
 
 def _attributes(call: Call[Any]) -> dict[str, Any]:
     task = call.task
-    queue = call.with_.queue or task.policy.queue or task.app.config.default_queue
+    queue = call.with_.queue or task.policy.queue or task._taskmq_app().config.default_queue
     return job_attributes(task.name, queue, call.id)
 
 

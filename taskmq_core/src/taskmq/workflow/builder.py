@@ -295,7 +295,7 @@ class Workflow:
     def _app(self) -> App:
         if not self.nodes:
             raise self._without_nodes()
-        return self.nodes[0].call.task.app
+        return self.nodes[0].call.task._taskmq_app()
 
     def _without_nodes(self) -> ConfigError:
         moved = ": they were moved into another workflow. Build a new one for each use"

@@ -109,7 +109,7 @@ def _keeps_result(node: Node) -> bool:
     task, options = node.call.task, node.call.with_
     ttl = task.policy.result_ttl if options.result_ttl is None else options.result_ttl
     is_stored = task.policy.store_result if options.store_result is None else options.store_result
-    config = task.app.config
+    config = task._taskmq_app().config
     return (
         type(task) is not NamedTask
         and (config.store_results and is_stored is not False)

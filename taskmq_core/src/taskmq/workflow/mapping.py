@@ -21,15 +21,15 @@ def map_call(task: Task[..., Any], over: Node, options: Mapping[str, Any]) -> Ca
     if Options.of(options).after:
         raise ConfigError("a map over a node cannot take after=: give the option to that node")
     queue = options.get("queue") or task.policy.queue
-    mapper = task.app.tasks[MAP]
+    mapper = task._taskmq_app().tasks[MAP]
     return _in_queue(mapper.call(over, task=task.name, options=dict(options)), queue)
 
 
 def collect_call(nodes: Sequence[Node], beside: Call[Any] | None = None) -> Call[Any]:
     """Returns the list of the nodes' results, in the queue of ``beside`` or of the first node."""
     first = beside or nodes[0].call
-    first = first.task.app.routing.apply(first)
-    collector = first.task.app.tasks[COLLECT]
+    first = first.task._taskmq_app().routing.apply(first)
+    collector = first.task._taskmq_app().tasks[COLLECT]
     return _in_queue(collector.call(list(nodes)), first.with_.queue or first.task.policy.queue)
 
 
@@ -47,7 +47,11 @@ def check_inputs(node: Node) -> None:
 def _task_of(node: Node) -> Task[..., Any]:
     """The task of a node, or the one that it maps."""
     task = node.call.task
-    return task.app.tasks.find(node.call.kwargs["task"]) or task if task.name == MAP else task
+    return (
+        task._taskmq_app().tasks.find(node.call.kwargs["task"]) or task
+        if task.name == MAP
+        else task
+    )
 
 
 def _in_queue(call: Call[Any], queue: str | None) -> Call[Any]:

@@ -18,6 +18,7 @@ from celery._state import connect_on_app_finalize
 from celery.local import PromiseProxy
 from taskmq import App, Call, Config, ConfigError, Result, Task, Transport
 from taskmq.client.front_end import AfterCommit, FrontEnd
+from taskmq.client.function_tasks import is_defined_again
 from taskmq.errors import TransportUnavailable
 from taskmq.events import EventSink
 from taskmq.schedule import Schedule
@@ -120,12 +121,14 @@ class EngineApp(App):
 
     def register(self, task: Any) -> Any:
         """As with ``@app.task``, every Celery app that is finalized later can run the task too."""
-        if self.tasks.find(getattr(task, "name", "")) is task:
-            return task
+        known = self.tasks.find(getattr(task, "name", ""))
+        if known is not None and (known is task or is_defined_again(known, task)):
+            return known
         registered = super().register(task)
         add_celery_methods(registered)
         app = self.celery_app
-        connect_on_app_finalize(partial(register_counterpart, task=registered))
+        if registered._taskmq_spec.celery_options.get("shared", True):
+            connect_on_app_finalize(partial(register_counterpart, task=registered))
         if app.finalized:
             register_counterpart(app, registered)
         else:

@@ -3,33 +3,58 @@
 from __future__ import annotations
 
 from functools import cache
+from types import MethodType
 from typing import Any
 
-from celery._state import get_current_app
+from celery._state import get_current_app, note_task_options
+from celery.app.task import Context
 from celery.app.task import Task as CeleryTask
-from taskmq import App, Task, TaskContext
+from taskmq import App, Task
 from taskmq.client.adoption import find_app
 from taskmq.context import active_context
+from taskmq.task_spec import HOOKS
+from taskmq.tasks import POLICY
 
 from .context import CeleryContext
-from .counterpart import counterpart_of
+from .counterpart import counterpart_of, name_in
 from .results import CeleryResult
 
 __all__ = ["CeleryMethods", "add_celery_methods"]
 
 _set_class = vars(object)["__class__"].__set__
+SHARED = frozenset({*POLICY, *HOOKS, "options", "run"})
+"""Members of a native task that Celery's task, its base class or its options may have too."""
+MISSING = object()
+
+
+class _CeleryFirst:
+    """Reads a member from the counterpart if that has it, and otherwise from the native task."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __get__(self, task: CeleryMethods | None, owner: type[CeleryMethods]) -> Any:
+        name = self._name
+        if task is None:
+            return getattr(owner._native_class, name)
+        if not task._is_hosted():
+            return getattr(task, name)
+        found = getattr(task._holder_of(name), name, task._native_values.get(name, MISSING))
+        return getattr(super(CeleryMethods, task), name) if found is MISSING else found
 
 
 class CeleryMethods(Task[..., Any]):
     """Mixed into a native task while a Celery app runs it.
 
-    Attributes that a native task lacks (``apply_async``, ``s``, ``apply``, ...) are read from its
+    Celery's attributes (``apply_async``, ``retry``, ``max_retries``, ...) are read from its
     counterpart, and set there, so mocks work too. ``delay`` returns Celery's ``AsyncResult``;
     ``submit`` returns a native `taskmq.Result`.
     """
 
     _app: Any
     _native_class: type[Task[..., Any]]
+    _native_values: dict[str, Any]
+    """The task's own attributes that Celery's hide."""
     _forwarded: frozenset[str] = frozenset()
     """The attributes of the counterpart that have a copy in this task's ``__dict__``."""
 
@@ -41,14 +66,33 @@ class CeleryMethods(Task[..., Any]):
         kind: type = type(self._counterpart()) if app.finalized else base or app.Task
         return kind
 
+    def __eq__(self, other: object) -> bool:
+        """A signal's sender and ``current_task`` are the counterpart."""
+        return other is self or vars(type(other)).get("native") is self
+
+    __hash__ = object.__hash__
+
     @property
-    def app(self) -> App:
-        """The engine app of its Celery app."""
+    def name(self) -> str:
+        if not self._taskmq_spec.has_default_name:
+            return vars(self).get("name") or self._native_class.name
+        return name_in(self._celery_app(), self)
+
+    @name.setter
+    def name(self, value: str) -> None:
+        vars(self)["name"] = value
+        self._taskmq_change(has_default_name=False)
+
+    @property
+    def app(self) -> Any:
+        return self._celery_app() if self._is_hosted() else self._app
+
+    def _taskmq_app(self) -> App:
         app: App = self._celery_app().engine if self._is_hosted() else self._app
         return app
 
     @property
-    def request(self) -> TaskContext:
+    def request(self) -> Any:
         """The context of the running job; outside of a job, an empty one, as in Celery."""
         counterpart, running = self._counterpart(), active_context.get()
         if isinstance(running, CeleryContext) and running.task == self.name:
@@ -56,25 +100,9 @@ class CeleryMethods(Task[..., Any]):
             latest = counterpart.request_stack.top
             if latest is None or latest is running.celery_request:
                 return running
-        return CeleryContext(self.app, counterpart, None)
-
-    @property
-    def run(self) -> Any:
-        return self._counterpart().run
-
-    @property
-    def signature(self) -> Any:
-        return (
-            self._counterpart().signature if self._is_hosted() else self._taskmq_spec.call_signature
-        )
-
-    @property
-    def options(self) -> Any:
-        """A Celery base class may have its own."""
-        holder = self._holder_of("options") if self._is_hosted() else None
-        if holder is not None and hasattr(holder, "options"):
-            return holder.options
-        return super().options if self._is_hosted() else self.options
+        if not isinstance(request := counterpart.request, Context):  # a test's mock
+            return request
+        return CeleryContext(self._taskmq_app(), counterpart, None)
 
     def __call__(self, /, *args: Any, **kwargs: Any) -> Any:
         return (self._counterpart() if self._is_hosted() else self)(*args, **kwargs)
@@ -83,7 +111,7 @@ class CeleryMethods(Task[..., Any]):
         """Submit through the Celery app."""
         if not self._is_hosted():
             return self.delay(*args, **kwargs)
-        app = self.app
+        app = self._taskmq_app()
         if app.middleware.wraps_submits or app.routing.active or self.policy.router is not None:
             result = app.submit(self.call(*args, **kwargs))
             if isinstance(result, CeleryResult):
@@ -93,8 +121,9 @@ class CeleryMethods(Task[..., Any]):
 
     def _taskmq_before_bind(self) -> None:
         """A native app takes the task, which is then an ordinary native task again."""
+        vars(self).update(vars(self).pop("_native_values"))
         _set_class(self, self._native_class)
-        self._taskmq_change()
+        self._taskmq_change(native_hooks=None)
 
     def __reduce__(self) -> str | tuple[Any, ...]:
         """By name, as Celery pickles a task, so that a process pool can call it."""
@@ -102,7 +131,7 @@ class CeleryMethods(Task[..., Any]):
         return reduced
 
     def __getattr__(self, name: str) -> Any:
-        if name.startswith("_"):
+        if name.startswith("_") and not self._may_have_private(name):
             raise AttributeError(f"task {self.name!r} has no attribute {name!r}")
         return getattr(self._holder_of(name), name)
 
@@ -137,8 +166,24 @@ class CeleryMethods(Task[..., Any]):
         return self._counterpart()
 
     def _is_celerys(self, name: str) -> bool:
-        is_native = name.startswith("_") or name in vars(self) or hasattr(type(self), name)
-        return name in ("options", "run", "signature") or name in self._forwarded or not is_native
+        if name in self._forwarded or name == "delay":
+            return True
+        if isinstance(vars(type(self)).get(name), _CeleryFirst):
+            return True
+        return not (
+            name.startswith(("__", "_taskmq")) or name in vars(self) or hasattr(type(self), name)
+        )
+
+    def _may_have_private(self, name: str) -> bool:
+        """Libraries probe for private names, which must not finalize the app."""
+        if name.startswith(("__", "_taskmq", "_native")):
+            return False
+        base = self._taskmq_spec.celery_base or CeleryTask
+        return name == "_orig_run" or hasattr(base, name) or self._celery_app().finalized
+
+    def _get_current_object(self) -> Any:
+        """Celery's decorators return a proxy, which has this method."""
+        return self._counterpart()
 
     def _is_hosted(self) -> bool:
         """False if a native app, created after the task, includes its module."""
@@ -157,17 +202,26 @@ class CeleryMethods(Task[..., Any]):
 
 def add_celery_methods(task: Task[..., Any]) -> None:
     """Mix `CeleryMethods` into one task."""
-    if not isinstance(task, CeleryMethods):
-        task._taskmq_change(native_run=task.run)  # From here on, `run` is the counterpart's.
-        kind: type = type(task)
-        if (function := vars(task).get("__wrapped__")) is not None:
-            qualified = getattr(function, "__qualname__", task.name)
-            vars(task).update(__module__=function.__module__, __qualname__=qualified)
-        _set_class(task, _mixed(kind))
-        task._taskmq_change()
+    if isinstance(task, CeleryMethods):
+        return
+    spec, own = task._taskmq_spec, vars(task)
+    note_task_options(spec.celery_options)
+    task._taskmq_change(native_run=task.run, native_hooks=spec.hooks)
+    shared = SHARED - spec.hooks
+    own["_native_values"] = {name: own.pop(name) for name in shared if name in own}
+    if (function := own.get("__wrapped__")) is not None:
+        qualified = getattr(function, "__qualname__", task.name)
+        own.update(__module__=function.__module__, __qualname__=qualified)
+        if spec.is_bound:  # Celery's is a method then.
+            own["_native_values"]["__wrapped__"] = function
+            own["__wrapped__"] = MethodType(function, task)
+    kind: type = type(task)
+    _set_class(task, _mixed(kind, shared))
+    task._taskmq_change()
 
 
 @cache
-def _mixed(kind: type) -> type:
+def _mixed(kind: type, shared: frozenset[str]) -> type:
     attributes = {"_native_class": kind, "__module__": kind.__module__}
-    return type(kind.__name__, (CeleryMethods, kind), attributes)
+    members = {name: _CeleryFirst(name) for name in shared}
+    return type(kind.__name__, (CeleryMethods, kind), attributes | members)

@@ -18,13 +18,15 @@ __all__ = ["CeleryContext"]
 
 
 class CeleryContext(TaskContext):
-    """Built from ``task.request``. ``job`` is the worker's own context, if a worker runs this."""
+    """Built from ``task.request``, whose fields it shares. ``job`` is the worker's own context, if
+    a worker runs this."""
 
-    __slots__ = ("_job", "_owner", "celery_request", "celery_task")
+    __slots__ = ("__dict__", "_job", "_owner", "celery_request", "celery_task")
 
     def __init__(self, app: App, celery_task: Any, job: TaskContext | None) -> None:
         self.celery_task = celery_task
         self.celery_request = request = celery_task.request
+        self.__dict__ = vars(request)
         self._job, self._owner = None, job or active_context.get()
         queue = job.queue if job else (request.delivery_info or {}).get("routing_key") or ""
         envelope = Envelope(
@@ -51,6 +53,35 @@ class CeleryContext(TaskContext):
         )
         super().__init__(app, delivery, envelope, worker=request.hostname, clock=app.clock)
         self._job = job
+
+    def __getattr__(self, name: str) -> Any:
+        if name.startswith("__") or name == "celery_request":  # while it is being copied
+            raise AttributeError(name)
+        return getattr(self.celery_request, name)
+
+    def __repr__(self) -> str:
+        return repr(self.celery_request)
+
+    @property
+    def id(self) -> Any:
+        return self.celery_request.id
+
+    @id.setter
+    def id(self, value: str | None) -> None:
+        self.celery_request.id = value
+
+    @property
+    def headers(self) -> Any:
+        headers = self.celery_request.headers
+        return {} if headers is None else headers
+
+    @headers.setter
+    def headers(self, value: object) -> None:
+        self.celery_request.headers = value
+
+    @property
+    def attempt(self) -> int:
+        return int(self.celery_request.retries) + 1
 
     @property
     def cancelled(self) -> bool:

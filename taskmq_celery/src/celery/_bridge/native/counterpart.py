@@ -7,12 +7,12 @@ import logging
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from _taskmq_signatures import annotations_of
 from celery._bridge.execution.tracer import call_native_hooks
 from celery.app.task import Task as CeleryTask
 from taskmq import Task
 from taskmq.batching import batch_policy_of
 from taskmq.client.adoption import check_arguments
-from taskmq.tasks import FunctionTask
 
 from .options import native_options, policy_needs_store, task_options
 from .run import NativeRun, hooks_after
@@ -21,14 +21,23 @@ from .values import encode_arguments
 if TYPE_CHECKING:
     from celery.app.base import Celery
 
-__all__ = ["counterpart_of", "register_counterpart"]
+__all__ = ["counterpart_of", "name_in", "register_counterpart"]
 
 logger = logging.getLogger("celery.app")
 
 
 def counterpart_of(app: Celery, task: Task[..., Any]) -> Any:
     """The counterpart of ``task`` in a Celery app, registered on first use."""
-    return app.tasks.get(task.name) or register_counterpart(app, task)
+    return app.tasks.get(name_in(app, task)) or register_counterpart(app, task)
+
+
+def name_in(app: Celery, task: Task[..., Any]) -> str:
+    """The task's name. An app's class can have its own rule for tasks without ``name=``."""
+    name: str = vars(task).get("name") or task.name
+    if not task._taskmq_spec.has_default_name:
+        return name
+    module, _, function = name.rpartition(".")
+    return app.gen_task_name(function, module)
 
 
 def register_counterpart(app: Celery, task: Task[..., Any], *, is_observed: bool = False) -> Any:
@@ -36,7 +45,7 @@ def register_counterpart(app: Celery, task: Task[..., Any], *, is_observed: bool
     kept. ``is_observed`` says that signal handlers may read its results."""
     if batch_policy_of(task) is not None:
         logger.warning("Task %s gets one item per call: batches need a taskmq.App", task.name)
-    options = task_options(app, task.policy)
+    options = task_options(app, task.policy) | dict(task._taskmq_spec.celery_options)
     base: Any = task._taskmq_spec.celery_base or app.Task
     if task._taskmq_spec.converter is not None or policy_needs_store(task.policy):
         # Only where it is needed: an overridden apply_async makes canvases advance step by step.
@@ -48,17 +57,20 @@ def register_counterpart(app: Celery, task: Task[..., Any], *, is_observed: bool
         options["__call__"] = hooks_after(base.__call__)
     options["stores_before_hooks"] = is_observed or bool(task._taskmq_spec.hooks - {"before_start"})
     if options["stores_before_hooks"]:
-        options["on_success"] = _after_native_hooks(base.on_success)
-        options["on_failure"] = _after_native_hooks(base.on_failure)
-        options["on_retry"] = _after_native_hooks(base.on_retry)
+        inherited = {
+            "on_success": base.on_success,
+            "on_failure": base.on_failure,
+            "on_retry": base.on_retry,
+        }
+        for name, hook in inherited.items():
+            options[name] = _after_native_hooks(options.get(name, hook))
     options["__header__"] = staticmethod(
         lambda *args, **kwargs: check_arguments(task, args, kwargs)
     )
-    if (
-        isinstance(task, FunctionTask) and task._taskmq_spec.function is task.__wrapped__
-    ):  # not bound
+    if task._taskmq_spec.function is task._taskmq_spec.declared:  # a function that is not bound
         options["declared_run"] = staticmethod(task._taskmq_spec.function)
-    options |= {"name": task.name, "base": base, "bind": True, "native": task}
+    options["__hash__"] = lambda celery_task: hash(task)  # The two are equal.
+    options |= {"name": name_in(app, task), "base": base, "bind": True, "native": task}
     return app._task_from_fun(_body(task), **options)
 
 
@@ -71,15 +83,22 @@ def _after_native_hooks(inherited: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _body(task: Task[..., Any]) -> Callable[..., Any]:
+    spec = task._taskmq_spec
+
     def run(celery_task: Any, /, *args: Any, **kwargs: Any) -> Any:
+        if spec.is_bound and spec.declared and vars(type(celery_task)).get("native") is not task:
+            return spec.declared(celery_task, *args, **kwargs)  # task.run.__func__(mock, ...)
         if celery_task.request.called_directly:
             return NativeRun(task, celery_task).call_directly(args, kwargs)
         return NativeRun(task, celery_task).run(args, kwargs)
 
-    described = getattr(task, "__wrapped__", type(task))
+    described = spec.declared or type(task)
     run.__name__ = getattr(described, "__name__", task.name)
     run.__qualname__ = getattr(described, "__qualname__", task.name)
     run.__module__, run.__doc__ = described.__module__, described.__doc__
+    if "pydantic" in spec.celery_options:  # Celery reads the models from the annotations.
+        run.__annotations__ = annotations_of(described)
+        vars(run)["__wrapped__"] = described
     # Base classes build lock keys and the like from the signature of `run`.
     own = inspect.Parameter("_celery_task", inspect.Parameter.POSITIONAL_ONLY)
     vars(run)["__signature__"] = inspect.Signature(

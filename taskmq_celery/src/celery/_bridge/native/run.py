@@ -75,7 +75,7 @@ class NativeRun:
         """Run as a job."""
         task, celery_task = self._task, self._celery_task
         job = None if celery_task.request.is_eager else active_context.get()
-        context = CeleryContext(task.app, celery_task, job)
+        context = CeleryContext(task._taskmq_app(), celery_task, job)
         token = active_context.set(context)
         try:
             if "before_start" in task._taskmq_spec.hooks:
@@ -83,8 +83,10 @@ class NativeRun:
             with checking_steps():
                 result = self._call(context, *decode_arguments(task, args, kwargs))
                 result = resolve_ending(context, result) if context.endings else result
-        except exceptions.TaskPredicate:
-            raise  # Celery's own Retry, Ignore or Reject, from code that is not converted.
+        except exceptions.TaskPredicate as signal:  # Celery's own Retry, Ignore or Reject
+            if isinstance(signal, exceptions.Retry):
+                self._ended(context, JobState.RETRYING, "on_retry", signal.exc)
+            raise
         except RejectJob as signal:
             self._failed(context, signal.error or signal)
             raise exceptions.Reject(signal.error or signal.reason, requeue=False) from None

@@ -34,7 +34,7 @@ def encode_arguments(
     spec = task._taskmq_spec
     if spec.converter is None or spec.type_check is None:
         return args, kwargs
-    written, named = spec.type_check.write(args, kwargs, task.app.codecs, after)
+    written, named = spec.type_check.write(args, kwargs, task._taskmq_app().codecs, after)
     return _plain(written), _plain(named)
 
 
@@ -55,15 +55,17 @@ def encode_result(task: Task[..., Any], value: Any, *, is_json_input: bool = Fal
         return value
     if is_json_input:
         with suppress(KeyError):
-            return _plain(check.write(value, task.app.codecs, is_input=True), _for_kombu)
-    return _plain(check.write(value, task.app.codecs))
+            return _plain(check.write(value, task._taskmq_app().codecs, is_input=True), _for_kombu)
+    return _plain(check.write(value, task._taskmq_app().codecs))
 
 
 def decode_result(task: Task[..., Any] | None, value: Any) -> Any:
     """`decode_arguments` for a return value."""
     if task is None or task._taskmq_spec.result_type is None:
         return value
-    return convert(_restored(task, value), task._taskmq_spec.result_type, task.app.codecs.adapters)
+    return convert(
+        _restored(task, value), task._taskmq_spec.result_type, task._taskmq_app().codecs.adapters
+    )
 
 
 def _plain(tree: Any, written: Callable[[Tag], Any] = Tag.as_dict) -> Any:
@@ -85,4 +87,8 @@ def _for_kombu(tag: Tag) -> Any:
 
 def _restored(task: Task[..., Any], value: Any) -> Any:
     """With its tags decoded."""
-    return task.app.codecs.untag(value) if QUOTED_TAG in msgspec.json.encode(value) else value
+    return (
+        task._taskmq_app().codecs.untag(value)
+        if QUOTED_TAG in msgspec.json.encode(value)
+        else value
+    )
