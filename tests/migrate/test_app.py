@@ -149,7 +149,8 @@ def test_rabbitmq_with_a_store_is_converted(arguments):
 )
 def test_an_id_that_may_be_used_again_does_not_drop_the_call(code, is_new):
     text = f"{APP}@app.task\ndef pack(): ...\n{code}\n"
-    after = migrate({"main.py": text}, to="native", only=("TMQ120",)).text
+    text = text.replace("pack.apply_async", "pack.s().apply_async")
+    after = migrate({"main.py": text}, to="native", only=("TMQ130",)).text
     assert (".options(id=" in after, after == text) == (is_new, not is_new)
 
 

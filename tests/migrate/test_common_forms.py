@@ -120,33 +120,11 @@ def test_handles_are_compared_by_id():
     assert done.stdout.strip() == "True False False SUCCESS"
 
 
-@pytest.mark.parametrize(
-    ("limit", "native"),
-    [
-        ("self.max_retries", "attempt - 1 >= self.max_retries:"),
-        ("self.max_retries - 1", "attempt - 1 >= self.max_retries - 1:"),
-    ],
-)
-def test_retries_and_their_limit_are_compared_as_attempts(limit, native):
-    assert native in converted(
-        "@app.task(bind=True, max_retries=2)\ndef job(self):\n"
-        f"    if self.request.retries >= {limit}:\n        return\n    raise self.retry()\n"
-    )
-
-
 def test_scattered_imports_of_one_module_are_not_taken_for_a_style():
     main = f"from celery import signals\nfrom os import sep\n{MAIN}{HANDLE}"
     main += "@signals.beat_init.connect\ndef init(**kwargs): ...\n"
     run = migrate({"main.py": main}, to="native", planned=True)
     assert "from taskmq.compat import ConvertedApp, worker_signals\n" in run.text
-
-
-def test_an_import_stays_while_a_new_expression_needs_it():
-    jobs = "import celery\n\n@celery.shared_task(bind=True)\ndef job(self):\n    self.app.conf\n"
-    run = migrate({"main.py": MAIN, "jobs.py": jobs}, to="native", planned=True, paths=["jobs.py"])
-    assert not run.result.failed
-    assert "import celery\n" in run.files["jobs.py"]
-    assert "celery.current_app.conf" in run.files["jobs.py"]
 
 
 def test_an_unused_import_of_the_app_class_is_removed_from_a_package():
@@ -158,13 +136,3 @@ def test_an_unused_import_of_the_app_class_is_removed_from_a_package():
 def test_a_class_may_name_json_as_its_serializer():
     base = 'from celery import Task\n\nclass Base(Task):\n    serializer = "json"\n    own = 1\n'
     assert "serializer" not in converted(f"{base}\n@app.task(base=Base)\ndef job(): ...\n")
-
-
-@pytest.mark.parametrize(("default", "is_converted"), [("json", True), ("pickle", False)])
-def test_a_task_that_repeats_the_apps_serializer_need_not_wait(default, is_converted):
-    files = {
-        "main.py": f'{MAIN}app.conf.task_serializer = "{default}"\n',
-        "jobs.py": 'from main import app\n\n@app.task(serializer="json")\ndef job(): ...\n',
-    }
-    run = migrate(files, to="native", planned=True, paths=["jobs.py"])
-    assert ("app.engine.task" in run.files["jobs.py"]) == is_converted

@@ -92,7 +92,7 @@ def test_an_untraced_task_decorator_is_no_task_and_blocks_only_with_celerys_opti
 
 @pytest.mark.parametrize(
     ("member", "reason"),
-    [("send_task", ""), ("task", "replaces Celery's task()"), ("gen_task_name", "another name")],
+    [("send_task", ""), ("task", "replaces Celery's task()"), ("gen_task_name", "")],
 )
 def test_the_class_of_an_installed_library_is_read(member, reason, tmp_path, monkeypatch):
     package = tmp_path / "lib/python3.12/site-packages/housekit"

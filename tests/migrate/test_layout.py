@@ -4,8 +4,6 @@ import pytest
 from tests.migrate.test_plan import APP, convert
 from tests.migrate.tools import migrate
 
-from taskmq_migrate.reports.plan import summary_of
-
 SHARED = "from celery import shared_task\n"
 TASK = "\n\n@shared_task\ndef send(): ...\n"
 
@@ -99,20 +97,13 @@ def test_convert_is_switched_off_below_a_decorator_that_may_add_arguments(decora
     [
         ("'zlib'", "@task(compression='zlib')"),
         ("'xz'", '@task(compression="lzma")'),
-        ("'zstd'", "@shared_task(compression='zstd')"),
+        ("'zstd'", """@task(celery={"compression": 'zstd'})"""),
     ],
 )
 def test_compression_is_kept(given, expected):
     jobs = f"{SHARED}@shared_task(compression={given})\ndef send(): ...\n"
     run = convert({"main.py": APP.replace("redis", "sqs"), "jobs.py": jobs}, "jobs.py")
     assert expected in run.files["jobs.py"]
-
-
-def test_the_summary_names_an_option_that_is_removed():
-    jobs = f"{SHARED}@shared_task(trail=False)\ndef send(): ...\n"
-    run = convert({"main.py": APP, "jobs.py": jobs}, "jobs.py")
-    assert "@task\n" in run.files["jobs.py"]
-    assert "1 task: trail= is removed" in " ".join(summary_of(run.result))
 
 
 @pytest.mark.parametrize(

@@ -53,29 +53,6 @@ def test_a_crash_is_redelivered_only_with_both_of_celerys_options(options, setti
     assert policy(options, settings).redeliver_on_crash is expected
 
 
-@pytest.mark.parametrize(
-    ("line", "is_marked"),
-    [
-        ("ids.remove(1)", True),
-        ("ids.pop(0)", True),
-        ("del ids[0]", True),
-        ("ids['tries'] += 1", True),
-        ("ids['done'].append(1)", True),
-        ("ids.pop('token')", False),
-        ("ids['token'] = 1", False),
-        ("ids = list(ids); ids.pop()", False),
-        ("[].append(ids[0])", False),
-    ],
-)
-def test_a_retried_task_that_keeps_its_progress_in_an_argument_is_marked(line, is_marked):
-    def convert(options):
-        files = {"tasks.py": f"{HEAD}@shared_task({options})\ndef work(ids):\n    {line}\n"}
-        return migrate(files, to="native", only=("TMQ110",)).text
-
-    assert ("the task changes ids" in convert("autoretry_for=(OSError,)")) is is_marked
-    assert "TODO" not in convert("")
-
-
 def test_time_limits_may_be_equal_and_a_larger_soft_one_is_marked():
     assert policy("soft_time_limit=5, time_limit=5").timeout == 5
     files = {"tasks.py": f"{HEAD}@shared_task(soft_time_limit=6, time_limit=5)\ndef work(): ...\n"}

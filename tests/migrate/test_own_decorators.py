@@ -132,16 +132,15 @@ def test_naming_one_file_converts_the_definition_and_the_other_tasks_too():
     assert run.files["main.py"] == APP
 
 
-STUCK = "\n\n{}\ndef stuck(box): ...\n\n\nstuck.app.conf, stuck.backend\n"
+STUCK = "\n\n{}\ndef stuck(box): ...\n\n\napp.register_task(stuck)\n"
 
 
 @pytest.mark.parametrize("form", [each for each in CONVERTIBLE if "inner" not in each])
 def test_options_are_written_out_if_another_task_stays_on_celery(form):
     definition, decorator = CONVERTIBLE[form]
     files = project(definition, decorator, STUCK.format(decorator))
-    run = convert(files)
+    run = convert(files | HOLD)
     assert states(run) == {"jobs.pack": TaskState.READY, "jobs.stuck": TaskState.WITH_APP}
-    assert run.files["own.py"] == files["own.py"]
     native, _, kept = run.files["jobs.py"].partition("def pack")
     assert 'queue="slow"' in native
     assert "timeout=9" in native
@@ -150,25 +149,19 @@ def test_options_are_written_out_if_another_task_stays_on_celery(form):
 
 def test_a_decorator_with_code_of_its_own_waits_for_all_of_its_tasks():
     files = project(INNER, "@job()", STUCK.format("@job()"))
-    run = convert(files)
+    run = convert(files, "jobs.py")
     assert set(states(run).values()) == {TaskState.WITH_APP}
     assert run.files["own.py"] == files["own.py"]
-    assert "a task of @job needs the Celery app" in [each.reason for each in run.result.plan.tasks]
 
 
-def test_the_retry_options_of_a_decorator_and_of_a_task_become_one_policy():
+def test_written_out_options_get_their_imports():
     definition = (
         "import socket\nfrom errors import Busy\n\nLIMIT = 7\n"
         "job = partial(app.task, bind=True, autoretry_for=(Busy, socket.error), max_retries=LIMIT)"
     )
     files = project(definition, "@job(default_retry_delay=2)")
-    files["jobs.py"] = (
-        files["jobs.py"].replace("(box)", "(self)").replace("box * 2", "self.retry()")
-    )
-    text = one_line(convert({**files, **HOLD}).files["jobs.py"])
-    assert "@app.engine.task(bind=True, retry=celery_retry(max_attempts=LIMIT + 1, " in text
+    text = one_line(convert(files).files["jobs.py"])
     assert "retry_on=(Busy, socket.error)" in text
-    assert "raise self.request.retry()" in text
     for line in ("import socket", "from errors import Busy", "from main import app"):
         assert f"{line}\n" in text
     assert "from own import LIMIT\n" in text
@@ -183,34 +176,36 @@ def test_a_package_without_an_app_keeps_the_decorator_that_others_may_use():
 
 
 @pytest.mark.parametrize(
+    ("body", "decorator", "shown"),
+    [
+        ("made = app.task(**o)(f)\n        print(made.name)\n        return made", "", "jobs.pack"),
+        ("o.update(queue='slow')\n        return app.task(**o)(f)", "", ""),
+        ("o['acks_late'] = True\n        return shared_task(f, **o)", "", ""),
+        ("return app.task(max_retries=o.pop('tries') - 1, **o)(f)", "tries=3, ", ""),
+        ('print(end="")\n        return app.task(**o)(f)', "timeout=3, ", ""),
+    ],
+)
+def test_any_other_decorator_passes_celerys_options_on(body, decorator, shown, tmp_path):
+    definition = f"def job(**o):\n    def decorate(f):\n        {body}\n\n    return decorate"
+    files = project(definition, f'@job({decorator}queue="slow", soft_time_limit=9)')
+    run = convert(files)
+    assert states(run) == {"jobs.pack": TaskState.READY}
+    assert run.files["jobs.py"] == files["jobs.py"]
+    assert "celery=" in run.files["own.py"]
+    assert not run.result.plan.finished
+    assert output(run.files, tmp_path / "run") == f"{shown}\nslow 9 4".strip()
+
+
+@pytest.mark.parametrize(
     ("definition", "decorator"),
     [
-        ("def job(f):\n    made = app.task(f)\n    ALL.append(made)\n    return made", "@job"),
-        ("def job(f):\n    app.task(f)\n    return f", "@job"),
-        ("def job(f):\n    return limited(app.task(f))", "@job"),
-        ("def job(**o):\n    o.update(MORE)\n    return app.task(**o)", "@job()"),
-        ('def job(**o):\n    o["acks_late"] = X\n    return app.task(**o)', "@job()"),
-        ("def job(n):\n    return app.task(max_retries=n or None)", "@job(3)"),
-        (
-            "def job(**o):\n    def outer(f):\n        return app.task(**o)(f)\n\n"
-            "    return lambda f: limited(outer(f))",
-            "@job()",
-        ),
-        (
-            "def job(f):\n    @app.task(bind=True)\n    def inner(self):\n        f(self)\n\n"
-            "    return inner",
-            "@job",
-        ),
         ("class job:\n    def __call__(self, f):\n        return app.task(f)", "@job()"),
         (
             "class Jobs:\n    def add(self, **o):\n        return app.task(**o)\n\n\njob = Jobs()",
             "@job.add()",
         ),
-        (INNER, "@job(timeout=3)"),
         ("def job():\n    make = app.task\n    return make(time_limit=3)", "@job()"),
         ("def job(f):\n    make = partial(app.task, f)\n    return make(time_limit=3)", "@job"),
-        (INNER.replace("label", "timeout"), "@job(time_limit=3, acks_late=True)"),
-        ('def job(**o):\n    o.setdefault("base", Once)\n    return app.task(**o)', "@job()"),
     ],
 )
 def test_a_decorator_that_cannot_be_converted_holds_the_last_step(definition, decorator):
@@ -254,14 +249,12 @@ def test_a_decorator_that_calls_another_is_written_out():
 @pytest.mark.parametrize(
     ("code", "name"),
     [
-        ("def pack(): ...\n\n\nlater = app.task(pack)", "pack"),
-        ('def pack(): ...\n\n\npack = shared_task(name="p")(pack)', "pack"),
         ("class Pack(app.Task):\n    def run(self): ...\n\n\napp.register_task(Pack())", "Pack"),
         ("class Pack(app.Task):\n    def run(self): ...\n\n\napp.tasks.register(Pack)", "Pack"),
         ("@app.register_task\nclass Pack(app.Task):\n    def run(self): ...", "Pack"),
     ],
 )
-def test_a_task_without_a_top_level_decorator_is_counted_and_marked(code, name):
+def test_a_task_class_is_counted_and_marked(code, name):
     run = convert({"main.py": APP, "jobs.py": module(code)})
     assert states(run) == {f"jobs.{name}": TaskState.BLOCKED}
     assert "TODO(taskmq-migrate" in run.files["jobs.py"]
@@ -269,12 +262,29 @@ def test_a_task_without_a_top_level_decorator_is_counted_and_marked(code, name):
 
 
 @pytest.mark.parametrize("head", ["def setup():", "class Box:\n    @staticmethod"])
-def test_a_nested_task_is_converted_with_the_app(head):
+def test_a_nested_task_is_converted(head):
     run = convert(
         {"main.py": APP, "jobs.py": module(f"{head}\n    @app.task\n    def pack(): ...")}
     )
-    assert states(run) == {"jobs.pack": TaskState.WITH_APP}
+    assert states(run) == {"jobs.pack": TaskState.READY}
     assert run.result.plan.finished
+    assert 'name=f"{__name__}.pack"' in run.files["jobs.py"]
+
+
+@pytest.mark.parametrize(
+    "call",
+    [
+        'app.task(Box.pack, queue="slow", soft_time_limit=9)',
+        'shared_task(queue="slow", soft_time_limit=9)(Box.pack)',
+    ],
+)
+def test_a_task_that_a_call_makes_is_native_until_the_last_step(call, tmp_path):
+    jobs = module(f"class Box:\n    def pack(box):\n        return box * 2\n\n\npack = {call}")
+    run = convert({"main.py": APP, "jobs.py": jobs})
+    assert states(run) == {"jobs.pack": TaskState.READY}
+    assert "celery={" in run.files["jobs.py"]
+    assert not run.result.plan.finished
+    assert output(run.files, tmp_path / "run") == "slow 9 4"
 
 
 @pytest.mark.parametrize(

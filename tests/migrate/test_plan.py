@@ -4,11 +4,10 @@ import json
 
 import pytest
 from click.testing import CliRunner
-from tests.migrate.tools import migrate, one_line
+from tests.migrate.tools import migrate
 
 from taskmq_migrate.answers import Answers
 from taskmq_migrate.cli.main import cli
-from taskmq_migrate.planning.plan import TaskState
 
 APP = 'from celery import Celery\n\napp = Celery("shop", broker="redis://db", include=["jobs"])\n'
 JOBS = """from celery import shared_task
@@ -72,40 +71,34 @@ def test_a_task_of_the_app_goes_through_its_engine():
 
 
 @pytest.mark.parametrize(
-    ("use", "reason"),
+    "use",
     [
-        ("import vendor\nfrom jobs import send\nvendor.use(send)\n", "passes it to a library"),
-        ("from jobs import send\nALL = [send]\nALL[0].retry()\n", "may need Celery's object"),
-        ("import jobs\njobs.send.request.retries = 3\n", "uses its attribute request"),
-        ("from jobs import send as s\ns.app.conf\n", "uses its attribute app"),
-        ('import pytest\npatch("jobs.send.retry")\n', "replace its attribute retry"),
-        ('from jobs import send\npatch.object(send, "retry")\n', "replaces its attribute retry"),
+        "import vendor\nfrom jobs import send\nvendor.use(send)\n",
+        "from jobs import send\nALL = [send]\nALL[0].retry()\n",
+        "import jobs\njobs.send.request.retries = 3\n",
+        "from jobs import send as s\ns.app.conf\n",
+        'from jobs import send\npatch.object(send, "retry")\n',
+        'import pytest\npatch("celery.app.task.Task.retry")\n',
     ],
 )
-def test_an_unknown_use_in_another_file_keeps_the_task(use, reason):
+def test_only_the_decorator_changes_however_the_task_is_used(use):
     run = convert({**PROJECT, "other.py": use}, "jobs.py")
-    (task,) = run.result.plan.tasks
-    assert task.state is TaskState.WITH_APP
-    assert reason in task.reason
-    assert run.files["jobs.py"] == JOBS
+    assert run.files["jobs.py"] == JOBS.replace("celery", "taskmq").replace("shared_", "")
 
 
 @pytest.mark.parametrize(
     "line",
     [
         "self.request.root_id",
-        "self.retry(args=(1,))",
+        "self.retry(queue=to)",
         "self.backend.forget(to)",
     ],
 )
-def test_a_task_is_converted_as_a_whole_or_not_at_all(line):
-    jobs = f"{JOBS}    {line}\n"
-    run = convert({**PROJECT, "jobs.py": jobs})
-    kept = [each for each in run.files["jobs.py"].splitlines() if "TODO(taskmq-migrate" not in each]
-    assert kept == jobs.splitlines()
-    assert "TODO(taskmq-migrate" in run.files["jobs.py"]
+def test_a_body_that_needs_celery_keeps_the_app_but_not_the_task(line):
+    run = convert({**PROJECT, "jobs.py": f"{JOBS}    {line}\n"})
+    assert "@task(bind=True)" in run.files["jobs.py"]
+    assert [each.path for each in run.result.plan.blockers] == ["jobs.py"]
     assert "Celery(" in run.files["main.py"]
-    assert changed(run) == {"jobs.py", "main.py"}
 
 
 @pytest.mark.parametrize(
@@ -122,12 +115,6 @@ def test_a_use_that_needs_celery_keeps_the_app_but_not_the_task(use):
     assert "Celery(" in run.files["main.py"]
     assert run.files["Procfile"] == PROJECT["Procfile"]
     assert "apply_async" not in run.files["web.py"]
-
-
-def test_a_task_whose_class_a_test_patches_waits_for_the_app():
-    run = convert({**PROJECT, "test_it.py": 'patch("celery.app.task.Task.retry")\n'}, "jobs.py")
-    assert run.result.plan.tasks[0].state is TaskState.WITH_APP
-    assert run.files["jobs.py"] == JOBS
 
 
 def test_the_last_step_removes_the_markers_of_earlier_steps():
@@ -154,7 +141,7 @@ def test_a_file_that_cannot_be_parsed_keeps_the_app():
 )
 def test_options_keep_their_meaning(option, converted):
     files = {**PROJECT, "jobs.py": JOBS.replace("bind=True", f"bind=True, {option}")}
-    assert converted in convert(files, "jobs.py").files["jobs.py"]
+    assert converted in convert(files).files["jobs.py"]
 
 
 def test_plan_shows_the_order_and_the_blockers(tmp_path, monkeypatch):
@@ -173,18 +160,6 @@ def test_plan_shows_the_order_and_the_blockers(tmp_path, monkeypatch):
     assert "Tasks: 1 (0 native, 1 ready" in shown
     assert "The last step (main.py) waits for:" in shown
     assert {name: (tmp_path / name).read_text() for name in files} == files
-
-
-def test_options_in_a_constant_dict_and_a_constant_limit_are_followed():
-    jobs = JOBS.replace("bind=True", "**MAIL").replace("countdown=1", "max_retries=LIMIT")
-    head = 'LIMIT = 7\nALL = {"bind": True}\nMAIL = {**ALL, "queue": "mail"}\n'
-    text = convert({**PROJECT, "jobs.py": head + jobs}, "jobs.py").files["jobs.py"]
-    assert '@task(bind=True, queue="mail", retry=celery_retry(max_attempts=LIMIT + 1)' in one_line(
-        text
-    )
-    assert "raise self.request.retry()" in text
-    changing = convert({**PROJECT, "jobs.py": f"{head}MAIL.update(other)\n{jobs}"}, "jobs.py")
-    assert "@shared_task(**MAIL)" in changing.files["jobs.py"]
 
 
 def test_an_app_of_the_tests_of_a_reusable_package_stays():

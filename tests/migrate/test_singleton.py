@@ -95,4 +95,4 @@ def test_an_unknown_parameter_is_refused(shop):
 def test_other_uses_keep_the_library(more):
     run = convert({"shop.py": f"{SHOP}{more}\n"})
     assert not run.result.plan.finished
-    assert "@app.task(base=Singleton)" in run.text
+    assert "@app.engine.task(base=Singleton)" in run.text

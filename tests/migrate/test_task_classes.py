@@ -72,7 +72,7 @@ def hook_of(body: str) -> str:
         ("    abstract = True\n", "    pass\n"),
         (
             "    acks_late = False\n    track_started = True\n    soft_time_limit = 5\n",
-            '    ack = "on_receipt"\n    timeout = 5\n',
+            '    ack = "on_receipt"\n    track_started = True\n    timeout = 5\n',
         ),
     ],
 )

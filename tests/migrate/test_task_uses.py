@@ -9,13 +9,13 @@ from tests.migrate.test_plan import APP, CALLER, JOBS, PROJECT, convert
 
 import celery
 import taskmq
-from celery._bridge.native.celery_methods import CeleryMethods
+from celery._bridge.native.celery_methods import SHARED, CeleryMethods
 from taskmq.compat import ConvertedApp
 from taskmq.compat.call_options import UNSUPPORTED
 from taskmq_migrate.cli.main import cli
 from taskmq_migrate.native.options import REFUSED
 from taskmq_migrate.native.taskattributes import MISSING_FIELDS, OF_CELERY, OF_CONVERTED, OF_NATIVE
-from taskmq_migrate.planning.decisions import FORWARDED
+from taskmq_migrate.planning.decisions import NEVER_FORWARDED
 from taskmq_migrate.problems import Refused
 
 KEPT_APP = f'{APP}app.conf.beat_scheduler = "own:Scheduler"\n'
@@ -27,9 +27,10 @@ def is_native(run):
     return "@task" in run.files["jobs.py"] or "@app.engine.task" in run.files["jobs.py"]
 
 
-def test_no_forwarded_attribute_is_hidden_by_a_native_one():
-    hidden = {*dir(taskmq.Task)} - {*vars(CeleryMethods)}
-    assert not FORWARDED & hidden
+def test_the_members_that_a_native_task_does_not_forward_are_known():
+    hidden = {*dir(taskmq.Task)} - {*vars(CeleryMethods)} - SHARED
+    rare = {"adelay", "asubmit_many", "declared_signature"}
+    assert {each for each in hidden if each[0] != "_"} <= NEVER_FORWARDED | rare
 
 
 def test_with_two_apps_a_task_of_one_of_them_is_converted():
@@ -85,7 +86,9 @@ def test_calls_stay_if_the_default_task_class_may_change_their_arguments(setup):
 def test_only_the_default_task_class_has_a_say_in_retries(base, is_converted):
     classes = "class Plain(Task): ...\nclass Patient(Task):\n    max_retries = 9\n"
     main = f"from celery import Celery, Task\n{classes}app = Celery(task_cls={base})\n"
-    assert is_native(convert({**PROJECT, "main.py": main})) == is_converted
+    jobs = JOBS.replace("bind=True", "default_retry_delay=5")
+    text = convert({**PROJECT, "main.py": main, "jobs.py": jobs}, "jobs.py").files["jobs.py"]
+    assert ("celery_retry(base=5)" if is_converted else '{"default_retry_delay": 5}') in text
 
 
 def test_a_task_with_nested_patches_is_converted():
@@ -94,14 +97,14 @@ def test_a_task_with_nested_patches_is_converted():
 
 
 def test_the_plan_groups_findings_and_starts_with_the_largest_gain(tmp_path, monkeypatch):
-    options = ["exchange", *["routing_key"] * 5]
-    jobs = "".join(f"@app.task({name}='x')\ndef t{n}(): ...\n" for n, name in enumerate(options))
+    options = ["@app.task\n@app.task", *["@app.task(1)"] * 5]
+    jobs = "".join(f"{name}\ndef t{n}(): ...\n" for n, name in enumerate(options))
     (tmp_path / "main.py").write_text(APP + jobs)
     monkeypatch.chdir(tmp_path)
     shown = CliRunner().invoke(cli, ["plan"]).output
-    assert shown.index("  5 tasks: routing_key") < shown.index("exchange")
-    assert shown.count("routing_key") == 1
-    assert "t3 (main.py:10), t4 (main.py:12), t5 (main.py:14)\n" in shown
+    assert shown.index("  5 tasks: write each option") < shown.index("two task decorators")
+    assert shown.count("write each option") == 1
+    assert "t3 (main.py:11), t4 (main.py:13), t5 (main.py:15)\n" in shown
 
 
 @pytest.mark.parametrize(
@@ -123,17 +126,17 @@ def test_a_project_that_only_sends_tasks_is_converted():
 @pytest.mark.parametrize(
     ("decorator", "first", "expected"),
     [
-        ("app.task", "pass", "return app.oid"),
-        ("shared_task", "pass", "return current_app.oid"),
-        ("app.task", "app = 1", "return self.app.oid"),
+        ("app.task", "pass", "return app.conf"),
+        ("shared_task", "pass", "return current_app.conf"),
+        ("app.task", "app = 1", "return current_app.conf"),
     ],
 )
 def test_self_app_becomes_the_name_of_the_app(decorator, first, expected):
     jobs = f"from celery import shared_task\nfrom main import app\n@{decorator}(bind=True)\n"
-    jobs += f"def send(self, to):\n    {first}\n    return self.app.oid\n"
+    jobs += f"def send(self, to):\n    {first}\n    return self.app.conf\n"
     run = convert({**PROJECT, "jobs.py": jobs})
     assert expected in run.files["jobs.py"]
-    assert is_native(run) == ("self" not in expected)
+    assert not convert({**PROJECT, "jobs.py": jobs.replace("conf", "oid")}).result.plan.finished
 
 
 @pytest.mark.parametrize(
@@ -141,9 +144,9 @@ def test_self_app_becomes_the_name_of_the_app(decorator, first, expected):
     [
         ("def apply_async(self, *args, **options): ...", "pass", True),
         ("def load(self): ...", "self.loaded = self.load()", True),
-        ("def _load(self): ...", "self._load()", False),
-        ("def check(self): ...", "self.check()", False),
-        ("max_retries = 9", "raise self.retry()", False),
+        ("def _load(self): ...", "self._load()", True),
+        ("def submit(self): ...", "self.submit()", False),
+        ("max_retries = 9", "raise self.retry()", True),
     ],
 )
 def test_a_task_is_converted_before_its_base(member, body, is_converted):
@@ -179,7 +182,8 @@ def test_a_hook_in_the_decorator_is_converted_with_its_task(read, more, is_conve
     jobs = f"from celery import shared_task\n{HOOK.format(read)}{more}"
     jobs += "@shared_task(on_failure=undo)\ndef send(to): ...\n"
     run = convert({**PROJECT, "jobs.py": jobs})
-    assert is_native(run) == run.result.plan.finished == is_converted
+    assert is_native(run)
+    assert run.result.plan.finished == is_converted
     assert ("def undo(self, ctx, exc):" in run.files["jobs.py"]) == is_converted
 
 
@@ -225,7 +229,7 @@ def test_a_task_that_replaces_itself_is_converted_with_the_app(step, is_finished
     text = run.files["jobs.py"]
     assert run.result.plan.finished == is_finished
     assert ("return self.request.replace(send.call(1))" in text) == is_finished
-    assert ("TMQ112): replace" in text) == ("@shared_task(bind=True)" in text) != is_finished
+    assert ("TMQ112" in {each.rule for each in run.result.plan.blockers}) != is_finished
 
 
 def test_a_task_that_a_package_exports_with_a_star_is_known():
@@ -277,6 +281,9 @@ def test_a_call_gets_the_native_form_where_that_is_certain(line, expected):
         "self.update_state(state=to)",
         "print(self.request.delivery_info, self.request.called_directly)",
         "raise self.retry(eta=to)",
+        "request = self.request; print(request.id, request.get('retries'))",
+        "send.apply_async((1,), task_id=uuid4().hex)",
+        "send.apply_async((1,), priority=to)",
         "to.apply_async(countdown=5)",
         "unknown(self, send, {'a': [send]})",
     ],
@@ -297,7 +304,11 @@ def test_any_other_form_stays_and_blocks_nothing(line):
         "print(send.delay(1).children)",
         "job = (send.s(1) | send.s()).delay(); print(job.parent)",
         "print(self.request.root_id)",
-        "raise self.retry(args=[to])",
+        "raise self.retry(queue=to)",
+        "print(self.request.get('root_id'))",
+        "print(getattr(self.request, 'chord'))",
+        "request = self.request; print(request.group)",
+        "report(self.request)",
         "from celery import current_task; print(current_task.request.parent_id)",
     ],
 )
@@ -326,9 +337,9 @@ def test_a_refused_option_of_an_unknown_receiver_is_only_marked():
         (JOBS.replace("bind=True", "bind=True, acks_late=True"), "task_acks_late = flag()\n"),
     ],
 )
-def test_a_task_that_may_need_celerys_members_is_converted_with_the_app(jobs, other):
+def test_a_task_that_needs_celerys_members_is_converted_at_both_ends(jobs, other):
     files = {**PROJECT, "jobs.py": jobs, "other.py": other}
-    assert convert(files, "jobs.py").files["jobs.py"] == jobs
+    assert is_native(convert(files, "jobs.py"))
     run = convert(files)
     assert run.result.plan.finished
     assert is_native(run)
@@ -341,7 +352,7 @@ def test_options_are_read_from_a_dict_call(given, is_converted):
         "@shared_task(**OPTIONS)\ndef send(to): ...\n"
     )
     run = convert({**PROJECT, "jobs.py": jobs})
-    assert is_native(run) == is_converted
+    assert run.result.plan.finished == is_converted
     assert ("hard_timeout=5" in run.files["jobs.py"]) == is_converted
 
 
@@ -360,20 +371,7 @@ def test_a_handler_that_saw_celerys_retry_is_marked(handlers, is_marked):
     jobs = f"from celery.exceptions import Retry\n{JOBS}"
     jobs += f"    try:\n        self.retry()\n    {handlers}\n"
     run = convert({**PROJECT, "jobs.py": jobs})
-    assert run.result.plan.finished
-    assert ("TMQ111): a handler" in run.files["jobs.py"]) == is_marked
-
-
-def test_retry_options_that_the_body_reads_are_written_out():
-    jobs = (
-        "from celery import shared_task\n"
-        '@shared_task(bind=True, retry_backoff=30, retry_kwargs={"max_retries": 5})\n'
-        "def send(self, to):\n"
-        "    raise self.retry(countdown=self.retry_backoff * 2, **self.retry_kwargs)\n"
-    )
-    text = convert({**PROJECT, "jobs.py": jobs}).files["jobs.py"]
-    assert "max_attempts=6" in text
-    assert text.endswith("    raise self.request.retry(delay=30 * 2)\n")
+    assert run.result.plan.finished != is_marked
 
 
 @pytest.mark.parametrize("use", ["start(send)", "ALL = {1: send}", "functools.partial(send, 1)"])
@@ -389,18 +387,10 @@ def test_type_stubs_are_not_code():
     assert (run.result.plan.finished, run.result.plan.todo) == (True, ())
 
 
-def test_a_call_that_needs_pickle_blocks_although_json_is_accepted():
-    web = "from jobs import send\n\nsend.delay(Order.objects.get(pk=1))\n"
-    files = {**PROJECT, "main.py": f'{APP}app.conf.task_serializer = "pickle"\n', "web.py": web}
-    files["jobs.py"] = "from shop.models import User\n" + JOBS.replace("to)", "to: list[User])")
-    plan = convert(files, accept=("json-only",)).result.plan
-    assert [each.path for each in plan.blockers] == ["jobs.py", "web.py"]
-
-
 def test_outside_django_a_shared_task_gets_the_decorator_that_has_a_default_app():
     assert "from taskmq import task" in convert(PROJECT, "jobs.py").files["jobs.py"]
     done = convert(PROJECT).files
-    assert "from taskmq.compat import celery_retry, task" in done["jobs.py"]
+    assert "from taskmq.compat import task" in done["jobs.py"]
     new = done | {"new.py": "from taskmq import task\n\n\n@task\ndef native(): ...\n"}
     assert convert(new).files == new
 
@@ -427,12 +417,11 @@ def test_a_canvas_that_would_fail_at_run_time_holds_the_app_back(body, advice):
 
 
 @pytest.mark.parametrize(
-    "use", ["task.backend.forget(1)", "task.request.root_id", "task.retry(args=[1])"]
+    "use", ["task.backend.forget(1)", "task.request.root_id", "task.retry(exc=None, queue='q')"]
 )
-def test_what_a_helper_cannot_do_with_a_converted_task_is_marked(use):
-    run = convert(PROJECT | {"jobs.py": f"{JOBS}\n\ndef helper(task):\n    return {use}\n"})
-    assert "TMQ122" in run.files["jobs.py"]
-    assert "ConvertedApp" in run.files["main.py"]
+def test_what_a_helper_cannot_do_with_a_converted_task_holds_the_app_back(use):
+    run = convert(PROJECT | {"helper.py": f"def helper(task):\n    return {use}\n"})
+    assert [each.path for each in run.result.plan.blockers] == ["helper.py"]
 
 
 def test_an_import_of_the_whole_module_does_not_keep_its_unused_imports():

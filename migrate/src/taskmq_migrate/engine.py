@@ -167,7 +167,7 @@ def check_names(before: Document, settled: Settled) -> None:
 
 
 def _ignores(file: Document, rule: AnyRule, site: Site) -> bool:
-    return is_ignored(file, file.position(site.span.start)[0], rule.id)
+    return not site.is_fatal and is_ignored(file, file.position(site.span.start)[0], rule.id)
 
 
 def _without_fallbacks(
@@ -196,8 +196,6 @@ def _round(file: Document, rules: Sequence[AnyRule], unsafe: bool, gate: Gate | 
         if rule.strict_words and not any(each in file.text for each in rule.words):
             continue
         for site in rule.sites(file):  # type: ignore[arg-type]  # the rule's kinds match the file
-            if site.action is Action.KEEP:
-                continue
             if site.action is not Action.CONVERT or (is_unsafe(rule, site) and not unsafe):
                 step.left.append((rule, site))
                 continue

@@ -73,8 +73,6 @@ class Action(str, enum.Enum):
     CONVERT = "convert"
     MARK = "mark"
     REPORT = "report"
-    KEEP = "keep"
-    """The code works as it is written, but only in a converted app."""
 
 
 class Status(str, enum.Enum):
@@ -143,6 +141,7 @@ class Site:
     task: str = ""  # the full name of the task that the site calls, or of its decorator
     notice: str = ""  # a difference that the conversion makes, for the summary of the run
     blocks: bool = True  # false for a marker that lists work to do, but allows the last step
+    is_fatal: bool = False  # no comment accepts this marker: the converted app would not start
 
     def marked(self, why: str) -> Site:
         """The same site, left as it is with a marker."""

@@ -38,16 +38,17 @@ class DecoratorForm:
 
     name: str
     path: str
-    problem: str = ""
-    """Why the definition cannot be converted; empty if it can."""
+    is_convertible: bool = False
+    """Whether the definition can get native options."""
     options: frozenset[str] = frozenset()
     """The task options that the definition sets."""
     parameters: frozenset[str] = frozenset()
     """The keywords that the decorator takes for itself."""
     forwards: bool = False
     """Whether other keywords become task options."""
-    needs_app: bool = False
-    """Whether one of its options can only be converted in the last step."""
+    can_keep_options: bool = False
+    keeps_options: bool = False
+    """Whether it passes all options on as ``celery=``, so that its tasks stay as they are."""
     expansion: Expansion | None = None
     is_expanded: bool = False
     """Whether its tasks get the expansion, in place of a converted definition."""

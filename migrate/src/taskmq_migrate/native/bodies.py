@@ -3,17 +3,18 @@
 from __future__ import annotations
 
 import sys
+from collections import defaultdict
 from collections.abc import Iterator
 
 import libcst as cst
 
 from taskmq_migrate.analysis.taskmakers import callee
 from taskmq_migrate.edits.arguments import Arguments, is_literal
-from taskmq_migrate.model import Action, Site, Stage
-from taskmq_migrate.parsing.names import LOCAL
+from taskmq_migrate.parsing.names import LOCAL, dotted
 from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
 
+from .taskattributes import OF_CELERY
 from .taskclasses import methods, task_classes
 from .taskoptions import decorator_options
 
@@ -24,16 +25,31 @@ __all__ = [
     "is_engine_decorator",
     "is_of_library",
     "is_task_function",
-    "kept",
+    "makes_task",
     "own_task",
+    "task_members",
     "task_named",
-    "tasks_that_ask_for_retry",
     "uses_of_self",
 ]
 
 APPLESS = ("taskmq.task", "taskmq.compat.task")
 CURRENT = ("celery.current_task", "celery._state.current_task")
 OF_RUN = frozenset({"max_retries", "request", "retry", "update_state"})
+ONLY_OF_TASK = frozenset(
+    {"add_to_chord", "request_stack", "signature_from_request", "update_state"}
+)
+ONLY_OF_REQUEST = frozenset(
+    {
+        "called_directly",
+        "chord",
+        "delivery_info",
+        "errbacks",
+        "is_eager",
+        "parent_id",
+        "retries",
+        "root_id",
+    }
+)
 
 
 def is_current_task(file: PythonFile, node: cst.BaseExpression) -> bool:
@@ -41,12 +57,6 @@ def is_current_task(file: PythonFile, node: cst.BaseExpression) -> bool:
     if isinstance(node, cst.Attribute) and node.attr.value == "current_task":
         return file.is_(node, *CURRENT) or file.is_app(node.value)
     return file.is_(node, *CURRENT, "taskmq.compat.current_task")
-
-
-def kept(file: PythonFile, node: cst.CSTNode) -> Site:
-    """Code that stays as it is. The task around it is converted together with the app."""
-    message = f"{file.code(node).partition('(')[0]} needs a Celery app or a converted app"
-    return Site(Action.KEEP, file.span(node), message, stage=Stage.APP)
 
 
 def own_task(file: PythonFile, node: cst.CSTNode | None) -> cst.FunctionDef | None:
@@ -89,10 +99,7 @@ def bound_parameter(file: PythonFile, function: cst.FunctionDef) -> cst.Param | 
         call = each.decorator
         if not isinstance(call, cst.Call):
             continue
-        form = file.form(call.func)
-        if form is not None and form.is_expanded and form.expansion is not None:
-            continue  # Its body is converted once all of its options can be seen.
-        if _makes_task(file, call.func) and is_literal(_options(file, call).get("bind"), "True"):
+        if makes_task(file, call.func) and is_literal(_options(file, call).get("bind"), "True"):
             parameters = [*function.params.posonly_params, *function.params.params]
             return parameters[0] if parameters else None
     return None
@@ -108,10 +115,11 @@ def _options(file: PythonFile, call: cst.Call) -> dict[str, cst.BaseExpression]:
 def is_task_function(file: PythonFile, function: cst.FunctionDef) -> bool:
     """Whether a function is a Celery task or a native one."""
     makers = [callee(each.decorator) for each in function.decorators]
-    return any(_makes_task(file, each) for each in makers)
+    return any(makes_task(file, each) for each in makers)
 
 
-def _makes_task(file: PythonFile, maker: cst.CSTNode) -> bool:
+def makes_task(file: PythonFile, maker: cst.CSTNode) -> bool:
+    """Whether an expression is a task decorator: Celery's, a native one or the project's."""
     is_celerys = file.is_task_decorator(maker) or file.is_wrapper(maker)
     is_native = file.is_(maker, *APPLESS) or is_engine_decorator(file, maker)
     names = file.resolver.raw(maker)
@@ -127,9 +135,7 @@ def uses_of_self(file: PythonFile) -> Iterator[tuple[cst.FunctionDef, cst.Attrib
     ``self.retry``, and those of `own_task`."""
     for node in file.nodes(cst.Attribute):
         if (task := own_task(file, node)) is not None and is_task_function(file, task):
-            form = file.form(callee(task.decorators[0].decorator))
-            if form is None or not form.is_expanded or form.expansion is None:
-                yield task, node
+            yield task, node
     bound = {
         id(parameter): function
         for function in file.nodes(cst.FunctionDef)
@@ -148,15 +154,30 @@ def uses_of_self(file: PythonFile) -> Iterator[tuple[cst.FunctionDef, cst.Attrib
                 yield function, node
 
 
-def tasks_that_ask_for_retry(file: PythonFile) -> set[cst.FunctionDef]:
-    """The bound tasks that call ``self.retry`` or its converted form."""
-    return {
-        owner
-        for owner, node in uses_of_self(file)
-        if node.attr.value == "retry"
-        or (node.attr.value == "request" and _is_retry(file.parent(node)))
-    }
+def task_members(file: PythonFile) -> Iterator[tuple[cst.FunctionDef | None, cst.Attribute]]:
+    """`uses_of_self`, and the attributes of ``current_task`` and of a helper's parameter that is
+    used as only a task can be. These two have no function."""
+    own = dict.fromkeys(uses_of_self(file))
+    yield from own
+    seen = {node for _, node in own}
+    of_parameter: dict[cst.CSTNode | None, list[cst.Attribute]] = defaultdict(list)
+    for node in file.nodes(cst.Attribute):
+        if node.attr.value not in OF_CELERY or node in seen:
+            continue
+        if is_current_task(file, node.value):
+            yield None, node
+        elif isinstance(node.value, cst.Name):
+            for each in file.resolver.assignments(node.value):
+                of_parameter[each.node].append(node)
+    for parameter, nodes in of_parameter.items():
+        if isinstance(parameter, cst.Param) and any(_shows_a_task(file, each) for each in nodes):
+            yield from ((None, each) for each in nodes)
 
 
-def _is_retry(node: cst.CSTNode | None) -> bool:
-    return isinstance(node, cst.Attribute) and node.attr.value == "retry"
+def _shows_a_task(file: PythonFile, node: cst.Attribute) -> bool:
+    name, use = node.attr.value, file.parent(node)
+    if name == "request" and isinstance(use, cst.Attribute):
+        return use.attr.value in ONLY_OF_REQUEST or "task" in dotted(node.value)
+    if name == "retry" and isinstance(use, cst.Call):
+        return not Arguments.of(use).keywords.keys().isdisjoint({"countdown", "exc", "kwargs"})
+    return name in ONLY_OF_TASK or (name == "backend" and dotted(node.value) == "task")

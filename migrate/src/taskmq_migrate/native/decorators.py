@@ -2,31 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 import libcst as cst
 
 from taskmq_migrate.analysis.taskmakers import callee, outermost_call
-from taskmq_migrate.edits.arguments import Arguments, Parts
+from taskmq_migrate.edits.arguments import Arguments
 from taskmq_migrate.index.decoratorforms import DecoratorForm
 from taskmq_migrate.model import Edit, NewImport
-from taskmq_migrate.native.optionrewrite import NOT_A_MAKER
 from taskmq_migrate.parsing.names import literal_text
 from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
 
 from .expansion import expansion_of
 from .flows import method_call
-from .layout import Option, with_options
+from .keptoptions import OF_FUNCTION, kept_option, split_options
+from .layout import Option, unchanged, with_options
 from .makers import decorated_by, maker_references, options_call, owner_of
-from .optionrewrite import WITH_APP, as_text, check_maker, native_maker, native_options
+from .optionrewrite import as_text, check_maker, native_maker, native_options
 from .retrying import OPTIONS as RETRY_OPTIONS
 from .taskclasses import is_known_base
 from .taskhooks import HOOKS
-from .taskoptions import NATIVE, RENAMED, SAME, unpacked
+from .taskoptions import KEPT, NATIVE, RENAMED, SAME, unpacked
 
-__all__ = ["Rewrite", "form_of", "rewrite_definition"]
+__all__ = ["Rewrite", "form_of", "keeping_options", "makers_of", "rewrite_definition"]
+
+CONVERT_FALSE = Option(("convert=False",))
 
 
 @dataclass
@@ -46,17 +49,21 @@ def form_of(file: PythonFile, name: str) -> DecoratorForm:
     full = f"{file.resolver.module}.{name}"
     form = DecoratorForm(full, file.path, expansion=expansion_of(file, name))
     if file.facts.is_task_decorator(full, file.path):
-        return replace(form, problem=NOT_A_MAKER, is_expanded=True)
+        return replace(form, is_expanded=True)
+    file.keeps_celery_app = True
+    with suppress(Unclear):
+        keeping_options(file, makers_of(file, name))
+        form = replace(form, can_keep_options=True)
     try:
         made = rewrite_definition(file, name)
-    except Unclear as problem:
-        return replace(form, problem=str(problem), is_expanded=form.expansion is not None)
+    except Unclear:
+        return replace(form, is_expanded=form.expansion is not None)
     return replace(
         form,
+        is_convertible=True,
         options=frozenset(made.options),
         parameters=frozenset(made.parameters),
         forwards=made.forwards,
-        needs_app=bool(made.options & WITH_APP),
     )
 
 
@@ -69,14 +76,7 @@ def rewrite_definition(file: PythonFile, name: str) -> Rewrite:
     function = definition if isinstance(definition, cst.FunctionDef) else None
     if function is not None and function.decorators:
         raise Unclear("it has a decorator itself")
-    owner = f"{file.resolver.module}.{name}"
-    makers = [
-        each
-        for each in maker_references(file)
-        if owner_of(file, each) == owner and not file.is_(each, owner)
-    ]
-    if not makers:
-        raise Unclear("it does not call @shared_task or @app.task itself")
+    makers = makers_of(file, name)
     made = Rewrite()
     for maker in makers:
         _convert_maker(file, maker, function, made)
@@ -87,6 +87,19 @@ def rewrite_definition(file: PythonFile, name: str) -> Rewrite:
     return made
 
 
+def makers_of(file: PythonFile, name: str) -> list[cst.Name | cst.Attribute]:
+    """What makes the tasks in the definition of a decorator. Raises `Unclear`."""
+    owner = f"{file.resolver.module}.{name}"
+    makers = [
+        each
+        for each in maker_references(file)
+        if owner_of(file, each) == owner and not file.is_(each, owner)
+    ]
+    if not makers:
+        raise Unclear("it does not call @shared_task or @app.task itself")
+    return makers
+
+
 def _convert_maker(
     file: PythonFile, maker: cst.BaseExpression, function: cst.FunctionDef | None, made: Rewrite
 ) -> None:
@@ -95,7 +108,7 @@ def _convert_maker(
     check_maker(file, maker)
     call = options_call(file, maker)
     if call is None and decorated_by(file, maker) is None:
-        raise Unclear(f"it passes {file.code(maker)} on; call it directly")
+        raise Unclear(f"it passes {file.code(maker)} on")
     is_partial = call is not None and call.func is not maker
     _check_only_returned(file, call if call is not None and is_partial else maker, function)
     arguments = list(call.args[is_partial:]) if call is not None else []
@@ -104,28 +117,58 @@ def _convert_maker(
     fixed = [each for each in arguments if each not in (*positional, *forwarded)]
     given = unpacked(file, [(each.keyword, each.value) for each in fixed])
     if unusable := sorted(given.keys() & {*NATIVE, *HOOKS}):
-        raise Unclear(f"{unusable[0]}: set this option on each task")
+        raise Unclear(f"{unusable[0]} is not set on a task")
     if any(_is_local(file, given[each]) for each in given.keys() & RETRY_OPTIONS):
-        raise Unclear("it computes retry options; set them on each task")
-    options, imports = native_options(file, maker, given, None, asks_for_retry=False)
-    made.options.update(given)
+        raise Unclear("it computes retry options")
+    if file.keeps_celery_app:
+        options, imports = split_options(file, maker, fixed, None)
+    else:
+        options, imports = native_options(file, maker, given, None)
+    made.options.update(given, (KEPT for each in options if each.parts[0] == f"{KEPT}="))
     made.forwards |= is_partial or bool(forwarded)
-    text, more, released = native_maker(file, maker)
-    made.imports += (*imports, *more)
-    made.released += released
+    made.imports += imports
     # The decorator may change arguments, and it does not know its tasks' annotations.
-    options = [*_kept(file, positional), *options, Option(("convert=False",))]
-    options += _kept(file, forwarded)
-    head: Parts = text
-    if call is not None and is_partial:
-        head, options = (file.whole(call.func),), [Option(text), *options]
+    options = [*(unchanged(file, each) for each in positional), *options, CONVERT_FALSE]
+    _replace(file, maker, [*options, *(unchanged(file, each) for each in forwarded)], made)
+
+
+def keeping_options(file: PythonFile, makers: Sequence[cst.BaseExpression]) -> Rewrite:
+    """Make native tasks with Celery's options, whatever these are. Raises `Unclear`."""
+    made = Rewrite()
+    for maker in makers:
+        if not file.is_task_decorator(maker):
+            raise Unclear(f"{file.code(maker)} cannot be traced to @shared_task or @app.task")
+        check_maker(file, maker)
+        call = options_call(file, maker)
+        if call is None and decorated_by(file, maker) is None:
+            raise Unclear(f"it passes {file.code(maker)} on")
+        is_partial = call is not None and call.func is not maker
+        arguments = call.args[is_partial:] if call is not None else ()
+        kept = [
+            each
+            for each in arguments
+            if each.star == "**" or (each.keyword and each.keyword.value not in OF_FUNCTION)
+        ]
+        if is_partial:
+            raise Unclear("it is a partial")
+        options = [unchanged(file, each) for each in arguments if each not in kept]
+        options += kept_option(file, kept) or [Option((f"{KEPT}={{}}",))]  # for Celery's names
+        _replace(file, maker, [*options, CONVERT_FALSE], made)
+    return made
+
+
+def _replace(
+    file: PythonFile, maker: cst.BaseExpression, options: list[Option], made: Rewrite
+) -> None:
+    call = options_call(file, maker)
+    head, imports, released = native_maker(file, maker)
+    made.imports += imports
+    made.released += released
+    if call is not None and call.func is not maker:  # partial(...)
+        head, options = (file.whole(call.func),), [Option(head), *options]
     where = call or maker
     shown = with_options(file, where, head, options)
     made.edits.append(file.replace(file.span(where), *as_text(file, where, shown)))
-
-
-def _kept(file: PythonFile, arguments: list[cst.Arg]) -> list[Option]:
-    return [Option((each.star, file.whole(each.value))) for each in arguments]
 
 
 def _is_local(file: PythonFile, value: cst.BaseExpression) -> bool:
@@ -176,7 +219,7 @@ def _check_variable(
         if isinstance(call, cst.Call) and any(
             each.keyword or each.star == "**" for each in call.args
         ):
-            raise Unclear("it adds options in a second call; give them all in one")
+            raise Unclear("it adds options in a second call")
         _check_only_returned(file, use, function)
 
 
@@ -227,10 +270,7 @@ def _convert_key(file: PythonFile, use: cst.Name, made: Rewrite) -> Iterator[Edi
     key = call.args[0].value if call is not None and call.args else None
     name = literal_text(key)
     if call is None or key is None or name is None or method not in ("get", "pop", "setdefault"):
-        raise Unclear(
-            f"it reads or changes {use.value}, whose keys are Celery's options; "
-            "pass them on unchanged, and set the options on each task"
-        )
+        raise Unclear(f"it reads or changes {use.value}")
     if method == "pop" and name not in NATIVE:
         made.parameters.add(name)
     elif name in RENAMED:

@@ -4,15 +4,14 @@ from __future__ import annotations
 
 import libcst as cst
 
-from taskmq_migrate.parsing.names import dotted
+from taskmq_migrate.parsing.names import dotted, literal_text
 from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
-from taskmq_migrate.text.kinds import is_test_file
 
 from .taskclasses import members_of
 from .taskhooks import HookEdits, hook_edits
 
-__all__ = ["hook_option_edits", "is_shared_hook"]
+__all__ = ["hook_option_edits"]
 
 BY_HAND = "make this function a method of a Task subclass, and pass that as base="
 
@@ -30,8 +29,7 @@ def hook_option_edits(
         return None
     name = function.name.value
     has_other_use = not all(_is_option(file, each, hook) for each in bound[0].references) or any(
-        name in module.bindings and not is_test_file(module.path)
-        for module in file.facts.modules.values()
+        name in module.bindings for module in file.facts.modules.values()
     )
     # The option replaces a class's hook in Celery. On a native task, both would run.
     is_override = hook in members_of(file, task) | file.facts.default_task_members
@@ -45,15 +43,8 @@ def hook_option_edits(
     return made
 
 
-def is_shared_hook(file: PythonFile, value: cst.BaseExpression) -> bool:
-    """Whether other tasks or tests use a hook's function, so that it changes in the last step."""
-    name = dotted(value)
-    return sum(each.value == name for each in file.nodes(cst.Name)) > 2 or any(
-        name in module.bindings for module in file.facts.modules.values()
-    )
-
-
 def _is_option(file: PythonFile, name: cst.Name, hook: str) -> bool:
     argument = file.parent(name)
     is_keyword = isinstance(argument, cst.Arg) and dotted(argument.keyword) == hook
-    return is_keyword and file.enclosing(name, cst.Decorator) is not None
+    is_item = isinstance(argument, cst.DictElement) and literal_text(argument.key) == hook
+    return (is_keyword or is_item) and file.enclosing(name, cst.Decorator) is not None

@@ -11,23 +11,36 @@ from taskmq_migrate.edits.arguments import Part, Parts, comma_separated
 from taskmq_migrate.model import Span
 from taskmq_migrate.parsing.pythonfile import PythonFile
 
-__all__ = ["Option", "with_options"]
+__all__ = ["Option", "unchanged", "with_options"]
 
 
 @dataclass(frozen=True)
 class Option:
     """A new argument, and the names of the old ones that it replaces.
 
-    If its value is a call, ``parts`` end before the parenthesis and ``arguments`` follow.
+    If its value is a call or a dict, ``parts`` end before the bracket and ``arguments`` follow.
     """
 
     parts: Parts
     sources: frozenset[str] = frozenset()
     arguments: Sequence[Parts] = ()
+    brackets: str = "()"
 
     def flat(self) -> Parts:
-        inner = ("(", *comma_separated(self.arguments), ")") if self.arguments else ()
+        inner = (
+            (self.brackets[0], *comma_separated(self.arguments), self.brackets[1])
+            if self.arguments
+            else ()
+        )
         return (*self.parts, *inner)
+
+
+def unchanged(file: PythonFile, argument: cst.Arg) -> Option:
+    """An argument as it is written."""
+    name = argument.keyword.value if argument.keyword is not None else ""
+    return Option(
+        (f"{name}=" if name else argument.star, file.whole(argument.value)), frozenset({name})
+    )
 
 
 def with_options(
@@ -35,7 +48,7 @@ def with_options(
 ) -> Parts:
     """The decorator ``maker`` with its options, in place of the expression ``old``."""
     if not options:
-        return maker
+        return (*maker, "()") if isinstance(old, cst.Call) and not old.args else maker
     flat = comma_separated([each.flat() for each in options])
     given = old.args if isinstance(old, cst.Call) else ()
     before = _before(file, given[0]) if given else "@"
@@ -78,7 +91,7 @@ def _wrapped(file: PythonFile, option: Option, indent: str) -> Parts:
         return option.flat()
     line = file.newline + indent + file.module.default_indent
     inner = [part for each in option.arguments for part in (line, *each, ",")]
-    return (*option.parts, "(", *inner, f"{file.newline}{indent})")
+    return (*option.parts, option.brackets[0], *inner, file.newline + indent + option.brackets[1])
 
 
 def _before(file: PythonFile, argument: cst.Arg) -> str:

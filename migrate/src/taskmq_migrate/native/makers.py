@@ -6,7 +6,9 @@ from collections.abc import Iterator
 
 import libcst as cst
 
+from taskmq_migrate.analysis.settingfacts import key_of
 from taskmq_migrate.analysis.taskmakers import (
+    callee,
     is_inner_function,
     outermost_call,
     top_level_name,
@@ -23,6 +25,7 @@ __all__ = [
     "is_template",
     "is_unknown_app",
     "maker_references",
+    "name_of_call",
     "options_call",
     "owner_of",
 ]
@@ -82,6 +85,12 @@ def decorated_by(file: PythonFile, maker: cst.BaseExpression) -> cst.FunctionDef
     decorator = file.parent(outermost_call(file, maker))
     function = file.parent(decorator) if isinstance(decorator, cst.Decorator) else None
     return function if isinstance(function, cst.FunctionDef) else None
+
+
+def name_of_call(file: PythonFile, maker: cst.BaseExpression) -> str:
+    """The full name under which the plan lists the task of ``app.task(function)``."""
+    function = callee(cst.ensure_type(outermost_call(file, maker), cst.Call).args[0].value)
+    return f"{file.resolver.module}.{key_of(function) or 'task'}"
 
 
 def owner_of(file: PythonFile, node: cst.CSTNode) -> str:

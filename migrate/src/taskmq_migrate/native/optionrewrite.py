@@ -7,7 +7,6 @@ from math import inf
 
 import libcst as cst
 
-from taskmq_migrate.answers import or_accept
 from taskmq_migrate.edits.arguments import Parts, is_literal, number, operand
 from taskmq_migrate.model import NewImport
 from taskmq_migrate.parsing.names import literal_text
@@ -16,18 +15,17 @@ from taskmq_migrate.problems import Unclear
 
 from .layout import Option
 from .limits import rate_of, time_limit_of
+from .options import ONLY_JSON
 from .priorities import priority_of
 from .retrying import OPTIONS as RETRY_OPTIONS
-from .retrying import ceiling_in_body, check_own_retries, policy_of, redelivers_on_crash
+from .retrying import check_own_retries, policy_of, redelivers_on_crash
 from .singleton import SINGLETON_OPTIONS, is_singleton
 from .taskclasses import is_known_base, policy_options
 from .taskhooks import HOOKS
-from .taskoptions import DROPPED, NATIVE, RENAMED, SAME
+from .taskoptions import DROPPED, KEPT, NATIVE, RENAMED, SAME
 
 __all__ = [
-    "NOT_A_MAKER",
-    "WITH_APP",
-    "are_native",
+    "PLAIN_DECORATOR",
     "as_text",
     "check_maker",
     "native_maker",
@@ -35,7 +33,7 @@ __all__ = [
     "option_problems",
 ]
 
-NOT_A_MAKER = "write this decorator as @shared_task or @app.task"
+PLAIN_DECORATOR = "use @app.task or @shared_task on each top-level function"
 WHY_NOT = {
     "base": "this class cannot be converted; a native task's base derives from taskmq.Task",
     "compression": 'write "zlib", "gzip", "bzip2" or "lzma"; a native task has no other method',
@@ -44,14 +42,13 @@ WHY_NOT = {
     "run_every": "Celery 5 ignores this unless your code reads it; remove it, and put the task in "
     "beat_schedule if it should run periodically",
     "taskmq": "a native task takes these options as keywords; its canvases must become workflows",
+    "serializer": ONLY_JSON,
     "pydantic": "remove it, and call model_validate() and model_dump() in the task",
 }
 NO_OPTION = (
     "a native task has no such option, or not with this value; "
     "remove it, or write a computed value as a literal"
 )
-WITH_APP = DROPPED - {"task_track_started", "trail"} | {"serializer"}
-"""Options that keep a task a Celery task until the app is converted."""
 COMPRESSIONS = ("zlib", "gzip", "bzip2", "lzma")
 COMPRESSION_ALIASES = {"bzip": "bzip2", "xz": "lzma"}
 TRUE_BY_DEFAULT = ("acks_late", "acks_on_failure_or_timeout", "reject_on_worker_lost", "typing")
@@ -67,7 +64,7 @@ def check_maker(file: PythonFile, maker: cst.BaseExpression) -> None:
         or not file.is_app(maker.value)
         or maker.attr.value != "task"
     ):
-        raise Unclear(NOT_A_MAKER)
+        raise Unclear(f"this is not Celery's own decorator; {PLAIN_DECORATOR}")
     if "task" in file.app_members(maker.value):
         raise Unclear(
             "the app replaces Celery's task(), which a native task would bypass; move that code "
@@ -102,7 +99,6 @@ def native_options(
     at: cst.CSTNode,
     given: dict[str, cst.BaseExpression],
     function: cst.FunctionDef | None,
-    asks_for_retry: bool,
 ) -> tuple[list[Option], tuple[NewImport, ...]]:
     """The native options for Celery's. ``function`` is the task, if they are those of one task.
     Raises `Unclear`."""
@@ -116,17 +112,15 @@ def native_options(
     if redelivers_on_crash(file, given):
         found.append(Option(("redeliver_on_crash=True",)))
     policy = None
-    if function is not None and (ceiling := ceiling_in_body(file, function)) is not None:
-        given = {**given, "max_retries": ceiling}
     own = given.keys() & RETRY_OPTIONS
     inherited = policy_options(file, given["base"]) if "base" in given else frozenset()
     if own and not inherited <= own:
         # A decorator's options add to those of a base; a policy takes their place.
-        raise Unclear("the base has retry options too; repeat them all on this task")
-    if "retry" not in given and (own or not inherited):
+        raise Unclear("the base has retry options too; repeat them all in celery={...}")
+    if "retry" not in given and own:
         if function is not None:
             check_own_retries(file, function, given)
-        policy = policy_of(file, given, asks_for_retry)
+        policy = policy_of(file, given, False)
     if policy is not None:
         maker, arguments = policy.shortest(file)
         text, imports = file.import_as(maker, at)
@@ -142,7 +136,10 @@ def _option(
 ) -> list[Parts]:
     if name in (*RENAMED, "expires") and (number(value) == 0 or isinstance(value, cst.Call)):
         raise Unclear(f"{name}: a native task needs a positive number of seconds")
-    if name in (*SAME, *NATIVE, *HOOKS) or (name == "base" and is_known_base(file, value)):
+    if name == "track_started":
+        return [(f'{KEPT}={{"{name}": ', file.whole(value), "}")]
+    is_base = name == "base" and (file.keeps_celery_app or is_known_base(file, value))
+    if is_base or name in (*SAME, *NATIVE, *HOOKS):
         return [(f"{name}=", file.whole(value))]
     if name in SINGLETON_OPTIONS and is_singleton(file, given.get("base")):
         return [(f"{name}=", file.whole(value))]
@@ -173,10 +170,8 @@ def _special(file: PythonFile, name: str, value: cst.BaseExpression) -> list[Par
         return [(f'compression="{alias}"',)]
     if name == "compression" and _is_native_compression(value):
         return [("compression=", file.whole(value))]
-    if name == "serializer":
-        if literal_text(value) == "json" or "json-only" in file.facts.answers.accept:
-            return []
-        raise Unclear(f"{name}: {NO_OPTION}{or_accept('json-only')}")
+    if name == "serializer" and literal_text(value) == "json":
+        return []
     why = WHY_NOT.get(name, NO_OPTION)
     raise Unclear(f"{name}: {why}")
 
@@ -192,17 +187,3 @@ def as_text(file: PythonFile, where: cst.CSTNode, parts: Parts) -> Parts:
         each if isinstance(each, str) or own.start <= each.start < own.end else file.source(each)
         for each in parts
     )
-
-
-def are_native(file: PythonFile, given: dict[str, cst.BaseExpression]) -> bool:
-    """Whether a native task takes these options as they are."""
-    if "priority" in given and len(priority_of(file, given["priority"])) > 1:
-        return False
-    if "rate_limit" in given and "rate_scope" not in given:
-        return False
-    if "base" in given and not is_known_base(file, given["base"]):
-        return False
-    if "compression" in given and not _is_native_compression(given["compression"]):
-        return False
-    names = given.keys() - (SINGLETON_OPTIONS if is_singleton(file, given.get("base")) else ())
-    return names <= SAME | NATIVE | {*HOOKS, "base", "compression", "priority", "rate_limit"}

@@ -6,7 +6,6 @@ import re
 
 import libcst as cst
 
-from taskmq_migrate.answers import or_accept
 from taskmq_migrate.edits.arguments import Arguments, Parts, is_literal
 from taskmq_migrate.parsing.names import literal_text
 from taskmq_migrate.parsing.pythonfile import PythonFile
@@ -15,7 +14,7 @@ from taskmq_migrate.problems import Unclear
 from .limits import time_limit_of
 from .priorities import priority_of
 
-__all__ = ["OF_SUBMIT", "has_unknown_instant", "options_of", "refused_option"]
+__all__ = ["OF_SUBMIT", "ONLY_JSON", "has_unknown_instant", "options_of", "refused_option"]
 
 OF_SUBMIT = frozenset({"eta", "expires", "headers", "priority", "queue", "timeout"})
 """The options that ``submit`` accepts; all others need ``call(…).options(…)``."""
@@ -30,6 +29,7 @@ RENAMED = {
     "task_id": "id",
     "time_limit": "hard_timeout",
 }
+ONLY_JSON = "a converted app sends only JSON; pass values that JSON keeps, and remove it"
 NO_OPTION = "a native job has no such option; remove it"
 REFUSED = {
     "link": "write (first.s(...) | second.s(...)).delay(), whose result is that of the second",
@@ -62,7 +62,7 @@ def refused_option(call: cst.Call) -> str:
     given = Arguments.of(call).keywords
     names = [name for name in given if name in REFUSED and not is_literal(given[name], "None")]
     if literal_text(given.get("serializer")) not in (None, "json"):
-        return f"serializer: {NO_OPTION}{or_accept('json-only')}"
+        return f"serializer: {ONLY_JSON}"
     return f"{names[0]}: {REFUSED[names[0]]}" if names else ""
 
 

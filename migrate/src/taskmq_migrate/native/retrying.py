@@ -18,20 +18,16 @@ from taskmq_migrate.edits.arguments import (
     number,
     operand,
 )
-from taskmq_migrate.model import Span
 from taskmq_migrate.parsing.names import dotted
 from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
 
-from .changed_arguments import argument_with_progress
 from .settingvalues import all_values
 
 __all__ = [
     "OPTIONS",
     "Policy",
-    "ceiling_in_body",
     "check_own_retries",
-    "own_option",
     "policy_of",
     "redelivers_on_crash",
 ]
@@ -123,80 +119,33 @@ def redelivers_on_crash(file: PythonFile, options: dict[str, cst.BaseExpression]
     return any(name in options for name in names) and all(map(is_on, names))
 
 
-def ceiling_in_body(file: PythonFile, function: cst.FunctionDef) -> cst.BaseExpression | None:
-    """The constant ``max_retries`` of a task's ``self.retry`` calls, if it can be the policy's."""
-    calls = _own_retries(file, function)
-    values = [_written_out(function, each).get("max_retries") for each in calls]
-    written = {file.code(each) if each is not None else "" for each in values}
-    if len(written) != 1 or not _is_constant(file, values[0], function):
-        return None
-    source = file.source(Span(file.span(function.decorators[0]).start, file.span(function).end))
-    return None if "autoretry_for" in source or ".max_retries" in source else values[0]
-
-
-def own_option(function: cst.FunctionDef, node: cst.CSTNode) -> cst.BaseExpression | None:
-    """What the task's decorator gives for ``self.retry_backoff`` or another retry option."""
-    call = function.decorators[0].decorator if function.decorators else None
-    if not isinstance(call, cst.Call) or not isinstance(node, cst.Attribute):
-        return None
-    own = [each.name.value for each in function.params.params[:1]]
-    is_option = [dotted(node.value)] == own and node.attr.value in OPTIONS
-    return Arguments.of(call).keywords.get(node.attr.value) if is_option else None
-
-
-def _written_out(function: cst.FunctionDef, call: cst.Call) -> dict[str, cst.BaseExpression]:
-    """The keywords of a call of ``self.retry``, with the items of ``**self.retry_kwargs``."""
-    found = dict(Arguments.of(call).keywords)
-    for each in call.args:
-        if each.star == "**":
-            found |= dict_items(own_option(function, each.value)) or {}
-    return found
-
-
-def _is_constant(
-    file: PythonFile, node: cst.BaseExpression | None, function: cst.FunctionDef
-) -> bool:
-    """Whether it is a number, or a name that the module binds to one before ``function``."""
-    if not isinstance(node, cst.Name):
-        return isinstance(node, cst.Integer)
-    value, _ = file.bound_to(node)
-    return isinstance(value, cst.Integer) and file.span(value).start < file.span(function).start
-
-
 def check_own_retries(
     file: PythonFile, function: cst.FunctionDef, given: dict[str, cst.BaseExpression]
 ) -> None:
-    """Raises `Unclear` if automatic retries and ``self.retry`` would need two policies, or if a
-    retry needs the arguments as the task has changed them."""
+    """Raises `Unclear` if automatic retries and ``self.retry`` would need two policies."""
     calls = _own_retries(file, function)
-    is_retried = "autoretry_for" in given or calls or _own_retries(file, function, "request.retry")
-    if is_retried and (name := argument_with_progress(file, function)):
-        raise Unclear(
-            f"the task changes {name}, and Celery retries it with the changed value; a native "
-            "retry gets the original. Change a copy, or send the changed value in a new job"
-        )
     if not calls or "autoretry_for" not in given:
         return
     extra = dict_items(given.get("retry_kwargs")) or {}
     has_backoff = "retry_backoff" in given and not _is_off(given["retry_backoff"])
-    if "max_retries" in extra:
+    if "max_retries" in extra or any(
+        "max_retries" in Arguments.of(each).keywords for each in calls
+    ):
         raise Unclear(
             "self.retry and autoretry_for have different limits; "
-            "move max_retries out of retry_kwargs"
+            "give max_retries only to the decorator"
         )
     lacks_delay = any("countdown" not in Arguments.of(each).keywords for each in calls)
     if lacks_delay and (has_backoff or "countdown" in extra):
         raise Unclear("self.retry and autoretry_for have different delays; pass countdown=")
 
 
-def _own_retries(
-    file: PythonFile, function: cst.FunctionDef, method: str = "retry"
-) -> list[cst.Call]:
+def _own_retries(file: PythonFile, function: cst.FunctionDef) -> list[cst.Call]:
     parameters = [*function.params.posonly_params, *function.params.params]
     if not function.decorators:
         return []
     owners = [function.name, *(each.name for each in parameters[:1])]
-    wanted = {f"{each.value}.{method}" for each in owners}
+    wanted = {f"{each.value}.retry" for each in owners}
     return [
         call
         for call in file.nodes(cst.Call)

@@ -6,13 +6,14 @@ from collections.abc import Sequence
 
 import libcst as cst
 
-from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.parsing.names import dotted, literal_text
 from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
 
 __all__ = [
     "DROPPED",
     "IGNORED_BY_CELERY",
+    "KEPT",
     "NATIVE",
     "RENAMED",
     "SAME",
@@ -20,10 +21,14 @@ __all__ = [
     "unpacked",
 ]
 
+KEPT = "celery"
+"""The native option that holds the options which stay Celery's."""
 SAME = frozenset({"name", "bind", "queue", "expires", "throws"})
 NATIVE = frozenset(
     {"ack", "convert", "hard_timeout", "rate_scope", "retry", "store_result", "timeout"}
-    | {"max_deliveries", "redeliver_on_crash"}
+    | {"codec", "concurrency_key", "concurrency_limit", "debounce", "debounce_max_wait", "dedup"}
+    | {"dedup_ttl", "fair_key", "hold_on_dead_letter", "max_deliveries", "ordered", "rate_key"}
+    | {"redeliver_on_crash", "result_ttl", "router", "unique", "unique_until"}
 )
 RENAMED = {"soft_time_limit": "timeout", "time_limit": "hard_timeout"}
 DROPPED = frozenset(
@@ -33,23 +38,26 @@ DROPPED = frozenset(
         "shared",
         "store_errors_even_if_ignored",
         "task_track_started",  # A setting; as an option it has no effect in Celery either.
-        "track_started",
         "trail",
     }
 )
 """Options that mean nothing to a native app. They still matter while the app is Celery's."""
 IGNORED_BY_CELERY = "Celery ignores this option, and a native task would not; remove it"
 UNREADABLE = (
-    'write the options as keywords, such as queue=OPTIONS["queue"], '
+    'write each option out, as in {"queue": OPTIONS["queue"]}, '
     "or unpack a dict that is written out in this file"
 )
 
 
 def decorator_options(file: PythonFile, call: cst.Call) -> dict[str, cst.BaseExpression]:
-    """The options of a decorator call by name. Raises `Unclear` if some cannot be seen."""
+    """The options of a decorator call by name, with those in ``celery=``. Raises `Unclear` if
+    some cannot be seen."""
     if any(each.keyword is None and each.star != "**" for each in call.args):
         raise Unclear(UNREADABLE)
-    return unpacked(file, [(each.keyword, each.value) for each in call.args])
+    items = [
+        (None if dotted(each.keyword) == KEPT else each.keyword, each.value) for each in call.args
+    ]
+    return unpacked(file, items)
 
 
 def unpacked(
@@ -86,6 +94,6 @@ def _is_only_unpacked(file: PythonFile, node: cst.BaseExpression) -> bool:
     parents = [file.parent(each) for each in file.nodes(cst.Name) if each.value == node.value]
     return all(
         isinstance(each, cst.AssignTarget | cst.StarredDictElement)
-        or (isinstance(each, cst.Arg) and each.star == "**")
+        or (isinstance(each, cst.Arg) and (each.star == "**" or dotted(each.keyword) == KEPT))
         for each in parents
     )

@@ -226,9 +226,12 @@ class PythonFile(Document):
         if any(self.facts.is_app(each, self.path) for each in self.resolver.raw(node)):
             return True
         if NATIVE_CURRENT_APP in self.resolver.raw(node):
-            # If this run has changed the import, its uses still have to be checked.
+            # If this run has written the import, its uses still have to be checked.
             before = self.facts.modules.get(self.path)
-            return before is not None and any(each.startswith("celery") for each in before.imports)
+            return before is not None and (
+                "current_app" not in before.names
+                or any(each.startswith("celery") for each in before.imports)
+            )
         if isinstance(node, cst.Call):
             inner = self.uncast(node)
             return self.makes_app(node.func) if inner is node else self.is_app(inner)

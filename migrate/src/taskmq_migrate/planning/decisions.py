@@ -2,41 +2,42 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 
 from taskmq_migrate.engine import Finding
 from taskmq_migrate.index.facts import UNKNOWN, Facts
 from taskmq_migrate.model import Status
-from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
-from taskmq_migrate.native.taskattributes import CELERY_METHODS, CELERY_SETTINGS, OF_NATIVE
 from taskmq_migrate.text.kinds import is_test_file
 
 from .hints import Hints
 from .plan import PlannedTask, TaskState
 from .survey import Definition, Survey
-from .uses import CALLED, GIVEN_AWAY, PASSED, REQUEST_ID, Use
+from .uses import CALLED, PASSED, REGISTERED, Use
 from .wrappers import Group, groups_of
 
 __all__ = ["STAYS", "Decisions", "decide"]
 
 RULE = "TMQ122"
 NATIVE = frozenset(
-    {"delay", "name", "__name__", "__doc__", "submit", "submit_call", "call", "adelay", REQUEST_ID}
+    {"delay", "name", "__name__", "__doc__", "submit", "submit_call", "call", "adelay", PASSED}
     | {"__module__"}
 )
-"""Attributes that a native task has in every app."""
-FORWARDED = (
-    CELERY_SETTINGS | CELERY_METHODS | {"backend", "chunks", "map", "request_stack", "starmap"}
+"""The uses of a native task that need no Celery app."""
+NEVER_FORWARDED = frozenset(
+    {"asubmit", "call", "function", "partial", "policy", "submit", "submit_call", "submit_many"}
 )
-"""Attributes that a native task takes from Celery while the app is a Celery app."""
+"""A native task does not ask its Celery base class for these."""
 SENDING = frozenset({"apply_async", "s", "si", "delay_on_commit"})
 """Attributes that, like ``delay``, always need an app of the host project."""
 DIRECT = frozenset({CALLED, "run"})
 CHANGES_CALLS = frozenset({"apply_async", "delay", "typing", UNKNOWN})
 """With one of these in the default task class, a call may have other arguments than its task."""
-HOOK_CALLS = "takes a native hook's arguments; call it with the task, a context and the outcome"
+DEFAULT_APP = (
+    "the project uses Celery's default app; "
+    'create one with Celery(...), and call its config_from_object("celeryconfig")'
+)
 STAYS = "this stays a Celery task: "
 
 
@@ -64,17 +65,25 @@ def decide(surveys: Sequence[Survey], hints: Hints, facts: Facts) -> Decisions:
     # A command may start an app although it is among the tests.
     tests = hints.tests - homes if homes <= hints.tests else hints.tests
     decisions = Decisions(tests=tests if homes else frozenset())
+    names = Counter(
+        task.registered_as
+        for each in surveys
+        if each.path not in tests
+        for task in each.definitions
+    )
     for each in surveys:
         for task in each.definitions:
             hard = [] if task.is_marked else [task.reason]
-            hard += _project_reasons(task, hints, facts, has_app)
-            soft = list(_reasons_to_wait(task, uses[task.name], hints, facts, has_app))
+            if not has_app and hints.modules.module("celeryconfig") is not None:
+                hard.append(DEFAULT_APP)
+            soft = list(_reasons_to_wait(task, uses[task.name], facts, has_app))
+            if task.registered_as and names[task.registered_as] > (each.path not in tests):
+                hard.append("another task has the same name; rename one, or remove it")
             if not homes:
                 hard, soft = hard + soft, []
             decisions.tasks.append(_planned(each.path, task, hard, soft, decisions))
             if CHANGES_CALLS & facts.default_task_members or task.base_members is not None:
                 decisions.kept_calls.add(task.name)
-            decisions.blockers += _hook_callers(task, facts) if homes else ()
     decisions.groups = groups_of(surveys, decisions.tasks, facts)
     for group in decisions.groups:
         waiting = {(each.path, each.line): each for each in group.waiting(bool(homes))}
@@ -107,45 +116,16 @@ def _planned(
     return replace(planned, state=TaskState.WITH_APP, reason=waiting[0]) if waiting else planned
 
 
-def _project_reasons(task: Definition, hints: Hints, facts: Facts, has_app: bool) -> Iterator[str]:
-    """The reasons against converting a task that the last step does not remove."""
-    if hints.custom_names:
-        yield f"{hints.custom_names} overrides gen_task_name; replace that with name= on each task"
-    if any("gen_task_name" in each for each in facts.library_members.values()):
-        yield "the app's class overrides gen_task_name, and a native task would get another name"
-    if not has_app and hints.modules.module("celeryconfig") is not None:
-        yield (
-            "the project uses Celery's default app; "
-            'create one with Celery(...), and call its config_from_object("celeryconfig")'
-        )
-    if task.retries and (options := RETRY_OPTIONS & facts.default_task_members):
-        yield (
-            f"the app's default task class sets {min(options)}; "
-            "name the class with base= on each task instead"
-        )
-
-
 def _reasons_to_wait(
-    task: Definition, uses: Sequence[Use], hints: Hints, facts: Facts, has_app: bool
+    task: Definition, uses: Sequence[Use], facts: Facts, has_app: bool
 ) -> Iterator[str]:
     """What may fail if the task were native inside the Celery app."""
-    if hints.early_ack and task.acks_late:  # Other tasks follow the setting until the last step.
-        yield f"{hints.early_ack} may switch task_acks_late off"
-    for name in ("max_retries", "request", "retry"):
-        if (task.name.rpartition(".")[2], name) in facts.mocks:
-            yield f"a test may replace its attribute {name}"
-    inherited = (task.base_members or frozenset()) - OF_NATIVE
-    known = NATIVE | FORWARDED | DIRECT | {each for each in inherited if not each.startswith("_")}
-    known |= set() if task.is_bound else {"__wrapped__"}  # Celery's is a method of a bound task.
+    members = facts.default_task_members if task.base_members is None else task.base_members
+    if hidden := members & NEVER_FORWARDED:
+        yield f"a native task's {min(hidden)} would hide that of its class"
     for use in uses:
-        name = use.attribute
-        if name == GIVEN_AWAY:
-            yield f"{use.path} passes it to a library"
-        elif name == PASSED:
-            if hints.task_reader:
-                yield f"{use.path} passes it on, and {hints.task_reader} may need Celery's object"
-        elif name not in known or (use.replaced and name in CELERY_SETTINGS):
-            yield f"{use.path} {'replaces' if use.replaced else 'uses'} its attribute {name}"
+        if use.attribute == REGISTERED:
+            yield f"{use.path} registers it again"
         elif not has_app and _needs_default_app(task, use, facts):
             yield f"{use.path} needs a Celery app for it, and the project creates none"
 
@@ -155,13 +135,6 @@ def _needs_default_app(task: Definition, use: Use, facts: Facts) -> bool:
     if use.attribute in SENDING:
         return use.replaced or facts.is_mocked(task.name, "apply_async") or is_test_file(use.path)
     return use.attribute not in NATIVE and (use.attribute not in DIRECT or task.uses_request)
-
-
-def _hook_callers(task: Definition, facts: Facts) -> Iterator[Finding]:
-    for name in task.hooks:
-        for path, module in facts.modules.items():
-            if name in module.bindings and is_test_file(path):
-                yield _marker(path, 1, f"{name} {HOOK_CALLS}")
 
 
 def _marker(path: str, line: int, message: str) -> Finding:

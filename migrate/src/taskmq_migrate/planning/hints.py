@@ -15,22 +15,16 @@ from .testfiles import find_test_files
 
 __all__ = ["Hints", "find_hints"]
 
-EARLY_ACK = re.compile(
-    rb"""(?im)^[^#\n]*(?:task|celery)_acks_late["']?\]?\s*[=:](?!=)\s*(?!\s|True)"""
+READ_OPTION = re.compile(
+    rb"""[."'](_orig_run|\w*autoretry_for|max_retries|rate_limit|retry_\w+)\b(?!["']\s*:)"""
 )
-CUSTOM_NAMES = re.compile(rb"def gen_task_name\b")
-REPLACED = re.compile(
-    r"""(?:\.|["'])(apply_async|max_retries|request|retry|si?|update_state)\b(?!\()"""
-)
+"""An option that is read or replaced. The key of a dict does not count."""
+ANNOTATED = re.compile(rb"(?:task|CELERY|TASK)_(?:annotations|ANNOTATIONS)")
+REPLACED = re.compile(r"""(?:\.|["'])(apply_async|retry|si?)\b(?!\()""")
 """A member that is named and not called: a patch's target, or a part of an assertion."""
 OWNER = re.compile(r"(\w*)\W*\Z")
-NEEDS_TASK_OBJECT = re.compile(
-    rb"(?<!\bself)(?<!current_task)\.(?:retry\(|request\.(?:retries|hostname|delivery_info)\b)"
-    rb"|(?<!current_)task\.app\b|\bsender (?:is|in|[=!]=) (?!(?:not )?None)"
-)
-"""What a native task in a Celery app lacks. It is not a signal's sender either."""
 OVERRIDDEN = re.compile(rb"def apply_async\b")
-MOCKED_ANYWHERE = ("apply_async", "retry", "update_state")
+MOCKED_ANYWHERE = ("apply_async", "retry")
 """These count also where a test reads them from a mock, or from a variable."""
 
 
@@ -39,13 +33,8 @@ class Hints:
     """Found by patterns, so a match may be a false alarm; that only keeps Celery's form."""
 
     mocks: set[tuple[str, str]] = field(default_factory=set)
-    """A task's function name, and a member that tests may replace. No name means all tasks."""
-    early_ack: str = ""
-    """The file that may switch ``task_acks_late`` off for all tasks."""
-    custom_names: str = ""
-    """The file that overrides how tasks are named."""
-    task_reader: str = ""
-    """A file that may need Celery's object for a task that it is given."""
+    """A task's function name, and a member that other code may read or replace. No name means all
+    tasks."""
     modules: ModuleIndex = field(default_factory=ModuleIndex)
     """All Python files, also those that were not parsed."""
     tests: frozenset[str] = frozenset()
@@ -61,18 +50,10 @@ def find_hints(root: Path, paths: Sequence[str], names: frozenset[str]) -> Hints
         raw = read(root / path)
         if path in tests or b"mock" in raw:
             hints.mocks.update(_mocks(raw.decode(errors="replace"), names))
-        if (
-            path not in tests
-            and (b"cks_late" in raw or b"CKS_LATE" in raw)
-            and EARLY_ACK.search(raw)
-        ):
-            hints.early_ack = path
-        if b"elery" in raw and CUSTOM_NAMES.search(raw):
-            hints.custom_names = path
-        if b"MaxRetriesExceededError" in raw:  # Only Celery's form of a retry raises it.
-            hints.mocks.add(("", "retry"))
-        if path not in tests and NEEDS_TASK_OBJECT.search(raw):
-            hints.task_reader = path
+        read_options = {each.decode() for each in READ_OPTION.findall(raw)}
+        if "_orig_run" in read_options or ANNOTATED.search(raw):
+            read_options.add("autoretry_for")
+        hints.mocks.update(("", each) for each in read_options)
         if OVERRIDDEN.search(raw):
             hints.mocks.add(("", "apply_async"))
     return hints

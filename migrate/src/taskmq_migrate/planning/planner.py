@@ -13,7 +13,6 @@ from taskmq_migrate.answers import ASKS_SERVICES
 from taskmq_migrate.engine import Finding, Outcome, open_document, settle
 from taskmq_migrate.index.facts import NATIVE_APPS, Facts
 from taskmq_migrate.model import Kind, Stage, Status, Target
-from taskmq_migrate.native.taskattributes import OF_CONVERTED
 from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unreadable
 from taskmq_migrate.registry import select
@@ -101,9 +100,13 @@ class Planner:
             planner = replace(planner, facts=expanded)
         if not decisions.tasks:
             refuse_without_tasks(self.root, self.facts, python)
-        # The last step leaves a task whose marker is ignored, and so its body and its callers.
+        # The last step leaves a task whose marker is ignored, and so its callers.
         blocked = [each.name for each in decisions.tasks if each.state is TaskState.BLOCKED]
-        kept = {(name.rpartition(".")[2], member) for name in blocked for member in OF_CONVERTED}
+        kept = {
+            (name.rpartition(".")[2], member)
+            for name in blocked
+            for member in ("apply_async", "s", "si")
+        }
         planner = replace(planner, facts=planner.facts.with_mocks(frozenset(hints.mocks | kept)))
         return planner._convert(files, _with_groups(selected, decisions), surveys, decisions)
 

@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
 
 import libcst as cst
 
 from taskmq_migrate.analysis.defaultapp import own_default_app
-from taskmq_migrate.analysis.settingfacts import key_of
 from taskmq_migrate.analysis.taskmakers import callee
 from taskmq_migrate.edits.arguments import Arguments
-from taskmq_migrate.edits.markers import is_ignored
 from taskmq_migrate.engine import drops_directive, is_unsafe
 from taskmq_migrate.index.decoratorforms import DecoratorForm
 from taskmq_migrate.index.facts import APP_CLASSES
 from taskmq_migrate.model import Action, Site, Span, Stage
-from taskmq_migrate.native.bodies import bound_parameter, is_task_function, uses_of_self
+from taskmq_migrate.native.bodies import is_task_function, uses_of_self
 from taskmq_migrate.native.conversion import needs_convert_false
 from taskmq_migrate.native.makers import (
     decorated_by,
@@ -25,22 +22,20 @@ from taskmq_migrate.native.makers import (
     maker_references,
     owner_of,
 )
-from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
 from taskmq_migrate.native.taskclasses import members_of
-from taskmq_migrate.native.taskhooks import HOOKS
 from taskmq_migrate.native.taskoptions import IGNORED_BY_CELERY, NATIVE
 from taskmq_migrate.parsing.document import Document
+from taskmq_migrate.parsing.names import literal_text
 from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import AnyRule
 
-from .irregular import irregular_tasks
+from .irregular import IN_A_CALL, irregular_tasks
 from .markers import line_map
 from .plan import TaskState
 from .uses import Use, uses_in
 
 __all__ = ["Definition", "Survey", "extent", "survey"]
 
-LATE_ACK = re.compile(r"\backs_late\s*=(?!\s*False\b)|\*\*\w+[\s,)]")
 WRAPPER_RULES = frozenset({"TMQ110", "TMQ124"})
 NOT_CONVERTIBLE = "its decorator is not one that can be converted"
 UNSEEN_LIBRARY = (
@@ -57,17 +52,13 @@ class Definition:
     line: int
     state: TaskState
     reason: str
-    is_bound: bool = False
     uses_request: bool = False
-    retries: bool = False
-    acks_late: bool = False
-    """Whether its decorator may turn ``acks_late`` on."""
     base_members: frozenset[str] | None = None
     """What its ``base=`` class defines; None if it has no such option."""
     wrapper: str = ""
     """The project's own decorator that it has, if that has a `DecoratorForm`."""
-    hooks: tuple[str, ...] = ()
-    """The functions that its decorator names as Celery's hooks."""
+    registered_as: str = ""
+    """Its app and its name, unless it is a shared task."""
     converts: bool = False
     """Whether it is native already, and its annotations may convert its values."""
     is_marked: bool = True
@@ -116,52 +107,48 @@ def survey(
         for each in file.nodes(cst.FunctionDef)
         if is_task_function(file, each) and not is_template(file, each)
     ]
+    references = list(maker_references(file))
     sites = []
-    if functions:
+    if functions or references:
         sites = [(rule, site) for rule in rules for site in rule.sites(file)]  # type: ignore[arg-type]  # Python rules
     asked = [(owner, node.attr.value) for owner, node in uses_of_self(file)] if functions else []
     definitions = []
     for function in functions:
         span = extent(file, function)
-        inside = [each for each in sites if span.start <= each[1].span.start < span.end]
+        head = Span(span.start, file.span(function.name).start)
+        inside = [each for each in sites if head.start <= each[1].span.start < head.end]
         state, reason = _state(file, function, inside, selected, unsafe)
         forms = [file.form(callee(each.decorator)) for each in function.decorators]
         form = next((each for each in forms if each is not None), None)
         clash = _native_option(function, form) if state is not TaskState.BLOCKED else ""
-        has_base = _has_base(function) or (form is not None and "base" in form.options)
+        has_base = "base" in _keywords(function) or (form is not None and "base" in form.options)
         own = {name for owner, name in asked if owner is function}
-        if state is TaskState.READY and "replace" in own:
-            state, reason = TaskState.WITH_APP, "self.replace needs the Celery app"
-        elif state is TaskState.READY and _passes_itself(file, function):
-            state, reason = TaskState.WITH_APP, "its self is passed to other code"
-        options = file.source(Span(span.start, file.span(function.name).start))
+        options = file.source(head)
+        name = f"{file.resolver.module}.{function.name.value}"
         definitions.append(
             Definition(
-                name=f"{file.resolver.module}.{function.name.value}",
+                name=name,
                 line=file.position(span.start)[0],
                 state=TaskState.BLOCKED if clash else state,
                 reason=clash or reason,
-                is_bound=bound_parameter(file, function) is not None,
                 uses_request=bool(own & {"request", "retry", "update_state"}),
-                retries="retry" in own
-                or "retr" in options.partition("def ")[0]
-                or (form is not None and bool(form.options & RETRY_OPTIONS)),
-                acks_late=LATE_ACK.search(options) is not None
-                or (form is not None and "acks_late" in form.options),
                 base_members=members_of(file, function) if has_base else None,
                 wrapper="" if form is None else form.name,
-                hooks=() if state is TaskState.NATIVE else _hooks(function),
+                registered_as=_registered_as(file, function, name),
                 converts=state is TaskState.NATIVE
                 and "convert=" not in options
                 and needs_convert_false(file, function),
                 is_marked=not clash and reason != NOT_CONVERTIBLE,
             )
         )
-    references = list(maker_references(file))
-    for node, name, reason in irregular_tasks(file, references):
-        line = _line(file, node)
-        full = f"{file.resolver.module}.{key_of(name) or f'line_{line}'}"
-        definitions.append(Definition(full, line, TaskState.BLOCKED, reason))
+    for node, full, reason in irregular_tasks(file, references):
+        state = TaskState.BLOCKED if reason else TaskState.NATIVE
+        definitions.append(Definition(full, _line(file, node), state, reason))
+    for rule, site in sites:  # app.task(function)
+        is_made = site.action is Action.CONVERT and rule.id in selected
+        for index, each in enumerate(definitions if is_made and site.task else ()):
+            if (each.name, each.reason) == (site.task, IN_A_CALL):
+                definitions[index] = replace(each, state=TaskState.READY, reason="")
     apps = own_default_app(file)[:1]
     apps += [call for call in file.nodes(cst.Call) if _creates_app(file, call)]
     library_apps = [
@@ -184,17 +171,6 @@ def survey(
 
 def _line(file: PythonFile, node: cst.CSTNode) -> int:
     return file.position(file.span(node).start)[0]
-
-
-def _passes_itself(file: PythonFile, function: cst.FunctionDef) -> bool:
-    """Whether a bound task gives its ``self`` to a function, or to a decorator below its own."""
-    if (parameter := bound_parameter(file, function)) is None:
-        return False
-    uses = [use for each in file.resolver.assignments(parameter.name) for use in each.references]
-    holders = [file.parent(each) for each in uses]
-    return len(function.decorators) > 1 or not all(
-        isinstance(each, cst.Attribute | cst.Param) for each in holders
-    )
 
 
 def _creates_app(file: PythonFile, call: cst.Call) -> bool:
@@ -220,7 +196,7 @@ def _wrappers_as_values(
 def _native_option(function: cst.FunctionDef, form: DecoratorForm | None) -> str:
     """TMQ110 cannot tell such an option of a project's decorator from one that it has written."""
     call = function.decorators[0].decorator
-    if form is None or not isinstance(call, cst.Call):
+    if form is None or form.keeps_options or not isinstance(call, cst.Call):
         return ""
     clashing = Arguments.of(call).keywords.keys() & NATIVE - form.parameters
     return f"{min(clashing)}: {IGNORED_BY_CELERY}" if clashing else ""
@@ -231,15 +207,16 @@ def extent(file: PythonFile, function: cst.FunctionDef) -> Span:
     return Span(file.span(function.decorators[0]).start, file.span(function.body).end)
 
 
-def _hooks(function: cst.FunctionDef) -> tuple[str, ...]:
-    call = function.decorators[0].decorator
-    given = Arguments.of(call).keywords if isinstance(call, cst.Call) else {}
-    return tuple(key_of(given[each]) for each in HOOKS if each in given)
+def _registered_as(file: PythonFile, function: cst.FunctionDef, default: str) -> str:
+    makers = [callee(each.decorator) for each in function.decorators]
+    apps = [each.value for each in makers if isinstance(each, cst.Attribute)]
+    app = next((min(file.names(each), default="") for each in apps if file.is_app(each)), "")
+    return app and f"{app} {literal_text(_keywords(function).get('name')) or default}"
 
 
-def _has_base(function: cst.FunctionDef) -> bool:
-    call = function.decorators[0].decorator
-    return isinstance(call, cst.Call) and "base" in Arguments.of(call).keywords
+def _keywords(function: cst.FunctionDef) -> dict[str, cst.BaseExpression]:
+    calls = [each.decorator for each in function.decorators if isinstance(each.decorator, cst.Call)]
+    return {name: value for each in calls for name, value in Arguments.of(each).keywords.items()}
 
 
 def _state(
@@ -254,9 +231,7 @@ def _state(
         return TaskState.NATIVE, ""
     for rule, site in sites:
         if site.action is Action.MARK and rule.stage_of(site) is Stage.TASK:
-            is_in_body = site.span.start > file.span(function.name).start
-            if not (is_in_body and is_ignored(file, file.position(site.span.start)[0], rule.id)):
-                return TaskState.BLOCKED, site.message
+            return TaskState.BLOCKED, site.message
         if site.action is Action.CONVERT and rule.stage_of(site) is Stage.TASK:
             if rule.id not in selected:
                 return TaskState.BLOCKED, f"it needs the rule {rule.id}, which is not selected"
@@ -264,19 +239,11 @@ def _state(
                 return TaskState.BLOCKED, f"it needs --unsafe: {site.message}"
             if drops_directive(file, site):
                 return TaskState.BLOCKED, "a comment for a tool is inside the code to be replaced"
-    form = file.form(makers[0])
+    form = next(filter(None, map(file.form, makers)), None)
     if form is not None and (missing := WRAPPER_RULES - selected):
         return TaskState.BLOCKED, f"it needs the rule {min(missing)}, which is not selected"
-    if kept := [site for _, site in sites if site.action is Action.KEEP]:
-        return TaskState.WITH_APP, kept[0].message
-    if form is not None and form.needs_app:
-        return TaskState.WITH_APP, "an option of its decorator needs the Celery app"
-    body = file.span(function.name).start
-    for rule, site in sites:
-        if site.span.start < body and site.action is Action.CONVERT:
-            is_ready = rule.stage_of(site) is Stage.TASK
-            notice = site.notice or _library_notice(file, makers[0])
-            return (TaskState.READY, notice) if is_ready else (TaskState.WITH_APP, site.message)
+    if any(rule.stage_of(site) is Stage.TASK for rule, site in sites):
+        return TaskState.READY, _library_notice(file, makers[0])
     if form is not None and not form.is_expanded:
         return TaskState.READY, ""  # Only the decorator's definition changes.
     return TaskState.BLOCKED, NOT_CONVERTIBLE

@@ -64,7 +64,7 @@ class Allowed:
                 f"{file.resolver.module}.{function.name.value}" in self.tasks
                 and (span := extent(file, function)).start <= site.span.start < span.end
                 for function in file.nodes(cst.FunctionDef)
-                if function.decorators and file.enclosing(function, cst.ClassDef) is None
+                if function.decorators
             )
         return stage is Stage.ANY or (stage is Stage.CALL and site.task in self.calls)
 

@@ -7,17 +7,15 @@ from dataclasses import dataclass
 
 import libcst as cst
 
-from taskmq_migrate.native.bodies import is_of_library, own_task, task_named
+from taskmq_migrate.native.bodies import own_task, task_named
 from taskmq_migrate.native.flows import call_with
 from taskmq_migrate.parsing.names import dotted, literal_text
 from taskmq_migrate.parsing.pythonfile import PythonFile
 
-__all__ = ["CALLED", "GIVEN_AWAY", "PASSED", "REQUEST_ID", "Use", "uses_in"]
+__all__ = ["CALLED", "PASSED", "REGISTERED", "Use", "uses_in"]
 
-CALLED, PASSED, GIVEN_AWAY = "()", "", "(library)"
-"""`Use.attribute` of a direct call, of a use as a value, and of an argument of a library."""
-REQUEST_ID = "request.id"
-CONNECTS = ("celery.signals.", "taskmq.compat.on_signal")
+CALLED, PASSED, REGISTERED = "()", "", "(registered)"
+"""`Use.attribute` of a direct call, of a use as a value, and of ``app.register_task(task)``."""
 PATCHERS = ("patch.object", "setattr", "spy")
 
 
@@ -59,17 +57,10 @@ def _use(file: PythonFile, node: cst.CSTNode) -> tuple[str, bool]:
     """The attribute, and whether it is replaced."""
     parent, call = file.parent(node), call_with(file, node)
     if isinstance(parent, cst.Attribute):
-        use = file.parent(parent)
-        is_id = dotted(use).endswith(f".{REQUEST_ID}")
-        is_assigned = isinstance(file.parent(use) if use and is_id else use, cst.AssignTarget)
-        return REQUEST_ID if is_id and not is_assigned else parent.attr.value, is_assigned
+        return parent.attr.value, isinstance(file.parent(parent), cst.AssignTarget)
     if isinstance(parent, cst.Call):
         return CALLED, False
-    is_sender = call is not None and any(
-        each.startswith(CONNECTS) for each in file.names(call.func)
-    )
-    if is_sender:
-        return "name", False
     if call is not None and call.args[0] is parent and dotted(call.func).endswith(PATCHERS):
         return "".join(literal_text(each.value) or "" for each in call.args[1:2]), True
-    return GIVEN_AWAY if call and is_of_library(file, call.func) else PASSED, False
+    is_registered = call and dotted(call.func).endswith((".register_task", "tasks.register"))
+    return REGISTERED if is_registered else PASSED, False

@@ -30,18 +30,21 @@ class Group:
 
     @property
     def is_ready(self) -> bool:
-        return not self.other_use and all(each.state is TaskState.READY for each in self.tasks)
+        is_followed = self.form.keeps_options or not self.other_use
+        return is_followed and all(each.state is TaskState.READY for each in self.tasks)
 
     def waiting(self, has_last_step: bool) -> Iterator[PlannedTask]:
         """The tasks that could be converted alone, with the state that the others impose."""
         name = self.form.name.rpartition(".")[2]
         blocked = [each for each in self.tasks if each.state is TaskState.BLOCKED]
         state = TaskState.BLOCKED
-        if self.other_use:
+        if self.form.keeps_options and self.is_ready:
+            return
+        if self.other_use and not self.form.keeps_options:
             reason = f"{self.other_use} uses @{name} in a way that cannot be followed"
         elif blocked:
             reason = f"@{name} is converted with all of its tasks, and some are blocked"
-        elif not has_last_step:
+        elif not has_last_step and not self.form.keeps_options:
             reason = f"other projects may use @{name} with Celery's options"
         elif not self.is_ready:
             state, reason = TaskState.WITH_APP, f"a task of @{name} needs the Celery app"
@@ -68,15 +71,15 @@ def groups_of(surveys: Sequence[Survey], tasks: Sequence[PlannedTask], facts: Fa
 
 
 def with_expansions(facts: Facts, groups: Sequence[Group], has_last_step: bool) -> Facts | None:
-    """Facts in which each decorator that cannot be converted now is written out, if it only adds
-    options. None if there is no such decorator."""
-    names = {
-        each.form.name
-        for each in groups
-        if each.form.expansion is not None and not (each.is_ready and has_last_step)
-    }
-    forms = [
-        replace(each, is_expanded=True) if each.name in names else each
-        for each in facts.forms.values()
-    ]
-    return facts.with_forms(forms) if names else None
+    """Facts in which each decorator that cannot be converted now is written out if it only adds
+    options, and otherwise keeps Celery's options. None if that changes nothing."""
+    forms = dict(facts.forms)
+    for group in groups:
+        form = group.form
+        if group.is_ready and has_last_step:
+            continue
+        if form.expansion is not None:
+            forms[form.name] = replace(form, is_expanded=True)
+        elif form.can_keep_options:
+            forms[form.name] = replace(form, keeps_options=True)
+    return None if forms == facts.forms else facts.with_forms(forms.values())

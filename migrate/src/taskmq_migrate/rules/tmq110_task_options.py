@@ -8,18 +8,18 @@ from dataclasses import replace
 import libcst as cst
 
 from taskmq_migrate.analysis.taskmakers import callee
-from taskmq_migrate.edits.arguments import is_literal
+from taskmq_migrate.edits.arguments import Arguments
 from taskmq_migrate.edits.markers import is_ignored
 from taskmq_migrate.index.decoratorforms import DecoratorForm
-from taskmq_migrate.model import Example, Page, Site, Stage
-from taskmq_migrate.native.bodies import is_engine_decorator, tasks_that_ask_for_retry, uses_of_self
+from taskmq_migrate.model import Example, NewImport, Page, Site, Stage
+from taskmq_migrate.native.bodies import is_engine_decorator, makes_task
 from taskmq_migrate.native.conversion import needs_convert_false
-from taskmq_migrate.native.hookoptions import hook_option_edits, is_shared_hook
-from taskmq_migrate.native.layout import Option, with_options
-from taskmq_migrate.native.makers import is_template
+from taskmq_migrate.native.hookoptions import hook_option_edits
+from taskmq_migrate.native.keptoptions import split_options
+from taskmq_migrate.native.layout import Option, unchanged, with_options
+from taskmq_migrate.native.makers import decorated_by, is_in_wrapper, is_template
 from taskmq_migrate.native.optionrewrite import (
-    WITH_APP,
-    are_native,
+    PLAIN_DECORATOR,
     as_text,
     check_maker,
     native_maker,
@@ -27,24 +27,20 @@ from taskmq_migrate.native.optionrewrite import (
     option_problems,
 )
 from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
-from taskmq_migrate.native.settingvalues import all_values, literal
-from taskmq_migrate.native.singleton import is_singleton
-from taskmq_migrate.native.taskattributes import OF_NATIVE
-from taskmq_migrate.native.taskclasses import members_of, policy_options
-from taskmq_migrate.native.taskhooks import HOOKS
+from taskmq_migrate.native.taskhooks import HOOKS, HookEdits
 from taskmq_migrate.native.taskoptions import (
     IGNORED_BY_CELERY,
+    KEPT,
     NATIVE,
     RENAMED,
     SAME,
     decorator_options,
     unpacked,
 )
+from taskmq_migrate.parsing.names import dotted
 from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.rule import PythonRule
-
-TRAIL = "trail= is removed; until the last step, a stored result lists the jobs that it started"
 
 
 class TaskOptions(PythonRule):
@@ -54,11 +50,11 @@ class TaskOptions(PythonRule):
     words = ("elery", "taskmq")
     page = Page(
         why="A native task has one Retry policy in place of eight options. While the app is a "
-        "Celery app, @app.task becomes @app.engine.task, and callers keep Celery's methods. "
-        "A base= class stays a Celery class until the last step, and keeps wrapping the task. "
-        "convert=False is added where an annotation would change a value that Celery leaves alone; "
-        "if several tasks need it, the last step moves it to the app.",
-        risk="A task is converted as a whole or not at all.",
+        "Celery app, @app.task becomes @app.engine.task, a base= class stays a Celery class, and "
+        "options without an exact native form move into celery={...}. The last step converts or "
+        "marks those. convert=False is added where an annotation would change a value that Celery "
+        "leaves alone; if several tasks need it, the last step moves it to the app.",
+        risk="None. The task's body and its callers keep all of Celery's members.",
         examples=(
             Example(
                 "tasks.py",
@@ -93,31 +89,94 @@ class TaskOptions(PythonRule):
     )
 
     def sites(self, file: PythonFile) -> Iterator[Site]:
-        asking = tasks_that_ask_for_retry(file)
         for node in file.nodes(cst.Attribute):
             if is_engine_decorator(file, node):
                 yield _without_engine(file, node)
+        for call in () if file.keeps_celery_app else file.nodes(cst.Call):
+            yield from _last_options(file, call)
         for function in file.nodes(cst.FunctionDef):
             for each in function.decorators:
                 maker = callee(each.decorator)
                 if not (file.is_task_decorator(maker) or file.is_wrapper(maker)):
                     continue
                 form = file.form(maker)
-                is_expanded = form is not None and form.is_expanded and form.expansion is not None
-                if not is_expanded and not is_template(file, function):  # TMQ123, TMQ124
-                    yield from _Decorator(file, each, function, function in asking).sites()
+                is_elsewhere = form is not None and (
+                    form.keeps_options or (form.is_expanded and form.expansion is not None)
+                )  # TMQ123, TMQ124
+                if not (is_elsewhere or is_template(file, function) or _has_kept(each.decorator)):
+                    yield from _Decorator(file, each, function).sites()
+
+
+def _has_kept(node: cst.CSTNode) -> bool:
+    return isinstance(node, cst.Call) and KEPT in Arguments.of(node).keywords
+
+
+def _last_options(file: PythonFile, call: cst.Call) -> Iterator[Site]:
+    """Convert or mark what a native task still has from Celery: ``celery=`` and its base."""
+    if not any(dotted(each.keyword) in (KEPT, "base") for each in call.args):
+        return
+    is_partial = file.is_(call.func, "functools.partial")
+    maker = call.args[0].value if is_partial else call.func
+    is_celerys = file.is_task_decorator(maker) or file.is_wrapper(maker)
+    if not makes_task(file, maker) or is_engine_decorator(file, maker):
+        return
+    if is_celerys and not _has_kept(call):
+        return
+    taken = [each for each in call.args if dotted(each.keyword) in (KEPT, "base")]
+    function = decorated_by(file, maker)
+    function = None if function is None or is_template(file, function) else function
+    try:
+        if function is None and _has_kept(call) and not is_in_wrapper(file, call):
+            raise Unclear("a call makes this task")
+        given = decorator_options(file, call.with_changes(args=taken))
+        problems = [f"{name}: {IGNORED_BY_CELERY}" for name in sorted(given.keys() & NATIVE)]
+        problems += option_problems(file, given)
+        if problems or given.keys() - {"base"} == {"track_started"} or not _has_kept(call):
+            yield from (replace(file.mark_at(call, each), is_fatal=True) for each in problems)
+            return
+        options, imports = native_options(file, maker, given, function)
+        hooks = _hooks(file, function, given)
+    except Unclear as problem:
+        why = str(problem) if function else f"these are Celery's options; {PLAIN_DECORATOR}"
+        yield replace(file.mark_at(call, why), is_fatal=True)
+        return
+    others = [unchanged(file, each) for each in call.args if dotted(each.keyword) != KEPT]
+    written = {name for each in others for name in each.sources}
+    options = [each for each in options if not each.sources & written]
+    last = next(
+        (at for at, each in enumerate(others) if each.parts[0] in ("convert=", "**")), len(others)
+    )
+    shown = with_options(
+        file, call, (file.whole(call.func),), [*others[:last], *options, *others[last:]]
+    )
+    yield file.convert_at(
+        call,
+        "native options",
+        file.replace(file.span(call), *as_text(file, call, shown)),
+        *(edit for made in hooks for edit in made.edits),
+        imports=(*imports, *(each for made in hooks for each in made.imports)),
+    )
+
+
+def _hooks(
+    file: PythonFile, function: cst.FunctionDef | None, given: dict[str, cst.BaseExpression]
+) -> list[HookEdits]:
+    """The edits to the functions that options name as hooks. Raises `Unclear`."""
+    names = [name for name in HOOKS if name in given]
+    if function is None and names:
+        raise Unclear(f"{names[0]} is not set on a task")
+    found = (function and hook_option_edits(file, function, name, given[name]) for name in names)
+    return [each for each in found if each]
 
 
 class _Decorator:
     """The decorator of one task: Celery's, or one of the project's that passes options on."""
 
     def __init__(
-        self, file: PythonFile, decorator: cst.Decorator, function: cst.FunctionDef, asks: bool
+        self, file: PythonFile, decorator: cst.Decorator, function: cst.FunctionDef
     ) -> None:
         self.file = file
-        self.decorator = decorator
         self.function = function
-        self.asks = asks
         self.where = decorator.decorator
         self.maker = callee(self.where)
         self.form = file.form(self.maker)
@@ -133,15 +192,17 @@ class _Decorator:
                 step()
             except Unclear as problem:
                 problems.append(str(problem))
-        if not (self.file.is_wrapper(self.maker) and problems):
+        line = self.file.position(self.file.span(self.where).start)[0]
+        is_accepted = is_ignored(self.file, line, TaskOptions.id)
+        is_checked = is_accepted or not self.file.keeps_celery_app
+        if is_checked and not (self.file.is_wrapper(self.maker) and problems):
             problems += option_problems(self.file, self.given)
         try:
             site = None if problems else self._site()
         except Unclear as problem:
             site, problems = None, [str(problem)]
         yield from (self.file.mark_at(self.where, each) for each in problems)
-        line = self.file.position(self.file.span(self.where).start)[0]
-        if problems and is_ignored(self.file, line, TaskOptions.id):
+        if problems and is_accepted:
             yield from self._as_shared_task()
         if site is not None:
             yield site
@@ -160,7 +221,12 @@ class _Decorator:
             return
         if call.func is not self.maker:
             raise Unclear("call this decorator once")
-        if not self.file.is_wrapper(self.maker):
+        if self.file.keeps_celery_app and not self.file.is_wrapper(self.maker):
+            decorator_options(
+                self.file, call.with_changes(args=[each for each in call.args if each.star != "**"])
+            )
+            self.given = Arguments.of(call).keywords
+        elif not self.file.is_wrapper(self.maker):
             self.given = decorator_options(self.file, call)
         elif form is not None:
             self.kept = [
@@ -175,115 +241,84 @@ class _Decorator:
         file, form = self.file, self.form
         if not file.is_wrapper(self.maker):
             check_maker(file, self.maker)
-            is_celerys = file.keeps_celery_app or file.is_(self.maker, "celery.shared_task")
+            if (
+                sum(makes_task(file, callee(each.decorator)) for each in self.function.decorators)
+                > 1
+            ):
+                raise Unclear("it has two task decorators; remove one")
+            is_celerys = not file.keeps_celery_app and file.is_(self.maker, "celery.shared_task")
             if is_celerys and (clashing := sorted(self.given.keys() & NATIVE)):
                 raise Unclear(f"{clashing[0]}: {IGNORED_BY_CELERY}")
             return
-        problem = "it is a method or a class" if form is None else form.problem or self._clash(form)
-        if problem:
-            raise Unclear(f"@{file.code(self.maker)} cannot be converted: {problem}")
+        if form is None or not form.is_convertible or self._clashes(form):
+            raise Unclear(f"@{file.code(self.maker)} cannot be converted; {PLAIN_DECORATOR}")
 
-    def _clash(self, form: DecoratorForm) -> str:
-        """Why the options of this task and of its decorator cannot be converted separately."""
+    def _clashes(self, form: DecoratorForm) -> bool:
+        """Whether the options of this task and of its decorator cannot be converted separately."""
         given = self.given.keys()
-        retries = self.asks or given & RETRY_OPTIONS
-        if "bind" in form.options:
-            return "it sets bind=; set that on each task"
-        if "base" in form.options and ("bind" in given or retries):
-            return "it sets base=, which this task uses; set that on each task"
-        if "base" in given and form.options & RETRY_OPTIONS:
-            return "it has retry options, and this task has a base; set them on each task"
-        if retries and (form.options & RETRY_OPTIONS or not form.forwards):
-            return "its retry options and this task's must become one policy; set them on the task"
-        if (taken := form.parameters & NATIVE) and (retries or given - SAME):
-            return f"its parameter {min(taken)} is also a native option; rename it"
-        if both := sorted(given & form.options - SAME - RENAMED.keys()):
-            return f"both it and this task set {both[0]}"
-        return ""
+        retries = given & RETRY_OPTIONS
+        return bool(
+            "bind" in form.options
+            or ("base" in form.options and ("bind" in given or retries))
+            or ("base" in given and form.options & RETRY_OPTIONS)
+            or (retries and (form.options & RETRY_OPTIONS or not form.forwards))
+            or (form.parameters & NATIVE and given - SAME)
+            or given & form.options - SAME - RENAMED.keys()
+        )
+
+    def _options(self) -> tuple[list[Option], tuple[NewImport, ...], list[HookEdits]]:
+        file, function, form = self.file, self.function, self.form
+        if not file.keeps_celery_app:
+            made = native_options(file, self.maker, self.given, function)
+            return *made, _hooks(file, function, self.given)
+        arguments = self.where.args if isinstance(self.where, cst.Call) else ()
+        rest = [each for each in arguments if each not in self.kept]
+        if form is not None and self.given.keys() & NATIVE:  # It is converted already.
+            return [unchanged(file, each) for each in rest], (), []
+        options, imports = split_options(file, self.maker, rest, function)
+        is_kept = any(each.parts[0] == f"{KEPT}=" for each in options)
+        if form is not None and is_kept and (KEPT in form.options or not form.forwards):
+            raise Unclear(f"@{file.code(self.maker)} cannot be converted; {PLAIN_DECORATOR}")
+        return options, imports, []
 
     def _site(self) -> Site | None:
         file, where, function, given = self.file, self.where, self.function, self.given
-        options, imports = native_options(file, self.maker, given, function, self.asks)
-        hooks = [
-            made
-            for hook in HOOKS
-            if hook in given and (made := hook_option_edits(file, function, hook, given[hook]))
-        ]
+        options, imports, hooks = self._options()
         imports += tuple(each for made in hooks for each in made.imports)
         is_own = self.form is not None  # Its definition gets convert=False.
-        needs_flag = not is_own and "convert" not in given and needs_convert_false(file, function)
-        if needs_flag:
+        has_flag = "convert" in given and not file.keeps_celery_app
+        if not is_own and not has_flag and needs_convert_false(file, function):
             options.append(Option(("convert=False",)))
         around = file.ancestors(function)
         is_nested = any(isinstance(each, cst.FunctionDef | cst.ClassDef) for each in around)
-        needs_name = is_nested and "name" not in given
-        if needs_name:  # A native name would include the function or class around the task.
+        if is_nested and "name" not in given:  # A native name includes the enclosing definition.
             options.append(Option((f'name=f"{{__name__}}.{function.name.value}"',)))
+        options = [*(unchanged(file, each) for each in self.kept), *options]
+        arguments = where.args if isinstance(where, cst.Call) else ()
+        is_same = [each.flat() for each in options] == [
+            unchanged(file, each).flat() for each in arguments
+        ]
         is_celerys = not is_own and (
             file.keeps_celery_app or file.is_(self.maker, "celery.shared_task")
         )
-        is_open = isinstance(where, cst.Call) and any(each.star == "**" for each in where.args)
-        has_policy = "retry" not in given and any(each.sources == RETRY_OPTIONS for each in options)
-        changes = (
-            is_celerys or imports or is_open or hooks or needs_flag or has_policy or needs_name
-        )
-        if not changes and are_native(file, given):
+        if is_same and not (is_celerys or hooks):
             return None
         maker, more, released = (
             ((file.whole(self.maker),), (), ()) if is_own else native_maker(file, self.maker)
         )
-        options = [*map(self._kept, self.kept), *options]
         shown = with_options(file, where, maker, options)
-        if is_own and not options and isinstance(where, cst.Call):
+        if is_own and not options and arguments:
             shown = (*shown, "()")
-        late = sorted(given.keys() & WITH_APP)
-        if "serializer" in late and _is_json_the_default(file):
-            late.remove("serializer")
-        if hooks:
-            late += [each for each in HOOKS if each in given and is_shared_hook(file, given[each])]
-        if "base" in given and not _can_keep_base(file, function, given, self.asks):
-            late.append("base")
-        reason = f"its option {late[0]} needs the Celery app" if late else ""
-        if is_nested or self.decorator is not function.decorators[0]:
-            reason = "it is nested or wrapped, so its uses cannot be seen"
-        site = file.convert_at(
+        return file.convert_at(
             where,
-            reason or "a native task",
-            file.replace(file.span(where), *as_text(file, where, shown)),
+            "a native task",
+            file.replace(file.span(self.maker), *maker)
+            if is_same
+            else file.replace(file.span(where), *as_text(file, where, shown)),
             *(edit for made in hooks for edit in made.edits),
             imports=imports + more,
             released=released,
         )
-        if "trail" in given and not is_literal(given["trail"], "True"):
-            site = replace(site, notice=TRAIL)
-        return replace(site, stage=Stage.APP) if reason else site
-
-    def _kept(self, argument: cst.Arg) -> Option:
-        name = argument.keyword.value if argument.keyword is not None else ""
-        start = f"{name}=" if name else argument.star
-        return Option((start, self.file.whole(argument.value)), frozenset({name}))
-
-
-def _is_json_the_default(file: PythonFile) -> bool:
-    """Whether the project's settings say so."""
-    values = all_values(file.facts, "task_serializer")
-    return bool(values) and all(literal(each) == "json" for each in values)
-
-
-def _can_keep_base(
-    file: PythonFile, function: cst.FunctionDef, given: dict[str, cst.BaseExpression], asks: bool
-) -> bool:
-    """Whether the task can be native while its base is still a Celery class."""
-    if is_singleton(file, given["base"]):
-        return False
-    if policy_options(file, given["base"]) and (asks or given.keys() & RETRY_OPTIONS):
-        return False
-    used = {node.attr.value for owner, node in uses_of_self(file) if owner is function}
-    # The native task answers these itself, and does not ask the base.
-    hidden = {
-        each for each in used - {"name", "retry"} if each.startswith("_") or each in OF_NATIVE
-    }
-    return hidden.isdisjoint(members_of(file, function))
 
 
 def _without_engine(file: PythonFile, name: cst.BaseExpression) -> Site:

@@ -1,113 +1,72 @@
-"""``self.retry(…)``: the task asks to be run again."""
+"""Mark the calls of ``self.retry`` that a converted app does not reproduce."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import replace
 from itertools import takewhile
 
 import libcst as cst
 
-from taskmq_migrate.edits.arguments import Arguments, Parts, comma_separated, dict_items, is_literal
-from taskmq_migrate.model import Example, Page, Site, Stage
-from taskmq_migrate.native.bodies import kept, uses_of_self
-from taskmq_migrate.native.retrying import ceiling_in_body, own_option
+from taskmq_migrate.edits.arguments import Arguments, is_literal
+from taskmq_migrate.model import Example, Page, Site
+from taskmq_migrate.native.bodies import task_members
+from taskmq_migrate.native.taskoptions import unpacked
 from taskmq_migrate.parsing.names import dotted
 from taskmq_migrate.parsing.pythonfile import PythonFile
+from taskmq_migrate.problems import Unclear
 from taskmq_migrate.rule import PythonRule
 
 SAME_ARGUMENTS = "a native job is retried with the same arguments; submit a new job instead"
 WHY_NOT = {"args": SAME_ARGUMENTS, "kwargs": SAME_ARGUMENTS}
-RENAMED = {"exc": "error", "countdown": "delay"}
-AT_RUN_TIME = frozenset({*RENAMED, "eta", "max_retries", "throw"})
+PARAMETERS = ("args", "kwargs", "exc", "throw", "eta", "countdown", "max_retries")
+AT_RUN_TIME = frozenset(PARAMETERS[2:])
 """The keywords that ``retry`` of a converted task takes."""
+BY_KEYWORD = "pass only exc=, countdown= and max_retries= to retry, as keywords"
 CATCH_RETRY = frozenset({"", "BaseException", "Exception", "Retry", "RetryRequested"})
 CAUGHT = (
-    "a handler around this call caught Celery's Retry, and will no longer run for it; "
+    "a handler around this call catches Celery's Retry, and would no longer run for it; "
     "move the call out of the try"
 )
 
 
 class SelfRetry(PythonRule):
     id = "TMQ111"
-    title = "self.retry(...) becomes raise self.request.retry(...)"
-    native_stage = Stage.TASK
-    words = ("elery", "taskmq")
+    title = "retries that a converted app does not reproduce are marked"
+    words = ("elery", "taskmq", ".retry(")
     page = Page(
-        why="A native task raises the value that request.retry() returns. The task's policy sets "
-        "the limit, and the delay unless the call has one. To act when no attempt is left, check "
-        "request.is_last_attempt. The call stays as it is if a test mocks it, if it has "
-        "eta, max_retries or throw, or if the project handles MaxRetriesExceededError.",
-        risk="In a native app, a task that runs out of attempts without an error fails with "
-        "RetryJob, not MaxRetriesExceededError.",
+        why="self.retry(...) stays as it is. After the last step, a retry is the same job, so it "
+        "cannot have new arguments or options.",
+        risk="A helper that gets the task is checked only if it uses it as only a task can be.",
         examples=(
             Example(
                 "tasks.py",
-                before="from celery import shared_task\n\n\n"
-                "@shared_task(bind=True)\ndef fetch(self, url):\n"
-                "    try:\n        return get(url)\n"
-                "    except OSError as exc:\n"
-                "        raise self.retry(exc=exc, countdown=60)\n",
                 after="from celery import shared_task\n\n\n"
-                "@shared_task(bind=True)\ndef fetch(self, url):\n"
-                "    try:\n        return get(url)\n"
-                "    except OSError as exc:\n"
-                "        raise self.request.retry(error=exc, delay=60)\n",
+                "@shared_task(bind=True)\ndef fetch(self, page):\n"
+                f"    # TODO(taskmq-migrate TMQ111): args: {SAME_ARGUMENTS}\n"
+                "    raise self.retry(args=[page + 1])\n",
             ),
         ),
     )
 
     def sites(self, file: PythonFile) -> Iterator[Site]:
-        for function, node in uses_of_self(file):
+        for _, node in task_members(file):
             call = file.parent(node)
-            if node.attr.value != "retry":
+            if node.attr.value != "retry" or not isinstance(call, cst.Call):
                 continue
-            if isinstance(call, cst.Call) and call.func is node:
-                yield from self._sites(file, function, node, call)
-            else:
-                yield kept(file, node)
-
-    def _sites(
-        self, file: PythonFile, function: cst.FunctionDef, node: cst.Attribute, call: cst.Call
-    ) -> Iterator[Site]:
-        written = _arguments(function, call)
-        given = {
-            name: value
-            for name, value in (written or Arguments.of(call).keywords).items()
-            if not is_literal(value, "None", "True")
-        }
-        if others := given.keys() - AT_RUN_TIME:
-            why = WHY_NOT.get(min(others), "pass only exc= and countdown= to retry")
-            yield file.mark_at(call, f"{min(others)}: {why}")
-            return
-        if ceiling_in_body(file, function) is not None:
-            given.pop("max_retries", None)  # TMQ110 puts it into the policy.
-        around, handlers = file.parent(call), _handlers_around(file, call)
-        if any(map(_catches_retry, handlers)):
-            yield replace(file.mark_at(call, CAUGHT), stage=Stage.APP, blocks=False)
-        is_plain = written is not None and given.keys() <= RENAMED.keys() and not handlers
-        is_raised = isinstance(around, cst.Raise | cst.Return | cst.Expr)
-        if not (is_plain and is_raised) or file.facts.is_mocked(function.name.value, "retry"):
-            yield kept(file, call)
-            return
-        options: list[Parts] = [(f"{RENAMED[name]}=", file.whole(given[name])) for name in given]
-        parts: Parts = (file.span(node.value), ".request.retry(", *comma_separated(options), ")")
-        edit = file.replace(file.span(call), *parts)
-        if isinstance(around, cst.Return | cst.Expr):
-            edit = file.replace(file.span(around), "raise ", *parts)
-        yield file.convert_at(call, "raised from the context", edit)
-
-
-def _arguments(function: cst.FunctionDef, call: cst.Call) -> dict[str, cst.BaseExpression] | None:
-    """The arguments by name. ``**self.retry_kwargs`` may add the limit."""
-    spread = [each for each in call.args if each.star == "**"]
-    extra = dict_items(own_option(function, spread[0].value)) if len(spread) == 1 else None
-    if extra is not None and extra.keys() == {"max_retries"}:
-        call = call.with_changes(args=[each for each in call.args if each not in spread])
-    else:
-        extra = {}
-    given = Arguments.of(call).named("args", "kwargs", "exc", "throw", "eta", "countdown")
-    return None if given is None else given | extra
+            keywords = [
+                (each.keyword, each.value) for each in call.args if each.keyword or each.star
+            ]
+            try:
+                given = dict(zip(PARAMETERS, Arguments.of(call).positional, strict=False))
+                given |= unpacked(file, keywords)
+            except Unclear:
+                yield file.mark_at(call, BY_KEYWORD)
+                continue
+            names = {name for name, value in given.items() if not is_literal(value, "None")}
+            if others := names - AT_RUN_TIME:
+                yield file.mark_at(call, f"{min(others)}: {WHY_NOT.get(min(others), BY_KEYWORD)}")
+            elif any(map(_catches_retry, _handlers_around(file, call))):
+                yield file.mark_at(call, CAUGHT)
 
 
 def _handlers_around(file: PythonFile, call: cst.Call) -> list[cst.ExceptHandler]:

@@ -28,6 +28,8 @@ from taskmq_migrate.text.kinds import is_test_file
 
 TAKEN = OF_SUBMIT | {"key", "connection"}
 """The keywords that ``submit`` does not pass to the task."""
+SHORTER = frozenset({"countdown", "eta", "expires", "headers", "queue"})
+"""The options that ``submit`` takes with the same value."""
 SENDS = ("apply_async", "apply_async_on_commit", "send_task")
 TASKS = "from celery import shared_task\n\n\n@shared_task\ndef send(to, copy=False): ...\n"
 
@@ -38,10 +40,9 @@ class ApplyAsync(PythonRule):
     native_stage = Stage.CALL
     words = ("elery", "taskmq", "apply_async")
     page = Page(
-        why="submit takes the task's arguments and the job's options as keywords. If a name could "
-        "be either, the call becomes call(...).options(...).submit(). A call stays as it is if a "
-        "test mocks it, if its result is used for more than the id, or if an argument cannot be "
-        "read: a converted app has apply_async too.",
+        why="submit takes the task's arguments and the job's options as keywords. A call stays "
+        "if its native form is longer, if a test mocks it, if its result is used for more than "
+        "the id, or if an argument cannot be read: a converted app has apply_async too.",
         risk="None. An option that has no counterpart is marked.",
         examples=(
             Example(
@@ -52,7 +53,7 @@ class ApplyAsync(PythonRule):
                 "send.apply_async(args, **options)\n",
                 after="from shop.tasks import send\n\n"
                 'send.submit("a@b.org", copy=True, eta=60, queue="mail")\n'
-                'send.call("a@b.org").options(hard_timeout=30).submit()\n'
+                'send.apply_async(["a@b.org"], time_limit=30)\n'
                 "send.apply_async(args, **options)\n",
                 others={"shop/tasks.py": TASKS},
             ),
@@ -112,10 +113,9 @@ def _native(file: PythonFile, call: cst.Call, method: cst.Attribute, task: str |
             call, "a chain", file.replace(file.span(call), *parts), imports=imports
         )
         return replace(site, stage=Stage.APP, task=task)
-    if OF_SUBMIT.issuperset(options) and TAKEN.isdisjoint(names or ()):
-        parts = rewritten_call(file, call, (owner, ".submit"), [*arguments, *chosen])
-    else:
-        parts = rewritten_call(file, call, (owner, ".call"), arguments, (*after, ".submit()"))
+    if not SHORTER.issuperset(given) or names is None or not TAKEN.isdisjoint(names):
+        raise Unclear("the native form is longer")
+    parts = rewritten_call(file, call, (owner, ".submit"), [*arguments, *chosen])
     site = file.convert_at(call, "a native call", file.replace(file.span(call), *parts))
     return replace(site, task=task)
 

@@ -3,22 +3,26 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import replace
 
 import libcst as cst
 
+from taskmq_migrate.analysis.taskmakers import has_function_argument, outermost_call
 from taskmq_migrate.edits.arguments import Arguments
 from taskmq_migrate.index.decoratorforms import DecoratorForm
 from taskmq_migrate.model import Example, Page, Site, Stage
-from taskmq_migrate.native.decorators import rewrite_definition
+from taskmq_migrate.native.decorators import Rewrite, keeping_options, makers_of, rewrite_definition
 from taskmq_migrate.native.makers import (
     decorated_by,
     is_in_wrapper,
     is_template,
     is_unknown_app,
     maker_references,
+    name_of_call,
     owner_of,
 )
+from taskmq_migrate.native.optionrewrite import PLAIN_DECORATOR
 from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.rule import PythonRule
@@ -41,8 +45,9 @@ class OwnDecorators(PythonRule):
     words = ("elery", "taskmq", ".task(", ".task\n", ".task\r")
     page = Page(
         why="A preset, a partial or a function that calls app.task or shared_task is converted "
-        "once, together with all of its tasks. Every other use of these decorators is marked and "
-        "holds the last step back, because a native app refuses Celery's options. The method task "
+        "once, together with all of its tasks. If their options cannot be converted, it passes "
+        "them on as celery=. That, and every other use of these decorators, holds the last step "
+        "back, because a native app refuses Celery's options. The method task "
         "of an unknown object is only reported, unless it gets such an option.",
         risk="Other repositories that use a converted decorator must pass native options.",
         examples=(
@@ -66,7 +71,7 @@ class OwnDecorators(PythonRule):
             if file.facts.is_native_wrapper(owner, file.path) or _is_alias(file, node):
                 continue
             if not is_in_wrapper(file, node):
-                yield file.mark_at(node, f"{file.code(node)}: {AS_DECORATOR}")
+                yield _in_call(file, node)
             elif not file.is_(node, owner):
                 definitions.setdefault(owner, node)
         for owner, maker in definitions.items():
@@ -106,20 +111,39 @@ def _definition(
     name = owner.removeprefix(f"{file.resolver.module}.")
     try:
         if form is None:
-            raise Unclear("its tasks cannot be followed; use @app.task or @shared_task on them")
-        made = rewrite_definition(file, name)
+            raise Unclear("its tasks cannot be followed")
+        if form.keeps_options and file.keeps_celery_app:
+            made = keeping_options(file, makers_of(file, name))
+        else:
+            made = rewrite_definition(file, name)
     except Unclear as problem:
         is_replaced = form is not None and form.is_expanded
-        advice = "remove it once its tasks are native" if is_replaced else problem
+        advice = (
+            "remove it once its tasks are native"
+            if is_replaced
+            else f"{problem}; {PLAIN_DECORATOR}"
+        )
         return file.mark_at(maker, f"the decorator {name} makes Celery tasks: {advice}")
+    return _site(file, maker, made, owner)
+
+
+def _in_call(file: PythonFile, maker: cst.BaseExpression) -> Site:
+    """``app.task(function)`` makes a native task while the app is a Celery app."""
+    if file.keeps_celery_app and has_function_argument(outermost_call(file, maker)):
+        with suppress(Unclear):
+            return _site(file, maker, keeping_options(file, [maker]), name_of_call(file, maker))
+    return file.mark_at(maker, f"{file.code(maker)}: {AS_DECORATOR}")
+
+
+def _site(file: PythonFile, maker: cst.BaseExpression, made: Rewrite, task: str) -> Site:
     site = file.convert_at(
         maker,
-        "a decorator of native tasks",
+        "it makes native tasks",
         *made.edits,
         imports=tuple(made.imports),
         released=tuple(made.released),
     )
-    return replace(site, stage=Stage.APP if form.needs_app else Stage.TASK, task=owner)
+    return replace(site, task=task)
 
 
 RULE = OwnDecorators()

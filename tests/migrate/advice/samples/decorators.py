@@ -7,7 +7,7 @@ SAMPLES = [
         "places_of_tasks",
         [
             "call this decorator once",
-            "write it as the decorator of a top-level function",
+            "use @app.task or @shared_task on each top-level function",
             "import the app here or name it with --app, and move the task to the top level",
         ],
         """
@@ -32,24 +32,22 @@ SAMPLES = [
         """,
         {
             ")(queue": ", queue",
-            "class Jobs:\n    @app.task\n    def two():\n        return 2": (
-                "@app.task\ndef two():\n    return 2"
+            "three = app.engine.task(lambda: 3, celery={}, convert=False)": (
+                "@app.task\ndef three():\n    return 3"
             ),
-            "three = app.task(lambda: 3)": "@app.task\ndef three():\n    return 3",
             "def register(owner):\n    @owner.task(acks_late=True)\n"
             "    def four():\n        return 4": ("@app.task\ndef four():\n    return 4"),
-            "Jobs.two": "two",
         },
         [1, 2, 3, 4],
     ),
     Sample(
         "indirect_decorators",
         [
-            "write this decorator as @shared_task or @app.task",
-            "use @app.task or @shared_task on them",
+            "write it as the decorator of a top-level function",
         ],
         """
         make = app.task
+        MAKERS = [app.task]
 
         def job(function):
             print("registered")
@@ -79,140 +77,52 @@ SAMPLES = [
                 "        return app.task(function)"
             ): "",
             "make = app.task": "",
+            "MAKERS = [app.task]": "",
             "make(function)": "app.task(function)",
             "@Jobs.add": "@app.task",
         },
         [1, 2],
     ),
     Sample(
-        "definitions_of_decorators",
-        [
-            "on; call it directly",
-            "give them all in one",
-            "it computes retry options; set them on each task",
-            "set this option on each task",
-            "pass them on unchanged, and set the options on each task",
-        ],
+        "options_that_a_decorator_passes_on",
+        ["use @app.task or @shared_task on each top-level function"],
         """
-        SEEN = []
-
-        def passing(function):
-            maker = app.task
-            return maker(function)
-
-        def twice(function):
-            make = app.task(queue="mail")
-            return make(function, name="two")
-
-        def computing(tries=1, **options):
-            return app.task(max_retries=tries - 1, **options)
-
-        def note(self, retval, task_id, args, kwargs):
-            SEEN.append(retval)
-
-        def hooked(**options):
-            print("registered")
-            return app.task(on_success=note, **options)
-
-        def changing(**options):
+        def job(**options):
             options.update(queue="mail")
             return app.task(**options)
 
-        @passing
+        @job(max_retries=2)
         def one():
-            SEEN.append(1)
-
-        @twice
-        def two():
-            SEEN.append(2)
-
-        @computing(tries=3)
-        def three():
-            SEEN.append(3)
-
-        @hooked()
-        def four():
-            return 4
-
-        @changing()
-        def five():
-            SEEN.append(5)
+            return one.max_retries
 
         def observe():
-            for each in (one, two, three, four, five):
-                each.delay()
-            return SEEN
+            return one.delay().get()
         """,
         {
-            "maker = app.task": "",
-            "maker(function)": "app.task(function)",
-            'make = app.task(queue="mail")\n    return make(function, name="two")': (
-                'return app.task(queue="mail", name="two")(function)'
-            ),
-            "tries=1, ": "",
-            "max_retries=tries - 1, ": "",
-            "on_success=note, ": "",
-            'options.update(queue="mail")': "",
-            "tries=3": "max_retries=2",
-            "@hooked()": "@hooked(on_success=note)",
-            "@changing()": '@changing(queue="mail")',
+            'def job(**options):\n    options.update(queue="mail")\n': "",
+            "    return app.engine.task(celery=options, convert=False)": "",
+            "@job(": '@app.task(queue="mail", ',
         },
-        [1, 2, 3, 4, 5],
+        2,
     ),
     Sample(
-        "options_of_decorator_and_task",
-        [
-            "it sets bind=; set that on each task",
-            "this task has a base; set them on each task",
-            "set them on the task",
-            "is also a native option; rename it",
-        ],
+        "tasks_that_are_defined_twice",
+        ["it has two task decorators; remove one", "rename one, or remove it"],
         """
-        from celery import Task
+        @app.task(name="one")
+        @app.task
+        def one():
+            return 1
 
-        class Base(Task): ...
-
-        def bound(**options):
-            print("registered")
-            return app.task(bind=True, **options)
-
-        def retrying(**options):
-            print("registered")
-            return app.task(max_retries=5, **options)
-
-        def timed(timeout=1, **options):
-            print(timeout)
-            return app.task(**options)
-
-        @bound()
-        def one(self):
-            return self.name
-
-        @retrying(base=Base)
+        @app.task(name="jobs.echo")
         def two():
             return 2
 
-        @retrying(bind=True)
-        def three(self):
-            if self.request.retries < 5:
-                raise self.retry(countdown=0)
-            return self.request.retries
-
-        @timed(soft_time_limit=60)
-        def four():
-            return 4
-
         def observe():
-            return [each.delay().get() for each in (one, two, three, four)]
+            return [one.delay().get(), two.delay().get()]
         """,
-        {
-            "bind=True, **": "**",
-            "max_retries=5, **": "**",
-            "timeout": "seconds",
-            "@bound()": "@bound(bind=True)",
-            "@retrying(": "@retrying(max_retries=5, ",
-        },
-        ["jobs.one", 2, 5, 4],
+        {'@app.task(name="one")\n': "", '"jobs.echo"': '"two"'},
+        [1, 2],
     ),
     Sample(
         "presets",

@@ -96,7 +96,7 @@ SAMPLES = [
                 "    def on_success(self, retval, task_id, args, kwargs):\n"
                 "        SEEN"
             ),
-            "on_success=note": "base=Noting",
+            'celery={"on_success": note}': "base=Noting",
         },
         ["start", 1, "ab", 0],
     ),

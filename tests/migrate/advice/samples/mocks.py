@@ -38,18 +38,14 @@ SAMPLES = [
         },
     ),
     Sample(
-        "retries_and_hooks_in_a_test",
+        "retries_in_a_test",
         [
-            "call it with the task, a context and the outcome",
             "expect its last error instead of Retry",
         ],
         """
         import runpy
 
-        def failed(self, exc, task_id, args, kwargs, einfo):
-            return str(exc)
-
-        @app.task(autoretry_for=(KeyError,), on_failure=failed)
+        @app.task(autoretry_for=(KeyError,))
         def broken():
             raise KeyError
 
@@ -59,21 +55,20 @@ SAMPLES = [
         {
             "from celery.exceptions import Retry": "",
             "suppress(Retry)": "suppress(KeyError)",
-            '(broken, OSError("hook"), "7", (), {}, None)': '(broken, None, OSError("hook"))',
         },
-        "hook",
+        "done",
         after_last_step=True,
         more={
             "test_jobs.py": """
             from contextlib import suppress
 
             from celery.exceptions import Retry
-            from jobs import broken, failed
+            from jobs import broken
 
             def test_all():
                 with suppress(Retry):
                     broken.delay().get()
-                return failed(broken, OSError("hook"), "7", (), {}, None)
+                return "done"
             """,
         },
     ),

@@ -5,10 +5,13 @@ from tests.migrate.advice.sample import Sample
 SAMPLES = [
     Sample(
         "a_helper_of_a_task",
-        ["a converted one does not support this use; replace it"],
+        ["import the app here, so that its uses are checked", "read the ones that you need here"],
         """
         def first_id(task):
-            return task.request.root_id
+            return task.app.main and task.request.id and describe(task.request)
+
+        def describe(request):
+            return request.id
 
         @app.task(bind=True)
         def work(self):
@@ -17,9 +20,8 @@ SAMPLES = [
         def observe():
             return work.delay().get()
         """,
-        {"task.request.root_id": "task.request.id"},
+        {"task.app.main": "app.main", " and describe(task.request)": ""},
         True,
-        after_last_step=True,
     ),
     Sample(
         "request_fields",

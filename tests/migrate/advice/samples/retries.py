@@ -5,7 +5,10 @@ from tests.migrate.advice.sample import Sample
 SAMPLES = [
     Sample(
         "forms_of_a_retry",
-        ["move the call out of the try", "pass only exc= and countdown= to retry"],
+        [
+            "move the call out of the try",
+            "pass only exc=, countdown= and max_retries= to retry, as keywords",
+        ],
         """
         @app.task(bind=True, default_retry_delay=0)
         def again(self, limit):
@@ -40,7 +43,7 @@ SAMPLES = [
     ),
     Sample(
         "retry_with_other_arguments",
-        ["submit a new job instead", "Change a copy, or send the changed value in a new job"],
+        ["submit a new job instead"],
         """
         SEEN = []
 
@@ -63,13 +66,12 @@ SAMPLES = [
         """,
         {
             "raise self.retry(args=[left - 1])": "count.delay(left - 1)",
-            "raise self.retry(countdown=0)": "drain.delay(items)",
         },
         [2, 1, "a", "b"],
     ),
     Sample(
         "own_and_automatic_retries",
-        ["move max_retries out of retry_kwargs", "pass countdown="],
+        ["give max_retries only to the decorator", "pass countdown="],
         """
         @app.task(bind=True, autoretry_for=(KeyError,), retry_kwargs={"max_retries": 5})
         def limited(self):
@@ -87,7 +89,7 @@ SAMPLES = [
             return [limited.delay().get(), delayed.delay().get()]
         """,
         {
-            'retry_kwargs={"max_retries": 5}': "max_retries=5",
+            '"retry_kwargs": {"max_retries": 5}': '"max_retries": 5',
             "self.retry()": "self.retry(countdown=0)",
         },
         [5, 1],

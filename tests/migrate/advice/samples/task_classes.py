@@ -127,7 +127,7 @@ SAMPLES = [
         "inherited_retry_options",
         [
             "set them all here, and derive from a class that has none",
-            "repeat them all on this task",
+            "repeat them all in celery={...}",
         ],
         """
         from celery import Task
@@ -155,7 +155,7 @@ SAMPLES = [
         """,
         {
             "Once(Retrying):": "Once(Task):\n    autoretry_for = (KeyError,)",
-            "max_retries=2": "max_retries=2, autoretry_for=(KeyError,)",
+            '"max_retries": 2': '"max_retries": 2, "autoretry_for": (KeyError,)',
         },
         [0, 0, 1, 1, 1],
     ),
@@ -163,7 +163,6 @@ SAMPLES = [
         "default_class_with_options",
         [
             "name it with base= on each task, so that their options can be combined",
-            "name the class with base= on each task instead",
         ],
         """
         @app.task(bind=True)

@@ -10,6 +10,7 @@ SAMPLES = [
             'write "zlib", "gzip", "bzip2" or "lzma"',
             "native tasks have no routing keys; use queue=",
             "a native task would not; remove it",
+            "pass values that JSON keeps, and remove it",
             "remove it, or write a computed value as a literal",
         ],
         """
@@ -19,7 +20,7 @@ SAMPLES = [
         def one():
             return 1
 
-        @app.task(timeout=5, run_every=60, acks_late=LATE)
+        @app.task(timeout=5, acks_late=LATE, serializer="pickle")
         def two():
             return 2
 
@@ -28,9 +29,10 @@ SAMPLES = [
         """,
         {
             '"9/second"': '"9/s"',
-            'compression="brotli"': 'compression="zlib"',
-            'routing_key="mail"': 'queue="mail"',
-            "timeout=5, run_every=60, acks_late=LATE": "acks_late=True",
+            '"brotli"': '"zlib"',
+            '"routing_key"': '"queue"',
+            '"pickle"': '"json"',
+            '"timeout": 5, "acks_late": LATE': '"acks_late": True',
         },
         [1, 2],
     ),
@@ -38,7 +40,7 @@ SAMPLES = [
         "options_from_settings",
         [
             (
-                'write the options as keywords, such as queue=OPTIONS["queue"], or unpack a '
+                'write each option out, as in {"queue": OPTIONS["queue"]}, or unpack a '
                 "dict that is written out in this file"
             )
         ],
@@ -55,9 +57,9 @@ SAMPLES = [
             return again.delay().get()
         """,
         {
-            "**settings.RETRY": (
-                'autoretry_for=settings.RETRY["autoretry_for"], '
-                'max_retries=settings.RETRY["max_retries"]'
+            "celery=settings.RETRY": (
+                'celery={"autoretry_for": settings.RETRY["autoretry_for"], '
+                '"max_retries": settings.RETRY["max_retries"]}'
             )
         },
         5,
@@ -84,7 +86,7 @@ SAMPLES = [
             return double.delay({"count": "2"}).get()
         """,
         {
-            "(pydantic=True)": "",
+            'celery={"pydantic": True}, ': "",
             "return Order(count=order.count * 2)": (
                 "return Order(count=Order.model_validate(order).count * 2).model_dump()"
             ),
@@ -107,36 +109,6 @@ SAMPLES = [
         settings="""
         app.conf.task_acks_late = False
         """,
-    ),
-    Sample(
-        "generated_names",
-        ["replace that with name= on each task"],
-        """
-        def observe():
-            return [echo.name, echo.delay(1).get()]
-        """,
-        {
-            "\ndef echo": '(name="shop.echo")\ndef echo',
-            (
-                "class Shop(Celery):\n"
-                "    def gen_task_name(self, name, module):\n"
-                '        return f"shop.{name}"'
-            ): "",
-            'Shop("shop"': 'Celery("shop"',
-        },
-        ["shop.echo", 1],
-        more={
-            "main.py": """
-            from celery import Celery
-
-            class Shop(Celery):
-                def gen_task_name(self, name, module):
-                    return f"shop.{name}"
-
-            app = Shop("shop", broker="redis://SERVER")
-            app.conf.task_always_eager = True
-            """,
-        },
     ),
     Sample(
         "default_app",
@@ -185,7 +157,7 @@ SAMPLES = [
             return [sweep.delay().get(), *app.conf.beat_schedule]
         """,
         {
-            "@app.task(run_every=60)": "app.conf.beat_schedule = "
+            '@app.engine.task(celery={"run_every": 60})': "app.conf.beat_schedule = "
             '{"often": {"task": "jobs.sweep", "schedule": 60}}\n\n@app.task'
         },
         ["swept", "often"],
