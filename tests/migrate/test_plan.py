@@ -1,9 +1,12 @@
 """The planner converts only what keeps the whole project working."""
 
 import json
+import os
+import sys
 
 import pytest
 from click.testing import CliRunner
+from tests.launcher import run_command
 from tests.migrate.tools import migrate
 
 from taskmq_migrate.answers import Answers
@@ -83,7 +86,8 @@ def test_a_task_of_the_app_goes_through_its_engine():
 )
 def test_only_the_decorator_changes_however_the_task_is_used(use):
     run = convert({**PROJECT, "other.py": use}, "jobs.py")
-    assert run.files["jobs.py"] == JOBS.replace("celery", "taskmq").replace("shared_", "")
+    text = run.files["jobs.py"].replace(", celery={}", "")
+    assert text == JOBS.replace("celery", "taskmq").replace("shared_", "")
 
 
 @pytest.mark.parametrize(
@@ -176,7 +180,29 @@ def test_a_broker_that_only_a_compose_file_shows_is_enough():
     assert convert({**files, "docker-compose.yml": compose}).result.plan.finished
 
 
-@pytest.mark.parametrize(("use", "is_converted"), [("apply_async", True), ("apply", False)])
-def test_a_package_without_an_app_keeps_a_task_that_it_runs_itself(use, is_converted):
-    run = convert({"jobs.py": JOBS, "web.py": f'from jobs import send\nsend.{use}(("a",))\n'})
-    assert ("@task(" in run.files["jobs.py"]) == is_converted
+@pytest.mark.parametrize(
+    ("files", "path", "use", "needs_default_app"),
+    [
+        ({}, "web.py", "send.apply_async(('a',))", False),
+        ({}, "web.py", "send.apply(('a',))", True),
+        (PROJECT, "web.py", "send.apply(('a',))", False),
+        (PROJECT, "test_it.py", "send.push_request(retries=2); send.run('a')", True),
+        (
+            PROJECT,
+            "test_it.py",
+            "from unittest import mock; mock.patch('jobs.send.si').start()",
+            True,
+        ),
+    ],
+)
+def test_a_task_that_is_used_before_any_app_exists_gets_celerys_default_app(
+    files, path, use, needs_default_app, tmp_path
+):
+    run = convert(files | {"jobs.py": JOBS, path: f"from jobs import send\n{use}\n"}, "jobs.py")
+    assert ("celery={}" in run.files["jobs.py"]) == needs_default_app
+    assert "@task(" in run.files["jobs.py"]
+    for name, text in run.files.items():
+        (tmp_path / name).write_text(text)
+    if needs_default_app:
+        environ = os.environ | {"CELERY_BROKER_URL": "memory://"}
+        run_command([sys.executable, path], cwd=tmp_path, env=environ, check=True)

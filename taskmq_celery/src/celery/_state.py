@@ -170,9 +170,12 @@ def _register_app(app: Celery) -> None:
             adopt_native_task(task)
 
 
-def adopt_native_task(task: Any) -> None:
-    """Called by the engine for each app-less ``@taskmq.task``: it is shared by all Celery apps."""
-    if _apps:
+def adopt_native_task(task: Any, is_forced: bool = False) -> None:
+    """Called by the engine for each app-less ``@taskmq.task``: it is shared by all Celery apps.
+    Without an app it stays native, unless it ``is_forced``."""
+    if is_forced:
+        _providers.app_class()  # Its module connects the callback.
+    if _apps or is_forced:
         for callback in _on_native_task:
             callback(task)
 

@@ -1,6 +1,8 @@
 """Code that gets a native task of a Celery app can use it as Celery's own task."""
 
 import copy
+import functools
+import inspect
 from unittest import mock
 
 import pydantic
@@ -89,6 +91,21 @@ def test_a_mock_of_retry_sees_automatic_retries_and_is_undone(declare):
     assert isinstance(retry.call_args.kwargs["exc"], ZeroDivisionError)
     with pytest.raises(ZeroDivisionError):
         work()
+
+
+def test_a_spy_on_delay_sees_each_call_once_and_is_undone(declare):
+    work = declare()(lambda self: 1)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(work, "delay", spy := mock.Mock(wraps=work.delay))
+        assert work.delay().get() == work.app.tasks[work.name].delay().get() == 1
+    assert (work.delay().get(), spy.call_count) == (1, 2)
+
+
+def test_a_base_sees_the_parameters_behind_a_decorator(declare):
+    def lock(shop, day=1): ...
+
+    work = declare(bind=False)(functools.wraps(lock)(lambda *args, **kwargs: None))
+    assert list(inspect.signature(work.run).parameters) == ["shop", "day"]
 
 
 def test_a_test_sets_the_fields_of_the_request(declare):

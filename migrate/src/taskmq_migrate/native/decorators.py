@@ -152,7 +152,7 @@ def keeping_options(file: PythonFile, makers: Sequence[cst.BaseExpression]) -> R
         if is_partial:
             raise Unclear("it is a partial")
         options = [unchanged(file, each) for each in arguments if each not in kept]
-        options += kept_option(file, kept) or [Option((f"{KEPT}={{}}",))]  # for Celery's names
+        options += kept_option(file, kept, is_needed=True)  # for Celery's names
         _replace(file, maker, [*options, CONVERT_FALSE], made)
     return made
 

@@ -22,11 +22,13 @@ from .settingvalues import all_values, literal
 from .taskclasses import is_known_base, policy_options
 from .taskoptions import KEPT, RENAMED, SAME
 
-__all__ = ["OF_FUNCTION", "kept_option", "split_options"]
+__all__ = ["OF_FUNCTION", "WITHOUT_APP", "kept_option", "split_options"]
 
 EXACT = SAME | RENAMED.keys() | {"base", "compression", "ignore_result", "rate_limit"}
 """Options whose native form, if they have one, gives the Celery task the same behaviour."""
 OF_FUNCTION = frozenset({"base", "bind", "name"})
+WITHOUT_APP = "<without an app>"
+"""In `Facts.mocks`, for a task that needs Celery's default app. An empty ``celery=`` gives it."""
 EXCEPTIONS = frozenset({"autoretry_for", "dont_autoretry_for"})
 
 
@@ -45,11 +47,13 @@ def split_options(
         file, at, {n: v for n, v in given.items() if n in names}, task
     )
     rest = [each for each in arguments if dotted(each.keyword) not in names]
-    return [*options, *kept_option(file, rest)], imports
+    is_shared = task is not None and file.is_(at, "celery.shared_task")
+    needs_app = is_shared and task and file.facts.is_mocked(task.name.value, WITHOUT_APP)
+    return [*options, *kept_option(file, rest, is_needed=bool(needs_app))], imports
 
 
-def kept_option(file: PythonFile, arguments: Sequence[cst.Arg]) -> list[Option]:
-    """``celery=`` for these keywords and ``**`` arguments, if there are any."""
+def kept_option(file: PythonFile, arguments: Sequence[cst.Arg], *, is_needed: bool) -> list[Option]:
+    """``celery=`` for these keywords and ``**`` arguments, if there are any or it ``is_needed``."""
     if len(arguments) == 1 and arguments[0].star:
         return [Option((f"{KEPT}=", file.whole(arguments[0].value)))]
     items: list[Parts] = [
@@ -59,7 +63,9 @@ def kept_option(file: PythonFile, arguments: Sequence[cst.Arg]) -> list[Option]:
         for each in arguments
     ]
     names = frozenset(dotted(each.keyword) for each in arguments)
-    return [Option((f"{KEPT}=",), names, items, "{}")] if items else []
+    if not items:
+        return [Option((f"{KEPT}={{}}",))] if is_needed else []
+    return [Option((f"{KEPT}=",), names, items, "{}")]
 
 
 def _converts(file: PythonFile, at: cst.CSTNode, given: dict[str, cst.BaseExpression]) -> bool:

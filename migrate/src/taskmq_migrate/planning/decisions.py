@@ -29,8 +29,9 @@ NEVER_FORWARDED = frozenset(
     {"asubmit", "call", "function", "partial", "policy", "submit", "submit_call", "submit_many"}
 )
 """A native task does not ask its Celery base class for these."""
+MOCKED = ("apply_async", "retry", "s", "si")
 SENDING = frozenset({"apply_async", "s", "si", "delay_on_commit"})
-"""Attributes that, like ``delay``, always need an app of the host project."""
+"""Outside of tests these always need a real app, as ``delay`` does."""
 DIRECT = frozenset({CALLED, "run"})
 CHANGES_CALLS = frozenset({"apply_async", "delay", "typing", UNKNOWN})
 """With one of these in the default task class, a call may have other arguments than its task."""
@@ -48,6 +49,8 @@ class Decisions:
     tasks: list[PlannedTask] = field(default_factory=list)
     kept_calls: set[str] = field(default_factory=set)
     """Tasks whose calls stay as they are until the last step, because a base class sees them."""
+    without_app: set[str] = field(default_factory=set)
+    """Tasks that may be used as Celery's before the process has created an app."""
     blockers: list[Finding] = field(default_factory=list)
     groups: list[Group] = field(default_factory=list)
     tests: frozenset[str] = frozenset()
@@ -65,6 +68,7 @@ def decide(surveys: Sequence[Survey], hints: Hints, facts: Facts) -> Decisions:
     # A command may start an app although it is among the tests.
     tests = hints.tests - homes if homes <= hints.tests else hints.tests
     decisions = Decisions(tests=tests if homes else frozenset())
+    is_app_loaded = any(each.has_global_app for each in surveys) and bool(facts.django_settings)
     names = Counter(
         task.registered_as
         for each in surveys
@@ -76,7 +80,14 @@ def decide(surveys: Sequence[Survey], hints: Hints, facts: Facts) -> Decisions:
             hard = [] if task.is_marked else [task.reason]
             if not has_app and hints.modules.module("celeryconfig") is not None:
                 hard.append(DEFAULT_APP)
-            soft = list(_reasons_to_wait(task, uses[task.name], facts, has_app))
+            soft = list(_reasons_to_wait(task, uses[task.name], facts))
+            early = [
+                use
+                for use in uses[task.name]
+                if is_test_file(use.path) or not (has_app or use.attribute in SENDING)
+            ]
+            if not is_app_loaded and _needs_default_app(task, early, facts):
+                decisions.without_app.add(task.name)
             if task.registered_as and names[task.registered_as] > (each.path not in tests):
                 hard.append("another task has the same name; rename one, or remove it")
             if not homes:
@@ -116,25 +127,18 @@ def _planned(
     return replace(planned, state=TaskState.WITH_APP, reason=waiting[0]) if waiting else planned
 
 
-def _reasons_to_wait(
-    task: Definition, uses: Sequence[Use], facts: Facts, has_app: bool
-) -> Iterator[str]:
+def _reasons_to_wait(task: Definition, uses: Sequence[Use], facts: Facts) -> Iterator[str]:
     """What may fail if the task were native inside the Celery app."""
     members = facts.default_task_members if task.base_members is None else task.base_members
     if hidden := members & NEVER_FORWARDED:
         yield f"a native task's {min(hidden)} would hide that of its class"
-    for use in uses:
-        if use.attribute == REGISTERED:
-            yield f"{use.path} registers it again"
-        elif not has_app and _needs_default_app(task, use, facts):
-            yield f"{use.path} needs a Celery app for it, and the project creates none"
+    yield from (f"{each.path} registers it again" for each in uses if each.attribute == REGISTERED)
 
 
-def _needs_default_app(task: Definition, use: Use, facts: Facts) -> bool:
-    """Whether a use works in Celery without any app, through the default one."""
-    if use.attribute in SENDING:
-        return use.replaced or facts.is_mocked(task.name, "apply_async") or is_test_file(use.path)
-    return use.attribute not in NATIVE and (use.attribute not in DIRECT or task.uses_request)
+def _needs_default_app(task: Definition, uses: Sequence[Use], facts: Facts) -> bool:
+    """Whether uses work in Celery without any app, through the default one."""
+    names = {each.attribute for each in uses} - NATIVE - (set() if task.is_bound else DIRECT)
+    return bool(names) or any(facts.is_mocked(task.name, each) for each in MOCKED)
 
 
 def _marker(path: str, line: int, message: str) -> Finding:

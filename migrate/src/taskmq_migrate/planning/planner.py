@@ -13,6 +13,7 @@ from taskmq_migrate.answers import ASKS_SERVICES
 from taskmq_migrate.engine import Finding, Outcome, open_document, settle
 from taskmq_migrate.index.facts import NATIVE_APPS, Facts
 from taskmq_migrate.model import Kind, Stage, Status, Target
+from taskmq_migrate.native.keptoptions import WITHOUT_APP
 from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unreadable
 from taskmq_migrate.registry import select
@@ -107,6 +108,7 @@ class Planner:
             for name in blocked
             for member in ("apply_async", "s", "si")
         }
+        kept |= {(name.rpartition(".")[2], WITHOUT_APP) for name in decisions.without_app}
         planner = replace(planner, facts=planner.facts.with_mocks(frozenset(hints.mocks | kept)))
         return planner._convert(files, _with_groups(selected, decisions), surveys, decisions)
 

@@ -14,7 +14,7 @@ from taskmq_migrate.engine import drops_directive, is_unsafe
 from taskmq_migrate.index.decoratorforms import DecoratorForm
 from taskmq_migrate.index.facts import APP_CLASSES
 from taskmq_migrate.model import Action, Site, Span, Stage
-from taskmq_migrate.native.bodies import is_task_function, uses_of_self
+from taskmq_migrate.native.bodies import bound_parameter, is_task_function
 from taskmq_migrate.native.conversion import needs_convert_false
 from taskmq_migrate.native.makers import (
     decorated_by,
@@ -52,7 +52,7 @@ class Definition:
     line: int
     state: TaskState
     reason: str
-    uses_request: bool = False
+    is_bound: bool = False
     base_members: frozenset[str] | None = None
     """What its ``base=`` class defines; None if it has no such option."""
     wrapper: str = ""
@@ -111,7 +111,6 @@ def survey(
     sites = []
     if functions or references:
         sites = [(rule, site) for rule in rules for site in rule.sites(file)]  # type: ignore[arg-type]  # Python rules
-    asked = [(owner, node.attr.value) for owner, node in uses_of_self(file)] if functions else []
     definitions = []
     for function in functions:
         span = extent(file, function)
@@ -122,7 +121,6 @@ def survey(
         form = next((each for each in forms if each is not None), None)
         clash = _native_option(function, form) if state is not TaskState.BLOCKED else ""
         has_base = "base" in _keywords(function) or (form is not None and "base" in form.options)
-        own = {name for owner, name in asked if owner is function}
         options = file.source(head)
         name = f"{file.resolver.module}.{function.name.value}"
         definitions.append(
@@ -131,7 +129,7 @@ def survey(
                 line=file.position(span.start)[0],
                 state=TaskState.BLOCKED if clash else state,
                 reason=clash or reason,
-                uses_request=bool(own & {"request", "retry", "update_state"}),
+                is_bound=bound_parameter(file, function) is not None,
                 base_members=members_of(file, function) if has_base else None,
                 wrapper="" if form is None else form.name,
                 registered_as=_registered_as(file, function, name),

@@ -6,8 +6,10 @@ without owning them, so an app can still include them later.
 
 from __future__ import annotations
 
+import importlib
 import sys
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 from weakref import WeakValueDictionary
 
@@ -37,15 +39,20 @@ _tasks: WeakValueDictionary[int, Task[..., Any]] = WeakValueDictionary()
 _adopter: App | None = None
 
 
-def announce(task: Task[..., Any]) -> None:
-    """Record a new app-less task."""
+def announce(task: Task[..., Any], *, needs_front_end: bool = False) -> None:
+    """Record a new app-less task. With ``needs_front_end`` it is a shared task of Celery at once,
+    and uses Celery's default app until the program creates one."""
     _tasks[id(task)] = task
     if _module_of(task) in INCLUDED:
         return
     if _adopter is not None:
         _adopt(_adopter, task)
-    elif adopt := getattr(sys.modules.get(FRONT_END), "adopt_native_task", None):
-        adopt(task)
+        return
+    if needs_front_end:
+        with suppress(ModuleNotFoundError):  # The app that takes it says what is missing.
+            importlib.import_module(FRONT_END)
+    if adopt := getattr(sys.modules.get(FRONT_END), "adopt_native_task", None):
+        adopt(task, needs_front_end)
 
 
 def unowned() -> list[Task[..., Any]]:

@@ -125,7 +125,7 @@ def task(
 
     def make(body: Callable[..., Any]) -> FunctionTask[..., Any]:
         made = task_of(body, name=name, options=policy, bind=bind, base=base)
-        announce(made)
+        announce(made, needs_front_end="celery" in policy)
         return made
 
     return make if function is None else make(function)

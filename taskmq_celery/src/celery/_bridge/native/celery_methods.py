@@ -117,7 +117,10 @@ class CeleryMethods(Task[..., Any]):
             if isinstance(result, CeleryResult):
                 return result.async_result
             return self._counterpart().AsyncResult(result.id)
-        return self._counterpart().delay(*args, **kwargs)
+        counterpart = self._counterpart()
+        if "delay" in self._forwarded:  # That is this method again, or a spy that calls it.
+            return type(counterpart).delay(counterpart, *args, **kwargs)
+        return counterpart.delay(*args, **kwargs)
 
     def _taskmq_before_bind(self) -> None:
         """A native app takes the task, which is then an ordinary native task again."""

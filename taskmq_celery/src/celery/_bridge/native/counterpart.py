@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import logging
 from collections.abc import Callable
+from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 from _taskmq_signatures import annotations_of
@@ -101,9 +102,10 @@ def _body(task: Task[..., Any]) -> Callable[..., Any]:
         vars(run)["__wrapped__"] = described
     # Base classes build lock keys and the like from the signature of `run`.
     own = inspect.Parameter("_celery_task", inspect.Parameter.POSITIONAL_ONLY)
-    vars(run)["__signature__"] = inspect.Signature(
-        [own, *task._taskmq_spec.call_signature.parameters.values()]
-    )
+    signature = spec.call_signature
+    with suppress(TypeError, ValueError):
+        signature = spec.named_signature  # It looks through decorators, as `inspect` does.
+    vars(run)["__signature__"] = inspect.Signature([own, *signature.parameters.values()])
     return run
 
 
