@@ -108,6 +108,21 @@ def test_a_base_sees_the_parameters_behind_a_decorator(declare):
     assert list(inspect.signature(work.run).parameters) == ["shop", "day"]
 
 
+def test_an_option_that_is_not_set_is_missing_and_wrong_arguments_get_celerys_error(declare):
+    work = declare()(lambda self, value: 1)
+    assert (getattr(work, "queue", "usual"), getattr(work, "timeout", 30)) == ("usual", 30)
+    with pytest.raises(TypeError, match="missing 1 required positional argument: 'value'"):
+        work.delay()
+
+
+def test_the_use_of_an_apps_own_task_does_not_finalize_the_app():
+    with Celery(broker="memory://", set_as_current=False) as shop:
+        early, late = (shop.engine.task(name=name)(lambda: 1) for name in "ab")
+        assert (early.s().task, shop.finalized) == ("a", False)
+        shop.Task = type("InContext", (shop.Task,), {"has_context": True})
+        assert (hasattr(early, "has_context"), late.has_context) == (False, True)
+
+
 def test_a_test_sets_the_fields_of_the_request(declare):
     work = declare()(lambda self: (self.request.id, self.request.retries, self.request.mine))
     work.request.id, work.request.retries, work.request.mine = "a", 2, 3

@@ -24,11 +24,10 @@ __all__ = ["CeleryMethods", "add_celery_methods"]
 _set_class = vars(object)["__class__"].__set__
 SHARED = frozenset({*POLICY, *HOOKS, "options", "run"})
 """Members of a native task that Celery's task, its base class or its options may have too."""
-MISSING = object()
 
 
 class _CeleryFirst:
-    """Reads a member from the counterpart if that has it, and otherwise from the native task."""
+    """Reads a member from the counterpart. The native task answers only for what it declares."""
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -39,8 +38,12 @@ class _CeleryFirst:
             return getattr(owner._native_class, name)
         if not task._is_hosted():
             return getattr(task, name)
-        found = getattr(task._holder_of(name), name, task._native_values.get(name, MISSING))
-        return getattr(super(CeleryMethods, task), name) if found is MISSING else found
+        holder = task._holder_of(name)
+        is_unset = name in POLICY and name not in task._taskmq_spec.declared_options
+        if is_unset or hasattr(holder, name):
+            return getattr(holder, name)
+        own = task._native_values
+        return own[name] if name in own else getattr(super(CeleryMethods, task), name)
 
 
 class CeleryMethods(Task[..., Any]):
@@ -61,9 +64,8 @@ class CeleryMethods(Task[..., Any]):
     @property  # type: ignore[misc]  # `_set_class` changes the real class
     def __class__(self) -> type:
         """For ``isinstance(task, celery.Task)``. ``type(task)`` is still the native class."""
-        app = self._celery_app()
         base = self._taskmq_spec.celery_base
-        kind: type = type(self._counterpart()) if app.finalized else base or app.Task
+        kind: type = type(self._counterpart()) if self._has_counterpart() else base or CeleryTask
         return kind
 
     def __eq__(self, other: object) -> bool:
@@ -182,7 +184,11 @@ class CeleryMethods(Task[..., Any]):
         if name.startswith(("__", "_taskmq", "_native")):
             return False
         base = self._taskmq_spec.celery_base or CeleryTask
-        return name == "_orig_run" or hasattr(base, name) or self._celery_app().finalized
+        return name == "_orig_run" or hasattr(base, name) or self._has_counterpart()
+
+    def _has_counterpart(self) -> bool:
+        app = self._celery_app()
+        return bool(app.finalized) or name_in(app, self) in app._tasks
 
     def _get_current_object(self) -> Any:
         """Celery's decorators return a proxy, which has this method."""

@@ -28,8 +28,13 @@ logger = logging.getLogger("celery.app")
 
 
 def counterpart_of(app: Celery, task: Task[..., Any]) -> Any:
-    """The counterpart of ``task`` in a Celery app, registered on first use."""
-    return app.tasks.get(name_in(app, task)) or register_counterpart(app, task)
+    """The counterpart of ``task`` in a Celery app, registered on first use. As in Celery, only a
+    shared task finalizes the app."""
+    known = app.tasks if task._app is None else app._tasks
+    if (found := known.get(name_in(app, task))) is not None and app.finalized:
+        return found
+    with app._finalize_mutex:  # Other threads wait until it is bound.
+        return found or register_counterpart(app, task)
 
 
 def name_in(app: Celery, task: Task[..., Any]) -> str:
@@ -46,17 +51,16 @@ def register_counterpart(app: Celery, task: Task[..., Any], *, is_observed: bool
     kept. ``is_observed`` says that signal handlers may read its results."""
     if batch_policy_of(task) is not None:
         logger.warning("Task %s gets one item per call: batches need a taskmq.App", task.name)
-    options = task_options(app, task.policy) | dict(task._taskmq_spec.celery_options)
-    base: Any = task._taskmq_spec.celery_base or app.Task
-    if task._taskmq_spec.converter is not None or policy_needs_store(task.policy):
+    spec = task._taskmq_spec
+    options = task_options(app, task.policy) | dict(spec.celery_options)
+    base: Any = spec.celery_base or app.Task
+    if spec.converter is not None or policy_needs_store(task.policy):
         # Only where it is needed: an overridden apply_async makes canvases advance step by step.
         options["apply_async"] = _apply_async(base, task)
-    options["delays_hooks"] = (
-        bool(task._taskmq_spec.hooks) and base.__call__ is not CeleryTask.__call__
-    )
+    options["delays_hooks"] = bool(spec.hooks) and base.__call__ is not CeleryTask.__call__
     if options["delays_hooks"]:
         options["__call__"] = hooks_after(base.__call__)
-    options["stores_before_hooks"] = is_observed or bool(task._taskmq_spec.hooks - {"before_start"})
+    options["stores_before_hooks"] = is_observed or bool(spec.hooks - {"before_start"})
     if options["stores_before_hooks"]:
         inherited = {
             "on_success": base.on_success,
@@ -65,11 +69,12 @@ def register_counterpart(app: Celery, task: Task[..., Any], *, is_observed: bool
         }
         for name, hook in inherited.items():
             options[name] = _after_native_hooks(options.get(name, hook))
-    options["__header__"] = staticmethod(
-        lambda *args, **kwargs: check_arguments(task, args, kwargs)
-    )
-    if task._taskmq_spec.function is task._taskmq_spec.declared:  # a function that is not bound
-        options["declared_run"] = staticmethod(task._taskmq_spec.function)
+    if spec.declared is not None and spec.injection is None:
+        options["__header__"] = app.type_checker(spec.declared, bound=spec.is_bound)
+    else:
+        options["__header__"] = staticmethod(lambda *a, **k: check_arguments(task, a, k))
+    if spec.function is spec.declared:  # a function that is not bound
+        options["declared_run"] = staticmethod(spec.function)
     options["__hash__"] = lambda celery_task: hash(task)  # The two are equal.
     options |= {"name": name_in(app, task), "base": base, "bind": True, "native": task}
     return app._task_from_fun(_body(task), **options)
