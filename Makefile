@@ -21,7 +21,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
 .NOTPARALLEL:
-.PHONY: help env lock upgrade servers demo demo-web check docs test test-stages test-system test-system-stages test-versions durations test-web test-windows test-full test-full-stages test-all matrix installs soak soak-shop compat compat-ci addons swap swap-ci faults faults-ci inventory last-step differential differential-outside lint contracts typecheck format coverage bench dist clean
+.PHONY: help env lock upgrade servers demo demo-web check docs test test-stages test-system test-system-stages test-versions durations test-web test-windows test-full test-full-stages test-all matrix installs soak soak-shop compat compat-ci addons swap swap-ci faults faults-ci inventory last-step differential differential-outside differential-conversion lint contracts typecheck format coverage bench dist clean
 
 # $(call timed,stage,command) adds the command's seconds to the ledger of tools/costs.py, if there is one.
 timed = (began=$$(date +%s); $(2); status=$$?; \
@@ -152,6 +152,9 @@ differential: env servers ## random canvases on the real Celery and on the shim:
 
 differential-outside: env servers ## random programs on both: what brokers, monitors and result readers see
 	@$(BIN)/python -m tests.differential.outside --programs 2000 $(ARGS)
+
+differential-conversion: env servers ## random projects on the real Celery and at both ends of their conversion
+	@$(BIN)/python -m tests.differential.conversion $(ARGS)
 
 lint: env ## ruff: rules and formatting
 	$(call step,ruff check,$(BIN)/ruff check --quiet .,ruff found problems (make format mends some))

@@ -63,20 +63,24 @@ class Site:
         """Convert the project, unless this is the run on Celery. Raises `HeldBack`."""
         if not self._converts:
             return
-        self._close_client()
-        command = ["-m", "taskmq_migrate", "apply", "--to", "native", "--jobs", "1"]
-        done = run_command(
-            [sys.executable, *command], cwd=self.root, env={**os.environ, "COLUMNS": "1000"}
-        )
-        self.report = done.stdout
-        if done.returncode:
-            raise Broken(f"the codemod exited with {done.returncode}: {done.stdout}{done.stderr}")
+        self.convert()
         if "This includes the last step" not in self.report:
             markers = re.findall(r"(TMQ\d+) (?:marked|unsafe) (.*)", self.report)
             causes = [each for each in markers if "converted last" not in each[1]] or markers
             if not causes:
                 raise Broken(f"the last step was held back without a marker: {self.report}")
             raise HeldBack(" ".join(causes[0]))
+
+    def convert(self, *arguments):
+        """Run the codemod, and use taskmq from now on. Raises `Broken`."""
+        self._close_client()
+        command = ["-m", "taskmq_migrate", "apply", "--to", "native", "--jobs", "1", *arguments]
+        done = run_command(
+            [sys.executable, *command], cwd=self.root, env={**os.environ, "COLUMNS": "1000"}
+        )
+        self.report = done.stdout
+        if done.returncode:
+            raise Broken(f"the codemod exited with {done.returncode}: {done.stdout}{done.stderr}")
         self.is_native = True
 
     def edit(self, name, old, new):

@@ -1,0 +1,64 @@
+"""Run generated projects on Celery and at both ends of the conversion, and show what differs."""
+
+import argparse
+import os
+import sys
+import tempfile
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from .comparing import differences
+from .projects import after_the_last_step, generated_project, on_celery, with_native_tasks
+
+ENDS = {"native tasks": with_native_tasks, "last step": after_the_last_step}
+
+
+def parser():
+    made = argparse.ArgumentParser(
+        prog="python -m tests.differential.conversion", description=__doc__
+    )
+    made.add_argument("--seed", type=int, default=0, help="of the first project (default: 0)")
+    made.add_argument("--projects", type=int, default=4, help="default: 4")
+    made.add_argument("--size", type=int, default=60, help="scenarios in each (default: 60)")
+    made.add_argument("--keep", type=Path, help="keep projects and logs in this new folder")
+    return made
+
+
+def compare(project, folder, counts):
+    with ThreadPoolExecutor() as pool:
+        control = pool.submit(on_celery, project, folder / "celery")
+        ends = {
+            end: pool.submit(run, project, folder / end.replace(" ", "-"))
+            for end, run in ENDS.items()
+        }
+    theirs = control.result()
+    for end, future in ends.items():
+        ours = future.result()
+        for each in project.scenarios:
+            if each.name not in ours:
+                counts[end]["held back"] += 1
+            elif lines := differences(each, theirs[each.name], ours[each.name]):
+                counts[end]["different"] += 1
+                print(f"{each.name}, {end}: {'; '.join(each.features)}", *lines, sep="\n    ")
+            else:
+                counts[end]["same"] += 1
+    sys.stdout.flush()
+
+
+def main():
+    options = parser().parse_args()
+    for name in [each for each in os.environ if each.startswith(("TASKMQ_", "CELERY_"))]:
+        del os.environ[name]
+    counts = {end: Counter() for end in ENDS}
+    with tempfile.TemporaryDirectory() as folder:
+        for seed in range(options.seed, options.seed + options.projects):
+            project = generated_project(seed, options.size)
+            compare(project, (options.keep or Path(folder)) / str(seed), counts)
+    for end, count in counts.items():
+        print(f"{end}: " + ", ".join(f"{count[x]} {x}" for x in ("same", "different", "held back")))
+    return int(any(count["different"] for count in counts.values()))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
