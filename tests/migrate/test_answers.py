@@ -131,10 +131,11 @@ def test_another_reference_to_the_class_is_renamed(code):
         "app: Celery = cast(Celery, current_app)\napp.conf.update(broker_url='redis://db')",
     ],
 )
-def test_each_kind_of_app_gets_the_call_forms(app):
+def test_each_kind_of_app_is_converted(app):
     main = f"from typing import cast\nfrom celery import Celery, current_app\n{app}\n"
     run = convert({"main.py": main.replace("BROKER", "broker='redis://db'"), "jobs.py": JOBS})
-    assert run.files["main.py"].replace(" = ", "=").count("celery_calls=True") == 1
+    assert run.result.plan.finished
+    assert "ConvertedApp" in run.files["main.py"]
 
 
 @pytest.mark.parametrize(

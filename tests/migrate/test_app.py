@@ -117,13 +117,11 @@ def test_settings_stay_where_they_are(lines):
     [
         ('"shop", autofinalize=False, broker="redis://db"', '"shop", broker="redis://db"'),
         ('broker="redis://db", set_as_current=True, autofinalize=False', 'broker="redis://db"'),
+        ('\n    broker="redis://db",\n    autofinalize=False,\n', '\n    broker="redis://db",\n'),
     ],
 )
 def test_arguments_without_a_meaning_are_dropped(before, after):
-    assert (
-        f"ConvertedApp({after}, celery_calls=True)"
-        in convert(f"{HEAD}app = Celery({before})\n").text
-    )
+    assert f"ConvertedApp({after})" in convert(f"{HEAD}app = Celery({before})\n").text
 
 
 @pytest.mark.parametrize(

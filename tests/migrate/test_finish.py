@@ -314,8 +314,6 @@ def test_the_call_forms_of_a_converted_app_do_not_keep_the_package(call):
         call, {"web.py": web, "jobs.py": f"{JOBS}@shared_task(name='pack')\ndef other(): ...\n"}
     )
     assert finish(call, "--no-import", "--check")["needs"] == []
-    call.write("main.py", read(call, "main.py").replace("celery_calls=True", ""))
-    assert {each["place"][:6] for each in finish(call, "--no-import")["needs"]} == {"web.py"}
 
 
 def test_the_driver_of_the_store_is_required_to_the_end(call):

@@ -81,7 +81,7 @@ def convert(code, url="redis://127.0.0.1:1", **others):
 def test_a_job_keeps_its_trace_and_log_context(launcher, redis_url):
     code = f"{OBSERVED}{APP}app.steps['worker'].add(DjangoStructLogInitStep)\n"
     files = convert(code, redis_url, settings="DJANGO_STRUCTLOG_CELERY_ENABLED = True\n")
-    assert "celery" not in files["proj.py"].replace("celery_calls", "")
+    assert "celery" not in files["proj.py"]
     assert files["settings.py"].endswith("= False\n")
     launcher.write(files["proj.py"])
     worker = launcher.python("-m", "taskmq", "-A", "proj", "worker", "-c", "1")

@@ -295,7 +295,7 @@ def test_moving_convert_to_the_app_keeps_the_layout():
     )
     run = convert({"main.py": APP, "jobs.py": jobs})
     assert run.files["jobs.py"] == jobs
-    assert "celery_calls=True, convert=False" in run.files["main.py"]
+    assert ", convert=False" in run.files["main.py"]
 
 
 NEEDS_CELERY = "from celery import bootsteps\n\nbootsteps.Step\n"

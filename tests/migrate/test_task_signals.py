@@ -75,7 +75,7 @@ def test_other_handlers_are_marked(handler):
 def test_a_handler_may_log_and_forward_its_arguments():
     code = """from celery.signals import task_failure
 from taskmq.compat import ConvertedApp
-app = ConvertedApp(task_always_eager=True, celery_calls=True)
+app = ConvertedApp(task_always_eager=True)
 @app.task(retry=Retry(max_attempts=2))
 def broken(number):
     raise KeyError("k")

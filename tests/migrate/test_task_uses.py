@@ -243,7 +243,7 @@ def test_a_task_that_a_package_exports_with_a_star_is_known():
 
 
 def test_a_converted_app_has_the_members_that_the_rules_leave():
-    with ConvertedApp(broker="memory://", celery_calls=True) as app:
+    with ConvertedApp(broker="memory://") as app:
         task = app.task(name="one")(lambda: 1)
         assert [name for name in OF_CONVERTED if not hasattr(task, name)] == []
         assert [name for name in MISSING_FIELDS if hasattr(task.request, name)] == []

@@ -82,12 +82,7 @@ class _FromSpec:
         return self if task is None else self._read(task._taskmq_spec)
 
 
-def _member_of_front_end(task: Task[..., Any], name: str) -> Callable[[], object] | None:
-    app: App | None = vars(task).get("_app")
-    return None if app is None else app._front_end.task_member(task, name)
-
-
-@explain_attributes("task", _member_of_front_end)
+@explain_attributes("task")
 class Task(Generic[P, R]):
     """A task. ``@app.task`` makes one from a function; or subclass this and define ``run``.
 

@@ -45,7 +45,7 @@ def make(monkeypatch):
     apps = []
 
     def make(**settings):
-        usual = {"broker": "memory://", "backend": "cache+memory://", "celery_calls": True}
+        usual = {"broker": "memory://", "backend": "cache+memory://"}
         apps.append(compat.ConvertedApp(**usual | {"taskmq_drain_celery": False} | settings))
         return apps[-1]
 
@@ -224,7 +224,7 @@ from taskmq.integrations.django import ConvertedDjangoApp
 database = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
 settings.configure(DATABASES={"default": database})
 django.setup()
-app = ConvertedDjangoApp(broker="memory://", task_always_eager=True, celery_calls=True)
+app = ConvertedDjangoApp(broker="memory://", task_always_eager=True)
 say = app.task(name="say")(lambda text: print(text))
 with transaction.atomic():
     say.delay_on_commit("rolled back")
@@ -290,22 +290,13 @@ def test_the_projects_own_members_win(app):
     assert task.delay(1).queue == "audited"
 
 
-def test_an_app_without_the_switch_keeps_its_meanings(make):
-    class Own(Task):
-        def run(self): ...
-
-    app, policy = make(celery_calls=None), Retry()
-    task = app.task(name="add", retry=policy)(plus)
-    assert (task.retry, app.register(Own).retry) == (policy, None)
-    assert task.signature == inspect.signature(plus)
-    assert type(app.tasks[Own().name]) is Own
-    assert (task.max_retries, task.s(1).args) == (policy.max_attempts - 1, (1,))
-    assert type(task.delay(1)) is type(compat.celery_task(task).apply_async((1,))) is Result
-    assert type(compat.celery_result(task.delay(1))) is compat.CeleryResult
-    assert type(task.apply_async((1,))) is type(app.AsyncResult("a")) is AsyncResult
-    app.celery_messages = None
-    with pytest.raises(ConfigError, match="needs taskmq's celery package"):
-        app.send_task("add", (1,))
+def test_the_keyword_of_an_older_conversion_is_accepted(make, caplog):
+    app = make(celery_calls=True)
+    app.load()
+    assert type(app.task(name="add")(plus).delay(1)) is AsyncResult
+    assert not caplog.records
+    with pytest.raises(ConfigError, match=r"celery_calls=False .* remove it"):
+        make(celery_calls=False)
 
 
 def test_a_task_that_is_defined_again_is_the_first_one(make):
@@ -537,7 +528,6 @@ def test_forget_deletes_a_failure_but_no_unfinished_job(app, add, by_id):
 
 def test_result_extended_keeps_the_arguments_of_succeeded_jobs(make):
     assert make(result_extended=True).config.keep_arguments > 1_000_000
-    assert make(result_extended=True, celery_calls=False).config.keep_arguments == 0
 
 
 def test_current_app_passes_patches_on(app):

@@ -42,8 +42,8 @@ def test_a_task_of_a_plain_app_has_no_request_outside_a_job():
         app.task(bind=True)(lambda self: self.request)()
 
 
-def test_the_view_translates_options_and_refuses_unknown_ones(app):
-    task = app.task(lambda: None)
+def test_the_view_translates_options_and_refuses_unknown_ones():
+    task = App("memory://").task(lambda: None)
     with patch.object(task, "submit_call") as sent:
         compat.celery_task(task).apply_async(eta="2040-01-02T03:00", time_limit=5)
     options = sent.call_args.args[0].with_

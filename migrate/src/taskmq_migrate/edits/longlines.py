@@ -17,7 +17,7 @@ def with_wrapped_lines(file: PythonFile, old: str) -> PythonFile:
     """Lines of ``old`` stay, and so do those with a comment, which may concern the whole line.
     Without a configured length, rules choose their own layout, and only the app is wrapped."""
     known = set(old.splitlines())
-    word = "" if file.has_line_length else "celery_calls=True"
+    word = "" if file.has_line_length else "Converted"
     while word in file.text:
         tree = EditTree(file.text)
         for line in file.lines():

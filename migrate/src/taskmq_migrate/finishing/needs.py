@@ -109,7 +109,7 @@ def in_files(root: Path, names: list[str], checked: Result) -> Iterator[Need]:
     makers = [text for text in texts.values() if "Converted" in text]
     apps = {app for text in makers for app in CREATES_APP.findall(text)}
     methods = set(CELERY_METHODS)
-    if any(re.search(r"\bcelery_calls *= *True", text) for text in makers):
+    if makers:
         methods.remove("send_task")  # The app submits the tasks that it knows.
         yield from outside_tasks(root, names, checked)
     for name, text in texts.items():

@@ -5,7 +5,6 @@ Each task needs its own until then, because a Celery app has no such default.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
@@ -25,7 +24,7 @@ from taskmq_migrate.text.textcoding import decode
 __all__ = ["with_app_default"]
 
 OPTION = "convert=False"
-APP_OPTION = re.compile(r"(\r?\n[ \t]+)?celery_calls=True")
+APPS = ("ConvertedApp", "ConvertedDjangoApp")
 
 
 def with_app_default(
@@ -43,14 +42,14 @@ def with_app_default(
     files = [
         PythonFile(path, decode(raw, Kind.PYTHON)[0], facts)
         for path, raw in texts.items()
-        if OPTION.encode() in raw or b"celery_calls" in raw
+        if OPTION.encode() in raw or b"Converted" in raw
     ]
     edits = {file: list(_removals(file)) for file in files}
-    apps = [(file, found) for file in files for found in APP_OPTION.finditer(file.text)]
+    apps = [(f, c) for f in files for c in f.nodes(cst.Call) if dotted(c.func).endswith(APPS)]
     if len(apps) != 1 or sum(map(len, edits.values())) < 2:
         return list(done)
-    home, found = apps[0]
-    edits[home].append(home.insert(found.end(), f",{found[1] or ' '}{OPTION}"))
+    home, app = apps[0]
+    edits[home].append(_addition(home, app))
     after = {}
     for file in filter(edits.get, files):
         tree = EditTree(file.text)
@@ -62,6 +61,15 @@ def with_app_default(
         for raw, each in done
         for text in [after.get(each.path, each.after)]
     ]
+
+
+def _addition(file: PythonFile, app: cst.Call) -> Edit:
+    if not app.args:
+        return file.insert(file.span(app).end - 1, OPTION)
+    start = file.span(app.args[-1]).start
+    before = file.text[file.line_start(start) : start]
+    gap = " " if before.strip() else file.newline + before
+    return file.insert(file.whole(app.args[-1].value).end, f",{gap}{OPTION}")
 
 
 def _removals(file: PythonFile) -> Iterator[Edit]:

@@ -43,7 +43,6 @@ UNKNOWN_BROKER = (
     f"no file shows the broker. If it is Redis, say so {ASKS_STORE} {BROKER}; for RabbitMQ, name "
     "its job store"
 )
-CALLS = "celery_calls"
 
 
 class MakeApp(PythonRule):
@@ -56,7 +55,7 @@ class MakeApp(PythonRule):
         "a factory, and settings from outside the repository still apply. A Django project gets a "
         "ConvertedDjangoApp, which follows override_settings. A subclass that overrides nothing "
         "but __init__ gets the new base, and a configured current_app becomes an app of its own. "
-        "With celery_calls=True, the app understands apply_async and Celery's other call forms. "
+        "The app understands apply_async and Celery's other call forms. "
         "Outside Django, task comes from taskmq.compat, so that they work before the app exists.",
         risk="The broker must be Redis, another job store, or RabbitMQ with a store. If no file "
         "shows which broker it is, pass --store or --unsafe. TMQ102 marks the settings that "
@@ -68,7 +67,7 @@ class MakeApp(PythonRule):
                 'app = Celery("shop", broker="redis://db/0")\n'
                 "app.conf.update(result_expires=3600)\n",
                 after="from taskmq.compat import ConvertedApp\n\n"
-                'app = ConvertedApp("shop", broker="redis://db/0", celery_calls=True)\n'
+                'app = ConvertedApp("shop", broker="redis://db/0")\n'
                 "app.conf.update(result_expires=3600)\n",
             ),
         ),
@@ -126,51 +125,36 @@ def _sites(file: PythonFile, node: cst.BaseExpression, use: cst.Call | cst.Class
     edit = file.swap(holder if isinstance(holder, cst.Subscript) else node, text)
     site = file.convert_at(node, "a native app", edit, imports=imports, released=(node,))
     if isinstance(use, cst.ClassDef):
-        site = replace(site, edits=(edit, _class_attribute(file, use)))
         return _checked(file, site, list(_subclass_problems(file, use)))
     try:
         store, more = store_keyword(file, use)
     except Unclear as problem:
         return [site.marked(str(problem))]
-    added = [each for each in (store, f"{CALLS}=True") if each]
-    site = replace(site, edits=(edit, *_new_arguments(file, use, added)), imports=imports + more)
+    site = replace(site, edits=(edit, *_new_arguments(file, use, store)), imports=imports + more)
     return _checked(file, site, list(_argument_problems(file, use)))
 
 
-def _new_arguments(file: PythonFile, call: cst.Call, added: list[str]) -> Iterator[Edit]:
-    """Drop and add arguments, in the layout of the call and with its comments."""
+def _new_arguments(file: PythonFile, call: cst.Call, added: str) -> Iterator[Edit]:
+    """Drop arguments and add one, if any, in the layout of the call and with its comments."""
     kept = [each for each in call.args if key_of(each.keyword) not in DROPPED]
-    for each, following in zip(call.args, call.args[1:], strict=False):
+    first = file.span(call.args[0]).start if call.args else file.span(call).end - 1
+    count = call.args.index(kept[-1]) + 1 if kept else 0
+    for each, following in zip(call.args, call.args[1:count], strict=False):
         if each not in kept:
             yield file.replace(Span(file.span(each).start, file.span(following).start))
-    if not call.args:
-        yield file.insert(file.span(call).end - 1, ", ".join(added))
-        return
-    last = call.args[-1]
-    start, end = file.span(last).start, file.whole(last.value).end
+    start = file.span(kept[-1]).start if kept else first
+    end = file.whole(kept[-1].value).end if kept else first
     before = file.text[file.line_start(start) : start]
     gap = ", " if before.strip() else f",{file.newline}{before}"
     rest = file.text[end:].partition("\n")[0].rstrip("\r")
-    if last not in kept:
-        yield file.replace(Span(start, end), gap.join(added))
-    elif rest.startswith(",") and "#" in rest and not before.strip():
-        yield file.insert(end + len(rest), f"{gap[1:]}{gap.join(added)},")
-    else:
-        yield file.insert(end, gap + gap.join(added))
-
-
-def _class_attribute(file: PythonFile, node: cst.ClassDef) -> Edit:
-    """Set the attribute at the start of a class, below its docstring."""
-    text, first = f"{CALLS} = True", node.body.body[0]
-    start = file.span(first).start
-    if not isinstance(node.body, cst.IndentedBlock):
-        return file.insert(start, f"{text}; ")
-    indent = indent_of(file, start)
-    if isinstance(first, cst.SimpleStatementLine) and node.get_docstring() is not None:
-        end = file.lines_of(first).end
-        return file.insert(end, f"{file.newline}{indent}{text}{file.newline}")
-    gap = file.newline * (1 if isinstance(first, cst.SimpleStatementLine) else 2)
-    return file.insert(file.statement_start(start), f"{indent}{text}{gap}")
+    if not kept:
+        yield file.replace(Span(first, file.span(call).end - 1), added)
+    elif call.args[count:]:
+        yield file.replace(Span(end, file.whole(call.args[-1].value).end), added and gap + added)
+    elif added and rest.startswith(",") and "#" in rest and not before.strip():
+        yield file.insert(end + len(rest), f"{gap[1:]}{added},")
+    elif added:
+        yield file.insert(end, gap + added)
 
 
 def _checked(file: PythonFile, site: Site, problems: list[str]) -> list[Site]:
@@ -195,7 +179,7 @@ def _default_app(file: PythonFile) -> list[Site]:
         store, more = store_keyword(file, first)
     except Unclear as problem:
         return [file.mark_at(first, str(problem))]
-    call = f"{text}({store and f'{store}, '}{CALLS}=True)"
+    call = f"{text}({store})"
     edits = [file.swap(first, call)]
     if file.enclosing(first, cst.FunctionDef) is not None:
         name = "default_app"

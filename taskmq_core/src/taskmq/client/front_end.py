@@ -89,10 +89,6 @@ class FrontEnd:
         """The function that reads an attribute which `TaskContext` lacks, if the app has it."""
         return None
 
-    def task_member(self, task: Task[..., Any], name: str) -> Callable[[], object] | None:
-        """Like `request_field`, for an attribute which a task lacks."""
-        return None
-
     def on_bind(self, task: Task[..., Any]) -> None:
         """Called when a task is about to become this app's."""
 

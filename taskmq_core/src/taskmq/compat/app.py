@@ -34,7 +34,7 @@ from .app_signals import AppSignal
 from .async_result import AsyncResult, as_stored
 from .broker import reverses_priorities
 from .celery_messages import CeleryMessages, ForeignTask, StoredOutcome
-from .celery_methods import Computed, add_celery_methods, borrowed_member, remove_celery_methods
+from .celery_methods import Computed, add_celery_methods, remove_celery_methods
 from .config import (
     config_of,
     is_celery_installed,
@@ -82,7 +82,7 @@ class _ConvertedFrontEnd(FrontEnd):
         return limits_of_workers(self.app.conf)
 
     def request_of(self, task: NativeTask[..., Any]) -> TaskContext:
-        return request_of(task, is_kept=self.app.celery_calls)
+        return request_of(task, is_kept=True)
 
     def request_field(self, context: TaskContext, name: str) -> Callable[[], object] | None:
         return request_field(context, name)
@@ -98,11 +98,8 @@ class _ConvertedFrontEnd(FrontEnd):
     def on_bind(self, task: NativeTask[..., Any]) -> None:
         app = self.app
         # Built-in tasks and stand-ins are not in the registry.
-        if app.celery_calls and "tasks" in vars(app) and task.name in app.tasks:
+        if "tasks" in vars(app) and task.name in app.tasks:
             add_celery_methods(task)
-
-    def task_member(self, task: NativeTask[..., Any], name: str) -> Callable[[], object] | None:
-        return borrowed_member(task, name)
 
     def on_unbind(self, task: NativeTask[..., Any]) -> None:
         remove_celery_methods(task)
@@ -125,8 +122,7 @@ class ConvertedApp(LazyApp):
     ``taskmq_<field>`` sets a field of `Config` directly. ``convert`` is the default of the task
     option of that name.
 
-    Its tasks have `CeleryMethods`. With ``celery_calls``, ``task.delay``, ``task.retry``,
-    ``task.signature`` and `send_task` also mean what they do in Celery.
+    Its tasks have `CeleryMethods`.
 
     While taskmq's ``celery`` package is installed, workers also run Celery messages, `result` also
     reads Celery's result backend, and tasks that the app does not define are sent as messages.
@@ -136,9 +132,6 @@ class ConvertedApp(LazyApp):
     """
 
     _front_end_class: ClassVar[type[FrontEnd]] = _ConvertedFrontEnd
-
-    celery_calls = False
-    """The default of the argument, for subclasses."""
 
     def __init__(
         self,
@@ -150,11 +143,13 @@ class ConvertedApp(LazyApp):
         namespace: str | None = None,
         task_cls: TaskBase | None = None,
         convert: bool = True,
-        celery_calls: bool | None = None,
         **settings: Any,
     ) -> None:
-        if celery_calls is not None:
-            self.celery_calls = celery_calls
+        if settings.pop("celery_calls", True) is False:  # The 0.5.0 codemod wrote True.
+            raise ConfigError(
+                "celery_calls=False is no longer supported: remove it. Then use task.submit() for "
+                "a taskmq.Result, and task.policy.retry for the retry policy"
+            )
         self._converts = convert
         self.main = main
         self.conf = CelerySettings(self._on_change, namespace)
@@ -168,7 +163,7 @@ class ConvertedApp(LazyApp):
         self._is_loaded = False
         self._watched_values: list[object] | None = None
         super().__init__(
-            lambda: config_of(self.conf, has_celery_calls=self.celery_calls),
+            lambda: config_of(self.conf),
             include=self.task_modules,
             router=lambda: router_of(self.conf),
             schedules=self._all_schedules,
@@ -256,7 +251,7 @@ class ConvertedApp(LazyApp):
         known = self.tasks.find(task.name) if isinstance(task, NativeTask) else None
         if known is not None and known is task and known._app is self:
             return task  # Other threads may be using it, so its class must not change.
-        if self.celery_calls and known is not None and is_defined_again(known, task):
+        if known is not None and is_defined_again(known, task):
             return known
         is_new = isinstance(task, FunctionTask) and is_free_for(task, self)
         if is_new and not self._converts and "convert" not in task._taskmq_spec.declared_options:
@@ -408,20 +403,18 @@ class ConvertedApp(LazyApp):
         return cast("CeleryMessages | None", celery_jobs(self))
 
     def send_task(self, name: str, *args: Any, **options: Any) -> Any:
-        """``Celery.send_task``. With ``celery_calls``, a task of this app gets a native job. Any
-        other call is a Celery message, and raises `ConfigError` without taskmq's ``celery``
-        package."""
+        """``Celery.send_task``. A task of this app gets a native job. Any other call is a Celery
+        message, and raises `ConfigError` without taskmq's ``celery`` package."""
         warn_of_form("app.send_task", self)
-        if self.celery_calls:
-            if name not in self.tasks and (self.config.encryption_keys or not self.celery_messages):
-                self.load()
-            if name in self.tasks:
-                return send_known_task(self, self.tasks[name], *args, **options)
+        if name not in self.tasks and (self.config.encryption_keys or not self.celery_messages):
+            self.load()
+        if name in self.tasks:
+            return send_known_task(self, self.tasks[name], *args, **options)
         instead = "use app.call(name, ...).submit() if a native worker runs this task"
         if self.config.encryption_keys:
             raise ConfigError(f"encryption_keys cannot encrypt a Celery message: {instead}")
         sent = self._needing(f"send_task({name!r})", instead).send_task(name, *args, **options)
-        return AsyncResult(sent.id, app=self) if self.celery_calls else sent
+        return AsyncResult(sent.id, app=self)
 
     def start(self, argv: Sequence[str] | None = None) -> None:
         """Run ``celery worker`` or ``celery beat`` for this app, with these arguments or those of

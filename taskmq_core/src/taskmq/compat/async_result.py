@@ -25,9 +25,9 @@ __all__ = ["AsyncResult", "EagerResult", "as_stored", "celery_result", "view_of"
 
 
 def celery_result(handle: Any, *, track_started: bool = False) -> Any:
-    """A `CeleryResult` or `CeleryGroupResult` for a handle; with ``celery_calls``, an `AsyncResult`
-    for that of a job. Any other object, such as a mock, is returned unchanged. ``track_started`` is
-    Celery's ``task_track_started``.
+    """A `CeleryResult` or `CeleryGroupResult` for a handle, or an `AsyncResult` for that of a
+    converted app's job. Any other object, such as a mock, is returned unchanged. ``track_started``
+    is Celery's ``task_track_started``.
 
     >>> celery_result(app.result(job_id)).state
     'PENDING'
@@ -35,7 +35,7 @@ def celery_result(handle: Any, *, track_started: bool = False) -> Any:
     if isinstance(handle, GroupResult):
         return CeleryGroupResult(handle)
     if isinstance(handle, Result):
-        if not (all_apps.is_converted(handle.app) and handle.app.celery_calls):
+        if not all_apps.is_converted(handle.app):
             return CeleryResult(handle, track_started=track_started)
         handle = view_of(handle)
     if track_started and isinstance(handle, AsyncResult):

@@ -28,13 +28,7 @@ from .usage_warnings import warn_of_form
 if TYPE_CHECKING:
     from .app import ConvertedApp
 
-__all__ = [
-    "CeleryMethods",
-    "Computed",
-    "add_celery_methods",
-    "borrowed_member",
-    "remove_celery_methods",
-]
+__all__ = ["CeleryMethods", "Computed", "add_celery_methods", "remove_celery_methods"]
 
 
 class Computed:
@@ -49,11 +43,8 @@ class Computed:
 
 
 class CeleryMethods(Task[..., Any]):
-    """What every task of a `ConvertedApp` with ``celery_calls`` inherits, after its own base
-    classes. Patch a method here to catch the calls of all tasks. Do not derive from this class.
-
-    Without ``celery_calls``, a task keeps its class, and borrows only the members that it lacks.
-    """
+    """What every task of a `ConvertedApp` inherits, after its own base classes. Patch a method
+    here to catch the calls of all tasks. Do not derive from this class."""
 
     MaxRetriesExceededError = MaxRetriesExceededError
 
@@ -268,14 +259,6 @@ def add_celery_methods(task: Task[..., Any]) -> None:
         vars(task).pop("retry", None)
     kind: type = type(task)
     task.__class__ = _with_methods(kind)
-
-
-def borrowed_member(task: Task[..., Any], name: str) -> Callable[[], object] | None:
-    """The function that reads a member of `CeleryMethods` for a task that does not inherit it."""
-    if name == "signature":  # Without `celery_calls`, it describes the parameters.
-        return lambda: task._taskmq_spec.call_signature
-    member = None if name.startswith("__") else vars(CeleryMethods).get(name)
-    return None if member is None else partial(_bound, member, task)
 
 
 def remove_celery_methods(task: Task[..., Any]) -> None:

@@ -44,7 +44,7 @@ NATIVE = {
 SETTING_PREFIXES = ("beat_", "broker_", "result_", "task_", "taskmq_", "worker_", "CELERY")
 
 
-def config_of(conf: CelerySettings, *, has_celery_calls: bool = False) -> Config:
+def config_of(conf: CelerySettings) -> Config:
     """The config with Celery's behaviour. Raises `ConfigError`, which names every setting that
     cannot be honoured."""
     if refused := list(_refused(conf)):
@@ -88,7 +88,7 @@ def config_of(conf: CelerySettings, *, has_celery_calls: bool = False) -> Config
         "drain_celery": is_celery_installed(),
         "celery_beat_file": str(conf.beat_schedule_filename or "celerybeat-schedule"),
     }
-    if has_celery_calls and conf.given("result_extended"):  # for `AsyncResult.args`
+    if conf.given("result_extended"):  # for `AsyncResult.args`
         fields["keep_arguments"] = MAX_BYTES
     return Config(**fields | _native_fields(conf))
 

@@ -20,7 +20,7 @@ def _with_default_app(decorator: F) -> F:
     @wraps(decorator)
     def task(*args: object, **options: object) -> object:
         if adopter() is None:
-            ConvertedApp("default", celery_calls=True)
+            ConvertedApp("default")
         return decorator(*args, **options)
 
     return cast("F", task)

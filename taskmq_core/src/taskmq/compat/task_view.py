@@ -17,8 +17,7 @@ __all__ = ["celery_task"]
 
 def celery_task(task: Any) -> Any:
     """A view of a native task with ``apply_async`` and ``update_state``. Any other object, such as
-    a library's Celery task or a mock, is returned unchanged, and so is a task of an app with
-    ``celery_calls``.
+    a library's Celery task or a mock, is returned unchanged, and so is a converted app's task.
 
     >>> celery_task(handlers[kind]).apply_async((7,), countdown=60)
     """

@@ -152,7 +152,7 @@ from django.db import transaction
 from taskmq.integrations.django import ConvertedDjangoApp
 from taskmq.worker import Worker
 
-app = ConvertedDjangoApp(broker="sqlite:///jobs.db", celery_calls=True, atomic={atomic})
+app = ConvertedDjangoApp(broker="sqlite:///jobs.db", atomic={atomic})
 runs = []
 note = app.task(name="note")(lambda value: runs.append(value))
 for name in ("first", "undone", "again"):

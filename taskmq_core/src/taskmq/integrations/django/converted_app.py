@@ -44,7 +44,6 @@ class ConvertedDjangoApp(ConvertedApp, DjangoApp):
         namespace: str | None = None,
         task_cls: TaskBase | None = None,
         convert: bool = True,
-        celery_calls: bool | None = None,
         atomic: bool = False,
         **settings: Any,
     ) -> None:
@@ -56,7 +55,6 @@ class ConvertedDjangoApp(ConvertedApp, DjangoApp):
             namespace=namespace,
             task_cls=task_cls,
             convert=convert,
-            celery_calls=celery_calls,
             **settings,
         )
         self.is_atomic = atomic
