@@ -21,9 +21,9 @@ WORKERS = {
     "debug -c 4 -Q a,b",
     "celery -A shop worker -c4 --pool=solo": "taskmq -A shop:application worker --concurrency=4 "
     "--pool=solo",
-    "celery -A shop worker -n w1@%h -O fair -E": "taskmq -A shop:application worker",
+    "celery -A shop worker -n w1@%h -O fair -E": "taskmq -A shop:application worker --node w1@%h",
     "celery -A shop worker -n %h --concurrency 2": "taskmq -A shop:application worker "
-    "--concurrency 2",
+    "--node %h --concurrency 2",
     "celery -A shop worker --autoscale=10,3": "taskmq -A shop:application worker --autoscale=3,10",
     "celery -A shop worker --max-tasks-per-child 5 --max-memory-per-child=300000": "taskmq -A "
     "shop:application worker --max-jobs-per-child 5 --max-memory-per-child=300000K",

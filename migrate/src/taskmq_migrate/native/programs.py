@@ -212,8 +212,8 @@ def _option(program: str, option: Option, made: Rewriting) -> None:
     elif option.name == "--pool":
         name, value = "--pool", _pool(value, made)
     elif option.name == "--hostname":
-        name = "--name"
-        if "%" in value or "@" in value or not value:  # Replicas need names of their own.
+        name = "--node"
+        if not value:
             made.drop(option.first, option.last)
             return
     elif option.name == "--max-memory-per-child":

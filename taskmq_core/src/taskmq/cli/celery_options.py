@@ -96,16 +96,14 @@ def _parser() -> _Parser:
     parser.add_argument("-D", "--detach", action="store_true")
     parser.add_argument("-P", "--pool")
     parser.add_argument("-S", "--scheduler")
-    parser.add_argument("-n", "--hostname", default="%h")
+    parser.add_argument("-n", "--hostname", default="celery@%h")
     parser.add_argument("--autoscale")
     parser.add_argument("--max-memory-per-child", type=int)
     return parser
 
 
 def _converted(given: argparse.Namespace) -> Iterator[str]:
-    # It only names files. Replicas share a node name, while each worker needs its own.
-    name, _, host = given.hostname.rpartition("@")
-    yield f"--node={name or 'celery'}@{host}"
+    yield f"--node={given.hostname}"
     if given.detach:
         yield "--detach"
     if given.pool:

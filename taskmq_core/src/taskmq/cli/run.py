@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from taskmq import App, Config, ConfigError, __version__
+from taskmq.model.worker_names import unique_name
 from taskmq.scheduler.embedded import EmbeddedScheduler
 from taskmq.support.environment import variable_value
 from taskmq.support.text import counted, printable
@@ -19,6 +20,7 @@ from taskmq.worker import Worker, WorkerHook
 
 from .app_loading import open_app, program_of, run_front_end
 from .logging_setup import set_up_process
+from .service import node_name
 from .store_wait import wait_for_store
 from .systemd import ServiceManager
 from .worker_process import WorkerProcess
@@ -95,10 +97,11 @@ def _run(app: App, arguments: argparse.Namespace, queues: Sequence[str] | None) 
         stuck_after=arguments.stuck_after,
         ignore_repeated_sigterm=config.ignore_repeated_sigterm,
     )
+    node = arguments.node or (None if app._front_end.celery_settings() is None else "celery")
     made = Worker(
         app,
         queues=queues,
-        name=arguments.name,
+        name=arguments.name or (node and unique_name(node_name(node))),
         config=config,
         hook=worker_process,
         start_retries=None if config.wait_for_store else 0,

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from taskmq import ConfigError
 
-__all__ = ["as_service", "change_directory", "path_template"]
+__all__ = ["as_service", "change_directory", "node_name", "path_template"]
 
 PLACEHOLDER = re.compile("%(.)")
 
@@ -33,13 +33,21 @@ def change_directory(arguments: argparse.Namespace) -> None:
 
 def path_template(path: str, arguments: argparse.Namespace) -> str:
     """The absolute path, with the placeholders for the worker's name and host filled in."""
+    name = vars(arguments).get("name") or "taskmq"
+    node = node_name(arguments.node or (name if "@" in name else f"{name}@"))
+    name, _, host = node.partition("@")
+    path = _filled(path, n=name, h=host, d=host.partition(".")[2], p=node)
+    return str(Path(str(Path.cwd()).replace("%", "%%"), path))
+
+
+def node_name(given: str) -> str:
+    """``name@host`` for a value of Celery's ``--hostname``. A single word is the host, except for
+    the default name ``celery``."""
     host = socket.gethostname()
     short, _, domain = host.partition(".")
-    node = arguments.node or vars(arguments).get("name") or "taskmq"
-    name, _, given_host = _filled(node, h=host, n=short, d=domain).partition("@")
-    host = given_host or host
-    path = _filled(path, n=name, h=host, d=host.partition(".")[2], p=f"{name}@{host}")
-    return str(Path(str(Path.cwd()).replace("%", "%%"), path))
+    filled = _filled("@" if given == "celery" else given, h=host, n=short, d=domain)
+    name, _, given_host = filled.rpartition("@")
+    return f"{name or 'celery'}@{given_host or host}"
 
 
 def _filled(text: str, **values: str) -> str:

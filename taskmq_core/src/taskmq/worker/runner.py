@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import logging
-import os
-import secrets
 import socket
 import threading
 import time
@@ -20,6 +18,7 @@ from taskmq.errors import ConfigError
 from taskmq.events import WorkerStarted, WorkerStopped
 from taskmq.hooks import RUN_HOOKS, WorkerHook, call_start_hooks, check_hook, hooks_of
 from taskmq.model.limits import Rate, check_rate, rate_of
+from taskmq.model.worker_names import unique_name
 from taskmq.pools import Pool, RunningJob, Setting, make_pool
 from taskmq.pools.base import ReportsLater, Suspendable
 from taskmq.support.stall_detection import STUCK_AFTER
@@ -78,7 +77,7 @@ class Worker:
         self._is_command = False  # the command line sets it
         if self.config.encryption_keys not in ((), app.config.encryption_keys):
             raise ConfigError("a worker uses its app's encryption_keys: set them in App(Config())")
-        self.name = name or f"{socket.gethostname()}-{os.getpid()}-{secrets.token_hex(2)}"
+        self.name = name or unique_name(socket.gethostname())
         self.queues = tuple(
             dict.fromkeys(app.default_worker_queues() if queues is None else queues)
         )

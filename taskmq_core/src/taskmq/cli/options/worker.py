@@ -205,7 +205,7 @@ def _service_arguments(parser: argparse.ArgumentParser) -> None:
         parser.add_argument(
             "--celery-options", action="store_true", help="read the other options as Celery does"
         )
-    parser.add_argument("--node", help=argparse.SUPPRESS)  # Celery's --hostname, for file names
+    parser.add_argument("--node", metavar="NAME@HOST", help="a name that replicas can share")
 
 
 def _process_pool_arguments(parser: argparse.ArgumentParser) -> None:
