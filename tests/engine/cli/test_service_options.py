@@ -30,7 +30,9 @@ def test_a_worker_keeps_its_files_and_its_time_limit(launcher, method):
     command = f"-m taskmq -A proj worker --celery-options --start-method {method} -P prefork -c1 "
     command += "-n w@%h -f %n%I.log --pidfile=%n.pid --soft-time-limit 0.1"
     worker = launcher.python(*command.split())
-    code = "import json, proj; print(json.dumps(str(proj.wait.delay(60).get(50, propagate=False))))"
+    code = (
+        "import json, proj; print(json.dumps(str(proj.wait.submit(60).get(50, propagate=False))))"
+    )
     assert "SoftTimeLimit" in launcher.ask(code)
     launcher.ask("import proj; proj.wait.call(0).options(timeout=50).submit().get(50); print(1)")
     assert int(pid_file.read_text()) == worker.pid
@@ -48,7 +50,9 @@ def test_a_time_limit_in_the_settings_comes_before_the_option_as_in_celery(launc
     launcher.write(program.replace("App, Config", "compat"))
     command = "-m taskmq -A proj worker --celery-options -c1 --time-limit 100"
     launcher.python(*command.split()).wait_for("hard timeout of 100 s has no effect")
-    code = "import json, proj; print(json.dumps(str(proj.wait.delay(60).get(50, propagate=False))))"
+    code = (
+        "import json, proj; print(json.dumps(str(proj.wait.submit(60).get(50, propagate=False))))"
+    )
     assert "HardTimeLimit" in launcher.ask(code)
 
 

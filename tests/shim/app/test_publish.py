@@ -311,7 +311,7 @@ def test_the_address_of_a_memory_broker_is_ignored(make_app: MakeApp, work: Any,
     work(app)
     assert result.get(timeout=1) == 1
     converted = ConvertedApp("shop", broker=url)
-    assert converted.task(name="one")(lambda: 1).delay().state == "QUEUED"
+    assert converted.task(name="one")(lambda: 1).submit().state == "QUEUED"
 
 
 def test_a_mock_can_be_a_tasks_function(app: Any, work: Any) -> None:
