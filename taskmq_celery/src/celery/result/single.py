@@ -7,7 +7,7 @@ import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
 from importlib import import_module
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from vine import promise
 
@@ -316,7 +316,7 @@ class AsyncResult(Relatives, Subscriptable):
                 return str(state)
         if self._cache is None and self._has_succeeded:
             return states.SUCCESS
-        return str(self._get_task_meta()["status"])
+        return cast("str", self._get_task_meta()["status"])  # None after a bare update_state
 
     status = state
 
