@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import math
 import threading
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextvars import Context, ContextVar, Token, copy_context
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
@@ -123,6 +123,7 @@ class TaskContext(StepMethods):
         "endings",
         "envelope",
         "failures_read",
+        "given",
         "has_called_after_return",
         "has_ended",
         "has_read_deadline",
@@ -159,6 +160,8 @@ class TaskContext(StepMethods):
         self.worker = worker
         """The name of the worker that runs the job."""
         self.clock = clock
+        self.given: tuple[Sequence[Any], dict[str, Any]] | None = None
+        """The objects that the task was called with, if `FrontEnd.keeps_changed_arguments`."""
         self.cancelled = False
         self.is_reclaimed = False
         """The store has reported that the lease is lost."""
@@ -278,8 +281,13 @@ class TaskContext(StepMethods):
         """The job's positional and keyword arguments, for use in hooks.
 
         They are decoded on each access and not converted to the annotated types. Raises
-        `DecodeError` and `PayloadUnavailable`.
+        `DecodeError` and `PayloadUnavailable`. In a converted app, they are the task's own objects.
         """
+        if self.given is not None:
+            return list(self.given[0]), self.given[1]
+        return self._stored_arguments()
+
+    def _stored_arguments(self) -> tuple[list[Any], dict[str, Any]]:
         args, kwargs = self.app.arguments_of(self.envelope)
         if not self.envelope.after:
             return args, kwargs

@@ -381,9 +381,9 @@ def test_an_async_task_can_retry_and_read_its_request(eager):
     assert poll.delay().get() == 1
 
 
-def test_retry_refuses_new_arguments(eager):
-    task = eager.task(bind=True)(lambda self: self.retry(args=[2]))
-    with pytest.raises(ConfigError, match=r"retry\(args=...\) is not supported"):
+def test_retry_refuses_options(eager):
+    task = eager.task(bind=True)(lambda self: self.retry(queue="slow"))
+    with pytest.raises(ConfigError, match=r"retry\(queue=...\) is not supported"):
         task.delay().get()
 
 
@@ -542,8 +542,8 @@ def test_a_result_refuses_what_it_cannot_do(add):
     result = add.delay(1)
     with pytest.raises(ConfigError, match="on_message"):
         result.get(on_message=print)
-    with pytest.raises(ConfigError, match="SIGUSR1"):
-        result.revoke(terminate=True, signal="SIGUSR1")
+    with pytest.raises(ConfigError, match="SIGHUP"):
+        result.revoke(terminate=True, signal="SIGHUP")
     with pytest.raises(ConfigError, match="children"):
         _ = result.children
     with pytest.raises(ConfigError, match="backend="):

@@ -214,7 +214,6 @@ observed(
             "expiring": [outcome(expiring.apply_async(expires=3).id), len(notes("expiring"))],
         }
     """,
-    named={"runs": Named("arguments as they were sent", [[True, {}, 1], [True, {}, 1]])},
 )
 
 observed(

@@ -17,9 +17,6 @@ AFTER_LAST_STEP = {
     "once.": ALWAYS,
     "When a task's process dies, on_failure is called. task_failure is sent once for each "
     "failure.": "on_failure|task_failure",
-    "A retry gets the arguments as they were sent, without the task's changes to them.": (
-        r"retry\(|autoretry_for"
-    ),
     "A chord fails as soon as a member fails, with that member's exception.": (
         r"\bchord\b|from celery\S* import[^\n]*\bgroup\b|celery\.group"
     ),

@@ -335,6 +335,14 @@ class EnvelopeBuilder:
             envelope = self._offload.send(envelope)
         return seal(envelope, self._config.max_message_bytes)
 
+    def with_arguments(self, envelope: Envelope, call: Call[Any]) -> Sealed:
+        """A job's envelope with the arguments of ``call``, which include the results of its
+        dependencies. It keeps its fingerprint, so the original call is still a duplicate."""
+        fields = {"codec": JSON, "kwargs": Raw(b"{}"), **self._arguments(call, envelope.codec)}
+        fields["fingerprint"] = fingerprint(envelope).hex()
+        fields["after"] = tuple(Dependency(each.job) for each in envelope.after)
+        return self.seal_envelope(replace(envelope, **fields))
+
     def fetch(self, envelope: Envelope) -> Envelope:
         """An envelope with its arguments, wherever they are.
 

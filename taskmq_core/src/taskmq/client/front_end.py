@@ -12,6 +12,7 @@ from taskmq.context import TaskContext, current_task
 from taskmq.envelope import Envelope
 from taskmq.errors import SoftTimeLimit, StepError
 from taskmq.execution.foreign_jobs import ForeignJobs, celery_jobs
+from taskmq.middleware import Run
 from taskmq.model.failures import describe
 from taskmq.model.ordered_children import as_children
 from taskmq.records import Dropped, Failure, JobRecord, Loss
@@ -122,6 +123,9 @@ class FrontEnd:
     lease is lost. If not, tasks enforce their own limits. They are cancelled only by ``terminate``,
     a shutdown and `kills_jobs_without_lease`, and the ``CancelledError`` holds the cause."""
 
+    keeps_changed_arguments = False
+    """Whether hooks and retries get the arguments as the task has changed them."""
+
     masks_logs = True
     """Whether the log records of jobs are masked."""
 
@@ -145,6 +149,9 @@ class FrontEnd:
     def limits_left_to_workers(self) -> tuple[float | None, float | None] | None:
         """The soft and the hard time limit, if workers apply them instead of the sender."""
         return None
+
+    def announce_run(self, run: Run) -> None:
+        """Called before the task's ``before_start``, if it has that hook."""
 
     def plain_result(self, result: object) -> object:
         """What to store in place of a return value that cannot be encoded, or ``None``."""
@@ -198,6 +205,10 @@ class FrontEnd:
     def termination_signal(self, delivery: Delivery) -> int | None:
         """The signal that a terminated job gets before its child is killed."""
         return None
+
+    def hides_termination(self, task: Task[..., Any]) -> bool:
+        """Whether a terminated job of this task calls no hook, not even ``after_return``."""
+        return False
 
     def recover_outcome(self, context: TaskContext, cause: BaseException, since: float) -> object:
         """In the worker, after ``cause`` has ended a child's run that began at the epoch time

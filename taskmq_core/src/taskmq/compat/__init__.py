@@ -12,7 +12,7 @@ from .inline import InlineResult, celery_apply, is_eager_result
 from .results import CeleryGroupResult, CeleryResult
 from .retries import celery_retry
 from .schedules import celery_crontab, celery_schedules
-from .shared_tasks import task
+from .shared_tasks import celery_task, task
 from .signals import ErrorInfo, SignalMiddleware, on_signal
 from .singleton import DuplicateTaskError, Singleton
 from .states import (
@@ -32,7 +32,6 @@ from .states import (
 )
 from .task_ids import celery_submit
 from .task_logging import TaskFormatter, get_task_logger
-from .task_view import celery_task
 
 __all__ = [
     "ALL_STATES",

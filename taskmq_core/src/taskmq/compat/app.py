@@ -16,18 +16,19 @@ from taskmq.client.binding import is_free_for
 from taskmq.client.front_end import FrontEnd
 from taskmq.client.function_tasks import TaskBase, apply_default_base, is_defined_again
 from taskmq.context import TaskContext
-from taskmq.envelope import Envelope
+from taskmq.envelope import Envelope, try_load
 from taskmq.errors import ConfigError
 from taskmq.execution.foreign_jobs import ForeignJobs, celery_jobs
 from taskmq.execution.outcome_publisher import OutcomePublisher
 from taskmq.lazy_app import LazyApp
+from taskmq.model import termination_signals
 from taskmq.records import Failure
 from taskmq.result import Result
 from taskmq.schedule import Schedule
 from taskmq.support.start_method import start_method_of_billiard
 from taskmq.tasks import FunctionTask
 from taskmq.tasks import Task as NativeTask
-from taskmq.transport import Transport
+from taskmq.transport import Delivery, Transport
 
 from . import all_apps
 from .app_signals import AppSignal
@@ -46,12 +47,14 @@ from .direct_calls import request_of, running_task
 from .eager_results import ObjectCodec
 from .error_arguments import describe_with_values
 from .handover import HandoverResult
-from .request_fields import request_field
+from .inline import RunningFrontEnd
 from .routes import declared_queues, router_of
 from .schedules import Named, celery_schedules, periodic_entry
 from .send_task import send_known_task
 from .settings import CelerySettings
+from .signals import on_signal
 from .signature import Signature
+from .task_states import report_start
 from .usage_warnings import warn_of_form
 
 __all__ = ["ConvertedApp"]
@@ -62,7 +65,7 @@ R = TypeVar("R")
 Packages = Iterable[str] | Callable[[], Iterable[str]]
 
 
-class _ConvertedFrontEnd(FrontEnd):
+class _ConvertedFrontEnd(RunningFrontEnd):
     app: ConvertedApp
 
     converts_plain_arguments = False
@@ -84,8 +87,18 @@ class _ConvertedFrontEnd(FrontEnd):
     def request_of(self, task: NativeTask[..., Any]) -> TaskContext:
         return request_of(task, is_kept=True)
 
-    def request_field(self, context: TaskContext, name: str) -> Callable[[], object] | None:
-        return request_field(context, name)
+    @property
+    def kills_after_sigterm(self) -> bool:  # type: ignore[override]  # The engine only reads it.
+        return bool(self.app.conf.given("taskmq_kill_after_terminate", True))
+
+    def termination_signal(self, delivery: Delivery) -> int | None:
+        envelope, foreign = try_load(delivery.envelope), self.app.foreign
+        if envelope and foreign and foreign.task_for(envelope):
+            return None  # A Celery message would take the SystemExit for its own.
+        return termination_signals.read(self.app.transport, delivery.job_id)
+
+    def hides_termination(self, task: NativeTask[..., Any]) -> bool:
+        return self.app.tasks.find(task.name) is task  # A Celery message reports its own.
 
     def failure_of(self, error: BaseException, envelope: Envelope) -> Failure:
         return describe_with_values(error)
@@ -100,6 +113,8 @@ class _ConvertedFrontEnd(FrontEnd):
         # Built-in tasks and stand-ins are not in the registry.
         if "tasks" in vars(app) and task.name in app.tasks:
             add_celery_methods(task)
+            if task._taskmq_spec.celery_options.get("track_started"):
+                on_signal(app, "task_prerun", sender=task)(report_start)
 
     def on_unbind(self, task: NativeTask[..., Any]) -> None:
         remove_celery_methods(task)

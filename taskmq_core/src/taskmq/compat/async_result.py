@@ -15,7 +15,7 @@ from taskmq.result import Result
 from taskmq.workflow import GroupResult
 
 from . import all_apps
-from .control import check_signal
+from .control import request_signal
 from .results import CeleryGroupResult, CeleryResult, tracks_started
 from .states import FAILURE, PROPAGATE_STATES, READY_STATES, REVOKED, SUCCESS
 from .task_ids import delete_finished
@@ -203,8 +203,9 @@ class AsyncResult(CeleryResult):
         wait: bool = False,
         timeout: float | None = None,
     ) -> None:
-        """Raises `ConfigError` for a ``signal`` other than SIGTERM and SIGKILL."""
-        check_signal(signal if terminate else None)
+        """Raises `ConfigError` for a ``signal`` other than SIGTERM, SIGKILL and SIGUSR1."""
+        if terminate:
+            request_signal(self.app, [str(self)], signal)
         self._handle.revoke(terminate=bool(terminate))
 
     def _awaited_ids(self) -> tuple[str, ...]:

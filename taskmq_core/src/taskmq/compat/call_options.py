@@ -14,7 +14,7 @@ from .routes import declared_queues
 from .schedules import MAX_PRIORITY
 from .settings import CelerySettings
 
-__all__ = ["RENAMED", "aware", "native_options", "refuse_unsupported"]
+__all__ = ["aware", "native_options", "refuse_unsupported"]
 
 RENAMED = {"countdown": "eta", "soft_time_limit": "timeout", "time_limit": "hard_timeout"}
 """Celery ignores 0 for these."""

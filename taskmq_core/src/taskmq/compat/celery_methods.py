@@ -8,7 +8,8 @@ from functools import cache, partial
 from typing import TYPE_CHECKING, Any, cast
 
 from taskmq.context import TaskContext
-from taskmq.errors import ConfigError, RetryJob
+from taskmq.errors import ConfigError
+from taskmq.execution.changed_arguments import changed_envelope
 from taskmq.retry import Retry
 from taskmq.tasks import Task
 
@@ -20,6 +21,7 @@ from .exceptions import MaxRetriesExceededError
 from .inline import apply_inline
 from .request_fields import is_called_directly
 from .retries import DEFAULTS
+from .retries import Retry as CeleryRetry
 from .signature import Args, Kwargs, Signature
 from .task_ids import celery_submit
 from .task_states import update_state
@@ -147,12 +149,12 @@ class CeleryMethods(Task[..., Any]):
         **options: Any,
     ) -> BaseException:
         """Run the job again. If no retry is left, raise ``exc`` or `MaxRetriesExceededError`.
-        Raises `ConfigError` for new arguments or options."""
+        Raises `ConfigError` for options."""
         warn_of_form("task.retry", self._app)
         request = direct_calls.request_of(self)
         if is_called_directly(request):
             raise exc or RetryRequested(f"{self.name} asked for a retry in a direct call")
-        for name, value in {"args": args, "kwargs": kwargs, **options}.items():
+        for name, value in options.items():
             if value is not None:
                 raise ConfigError(
                     f"{self.name}: retry({name}=...) is not supported, because a retry is the same "
@@ -168,7 +170,9 @@ class CeleryMethods(Task[..., Any]):
         delay = max(0, self.default_retry_delay if countdown is None else countdown)
         signal: BaseException = RetryRequested(f"{self.name} asked for a retry in {delay} s")
         if not direct_calls.is_empty(request):
-            signal = RetryJob(delay=delay, error=exc, unlimited=True)
+            given = None if args is None else list(args), None if kwargs is None else dict(kwargs)
+            changed = changed_envelope(self, request, *given)
+            signal = CeleryRetry(delay=delay, error=exc, envelope=changed, unlimited=True)
         if throw:
             raise signal
         return signal

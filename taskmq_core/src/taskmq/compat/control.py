@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Any, NoReturn, cast
 from taskmq.admin.diagnosis import is_indefinite
 from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError
+from taskmq.model import termination_signals
+from taskmq.model.worker_names import node_of
 from taskmq.records import JobFilter, JobRecord, WorkerRecord
 from taskmq.states import JobState
 
@@ -18,22 +20,21 @@ from .usage_warnings import warn_of_form
 if TYPE_CHECKING:
     from taskmq.app import App
 
-__all__ = ["CeleryControl", "CeleryInspect", "celery_ping", "check_signal"]
+__all__ = ["CeleryControl", "CeleryInspect", "celery_ping", "request_signal"]
 
 MAX_JOBS = 1_000_000
-KILLS = (signal.SIGTERM, 9, "KILL", "TERM")
+SIGNALS = {"TERM": 15, "KILL": 9, "USR1": int(getattr(signal, "SIGUSR1", 10))}  # not on Windows
 Replies = dict[str, Any] | None
 Names = str | Iterable[str] | None
 
 
-def check_signal(given: object) -> None:
-    """Raises `ConfigError` for a signal that is not meant to end a job's process."""
+def request_signal(app: App, ids: list[str], given: object) -> None:
+    """Choose the signal for ``terminate``. Raises `ConfigError` for one that children ignore."""
     name = given.upper().removeprefix("SIG") if isinstance(given, str) else given
-    if name is not None and name not in KILLS:
-        raise ConfigError(
-            f"revoke(signal={given!r}) is not supported: terminate=True kills the job's process. "
-            "To let a task clean up, omit both and call self.request.check_cancelled() in it"
-        )
+    signum = next((each[1] for each in SIGNALS.items() if (name or "TERM") in each), None)
+    if signum is None:
+        raise ConfigError(f"revoke(signal={given!r}): use SIGTERM, SIGKILL or SIGUSR1")
+    termination_signals.write(app.job_store, ids, signum)
 
 
 class CeleryControl:
@@ -50,14 +51,16 @@ class CeleryControl:
         signal: object = None,
         **_: object,
     ) -> None:
-        """Revoke one id or several, on all workers. Raises `ConfigError` as `check_signal` does."""
+        """Revoke one id or several, on all workers. Raises `ConfigError` as `request_signal`."""
         warn_of_form("app.control", self.app)
-        check_signal(signal if terminate else None)
         is_many = isinstance(task_id, Iterable) and not isinstance(task_id, str | bytes)
-        ids = list(cast("Iterable[object]", task_id)) if is_many else [task_id]
+        given = list(cast("Iterable[object]", task_id)) if is_many else [task_id]
+        ids = [each.decode() if isinstance(each, bytes) else str(each) for each in given if each]
+        if terminate:
+            request_signal(self.app, ids, signal)
         if self.app.revoke_jobs(ids, terminate=bool(terminate)) < len(ids):
-            for each in filter(None, ids):  # Some may be Celery messages.
-                self.app.result(str(each)).revoke(terminate=bool(terminate))
+            for each in ids:  # Some may be Celery messages.
+                self.app.result(each).revoke(terminate=bool(terminate))
 
     def purge(self) -> int:
         """Delete the waiting jobs of all the app's queues, and return the count."""
@@ -93,10 +96,10 @@ def celery_ping(
     """One reply for each live worker, like ``app.control.ping()``.
 
     >>> celery_ping(app)
-    [{'web-1': {'ok': 'pong'}}]
+    [{'celery@web-1': {'ok': 'pong'}}]
     """
-    replies = CeleryInspect(app, destination).ping() or {}
-    return [{name: reply} for name, reply in replies.items()]
+    workers = CeleryInspect(app, destination)._workers()
+    return [{node_of(each.id): {"ok": "pong"}} for each in workers]
 
 
 class CeleryInspect:
@@ -112,14 +115,14 @@ class CeleryInspect:
         self._names = {destination} if isinstance(destination, str) else set(destination or ())
 
     def ping(self) -> Replies:
-        return {each.id: {"ok": "pong"} for each in self._workers()} or None
+        return {node_of(each.id): {"ok": "pong"} for each in self._workers()} or None
 
     def registered(self) -> Replies:
-        return {each.id: sorted(each.tasks) for each in self._workers()} or None
+        return {node_of(each.id): sorted(each.tasks) for each in self._workers()} or None
 
     def active_queues(self) -> Replies:
         return {
-            each.id: [{"name": queue, "routing_key": queue} for queue in each.queues]
+            node_of(each.id): [{"name": queue, "routing_key": queue} for queue in each.queues]
             for each in self._workers()
         } or None
 
@@ -128,7 +131,7 @@ class CeleryInspect:
         task, so ``total`` has one entry, ``"*"``."""
         now = self._app.clock.now()
         return {
-            each.id: {
+            node_of(each.id): {
                 "pid": each.pid,
                 "uptime": round(now - each.started_at),
                 "pool": {"implementation": each.pool, "max-concurrency": each.concurrency},
@@ -139,11 +142,11 @@ class CeleryInspect:
 
     def active(self) -> Replies:
         """The jobs that each worker is running."""
-        return {name: jobs[0] for name, jobs in self._held().items()} or None
+        return {node_of(name): jobs[0] for name, jobs in self._held().items()} or None
 
     def reserved(self) -> Replies:
         """The jobs that each worker has prefetched and has no free slot for."""
-        return {name: jobs[1] for name, jobs in self._held().items()} or None
+        return {node_of(name): jobs[1] for name, jobs in self._held().items()} or None
 
     def _held(self) -> dict[str, tuple[list[dict[str, Any]], list[dict[str, Any]]]]:
         """Each worker's running and prefetched jobs. The store does not tell them apart. The last
@@ -166,8 +169,8 @@ class CeleryInspect:
     def scheduled(self) -> Replies:
         """The delayed jobs, each under the first worker of its queue."""
         workers, now = self._workers(), self._app.clock.now()
-        found: dict[str, list[dict[str, Any]]] = {each.id: [] for each in workers}
-        owners = {queue: each.id for each in reversed(workers) for queue in each.queues}
+        found: dict[str, list[dict[str, Any]]] = {node_of(x.id): [] for x in workers}
+        owners = {queue: node_of(x.id) for x in reversed(workers) for queue in x.queues}
         for stats in self._app.job_store.stats(list(owners)):
             states = (JobState.QUEUED, JobState.RETRYING)
             wanted = JobFilter(states=states, queue=stats.queue, limit=MAX_JOBS)
@@ -189,7 +192,8 @@ class CeleryInspect:
             raise AttributeError(f"inspect().{name} is not supported: use one of {known}")
 
     def _workers(self) -> list[WorkerRecord]:
-        return [each for each in self._app.workers() if not self._names or each.id in self._names]
+        names = self._names
+        return [x for x in self._app.workers() if not names or names & {x.id, node_of(x.id)}]
 
     def _describe(self, job: JobRecord) -> dict[str, Any]:
         try:
@@ -202,7 +206,7 @@ class CeleryInspect:
             "type": job.task,
             "args": args,
             "kwargs": kwargs,
-            "hostname": job.worker,
+            "hostname": job.worker and node_of(job.worker),
             "time_start": job.started_at,
             "delivery_info": {"routing_key": job.queue, "priority": job.priority},
         }

@@ -37,6 +37,7 @@ class MaxRetriesExceededError(TaskmqError):
 
 CELERY_NAMES = {
     RETRY_SIGNAL: ("MaxRetriesExceededError", MaxRetriesExceededError),
+    "taskmq.compat.retries.Retry": ("Retry", Exception),
     "taskmq.errors.RejectJob": ("Reject", Exception),
 }
 """Control signals that a job can fail with. They are no exceptions that a caller could catch."""

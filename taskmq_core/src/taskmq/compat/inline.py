@@ -22,9 +22,10 @@ from taskmq.transport import Reservation, RetryLater, Transport
 from .async_result import EagerResult
 from .direct_calls import RetryRequested
 from .request_fields import request_field
+from .signals import SignalMiddleware
 from .states import FAILURE, SUCCESS
 
-__all__ = ["InlineResult", "apply_inline", "celery_apply", "is_eager_result"]
+__all__ = ["InlineResult", "RunningFrontEnd", "apply_inline", "celery_apply", "is_eager_result"]
 
 
 @dataclass(frozen=True)
@@ -79,7 +80,7 @@ def celery_apply(call: Call[Any], *, throw: bool | None = None) -> InlineResult:
 
 def apply_inline(call: Call[Any], throw: bool | None, retries: int) -> InlineResult:
     """`celery_apply` for a job that has been retried this often."""
-    app, last = call.task.app, _LastRun()
+    app, last = call.task._taskmq_app(), _LastRun()
     app._front_end.refresh_settings()
     config = Config(eager=True, default_queue=app.config.default_queue, id_format="uuid")
     with _InlineApp(config, middleware=(last, *app.middleware), clock=app.clock) as private:
@@ -113,13 +114,22 @@ def is_eager_result(handle: object) -> bool:
     )
 
 
-class _InlineFrontEnd(FrontEnd):
+class RunningFrontEnd(FrontEnd):
+    """What a task sees while it runs, in a converted app or in `celery_apply`."""
+
+    keeps_changed_arguments = True
+
     def request_field(self, context: TaskContext, name: str) -> Callable[[], object] | None:
         return request_field(context, name)
 
+    def announce_run(self, run: Run) -> None:
+        for each in self.app.middleware:
+            if isinstance(each, SignalMiddleware):
+                each.send_prerun(run)
+
 
 class _InlineApp(App):
-    _front_end_class: ClassVar[type[FrontEnd]] = _InlineFrontEnd
+    _front_end_class: ClassVar[type[FrontEnd]] = RunningFrontEnd
 
 
 class _LastRun(Middleware):

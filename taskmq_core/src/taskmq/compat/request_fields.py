@@ -8,6 +8,7 @@ from typing import Any
 
 from taskmq.context import TaskContext
 from taskmq.execution.eager import WORKER as EAGER_WORKER
+from taskmq.model.worker_names import node_of
 
 from .direct_calls import arguments_of, is_empty
 from .usage_warnings import warn_of_form
@@ -45,7 +46,7 @@ FIELDS: dict[str, Callable[[TaskContext], Any]] = {
     "eta": lambda request: _iso(request.envelope.eta),
     "expires": lambda request: _iso(request.envelope.expires_at),
     "get": lambda request: lambda name, default=None: getattr(request, name, default),
-    "hostname": lambda request: request.worker or None,
+    "hostname": lambda request: node_of(request.worker) or None,
     "is_eager": lambda request: request.worker == EAGER_WORKER,
     "kwargs": lambda request: arguments_of(request)[1],
     "retries": lambda request: request.attempt - 1,

@@ -9,6 +9,7 @@ from typing import Any, Generic, TypeVar
 
 from taskmq.app import App
 from taskmq.errors import JobRevoked, JobSkipped, ResultError, ResultTimeout, UnknownJob, WorkerLost
+from taskmq.model.worker_names import node_of
 from taskmq.records import JobRecord
 from taskmq.result import Result
 from taskmq.states import TERMINAL, JobState
@@ -16,7 +17,7 @@ from taskmq.workflow import GroupResult
 
 from .all_apps import is_converted
 from .exceptions import RETRY_SIGNAL, from_meta, rebuild
-from .states import EXCEPTION_STATES, NAMES, PENDING, RETRY, STARTED
+from .states import EXCEPTION_STATES, NAMES, NO_STATE, PENDING, RETRY, STARTED
 from .usage_warnings import warn_of_form
 
 __all__ = ["CeleryGroupResult", "CeleryResult", "tracks_started"]
@@ -154,9 +155,12 @@ class CeleryResult(_View[Result[Any]]):
             progress = self._handle.progress
             if progress is not None and progress.attempt == record.attempt:
                 is_error = progress.state in EXCEPTION_STATES and self._rebuilds_reported_errors
-                return progress.state, from_meta(progress.meta) if is_error else progress.meta
-        if record.state is JobState.RUNNING and self._track_started:
-            return STARTED, {"hostname": record.worker}
+                state: Any = None if progress.state == NO_STATE else progress.state
+                return state, from_meta(progress.meta) if is_error else progress.meta
+        task = self._handle.app.tasks.find(record.task)
+        is_wanted = task is None or task._taskmq_spec.celery_options.get("track_started", True)
+        if record.state is JobState.RUNNING and self._track_started and is_wanted:
+            return STARTED, {"hostname": node_of(record.worker or "")}
         if record.state is JobState.RETRYING or record.attempt > 1:
             return RETRY, record.failure and rebuild(record.failure)
         return PENDING, None

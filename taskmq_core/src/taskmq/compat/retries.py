@@ -1,19 +1,33 @@
-"""A retry policy with the defaults of a Celery task."""
+"""Celery's ``Retry`` exception, and a retry policy with the defaults of a Celery task."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 from typing import Any
 
-from taskmq.retry import Retry
+from taskmq import retry
+from taskmq.errors import RetryJob
 
-__all__ = ["celery_retry"]
+from .direct_calls import RetryRequested
 
-DEFAULTS = Retry(max_attempts=4, backoff="fixed", base=180, jitter=False, retry_on=())
+__all__ = ["Retry", "celery_retry"]
+
+DEFAULTS = retry.Retry(max_attempts=4, backoff="fixed", base=180, jitter=False, retry_on=())
 
 
-def celery_retry(**changes: Any) -> Retry:
-    """A `Retry` that allows four attempts, 180 seconds apart, and only when the task asks for
+class Retry(RetryJob, RetryRequested):
+    """What ``task.retry`` raises in a job. As in Celery, ``except Exception`` catches it."""
+
+    exc = property(lambda self: self.error)
+    when = property(lambda self: self.delay)
+
+    def __str__(self) -> str:
+        text = "Retry" if self.delay is None else f"Retry in {self.delay:g}s"
+        return self.reason or (text if self.error is None else f"{text}: {self.error!r}")
+
+
+def celery_retry(**changes: Any) -> retry.Retry:
+    """A policy that allows four attempts, 180 seconds apart, and only when the task asks for
     them. ``changes`` are the fields that differ. Raises `ConfigError`.
 
     >>> celery_retry(base=60).max_attempts

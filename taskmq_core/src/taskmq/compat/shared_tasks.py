@@ -11,9 +11,14 @@ from taskmq.client.adoption import adopter
 
 from .app import ConvertedApp
 
-__all__ = ["task"]
+__all__ = ["celery_task", "task"]
 
 F = TypeVar("F", bound=Callable[..., object])
+
+
+def celery_task(task: F) -> F:
+    """Return the task, which has Celery's methods. Codemods before 0.5.0 wrote this call."""
+    return task
 
 
 def _with_default_app(decorator: F) -> F:

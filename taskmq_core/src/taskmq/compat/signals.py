@@ -4,19 +4,22 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
+from functools import partial
 from traceback import format_exception
 from typing import Any, TypeVar
 
 from taskmq.app import App
 from taskmq.call import Call
+from taskmq.errors import RetryJob
 from taskmq.execution.builtin_tasks import BUILTIN_TASKS
-from taskmq.execution.outcomes import call_hook
+from taskmq.execution.task_hooks import call_handling, call_hook
 from taskmq.middleware import Middleware, Run
 from taskmq.states import JobState
 from taskmq.support.validation import one_of
 from taskmq.tasks import Task
 
 from .all_apps import for_all_apps
+from .retries import Retry
 from .states import NAMES
 
 __all__ = ["ErrorInfo", "SignalMiddleware", "arguments_repr", "on_signal"]
@@ -112,37 +115,38 @@ class SignalMiddleware(Middleware):
         self._publish("after_task_publish", call, job_id)
 
     def before_run(self, run: Run) -> None:
-        if not run.killed:
-            self._send("task_prerun", run, task=run.task, **_job_of(run))
+        if not run.killed and "before_start" not in run.task._taskmq_spec.hooks:
+            self.send_prerun(run)
+
+    def send_prerun(self, run: Run) -> None:
+        self._send("task_prerun", run, task=run.task, **_job_of(run))
 
     def after_run(self, run: Run, state: JobState) -> None:
         context, error = run.context, run.error
         if state is JobState.SUCCEEDED:
             self._send("task_success", run, result=run.result)
         elif state is JobState.FAILED:
-            traceback = error.__traceback__ if error else None
-            self._send(
-                "task_failure",
-                run,
-                exception=error,
-                traceback=traceback,
-                einfo=ErrorInfo(error),
-                **_job_of(run),
-            )
+            einfo = ErrorInfo(error)
+            details = {"exception": error, "traceback": einfo.tb, "einfo": einfo, **_job_of(run)}
+            call_handling(error, partial(self._send, "task_failure", run, **details))
         elif state is JobState.RETRYING:
             call = Call(run.task, tuple(run.args), run.kwargs)
             call = call.options(queue=context.queue, headers=context.headers)
             for signal in ("before_task_publish", "after_task_publish"):
                 self._publish(signal, call, context.id)
-            self._send("task_retry", run, request=context, reason=error, einfo=ErrorInfo(error))
+            if not isinstance(error, Retry):
+                cause = None if isinstance(error, RetryJob) else error
+                error = Retry(error=cause).with_traceback(ErrorInfo(error).tb)
+                error.__context__ = cause
+            details = {"request": context, "reason": error, "einfo": ErrorInfo(error)}
+            call_handling(error, partial(self._send, "task_retry", run, **details))
         if not run.killed:
-            if (
-                self._app._front_end.outcome_publisher is not None
-            ):  # a converted app has Celery's order
+            if self._app._front_end.outcome_publisher is not None:  # Celery's order
                 call_hook(run.task, "after_return", context, state)
-            outcome = {"retval": run.result if error is None else error}
-            name = NAMES.get(state, "IGNORED")
-            self._send("task_postrun", run, task=run.task, state=name, **outcome, **_job_of(run))
+            retval = run.result if error is None else error
+            outcome = {"state": NAMES.get(state, "IGNORED"), "retval": retval}
+            outcome = dict.fromkeys(outcome) if state is JobState.REVOKED else outcome
+            self._send("task_postrun", run, task=run.task, **outcome, **_job_of(run))
 
     def _publish(self, signal: str, call: Call[Any], job_id: str) -> dict[str, Any]:
         """Returns the job's headers as the handlers left them."""

@@ -21,3 +21,5 @@ EXCEPTION_STATES = PROPAGATE_STATES | {RETRY}
 READY_STATES = PROPAGATE_STATES | {SUCCESS}
 UNREADY_STATES = frozenset((PENDING, RECEIVED, REJECTED, RETRY, STARTED))
 ALL_STATES = READY_STATES | (UNREADY_STATES - {REJECTED})
+NO_STATE = "None"
+"""Stored for ``update_state`` without a state, which Celery reads back as ``None``."""

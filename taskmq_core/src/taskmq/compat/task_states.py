@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
+import os
 from typing import Any
 
 from _taskmq_releases import Choice, follows_5_6
 from taskmq.context import TaskContext, active_context
 from taskmq.envelope import load
 from taskmq.errors import ConfigError
+from taskmq.model.worker_names import node_of
 from taskmq.states import JobState
 from taskmq.tasks import Task
 
 from .direct_calls import delivery_of, is_empty, request_of
 from .exceptions import as_meta
-from .states import SUCCESS
+from .states import NO_STATE, STARTED, SUCCESS
 
-__all__ = ["update_state"]
+__all__ = ["report_start", "update_state"]
 
 
 def update_state(task: Task[..., Any], job_id: object, state: str | None, meta: Any) -> None:
@@ -26,9 +28,15 @@ def update_state(task: Task[..., Any], job_id: object, state: str | None, meta: 
     if context.reported_result is not None:
         return
     meta = as_meta(meta) if isinstance(meta, Exception) else meta
-    context.progress(state.strip() if state else "PROGRESS", meta)
+    context.progress(state.strip() if state else NO_STATE, meta)
     if state == SUCCESS and _keeps_success(context):
         context.reported_result = context.app.codecs.encode(meta)
+
+
+def report_start(task: Task[..., Any], **_: object) -> None:
+    """The worker reports a task's own ``track_started``, since a reader may lack the task."""
+    context = request_of(task)
+    context.progress(STARTED, {"pid": os.getpid(), "hostname": node_of(context.worker)})
 
 
 def _keeps_success(context: TaskContext) -> bool:

@@ -6,12 +6,12 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from taskmq.call import Extension, Replacement
-from taskmq.errors import ControlSignal, RejectJob, TaskmqError
+from taskmq.errors import ControlSignal, RejectJob, RetryJob, TaskmqError
 
 if TYPE_CHECKING:
     from taskmq.context import TaskContext
 
-__all__ = ["raise_pending_signal", "resolve_ending", "signal_in"]
+__all__ = ["caught_retry", "raise_pending_signal", "resolve_ending", "signal_in"]
 
 
 def raise_pending_signal(context: TaskContext) -> None:
@@ -19,6 +19,13 @@ def raise_pending_signal(context: TaskContext) -> None:
     for ending, _ in reversed(context.endings):
         if isinstance(ending, BaseException):
             raise ending
+
+
+def caught_retry(context: TaskContext) -> RetryJob | None:
+    """The last retry that ``except Exception`` can catch, as Celery's. Celery has sent it by then,
+    so it takes effect even if the handler raises another error."""
+    retries = (each for each, _ in reversed(context.endings) if isinstance(each, RetryJob))
+    return next((each for each in retries if isinstance(each, Exception)), None)
 
 
 def resolve_ending(context: TaskContext, result: object) -> object:

@@ -51,7 +51,7 @@ from .admission import UNRUNNABLE, Admission, never_ran
 from .attempts import Attempt, Interrupter, Started, runs_on_loop
 from .callers import Caller, LoopCaller, ThreadCaller, call_within, run_now
 from .dedup import Dedup
-from .endings import resolve_ending, signal_in
+from .endings import caught_retry, resolve_ending, signal_in
 from .frameworks import run_to_completion
 from .interruption import interrupted_settlement
 from .job_events import JobEvents
@@ -116,6 +116,7 @@ class Executor:
         self._middleware = app.middleware
         self._offload = app.offload
         self._publisher = app._front_end.outcome_publisher
+        self._keeps_arguments = app._front_end.keeps_changed_arguments
         self._dedup = dedup or Dedup(app, lease=app.config.lease)
         self._admission = Admission(app, self._events, self._dedup)
         if app._front_end.masks_logs:
@@ -181,7 +182,8 @@ class Executor:
         token = active_context.set(context)
         started = self._clock.monotonic()
         try:
-            if "before_start" in spec.hooks:
+            if job.run is not None and "before_start" in spec.hooks:
+                self._app._front_end.announce_run(job.run)
                 await caller.before_start(job)
             if job.run is not None and job.has_middleware:
                 result = caller.around(self._middleware, job.run, context)
@@ -212,6 +214,8 @@ class Executor:
         delivery, envelope, task = attempt.delivery, attempt.envelope, attempt.task
         spec = task._taskmq_spec
         context = self._context(caller.context_class, attempt)
+        if self._keeps_arguments:
+            context.given = attempt.args, attempt.kwargs
         if self._emitter.active and self._emitter.wants_successes():
             self._events.emit(JobStarted, delivery, envelope, attempt=delivery.attempt)
         if self.on_start is not None:
@@ -263,15 +267,19 @@ class Executor:
 
     async def _raised(self, job: Started, error: BaseException, caller: Caller) -> Settlement:
         """Settle a job that has raised."""
-        attempt, context = job.attempt, job.context
+        attempt, context, task = job.attempt, job.context, job.attempt.task
         error = _unfinished(attempt.envelope) if context.has_seen_lease_end else signal_in(error)
         if is_interrupted := context.is_interrupted:
             error = ReleaseInPlace("interrupted")
+        elif _is_terminated(error, context) and self._app._front_end.hides_termination(task):
+            error, context.has_called_after_return = JobCancelled("terminated"), True
+        elif isinstance(error, Exception):
+            error = caught_retry(context) or error
         context.endings.clear()
         if context.journal is not None:
             error = await caller.block(context.journal.close, error)
         settlement = self._outcomes.on_raise(
-            error, attempt.delivery, attempt.envelope, attempt.task, context, job.run
+            error, attempt.delivery, attempt.envelope, task, context, job.run
         )
         if is_interrupted:
             settlement = interrupted_settlement(attempt.delivery)
@@ -390,6 +398,8 @@ class Executor:
             job = Started(Attempt(delivery, envelope, task, (), {}), task._taskmq_spec, context)
             job.is_published = True
             run_now(self._announce(job, run, settlement, self._in_thread))
+        if isinstance(cause, JobCancelled) and self._app._front_end.hides_termination(task):
+            context.has_called_after_return = True
         call_hook(task, "after_return", context, state or state_after(settlement))
         if run is not None:
             self._outcomes.after_run(run, settlement, state)
@@ -441,6 +451,11 @@ def _unfinished(envelope: Envelope) -> BaseException:
     if envelope.ack == "on_receipt":
         return RejectJob("worker_lost")
     return ReleaseInPlace("lease_lost")
+
+
+def _is_terminated(error: BaseException, context: TaskContext) -> bool:
+    """A child turns the SIGTERM of a revoked job into ``SystemExit``."""
+    return isinstance(error, SystemExit) and context.cancelled
 
 
 def _is_signature_mismatch(error: BaseException, attempt: Attempt) -> bool:

@@ -55,6 +55,7 @@ from taskmq.transport import (
     Settlement,
 )
 
+from .changed_arguments import changed_envelope
 from .task_hooks import call_hook
 
 if TYPE_CHECKING:
@@ -248,8 +249,9 @@ class OutcomeResolver:
         if delay is None or (envelope.ack == "on_completion" and not signal.unlimited):
             call_hook(task, "on_failure", context, cause)
             return DeadLetter(delivery, "max_attempts", self._failure_of(cause, context))
+        changed = signal.envelope or changed_envelope(task, context)
         call_hook(task, "on_retry", context, signal.error)
-        return RetryLater(delivery, delay, self._failure_of(cause, context), signal.envelope)
+        return RetryLater(delivery, delay, self._failure_of(cause, context), changed)
 
     def _on_error(
         self,
@@ -272,8 +274,9 @@ class OutcomeResolver:
             call_hook(task, "on_failure", context, error)
             reason = "max_attempts" if policy and policy.covers(error) else "error"
             return DeadLetter(delivery, reason, failure)
+        changed = changed_envelope(task, context)
         call_hook(task, "on_retry", context, error)
-        return RetryLater(delivery, delay, failure)
+        return RetryLater(delivery, delay, failure, changed)
 
     def on_loss(
         self,

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Coroutine
 from contextvars import Context, ContextVar, copy_context
+from functools import partial
 from inspect import iscoroutine, iscoroutinefunction
 from typing import TYPE_CHECKING, Any
 
@@ -15,7 +16,14 @@ from .frameworks import framework_of, run_to_completion
 if TYPE_CHECKING:
     from taskmq.tasks import Task
 
-__all__ = ["await_hook", "call_hook", "call_in_thread", "has_async_hooks", "start_on_loop"]
+__all__ = [
+    "await_hook",
+    "call_handling",
+    "call_hook",
+    "call_in_thread",
+    "has_async_hooks",
+    "start_on_loop",
+]
 
 logger = logging.getLogger("taskmq.executor")
 
@@ -37,12 +45,26 @@ def call_hook(task: Task[..., Any], hook: str, context: TaskContext, value: Any)
         return  # Middleware has called `after_return` early. The executor awaits it afterwards.
     if _is_repeated(hook, context):
         return
+    call = partial(context.call_with_variables, call_in_thread, function, context, value)
     try:
-        context.call_with_variables(call_in_thread, function, context, value)
+        call_handling(value if hook == "on_failure" else None, call)
     except KeyboardInterrupt:
         raise
     except BaseException:  # a control signal or SystemExit has no meaning any more at this point
         logger.exception("%s of task %s failed (job %s)", hook, task.name, context.id)
+
+
+def call_handling(error: BaseException | None, function: Callable[[], object]) -> None:
+    """Call a function while ``sys.exc_info()`` shows ``error``, for ``logger.exception``."""
+    if error is None:
+        function()
+        return
+    traceback, context = error.__traceback__, error.__context__
+    try:
+        raise error
+    except BaseException:
+        error.__traceback__, error.__context__ = traceback, context
+        function()
 
 
 async def await_hook(task: Task[..., Any], hook: str, context: TaskContext, value: Any) -> None:

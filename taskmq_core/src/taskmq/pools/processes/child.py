@@ -145,6 +145,7 @@ class Child:
         """Handle SIGTERM from a service manager and SIGIO from the control pipe."""
         ignore_terminal_and_terminate()
         signal.signal(signal.SIGTERM, self._on_terminate)
+        signal.signal(signal.SIGUSR1, self._on_soft_terminate)
         signal.signal(signal.SIGIO, self._on_control)
         import fcntl  # Unix only
 
@@ -308,6 +309,12 @@ class Child:
             self._terminated = False  # a second exception would interrupt its clean-up
             sys.exit(128 + number)
         self._exit_reason = self._exit_reason or "it has received SIGTERM"
+
+    def _on_soft_terminate(self, number: int, frame: FrameType | None) -> None:
+        """As in Celery, ``revoke(signal="SIGUSR1")`` raises the soft time limit's error."""
+        if self._terminated and self._running is not None:
+            self._terminated = False
+            raise self._settings.app._front_end.soft_limit_error("the job was revoked")
 
     def _on_control(self, number: int, frame: FrameType | None) -> None:
         while True:
