@@ -6,8 +6,10 @@ import sys
 import tempfile
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
 from pathlib import Path
 
+from . import recorded
 from .comparing import differences
 from .projects import after_the_last_step, generated_project, on_celery, with_native_tasks
 
@@ -22,10 +24,14 @@ def parser():
     made.add_argument("--projects", type=int, default=4, help="default: 4")
     made.add_argument("--size", type=int, default=60, help="scenarios in each (default: 60)")
     made.add_argument("--keep", type=Path, help="keep projects and logs in this new folder")
+    made.add_argument(
+        "--record", action="store_true", help="for CI, keep the last project's equal scenarios"
+    )
     return made
 
 
 def compare(project, folder, counts):
+    """Returns Celery's observations of the scenarios that differ at neither end."""
     with ThreadPoolExecutor() as pool:
         control = pool.submit(on_celery, project, folder / "celery")
         ends = {
@@ -33,6 +39,7 @@ def compare(project, folder, counts):
             for end, run in ENDS.items()
         }
     theirs = control.result()
+    equal = dict(theirs)
     for end, future in ends.items():
         ours = future.result()
         for each in project.scenarios:
@@ -40,10 +47,12 @@ def compare(project, folder, counts):
                 counts[end]["held back"] += 1
             elif lines := differences(each, theirs[each.name], ours[each.name]):
                 counts[end]["different"] += 1
+                equal.pop(each.name, None)
                 print(f"{each.name}, {end}: {'; '.join(each.features)}", *lines, sep="\n    ")
             else:
                 counts[end]["same"] += 1
     sys.stdout.flush()
+    return equal
 
 
 def main():
@@ -54,7 +63,10 @@ def main():
     with tempfile.TemporaryDirectory() as folder:
         for seed in range(options.seed, options.seed + options.projects):
             project = generated_project(seed, options.size)
-            compare(project, (options.keep or Path(folder)) / str(seed), counts)
+            equal = compare(project, (options.keep or Path(folder)) / str(seed), counts)
+            if options.record:
+                kept = [each for each in project.scenarios if each.name in equal]
+                recorded.save(replace(project, scenarios=kept), equal)
     for end, count in counts.items():
         print(f"{end}: " + ", ".join(f"{count[x]} {x}" for x in ("same", "different", "held back")))
     return int(any(count["different"] for count in counts.values()))

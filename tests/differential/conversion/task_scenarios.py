@@ -47,7 +47,7 @@ HELPERS = {
         def report(task):
             task.update_state(state="HALF", meta={"name": task.name})
             own = task.AsyncResult(task.request.id)
-            log("reported", own.state, own.info)
+            log("reported", own.state, shown(own.info))
     """,
 }
 BODIES = {
@@ -98,7 +98,7 @@ BODIES = {
         self.update_state(state="HALF", meta={"done": 1})
         self.update_state(meta={"done": 2})
         own = app.AsyncResult(self.request.id)
-        log("reported", own.state, own.info)
+        log("reported", own.state, shown(own.info))
     """,
     "reads its state": 'log("state", app.AsyncResult(self.request.id).state)',
     "reads its request": """
@@ -212,10 +212,8 @@ def task_scenario(name, random):
     revocation = draw.one("call", REVOCATIONS) if draw.happens(0.1) else None
     body = TERMINATED if revocation == "terminated" else BODIES[draw.one("body", BODIES)]
     options = {key: OPTIONS[key] for key in draw.some("option", OPTIONS, 0.12)}
-    if (
-        draw.some("retry", ["automatic"], 0.3 if "self.retry" in body or "OSError" in body else 0.1)
-        or body == "deliver(items)"
-    ):
+    chance = 1 if body == "deliver(items)" else 0.3 if "retry" in body or "OSError" in body else 0.1
+    if draw.some("retry", ["automatic"], chance):
         options |= AUTOMATIC
     base = _base_class(draw, options) if draw.happens(0.45) else ""
     task = _task(draw, body, options | ({"base": "Base"} if base else {}))
