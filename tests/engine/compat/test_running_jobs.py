@@ -1,11 +1,14 @@
 """Retries, termination, signals and names in the live workers of a converted app."""
 
+import base64
 import socket
 
 import pytest
 
 from taskmq.compat import ConvertedApp
 from taskmq.errors import EncodeError
+from taskmq.execution.executor import Executor
+from taskmq.transport import Reservation
 from taskmq.workflow import chain
 
 PROGRAM = """
@@ -75,6 +78,7 @@ def holds(self):
         if isinstance(error, SystemExit):
             raise
 """
+ONE_JOB = Reservation(queues={"celery": 1}, worker="test", lease=600, limit=1)
 STORES = ["sqlite", "redis", "postgres", "rabbitmq"]
 POOLS = ["solo", "threads", "processes", "asyncio"]
 
@@ -137,3 +141,30 @@ def test_a_named_worker_terminates_jobs_with_the_given_signal(start):
     assert worker.stop() == 0
     assert worker.output.count("released by") == 2
     assert worker.output.count("hook ") == 1  # after the job that handled SIGUSR1 and returned
+
+
+def test_changed_arguments_are_encrypted_and_offloaded(tmp_path):
+    app = ConvertedApp(
+        broker=f"sqlite:///{tmp_path}/jobs.db",
+        taskmq_store_results=True,
+        taskmq_drain_celery=False,
+        taskmq_encryption_keys=(base64.urlsafe_b64encode(bytes(range(32))).decode(),),
+        taskmq_payload_store=(tmp_path / "payloads").as_uri(),
+        taskmq_offload_above=1024,
+    )
+
+    @app.task(name="grow", bind=True)
+    def grow(self, words):
+        if self.request.retries < 2:
+            words.append("confidential" * 200)
+            raise self.retry(countdown=0)
+        return len(words)
+
+    with app:
+        result = grow.delay([])
+        while taken := app.transport.exchange((), ONE_JOB).deliveries:
+            app.transport.settle([Executor(app).execute(taken[0]).settlement])
+        assert result.get(60) == 2
+        files = [each for each in tmp_path.rglob("*") if each.is_file()]
+        assert any("payloads" in each.parts for each in files)
+        assert not any(b"confidential" in each.read_bytes() for each in files)
