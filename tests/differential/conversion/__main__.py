@@ -32,13 +32,12 @@ def parser():
 
 def compare(project, folder, counts):
     """Returns Celery's observations of the scenarios that differ at neither end."""
+    theirs = on_celery(project, folder / "celery")
     with ThreadPoolExecutor() as pool:
-        control = pool.submit(on_celery, project, folder / "celery")
         ends = {
-            end: pool.submit(run, project, folder / end.replace(" ", "-"))
+            end: pool.submit(run, project, folder / end.replace(" ", "-"), theirs)
             for end, run in ENDS.items()
         }
-    theirs = control.result()
     equal = dict(theirs)
     for end, future in ends.items():
         ours = future.result()

@@ -2,6 +2,7 @@
 
 import json
 import sys
+from collections import Counter
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -52,18 +53,18 @@ def generated_project(seed, size):
 def on_celery(project, folder):
     """Each scenario's observations, by name. Raises `Broken`, as do the two other runs."""
     with _site(project, folder) as site:
-        return _observations(site, project.scenarios)
+        return _observations(site, project.scenarios, {})
 
 
-def with_native_tasks(project, folder):
+def with_native_tasks(project, folder, theirs):
     """The app's file is not given to the codemod, so the app stays a Celery app."""
     with _site(project, folder) as site:
         site.convert("steps.py", *(name for each in project.scenarios for name in each.files))
         assert "Celery(" in (site.root / "main.py").read_text(), "the app was converted"
-        return _observations(site, project.scenarios)
+        return _observations(site, project.scenarios, theirs)
 
 
-def after_the_last_step(project, folder):
+def after_the_last_step(project, folder, theirs):
     """Has no observations of the scenarios that hold the last step back."""
     with _site(project, folder) as site:
         scenarios = project.scenarios
@@ -79,7 +80,7 @@ def after_the_last_step(project, folder):
             site.switch()
         except HeldBack as marker:
             raise Broken(f"plan promised the last step, but apply marked {marker}") from None
-        return _observations(site, scenarios)
+        return _observations(site, scenarios, theirs)
 
 
 @contextmanager
@@ -114,6 +115,8 @@ def _blocking_files(site):
     return {each["path"] for each in plan["blockers"]}
 
 
-def _observations(site, scenarios):
+def _observations(site, scenarios, theirs):
+    """``theirs`` has Celery's observations, whose events each scenario waits for."""
     site.start()
-    return {each.name: site.call("observe", each.name) for each in scenarios}
+    events = Counter({name: len(observed["worker"]) for name, observed in theirs.items()})
+    return {each.name: site.call("observe", each.name, events[each.name]) for each in scenarios}

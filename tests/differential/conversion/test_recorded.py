@@ -13,7 +13,7 @@ pytestmark = pytest.mark.system
 def test_the_recorded_project_behaves_as_on_celery(run, tmp_path, require_server):
     require_server("redis-server")
     project, theirs = recorded.load()
-    ours = run(project, tmp_path / "site")
+    ours = run(project, tmp_path / "site", theirs)
     ran = [each for each in project.scenarios if each.name in ours]
     assert len(ran) >= len(project.scenarios) / 3, "too many scenarios hold the last step back"
     found = {each.name: differences(each, theirs[each.name], ours[each.name]) for each in ran}
