@@ -66,7 +66,6 @@ def test_retry_policies(options: str, policy: str) -> None:
         "autoretry_for=(OSError,), retry_backoff=factor()",
         "autoretry_for=(OSError,), retry_kwargs=LATER",
         "base=Mine",
-        "priority=3",
         'serializer="pickle"',
         "acks_late=LATE",
         "**options",
@@ -253,29 +252,22 @@ def test_the_converted_program_does_what_it_did(program: ModuleType) -> None:
 @pytest.mark.parametrize(
     ("broker", "given", "converted"),
     [
-        ("redis://db", "7", "-7"),
-        ("redis://db", "LOW", "-min(LOW or 0, 9)"),
-        ("amqp://host", "a if b else c", "min((a if b else c) or 0, 9)"),
-        ("redis://db", "0", "0"),
-        ("amqp://host", "7", "7"),
+        ("redis://db", "7", 'celery={"priority": 7}'),
+        ("redis://db", "LOW", 'celery={"priority": LOW}'),
+        ("amqp://host", "10", 'celery={"priority": 10}'),
+        ("sqs://", "7", 'celery={"priority": 7}'),
+        ("amqp://host", "7", "priority=7"),
     ],
 )
-def test_priorities_go_the_engines_way(broker: str, given: str, converted: str) -> None:
+def test_a_priority_keeps_celerys_form_unless_it_means_the_same(
+    broker: str, given: str, converted: str
+) -> None:
     text = native(
         f"from celery import Celery\n\napp = Celery(broker={broker!r})\n\n\n"
         f"@app.task(priority={given})\ndef f(): ...\n\n\nf.apply_async(priority={given})\n"
     )
-    assert f"@app.task(priority={converted})" in text
+    assert f"@app.task({converted})" in text.replace("'", '"')
     assert f"f.apply_async(priority={given})" in text
-
-
-@pytest.mark.parametrize("broker", ["sqs://", "amqp://host"])
-def test_priorities_that_mean_nothing_here_are_marked(broker: str) -> None:
-    text = native(
-        f"from celery import Celery\n\napp = Celery(broker={broker!r})\n\n\n"
-        "@app.task(priority=10)\ndef f(): ...\n"
-    )
-    assert "110" in markers(text)
 
 
 def test_modules_of_one_name_offer_their_tasks_each() -> None:

@@ -281,6 +281,7 @@ def test_a_call_gets_the_native_form_where_that_is_certain(line, expected):
         "self.update_state(state=to)",
         "print(self.request.delivery_info, self.request.called_directly)",
         "raise self.retry(eta=to)",
+        "raise self.retry(args=[to])",
         "request = self.request; print(request.id, request.get('retries'))",
         "send.apply_async((1,), task_id=uuid4().hex)",
         "send.apply_async((1,), priority=to)",
@@ -309,6 +310,7 @@ def test_any_other_form_stays_and_blocks_nothing(line):
         "print(getattr(self.request, 'chord'))",
         "request = self.request; print(request.group)",
         "report(self.request)",
+        "self.retry(throw=False)",
         "from celery import current_task; print(current_task.request.parent_id)",
     ],
 )
@@ -363,7 +365,8 @@ def test_options_are_read_from_a_dict_call(given, is_converted):
         ("except Exception as error:\n        raise error", False),
         ("except Retry:\n        raise\n    except Exception:\n        pass", False),
         ("except KeyError:\n        pass", False),
-        ("except Retry:\n        print(to)\n        raise", True),
+        ("except Retry:\n        print(to)\n        raise", False),
+        ("except Retry:\n        print(to)", True),
         ("except Exception as error:\n        raise to", True),
     ],
 )

@@ -699,3 +699,16 @@ def test_an_app_that_is_made_current_again_gives_shared_tasks_its_own_base(make)
     assert shared.label == "second"
     first.set_current()
     assert (shared.app, shared.label) == (first, "first")
+
+
+@pytest.mark.parametrize(
+    ("broker", "given", "native"),
+    [("redis://db", 3, -3), ("redis://db", 0, 0), ("memory://", 20, 9)],
+)
+def test_a_tasks_celery_priority_follows_the_broker_that_is_set_later(make, broker, given, native):
+    app = make(task_default_priority=5)
+    task = app.task(name="add", celery={"priority": given})(plus)
+    app.conf.broker_url = broker
+    app._front_end.refresh_settings()
+    assert task.policy.priority == native
+    assert app.routing.apply(task.call(1, 2)).with_.priority is None

@@ -280,7 +280,6 @@ observed(
     def observe():
         return {"outcome": outcome(count.delay(2).id)}
     """,
-    held_back_by="TMQ111",
 )
 
 observed(

@@ -16,7 +16,7 @@ from taskmq_migrate.problems import Unclear
 
 from .bodies import bound_parameter
 from .layout import Option, unchanged
-from .optionrewrite import native_options
+from .optionrewrite import is_lasting, native_options
 from .retrying import OPTIONS as RETRY_OPTIONS
 from .settingvalues import all_values, literal
 from .taskclasses import is_known_base, policy_options
@@ -79,8 +79,8 @@ def _is_exact(file: PythonFile, at: cst.CSTNode, given: dict[str, cst.BaseExpres
     ((name, value),) = given.items()
     if name == "acks_late":  # True also lets a task requeue its message.
         return is_literal(value, "False")
-    if name == "priority":  # Other brokers count in the opposite direction.
-        return file.facts.broker == "amqp" and bool(number(value)) and _converts(file, at, given)
+    if name == "priority":
+        return not is_lasting(file, name, value)
     if name == "serializer":
         defaults = set(map(literal, all_values(file.facts, "task_serializer")))
         return defaults == {"json"} and _converts(file, at, given)

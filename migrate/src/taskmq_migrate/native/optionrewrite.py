@@ -16,7 +16,7 @@ from taskmq_migrate.problems import Unclear
 from .layout import Option
 from .limits import rate_of, time_limit_of
 from .options import ONLY_JSON
-from .priorities import priority_of
+from .priorities import LIMIT
 from .retrying import OPTIONS as RETRY_OPTIONS
 from .retrying import check_own_retries, policy_of, redelivers_on_crash
 from .singleton import SINGLETON_OPTIONS, is_singleton
@@ -28,6 +28,7 @@ __all__ = [
     "PLAIN_DECORATOR",
     "as_text",
     "check_maker",
+    "is_lasting",
     "native_maker",
     "native_options",
     "option_problems",
@@ -107,6 +108,10 @@ def native_options(
     for name, value in given.items():
         groups = _option(file, name, value, given)
         found += [Option(each, frozenset({name})) for each in groups]
+    lasting = {name: value for name, value in given.items() if is_lasting(file, name, value)}
+    if lasting:
+        items = [(f'"{name}": ', file.whole(value)) for name, value in lasting.items()]
+        found.append(Option((f"{KEPT}=",), frozenset(lasting), items, "{}"))
     if (number(given.get("soft_time_limit")) or 0) > (number(given.get("time_limit")) or inf):
         raise Unclear("soft_time_limit: it must not exceed time_limit")
     if redelivers_on_crash(file, given):
@@ -128,6 +133,15 @@ def native_options(
     return found, imports
 
 
+def is_lasting(file: PythonFile, name: str, value: cst.BaseExpression) -> bool:
+    """Whether an option stays in ``celery=`` after the last step. A priority does, unless it means
+    the same as a native one: on Redis, Celery counts in the opposite direction."""
+    if name != "priority":
+        return name == "track_started"
+    is_same = file.facts.broker == "amqp" and 0 < (number(value) or 0) <= LIMIT
+    return not is_same and not isinstance(value, cst.UnaryOperation)
+
+
 def _option(
     file: PythonFile,
     name: str,
@@ -136,10 +150,10 @@ def _option(
 ) -> list[Parts]:
     if name in (*RENAMED, "expires") and (number(value) == 0 or isinstance(value, cst.Call)):
         raise Unclear(f"{name}: a native task needs a positive number of seconds")
-    if name == "track_started":
-        return [(f'{KEPT}={{"{name}": ', file.whole(value), "}")]
+    if is_lasting(file, name, value):
+        return []
     is_base = name == "base" and (file.keeps_celery_app or is_known_base(file, value))
-    if is_base or name in (*SAME, *NATIVE, *HOOKS):
+    if is_base or name in (*SAME, *NATIVE, *HOOKS, "priority"):
         return [(f"{name}=", file.whole(value))]
     if name in SINGLETON_OPTIONS and is_singleton(file, given.get("base")):
         return [(f"{name}=", file.whole(value))]
@@ -164,8 +178,6 @@ def _special(file: PythonFile, name: str, value: cst.BaseExpression) -> list[Par
     if name == "rate_limit":
         rate = rate_of(file, value)
         return [] if rate is None else [("rate_limit=", *rate), ('rate_scope="worker"',)]
-    if name == "priority":
-        return [("priority=", *priority_of(file, value))]
     if name == "compression" and (alias := COMPRESSION_ALIASES.get(literal_text(value) or "")):
         return [(f'compression="{alias}"',)]
     if name == "compression" and _is_native_compression(value):

@@ -8,7 +8,7 @@ from taskmq_migrate.edits.arguments import Parts, number, operand
 from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
 
-__all__ = ["priority_of"]
+__all__ = ["LIMIT", "priority_of"]
 
 WHY_NOT = (
     "native priorities are -9 to 9 and higher runs first; Celery's order depends on the broker, "

@@ -22,6 +22,7 @@ from taskmq_migrate.native.optionrewrite import (
     PLAIN_DECORATOR,
     as_text,
     check_maker,
+    is_lasting,
     native_maker,
     native_options,
     option_problems,
@@ -131,7 +132,8 @@ def _last_options(file: PythonFile, call: cst.Call) -> Iterator[Site]:
         given = decorator_options(file, call.with_changes(args=taken))
         problems = [f"{name}: {IGNORED_BY_CELERY}" for name in sorted(given.keys() & NATIVE)]
         problems += option_problems(file, given)
-        if problems or given.keys() - {"base"} == {"track_started"} or not _has_kept(call):
+        lasting = [is_lasting(file, *each) for each in given.items() if each[0] != "base"]
+        if problems or (lasting and all(lasting)) or not _has_kept(call):
             yield from (replace(file.mark_at(call, each), is_fatal=True) for each in problems)
             return
         options, imports = native_options(file, maker, given, function)

@@ -16,16 +16,13 @@ from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.rule import PythonRule
 
-SAME_ARGUMENTS = "a native job is retried with the same arguments; submit a new job instead"
-WHY_NOT = {"args": SAME_ARGUMENTS, "kwargs": SAME_ARGUMENTS}
 PARAMETERS = ("args", "kwargs", "exc", "throw", "eta", "countdown", "max_retries")
-AT_RUN_TIME = frozenset(PARAMETERS[2:])
-"""The keywords that ``retry`` of a converted task takes."""
-BY_KEYWORD = "pass only exc=, countdown= and max_retries= to retry, as keywords"
+"""What ``retry`` of a converted task takes."""
+NO_OPTIONS = "a converted retry is the same job; remove its options, and write the rest as keywords"
 CATCH_RETRY = frozenset({"", "BaseException", "Exception", "Retry", "RetryRequested"})
 CAUGHT = (
-    "a handler around this call catches Celery's Retry, and would no longer run for it; "
-    "move the call out of the try"
+    "the task goes on after this retry, and Celery also reports how that attempt ends; "
+    "raise the retry, outside of any try that catches it"
 )
 
 
@@ -35,15 +32,15 @@ class SelfRetry(PythonRule):
     words = ("elery", "taskmq", ".retry(")
     page = Page(
         why="self.retry(...) stays as it is. After the last step, a retry is the same job, so it "
-        "cannot have new arguments or options.",
+        "cannot have new options, and it ends the attempt.",
         risk="A helper that gets the task is checked only if it uses it as only a task can be.",
         examples=(
             Example(
                 "tasks.py",
                 after="from celery import shared_task\n\n\n"
                 "@shared_task(bind=True)\ndef fetch(self, page):\n"
-                f"    # TODO(taskmq-migrate TMQ111): args: {SAME_ARGUMENTS}\n"
-                "    raise self.retry(args=[page + 1])\n",
+                f"    # TODO(taskmq-migrate TMQ111): {NO_OPTIONS}\n"
+                '    raise self.retry(queue="slow")\n',
             ),
         ),
     )
@@ -60,12 +57,14 @@ class SelfRetry(PythonRule):
                 given = dict(zip(PARAMETERS, Arguments.of(call).positional, strict=False))
                 given |= unpacked(file, keywords)
             except Unclear:
-                yield file.mark_at(call, BY_KEYWORD)
+                yield file.mark_at(call, NO_OPTIONS)
                 continue
             names = {name for name, value in given.items() if not is_literal(value, "None")}
-            if others := names - AT_RUN_TIME:
-                yield file.mark_at(call, f"{min(others)}: {WHY_NOT.get(min(others), BY_KEYWORD)}")
-            elif any(map(_catches_retry, _handlers_around(file, call))):
+            if not names.issubset(PARAMETERS):
+                yield file.mark_at(call, NO_OPTIONS)
+            elif any(map(_catches_retry, _handlers_around(file, call))) or (
+                "throw" in names and not is_literal(given["throw"], "True")
+            ):
                 yield file.mark_at(call, CAUGHT)
 
 
@@ -78,7 +77,7 @@ def _handlers_around(file: PythonFile, call: cst.Call) -> list[cst.ExceptHandler
     ):
         handlers = around.handlers if isinstance(around, cst.Try) and inside is around.body else ()
         found += takewhile(
-            lambda each: not (_catches_retry(each) and _only_reraises(each)), handlers
+            lambda each: not (_catches_retry(each) and _ends_by_reraising(each)), handlers
         )
         inside = around
     return found
@@ -90,10 +89,10 @@ def _catches_retry(handler: cst.ExceptHandler) -> bool:
     return any(each.rpartition(".")[2] in CATCH_RETRY for each in names)
 
 
-def _only_reraises(handler: cst.ExceptHandler) -> bool:
-    line, *others = handler.body.body
+def _ends_by_reraising(handler: cst.ExceptHandler) -> bool:
+    line = handler.body.body[-1]
     raised = line.body[0] if isinstance(line, cst.SimpleStatementLine) else line
-    if others or not isinstance(raised, cst.Raise) or raised.cause is not None:
+    if not isinstance(raised, cst.Raise) or raised.cause is not None:
         return False
     name = handler.name.name if handler.name is not None else None
     return raised.exc is None or (name is not None and dotted(raised.exc) == dotted(name))

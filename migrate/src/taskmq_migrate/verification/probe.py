@@ -111,7 +111,7 @@ def retry_fields(attempts: int | None, delay: Callable[[int], float], **fields: 
     return {"attempts": attempts or "unlimited", "delays": delays, **fields}
 
 
-def retry_limit(task: Any) -> int | None:
+def retry_limit(task: Any, body: Any) -> int | None:
     """The ``max_retries`` that all ``retry()`` calls of a body share, or else the task's."""
     default: int | None = task.max_retries
 
@@ -125,7 +125,7 @@ def retry_limit(task: Any) -> int | None:
         return default
 
     try:
-        tree = ast.parse(textwrap.dedent(inspect.getsource(body_of(task))))
+        tree = ast.parse(textwrap.dedent(inspect.getsource(body)))
     except (OSError, SyntaxError, TypeError):
         return default
     calls = [each for each in ast.walk(tree) if isinstance(each, ast.Call)]
@@ -133,10 +133,10 @@ def retry_limit(task: Any) -> int | None:
     return limits.pop() if len(limits) == 1 else default
 
 
-def celery_retry(task: Any) -> Fields:
+def celery_retry(task: Any, body: Any) -> Fields:
     retry_on = getattr(task, "autoretry_for", None) or ()
     options = (getattr(task, "retry_kwargs", None) or {}) if retry_on else {}
-    retries = options.get("max_retries", task.max_retries) if retry_on else retry_limit(task)
+    retries = options.get("max_retries", task.max_retries) if retry_on else retry_limit(task, body)
     backoff = getattr(task, "retry_backoff", False) if retry_on else False
 
     def delay(number: int) -> float:
@@ -157,6 +157,9 @@ def native_retry(task: Any) -> Fields:
     retry = task.policy.retry
     if retry is None and not calls_retry(body_of(task)):
         return NO_RETRY
+    has_celerys = hasattr(task, "apply_async")
+    if has_celerys and (retry is None or (retry.backoff == "fixed" and not retry.retry_on)):
+        return celery_retry(task, body_of(task))  # The body's own limit counts.
     policy = retry or sys.modules["taskmq"].Retry(retry_on=())
     no_jitter = 1.0 if policy.jitter == "full" else 0.5
     return retry_fields(
@@ -224,7 +227,7 @@ def celery_task(app: Any, task: Any) -> Fields:
     }
     native = getattr(task, "native", None)
     if not has_base(native, "taskmq.", "Task"):
-        return task_fields(task, celery_retry(task), **fields)
+        return task_fields(task, celery_retry(task, body_of(task)), **fields)
     # A native task in a Celery app has its own retry policy and follows the app in the rest.
     policy = task.native.policy
     fields["skips_app_task_method"] = (
@@ -234,8 +237,8 @@ def celery_task(app: Any, task: Any) -> Fields:
         fields["rate_limit"] = (
             rate_text(policy.rate_limit, policy.rate_scope) or fields["rate_limit"]
         )
-    if policy.retry is None and task.native._taskmq_spec.celery_base:
-        return task_fields(native, celery_retry(task), **fields)  # Its Celery base class retries.
+    if policy.retry is None:  # Celery's options, or those of its base, apply.
+        return task_fields(native, celery_retry(task, body_of(native)), **fields)
     return task_fields(native, native_retry(native), **fields)
 
 

@@ -34,6 +34,7 @@ from . import all_apps
 from .app_signals import AppSignal
 from .async_result import AsyncResult, as_stored
 from .broker import reverses_priorities
+from .call_options import native_options
 from .celery_messages import CeleryMessages, ForeignTask, StoredOutcome
 from .celery_methods import Computed, add_celery_methods, remove_celery_methods
 from .config import (
@@ -69,6 +70,7 @@ class _ConvertedFrontEnd(RunningFrontEnd):
     app: ConvertedApp
 
     converts_plain_arguments = False
+    celery_task_options = frozenset({"priority", "track_started"})
 
     def refresh_settings(self) -> None:
         """Read the source again at the first submit, and whenever its eager mode has changed."""
@@ -77,6 +79,10 @@ class _ConvertedFrontEnd(RunningFrontEnd):
             with app._reading:
                 app.finalize()
                 app._read_again()
+        for name, task in tuple(app._unranked.items()):  # The broker decides which end is first.
+            given = {"priority": task._taskmq_spec.celery_options["priority"]}
+            task.policy = dataclasses.replace(task.policy, **native_options(app.conf, name, given))
+            app._unranked.pop(name, None)
 
     def celery_settings(self) -> CelerySettings:
         return self.app.conf
@@ -103,8 +109,6 @@ class _ConvertedFrontEnd(RunningFrontEnd):
     def failure_of(self, error: BaseException, envelope: Envelope) -> Failure:
         return describe_with_values(error)
 
-    celery_task_options = frozenset({"track_started"})
-
     def plain_result(self, result: object) -> object:
         return as_stored(result)
 
@@ -113,7 +117,11 @@ class _ConvertedFrontEnd(RunningFrontEnd):
         # Built-in tasks and stand-ins are not in the registry.
         if "tasks" in vars(app) and task.name in app.tasks:
             add_celery_methods(task)
-            if task._taskmq_spec.celery_options.get("track_started"):
+            spec = task._taskmq_spec
+            if spec.celery_options.get("priority") is not None:
+                task._taskmq_change(declared_options=spec.declared_options | {"priority"})
+                app._unranked[task.name] = task
+            if spec.celery_options.get("track_started") or getattr(task, "track_started", False):
                 on_signal(app, "task_prerun", sender=task)(report_start)
 
     def on_unbind(self, task: NativeTask[..., Any]) -> None:
@@ -166,6 +174,7 @@ class ConvertedApp(LazyApp):
                 "a taskmq.Result, and task.policy.retry for the retry policy"
             )
         self._converts = convert
+        self._unranked: dict[str, NativeTask[..., Any]] = {}
         self.main = main
         self.conf = CelerySettings(self._on_change, namespace)
         """The settings, under Celery's names."""

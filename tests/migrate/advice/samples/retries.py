@@ -6,8 +6,8 @@ SAMPLES = [
     Sample(
         "forms_of_a_retry",
         [
-            "move the call out of the try",
-            "pass only exc=, countdown= and max_retries= to retry, as keywords",
+            "raise the retry, outside of any try that catches it",
+            "remove its options, and write the rest as keywords",
         ],
         """
         @app.task(bind=True, default_retry_delay=0)
@@ -40,34 +40,6 @@ SAMPLES = [
             'queue="celery"': "",
         },
         4,
-    ),
-    Sample(
-        "retry_with_other_arguments",
-        ["submit a new job instead"],
-        """
-        SEEN = []
-
-        @app.task(bind=True)
-        def count(self, left):
-            SEEN.append(left)
-            if left > 1:
-                raise self.retry(args=[left - 1])
-
-        @app.task(bind=True)
-        def drain(self, items):
-            SEEN.append(items.pop(0))
-            if items:
-                raise self.retry(countdown=0)
-
-        def observe():
-            count.delay(2)
-            drain.delay(["a", "b"])
-            return SEEN
-        """,
-        {
-            "raise self.retry(args=[left - 1])": "count.delay(left - 1)",
-        },
-        [2, 1, "a", "b"],
     ),
     Sample(
         "own_and_automatic_retries",
