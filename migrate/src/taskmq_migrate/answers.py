@@ -13,22 +13,24 @@ __all__ = ["ACCEPTABLE", "ASKS_SERVICES", "ASKS_STORE", "BROKER", "Answers", "or
 ACCEPTABLE = {
     "at-least-once": "A task whose worker dies runs again, instead of being lost.",
     "builtin-autoscaler": "taskmq's autoscaler replaces the custom one.",
-    "builtin-scheduler": "taskmq's scheduler replaces the custom one, and runs only beat_schedule.",
     "current-app": "The app becomes the current app, and takes the shared tasks.",
-    "json-only": "Tuples arrive as lists, and keys as text. A call that passes a model instance "
-    "fails. Only some can be marked: check all.",
     "late-schedules": "A missed scheduled run is made up for once, however late it is.",
-    "no-default-rate-limit": "Only tasks with their own rate_limit are limited.",
-    "no-direct-queues": "A worker no longer has a queue of its own.",
     "no-inherited-priority": "A job does not inherit the priority of the task that submits it.",
-    "no-redelivery-on-failure": "A task that fails or times out runs again only by its retries.",
-    "no-task-annotations": "The options in task_annotations no longer apply.",
     "rate-limits-apply": "The rate limits of tasks take effect.",
-    "results-in-store": "Results go to the job store. Those in the old backend are not read.",
-    "thread-pool": "Threads replace a gevent, eventlet or custom pool. Nothing is monkey-patched.",
-    "utc-schedules": "Schedules follow UTC instead of the host's time zone.",
 }
 """The differences that a project can accept, by name."""
+UNACCEPTABLE = {
+    "builtin-scheduler": "the entries of a custom scheduler would no longer run",
+    "json-only": "JSON changes or refuses values that pickle carries",
+    "no-default-rate-limit": "tasks would run without their rate limit",
+    "no-direct-queues": "tasks sent to a worker's own queue would never run",
+    "no-redelivery-on-failure": "tasks that rely on redelivery would be lost",
+    "no-task-annotations": "tasks would lose their annotated limits, retries and hooks",
+    "results-in-store": "existing results could no longer be read",
+    "thread-pool": "gevent and eventlet timeouts never fire in threads",
+    "utc-schedules": "schedules would run at other hours",
+}
+"""The differences that are refused, each with the reason."""
 ASKS_STORE = "with --store"
 ASKS_SERVICES = "with --service"
 """The words by which a marker names its answer."""
@@ -52,6 +54,11 @@ class Answers:
     def __post_init__(self) -> None:
         """Raises `Refused`. A wrong store is not repeated, because it may contain a password."""
         for name in self.accept:
+            if name in UNACCEPTABLE:
+                raise Refused(
+                    f"accept: {name} cannot be accepted, because {UNACCEPTABLE[name]}. Remove it "
+                    "from --accept or pyproject.toml; the tasks still convert, in the Celery app"
+                )
             if name not in ACCEPTABLE:
                 near = difflib.get_close_matches(name, ACCEPTABLE, 1)
                 hint = f"did you mean {near[0]}?" if near else f"use one of {', '.join(ACCEPTABLE)}"

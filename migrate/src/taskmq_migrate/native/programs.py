@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from dataclasses import replace
 
-from taskmq_migrate.answers import or_accept
 from taskmq_migrate.index.facts import Facts
 from taskmq_migrate.parsing.document import Document
 from taskmq_migrate.problems import Unclear
@@ -25,7 +24,6 @@ LEVELS = {
     "warn": "warning",
 }
 POOLS = {"prefork": "processes", "processes": "processes", "threads": "threads", "solo": "solo"}
-GREEN_POOLS = frozenset({"eventlet", "gevent"})
 THIS_HOST = re.compile(r"(?:.*@)?(?:\$+\{?HOSTNAME\}?|\$+\(hostname\)|`hostname`)")
 NOT_IN_MULTI = re.compile(r"gevent|eventlet| (?:-[IS]|--include|--statedb|--umask|-- )")
 """The options with which ``celery multi`` cannot start a native worker."""
@@ -81,8 +79,7 @@ MANAGEMENT = (
 WHY_NOT = {
     "--broker": "set CELERY_BROKER_URL instead",
     "--include": "list the modules in the app's include=",
-    "--scheduler": "taskmq has its own scheduler; move the entries to beat_schedule, and remove it"
-    + or_accept("builtin-scheduler"),
+    "--scheduler": "taskmq has its own scheduler; move the entries to beat_schedule, and remove it",
     "--statedb": "taskmq keeps revocations in its store; remove the option",
 }
 COMMANDS = {
@@ -159,8 +156,7 @@ def _service_options(
         return ("--no-scheduler",) if program == "worker" and "--beat" not in given else ()
     checked = Rewriting(made.file, made.command)  # its edits are not needed
     for option in known:
-        is_changed = option.name in ("--scheduler", "-S") or option.value in GREEN_POOLS
-        _option(program, option, made if is_changed else checked)
+        _option(program, option, made if option.name in ("--scheduler", "-S") else checked)
     return (AT_RUN_TIME,)
 
 
@@ -200,8 +196,7 @@ def _option(program: str, option: Option, made: Rewriting) -> None:
     if option.name == "-S":
         option = replace(option, name="--scheduler" if program == "beat" else "--statedb")
     scheduler = (option.value or "").replace(":", ".") if option.name == "--scheduler" else None
-    is_accepted = scheduler and "builtin-scheduler" in made.file.facts.answers.accept
-    is_replaced = is_accepted or scheduler in REPLACED_SCHEDULERS
+    is_replaced = scheduler in REPLACED_SCHEDULERS
     is_empty = option.name in FILES and not option.value
     if option.name in DROPPED.get(program, ()) or is_empty or is_replaced:
         made.drop(option.first, option.last)
@@ -210,7 +205,7 @@ def _option(program: str, option: Option, made: Rewriting) -> None:
     if option.name == "--loglevel":
         value = _level(value)
     elif option.name == "--pool":
-        name, value = "--pool", _pool(value, made)
+        name, value = "--pool", _pool(value)
     elif option.name == "--hostname":
         name = "--node"
         if not value:
@@ -247,14 +242,9 @@ def _level(value: str) -> str:
     return level
 
 
-def _pool(value: str, made: Rewriting) -> str:
-    if value in GREEN_POOLS:
-        if "thread-pool" not in made.file.facts.answers.accept:
-            change = f"{value} becomes threads, and nothing is monkey-patched"
-            made.assumption = change + or_accept("thread-pool")
-        return "threads"
+def _pool(value: str) -> str:
     if value not in POOLS:
-        raise Unclear(f"--pool: {value} has no counterpart; pools are {', '.join(POOLS)}, asyncio")
+        raise Unclear(f"--pool: {value} has no counterpart; use prefork, threads or solo")
     return POOLS[value]
 
 

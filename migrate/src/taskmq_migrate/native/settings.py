@@ -87,22 +87,10 @@ REFUSED = {name: (ACCEPTED.get(name, ()), advice) for name, advice in ADVICE.ite
 
 REPLACEMENTS = {
     "beat_cron_starting_deadline": ("late-schedules", "None"),
-    "beat_scheduler": ("builtin-scheduler", '"celery.beat:PersistentScheduler"'),
-    "enable_utc": ("utc-schedules", "True"),
-    "result_backend": ("results-in-store", '"rpc://"'),
     "task_acks_late": ("at-least-once", "None"),
-    "task_annotations": ("no-task-annotations", "None"),
-    "task_default_rate_limit": ("no-default-rate-limit", "None"),
     "task_inherit_parent_priority": ("no-inherited-priority", "False"),
     "worker_autoscaler": ("builtin-autoscaler", '"celery.worker.autoscale:Autoscaler"'),
-    "worker_direct": ("no-direct-queues", "False"),
     "worker_disable_rate_limits": ("rate-limits-apply", "False"),
-    "worker_pool": ("thread-pool", '"threads"'),
-    **dict.fromkeys(("result_serializer", "task_serializer"), ("json-only", '"json"')),
-    **dict.fromkeys(
-        (name for name in ACCEPTED if name.startswith("task_acks_on_")),
-        ("no-redelivery-on-failure", "True"),
-    ),
 }
 """For a refused setting: the difference that a project can accept, and the value that it gets."""
 

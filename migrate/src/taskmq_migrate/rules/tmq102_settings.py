@@ -14,11 +14,9 @@ from taskmq_migrate.model import Example, Page, Site
 from taskmq_migrate.native.settings import NOT_APPLIED, REDBEAT_NOTICE, REFUSED, REPLACEMENTS
 from taskmq_migrate.native.settingvalues import Given, all_values, given_settings, possible_values
 from taskmq_migrate.native.store import store_in_settings
-from taskmq_migrate.parsing.names import literal_text
 from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
-SENDS = ("apply_async", "apply_async_on_commit", "send_task")
 SETTINGS = (*REFUSED, *NOT_APPLIED)
 QUEUE = ("kombu.Queue", "kombu.entity.Queue")
 ROUTE_OPTIONS = frozenset(
@@ -53,10 +51,6 @@ class Settings(PythonRule):
 
     def sites(self, file: PythonFile) -> Iterator[Site]:
         yield from store_in_settings(file)
-        for call in file.nodes(cst.Call) if "json-only" in file.facts.answers.accept else ():
-            value = Arguments.of(call).keywords.get("serializer")
-            if value and key_of(call.func) in SENDS and literal_text(value) not in (None, "json"):
-                yield file.convert_at(value, "json-only is accepted", file.swap(value, '"json"'))
         for given in given_settings(file):
             if given.name == "task_queues":
                 yield from _queues(file, given.value)
@@ -64,8 +58,6 @@ class Settings(PythonRule):
                 yield from _routes(file, given)
             elif problem := _problem(file, given):
                 yield _refused(file, given, problem)
-            elif given.name.endswith("accept_content"):
-                yield from _with_json(file, given.value)
             elif given.name == "beat_scheduler" and "RedBeat" in file.code(given.value):
                 yield file.report_at(given.node, REDBEAT_NOTICE)
             elif given.name in NOT_APPLIED:
@@ -86,16 +78,6 @@ def _refused(file: PythonFile, given: Given, problem: str) -> Site:
     used = [each for each in file.references() if _is_within(file, each, given.value)]
     message = f"{given.name} becomes {value}, because {name} is accepted"
     return file.convert_at(given.node, message, file.swap(given.value, value), released=(*used,))
-
-
-def _with_json(file: PythonFile, types: cst.BaseExpression) -> Iterator[Site]:
-    """Workers must accept the new format of the remaining Celery messages, and still the old."""
-    is_missing = "json" not in file.code(types) and file.code(types) != "None"
-    if is_missing and "json-only" in file.facts.answers.accept:
-        edit = file.swap(types, '["json", *(', types, " or ())]")
-        if isinstance(types, cst.List | cst.Tuple | cst.Set) and types.elements:
-            edit = file.insert(file.span(types.elements[0]).start, '"json", ')
-        yield file.convert_at(types, "JSON is accepted too", edit)
 
 
 def _problem(file: PythonFile, given: Given) -> str:
@@ -151,7 +133,7 @@ def _routes(file: PythonFile, given: Given) -> Iterator[Site]:
         keys = (dict_items(route) or {}).keys()
         if "queue" not in keys and keys & {"exchange", "routing_key"}:
             yield file.mark_at(route, "task_routes: taskmq has no exchanges; add the route's queue")
-        elif keys & ROUTE_OPTIONS and (unknown := keys - ROUTE_OPTIONS):
+        elif keys & {*ROUTE_OPTIONS, "serializer"} and (unknown := keys - ROUTE_OPTIONS):
             yield file.mark_at(route, f"task_routes: set {min(unknown)} on the task instead")
     items = (
         [each.value for each in value.elements] if isinstance(value, cst.List | cst.Tuple) else []

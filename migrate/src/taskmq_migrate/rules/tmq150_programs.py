@@ -20,7 +20,6 @@ from taskmq_migrate.shell.shellwords import celery_at, subcommand_at
 PROCESS_NAME = re.compile(r"(?<![\w.])celery(?![\w./:-])")
 FLOWER_PROGRAM = re.compile(r"(?:^|/|(?:-m|exec|run) )flower --?\w")
 HIDDEN_COMMAND = re.compile(r"(?:^|/|(?:-m|exec|run) )celery (?:(?:-A|--app)[ =]?\S+ )?\$")
-FAILS = "; until then, this command fails after the last step"
 FINDERS = frozenset({"killall", "pgrep", "pkill"})
 LOCAL_ONLY = (
     "unlike Flower, taskmq web serves other hosts only with authentication: pass --basic-auth, or "
@@ -40,9 +39,8 @@ class Programs(TextRule):
         "with its port, address, prefix and users. Commands behind a file watcher are converted. "
         "Where variables hide options, they stay as they are, and --celery-options makes taskmq "
         "read them as Celery does.",
-        risk="The conversion needs --unsafe if the app is not found in this repository, or if a "
-        "gevent or eventlet pool becomes threads. A command never holds the last step back, so "
-        "resolve its marker before you deploy.",
+        risk="The conversion needs --unsafe if the app is not found in this repository. A command "
+        "that would fail after the last step holds that step back.",
         examples=(
             Example(
                 "Procfile",
@@ -87,7 +85,7 @@ class Programs(TextRule):
 
     def sites(self, file: Document) -> Iterator[Site]:
         for command in commands(file):
-            yield from (replace(each, blocks=False) for each in _sites(file, command))
+            yield from _sites(file, command)
 
 
 def _sites(file: Document, command: Command) -> Iterator[Site]:
@@ -101,12 +99,12 @@ def _sites(file: Document, command: Command) -> Iterator[Site]:
     try:
         made = rewritten(file, command, celery, place)
     except Unclear as problem:
-        fails = name in ("beat", "multi", "worker") and not isinstance(problem, StillStarts)
-        yield file.mark(span, f"{problem}{FAILS if fails else ''}")
+        yield replace(file.mark(span, str(problem)), blocks=not isinstance(problem, StillStarts))
         return
     message = ": ".join(filter(None, (f"celery {name} is converted", made.assumption)))
     safety = Safety.UNSAFE if made.assumption else None
-    yield replace(file.convert(span, message, *made.edits, safety=safety), notice=made.notice)
+    site = file.convert(span, message, *made.edits, safety=safety)
+    yield replace(site, notice=made.notice, blocks=False)  # The celery command starts it too.
 
 
 def _filters_ps(file: Document, command: Command) -> bool:
