@@ -29,7 +29,7 @@ def loaded(text):
 
 
 def output(run, folder, code):
-    found = [each for each in run.result.findings if "gets a converted app" not in each.message]
+    found = [each for each in run.result.findings if "may need Celery's" not in each.message]
     assert {each.status.value for each in found} == {"converted"}
     for name, text in run.files.items():
         (folder / name).write_text(text)

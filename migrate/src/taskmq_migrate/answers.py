@@ -16,6 +16,7 @@ ACCEPTABLE = {
     "current-app": "The app becomes the current app, and takes the shared tasks.",
     "late-schedules": "A missed scheduled run is made up for once, however late it is.",
     "no-inherited-priority": "A job does not inherit the priority of the task that submits it.",
+    "psycopg-3": "Django uses psycopg 3, which the PostgreSQL store installs, and not psycopg2.",
     "rate-limits-apply": "The rate limits of tasks take effect.",
 }
 """The differences that a project can accept, by name."""

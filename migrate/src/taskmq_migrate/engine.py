@@ -190,7 +190,7 @@ def _without_fallbacks(
 def _round(file: Document, rules: Sequence[AnyRule], unsafe: bool, gate: Gate | None) -> _Step:
     """Apply all non-conflicting edits; the rest wait for the next round."""
     step = _Step(EditTree(file.text))
-    wanted: list[NewImport] = []
+    wanted: dict[NewImport, int] = {}
     released: list[Span] = []
     for rule in rules:
         if rule.strict_words and not any(each in file.text for each in rule.words):
@@ -210,7 +210,8 @@ def _round(file: Document, rules: Sequence[AnyRule], unsafe: bool, gate: Gate | 
                 if site.notice and rule.stage_of(site) is Stage.APP:  # A task's is in the plan.
                     note = file.report(site.span, site.notice)
                     step.converted.append(_finding(file, rule, note, Status.REPORTED))
-                wanted += site.imports
+                start = min(each.start for each in (site.span, *site.edits))
+                wanted |= {each: min(start, wanted.get(each, start)) for each in site.imports}
                 released += site.released
             elif not step.tree:
                 raise Unreadable(f"{rule.id} contradicts itself: please report this")

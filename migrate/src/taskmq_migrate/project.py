@@ -14,12 +14,13 @@ from .index.facts import APP_OPTION, Facts, ModuleFacts
 from .model import Kind, Stage, Status, Target
 from .planning.differences import differences_for
 from .planning.hints import find_hints
+from .planning.inexact import features_of, inexact_uses
 from .planning.plan import Plan
 from .planning.planner import Planner, has_native_app
 from .problems import NoTasks, Refused
 from .registry import find_rule, select
 from .rule import AnyRule
-from .scan.discovery import Filter, find_files, read
+from .scan.discovery import Filter, find_files, read, read_text
 from .scan.exports import broken_imports
 from .scan.gather import gather_text
 from .scan.installed import library_members
@@ -59,8 +60,6 @@ class Run:
     applied wherever it matches."""
     app: str = ""
     """The app, as ``celery -A`` names it."""
-    lists_all_blockers: bool = False
-    """Has no effect: a plan always lists them."""
     answers: Answers = field(default_factory=Answers)
 
     @property
@@ -169,7 +168,7 @@ def _run(
     files = _sort_out(plan, names, chosen, result, progress)
     python = [name for name, kind in files.relevant if kind is Kind.PYTHON]
     with process_pool(plan.jobs, len(files.relevant)) as spread:
-        facts = Facts()
+        facts, sources = Facts(), dict[str, str]()
         if not plan.clean_markers:
             named = (
                 [ModuleFacts(APP_OPTION, "<text>", started_apps=(plan.app,))] if plan.app else []
@@ -180,6 +179,8 @@ def _run(
                 _check_app(plan.app, facts)
             everything = [*project, *around]
             outside = _sort_out(plan, list(around), set(), result, progress).text_facts
+            if plan.needs_plan and not has_native_app(facts):
+                sources = {name: read_text(plan.root / name) for name in everything}
             facts = Facts(
                 [*facts.modules.values(), *(replace(each, started_apps=()) for each in outside)],
                 skips_tests=plan.needs_plan,
@@ -189,6 +190,7 @@ def _run(
                 selected=frozenset(chosen),
                 answers=plan.answers,
                 line_lengths=line_lengths(plan.root, everything),
+                features=features_of(sources),
             )
             files.relevant += [(name, Kind.PYTHON) for name in more]
             facts = facts.with_forms(decorator_forms(plan.root, facts))
@@ -197,7 +199,8 @@ def _run(
         ids = tuple(each.id for each in plan.rules)
         if plan.needs_plan and not has_native_app(facts):
             planner = Planner(plan.root, facts, ids, plan.unsafe, spread, progress)
-            planned, done = planner.convert(files.relevant, files.other, chosen)
+            inexact = list(inexact_uses(sources, facts.features, plan.answers))
+            planned, done = planner.convert(files.relevant, files.other, chosen, inexact)
             differences = differences_for(read(plan.root / name) for name, _ in files.relevant)
             differences += tuple(ACCEPTABLE[each] for each in sorted({*plan.answers.accept}))
             result.plan = replace(planned, differences=differences, notice=_notice(facts, planned))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 import libcst as cst
 
@@ -35,16 +35,16 @@ SIDE_EFFECTS = "  # noqa: F401 (imported for its side effects)"
 
 def change_imports(
     file: PythonFile,
-    wanted: Sequence[NewImport],
+    wanted: Mapping[NewImport, int],
     released: Iterable[Span],
     accept: Callable[[tuple[Edit, ...]], bool],
 ) -> None:
-    """Remove unused imports and add missing ones.
+    """Remove unused imports and add missing ones. ``wanted`` has the offset of each first use.
 
     ``accept`` applies a group of edits atomically, or refuses it if it conflicts with others.
     """
     missing = sorted(
-        {each for each in wanted if not _is_there(file, each)},
+        {each for each in wanted if not _is_there(file, each, wanted[each])},
         key=lambda each: (
             statement_order(file, each.module, each.name),
             name_order(each.name),
@@ -72,19 +72,23 @@ def change_imports(
     if has_one_name_per_line(file):
         lines = [(each, each.statement()) for each in missing]
     else:
-        lines = _statements([each for each in missing if not _join(file, each, changing, accept)])
-    _replace_statements(file, removed, lines, accept)
+        lines = _statements(
+            [each for each in missing if not _join(file, each, wanted[each], changing, accept)]
+        )
+    first_use = min((wanted[each] for each in missing), default=0)
+    _replace_statements(file, removed, lines, first_use, accept)
 
 
 def _replace_statements(
     file: PythonFile,
     removed: list[cst.Import | cst.ImportFrom],
     lines: list[tuple[NewImport, str]],
+    first_use: int,
     accept: Callable[[tuple[Edit, ...]], bool],
 ) -> None:
     block = ImportBlock(file, removed)
     # An import below other code may have to stay there, such as after `monkey.patch_all()`.
-    first = next((each for each in removed if _is_top(file, each)), None)
+    first = next((each for each in removed if _precedes(file, each, first_use)), None)
     replaces = first is not None and (first not in block.statements or not block.kept)
     if lines and first and replaces and accept((file.swap(first, block.text(lines)),)):
         removed.remove(first)
@@ -184,22 +188,23 @@ def _statements(missing: Iterable[NewImport]) -> list[tuple[NewImport, str]]:
     return lines
 
 
-def _is_there(file: PythonFile, wanted: NewImport) -> bool:
-    for line in file.module.body:
-        for small in line.body if isinstance(line, cst.SimpleStatementLine) else ():
-            if isinstance(small, cst.Import) and not wanted.name:
-                for alias in small.names:
-                    asname = dotted(alias.asname.name) if alias.asname is not None else ""
-                    if dotted(alias.name) == wanted.module and asname == wanted.alias:
-                        return True
-            elif isinstance(small, cst.ImportFrom) and not isinstance(small.names, cst.ImportStar):
-                if file.resolver.imported_module(small) != wanted.module:
-                    continue
-                for alias in small.names:
-                    asname = dotted(alias.asname.name) if alias.asname is not None else ""
-                    if dotted(alias.name) == wanted.name and asname == wanted.alias:
-                        return True
-    return False
+def _is_there(file: PythonFile, wanted: NewImport, use: int) -> bool:
+    statements = file.nodes(cst.ImportFrom) if wanted.name else file.nodes(cst.Import)
+    return any(
+        (alias.evaluated_name, alias.evaluated_alias or "")
+        == (wanted.name or wanted.module, wanted.alias)
+        for each in statements
+        if not isinstance(each.names, cst.ImportStar) and _precedes(file, each, use)
+        if isinstance(each, cst.Import) or file.resolver.imported_module(each) == wanted.module
+        for alias in each.names
+    )
+
+
+def _precedes(file: PythonFile, statement: cst.CSTNode, use: int) -> bool:
+    """Whether an import is at the top level, and above ``use`` or among the first imports."""
+    return _is_top(file, statement) and (
+        file.span(statement).start <= use or statement in ImportBlock(file, []).statements
+    )
 
 
 def _unused(
@@ -299,6 +304,7 @@ def _removed(file: PythonFile, statement: cst.Import | cst.ImportFrom) -> Edit:
 def _join(
     file: PythonFile,
     wanted: NewImport,
+    use: int,
     changing: Sequence[cst.CSTNode],
     accept: Callable[[tuple[Edit, ...]], bool],
 ) -> bool:
@@ -306,9 +312,9 @@ def _join(
     for small in file.nodes(cst.ImportFrom) if wanted.name else ():
         if (
             isinstance(small.names, cst.ImportStar)
-            or not _is_top(file, small)
             or small in changing
             or file.resolver.imported_module(small) != wanted.module
+            or not _precedes(file, small, use)
         ):
             continue
         last = small.names[-1]

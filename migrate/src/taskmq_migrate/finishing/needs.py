@@ -59,6 +59,7 @@ BROUGHT_BY_CELERY = {
 IMPORT = re.compile(
     rf"(?m)^[ \t]*(?:lazy[ \t]+)?(?:from|import)[ \t]+({'|'.join(BROUGHT_BY_CELERY)})\b"
 )
+HELPER = re.compile(r"""(?:(?:from|import) +|["'])celery(?:\.utils\b| import utils\b)""")
 DRIVERS = {"amqp": "kombu", "postgres": "psycopg", "redis": "redis"}
 SERVERS = re.compile(r"""amqps?://|state["']? *[:=][^\n]*?(?:redis|postgres)\w*(?:://|%3A)""")
 """RabbitMQ, and the store beside it."""
@@ -115,6 +116,9 @@ def in_files(root: Path, names: list[str], checked: Result) -> Iterator[Need]:
     for name, text in texts.items():
         if name.endswith(".py") and re.search(rf"\.(?:{'|'.join(methods)})\b", text):
             yield from _celery_methods(name, text, apps, methods)
+        for used in HELPER.finditer(text) if name.endswith(".py") else ():
+            number = text.count("\n", 0, used.end()) + 1
+            yield Need("this helper is part of the celery package; replace it", f"{name}:{number}")
         for number, line in enumerate(text.split("\n") if "taskmq-migrate" in text else (), 1):
             found = MARKER.match(line)
             if found and found[1] >= "TMQ100" and (name, found[1]) not in current:

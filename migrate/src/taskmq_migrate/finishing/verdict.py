@@ -67,8 +67,7 @@ def verdict_of(asked: Run, result: Result) -> Verdict:
     outside = sorted(outside_tasks(root, names, result))
     plans = result.plans
     blockers = [each for plan in plans for each in plan.blockers]
-    markers = [*blockers, *(each for plan in plans for each in plan.todo)]
-    questions = [name for name in QUESTIONS if any(_asks(each, name) for each in markers)]
+    questions = [name for name in QUESTIONS if any(_asks(each, name) for each in blockers)]
     edits = {(each.path, each.line) for each in blockers if not _asks(each, *questions)}
     counts = ((len(questions), "answer"), (len(edits), "edit"))
     work = " and ".join(f"{n} {noun}{'s' * (n != 1)}" for n, noun in counts if n)

@@ -67,18 +67,21 @@ class Facts(AppIndex):
         selected: frozenset[str] = frozenset(),
         answers: Answers | None = None,
         line_lengths: Mapping[str, int] | None = None,
+        features: frozenset[str] = frozenset(),
     ) -> None:
         """With ``skips_tests``, files are parsed without the tests that no rule can match.
         ``mocks`` are those of `Hints.mocks`.
         ``library_members`` are those of `installed.library_members`.
         ``other_packages`` are the top-level import names of the files without Celery.
-        ``selected`` are the files that the run may change."""
+        ``selected`` are the files that the run may change.
+        ``features`` are those of `inexact.features_of`, until the last step is taken."""
         super().__init__(modules)
         self.mocks = mocks
         self.skips_tests = skips_tests
         self.other_packages = other_packages
         self.release_evidence = tuple(release_evidence)
         self.selected = selected
+        self.features = features
         self.answers = answers or Answers()
         self.line_lengths = line_lengths or {}
         self.library_members = library_members or {}
@@ -111,6 +114,7 @@ class Facts(AppIndex):
             selected=self.selected,
             answers=self.answers,
             line_lengths=self.line_lengths,
+            features=self.features,
             forms=forms,
         )
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 import libcst as cst
 
 from taskmq_migrate.analysis.periodic import adds_periodic_task
+from taskmq_migrate.analysis.settingfacts import key_of
 from taskmq_migrate.parsing.names import dotted
 from taskmq_migrate.parsing.pythonfile import PythonFile
 
@@ -19,8 +20,11 @@ __all__ = [
     "Link",
     "canvases_in",
     "is_canvas",
+    "is_of_task",
+    "is_pipe",
     "is_signature",
     "kind_of",
+    "takes_options",
 ]
 
 CHORD = ("celery.chord", "celery.canvas.chord")
@@ -40,11 +44,16 @@ def is_signature(file: PythonFile, node: cst.CSTNode | None) -> bool:
     return node.func.attr.value in {"s", "si"} and file.is_task(node.func.value)
 
 
+def is_of_task(file: PythonFile, call: cst.CSTNode | None) -> bool:
+    """Whether the first argument of a call is a task, as in ``signature(task, ...)``."""
+    return isinstance(call, cst.Call) and bool(call.args) and file.is_task(call.args[0].value)
+
+
 def is_canvas(file: PythonFile, node: cst.CSTNode | None) -> bool:
     """Whether an expression is written as a chain, a group or a chord."""
     if isinstance(node, cst.Call):
         return file.is_(node.func, *KINDS)
-    return _is_pipe(node) and any(
+    return is_pipe(node) and any(
         is_signature(file, each) or is_canvas(file, each) for each in _operands(node)
     )
 
@@ -95,7 +104,7 @@ def canvases_in(file: PythonFile) -> list[Canvas]:
         call
         for call in file.nodes(cst.Call)
         if (is_canvas(file, call) or is_signature(file, call))
-        and not any(_takes_options(file, each) for each in file.ancestors(call))
+        and not any(takes_options(file, each) for each in file.ancestors(call))
     ]
     owner: dict[cst.CSTNode, Canvas] = {}
     done: set[cst.CSTNode] = set()
@@ -128,7 +137,7 @@ def _consumer(file: PythonFile, use: Use) -> tuple[cst.BaseExpression | None, bo
         return taker, True
     if depth != 0:
         return None, False
-    if isinstance(parent, cst.BinaryOperation) and _is_pipe(parent):
+    if isinstance(parent, cst.BinaryOperation) and is_pipe(parent):
         return parent, True
     if isinstance(parent, cst.Call):
         return parent, False
@@ -144,7 +153,7 @@ def _consumer(file: PythonFile, use: Use) -> tuple[cst.BaseExpression | None, bo
     return (call if name in ("set", "delay", "apply_async") else None), name == "set"
 
 
-def _is_pipe(node: cst.CSTNode | None) -> bool:
+def is_pipe(node: cst.CSTNode | None) -> bool:
     return isinstance(node, cst.BinaryOperation) and isinstance(node.operator, cst.BitOr)
 
 
@@ -152,11 +161,10 @@ def _operands(node: cst.CSTNode | None) -> list[cst.BaseExpression]:
     return [node.left, node.right] if isinstance(node, cst.BinaryOperation) else []
 
 
-def _takes_options(file: PythonFile, node: cst.CSTNode) -> bool:
-    """Whether TMQ120 or TMQ161 looks at the signatures among the arguments of a call."""
-    if isinstance(node, cst.Call) and adds_periodic_task(file, node):
-        return True
-    if not isinstance(node, cst.Call) or not isinstance(node.func, cst.Attribute):
-        return False
-    name = node.func.attr.value
-    return name == "apply_async" and file.is_task(node.func.value)
+def takes_options(file: PythonFile, node: cst.CSTNode) -> bool:
+    """Whether a node is ``add_periodic_task(...)`` or ``link=...``, which other rules check."""
+    if isinstance(node, cst.Arg):
+        call = call_with(file, node.value)
+        is_sent = call is not None and key_of(call.func) in ("apply_async", "send_task")
+        return is_sent and dotted(node.keyword) in ("link", "link_error")
+    return isinstance(node, cst.Call) and adds_periodic_task(file, node)

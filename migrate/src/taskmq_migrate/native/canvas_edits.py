@@ -12,7 +12,7 @@ from taskmq_migrate.problems import Unclear
 
 from .bodies import uses_of_self
 from .canvas import Canvas, Link, kind_of
-from .flows import needs_only_id
+from .flows import needs_only_id, uses_of
 from .options import options_of
 from .replacements import compat_at
 
@@ -27,6 +27,18 @@ NESTED_GROUP = (
     "Celery shapes the result of this nested group differently: "
     "write chain(...) with a task that returns its argument between two groups, "
     "and after a member's last group"
+)
+CHORD_HANDLE = (
+    "a native chord fails at once, with its member's error and not ChordError; drop the handle, "
+    "and let the last task store the outcome"
+)
+HANDLE = (
+    "a workflow's handle has no related results, and revoking it stops every step; "
+    "call only its get() or ready(), in this function"
+)
+OF_HANDLES = frozenset(
+    {"completed_count", "failed", "get", "id", "join", "ready", "result", "state", "status"}
+    | {"successful", "wait", "waiting"}
 )
 SEQUENTIAL = ("chain", "chord", "pipe")
 
@@ -57,6 +69,8 @@ class CanvasEditor:
         for call in self._canvas.submissions():
             self._submission(call)
             is_replacement = key_of(call.func) == "replace"
+            if not is_replacement:
+                self._check_handle(call)
             if not is_replacement and not needs_only_id(self._file, call):
                 view, span = self._compat("celery_result", call), self._file.span(call)
                 self._edits.append(self._file.replace(span, view, "(", span, ")"))
@@ -156,6 +170,21 @@ class CanvasEditor:
         return len(members) < 2
 
     # -- submitting --------------------------------------------------------------------------
+
+    def _check_handle(self, call: cst.Call) -> None:
+        file, kinds = self._file, self._kinds
+        has_chord = "chord" in kinds.values() or any(
+            kinds[each.part] == "group" and each.consumer and kinds.get(each.consumer) in SEQUENTIAL
+            for each in self._canvas.links
+        )
+        is_dropped = isinstance(file.parent(call), cst.Lambda) and needs_only_id(file, call)
+        for node, depth in () if is_dropped else uses_of(file, call):
+            use = file.parent(node)
+            name = use.attr.value if isinstance(use, cst.Attribute) and depth <= 0 else ""
+            if has_chord and (name != "get" or "handled errors" in file.facts.features):
+                raise Unclear(CHORD_HANDLE)
+            if name not in OF_HANDLES or (name == "id" and "revoke" in file.facts.features):
+                raise Unclear(HANDLE)
 
     def _submission(self, call: cst.Call) -> None:
         file, inputs = self._file, self._canvas.inputs(call)

@@ -29,7 +29,7 @@ MEMBERS = {
     },
     "django_celery_results": {
         "admin": {"TaskResultAdmin"},
-        "models": {"ChordCounter", "GroupResult", "TaskResult"},
+        "models": {"TaskResult"},
     },
 }
 LABEL = re.compile(

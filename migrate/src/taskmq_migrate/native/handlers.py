@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple
-
 import libcst as cst
 
 from taskmq_migrate.index.facts import Facts
@@ -14,7 +12,7 @@ from taskmq_migrate.problems import Unclear
 from .flows import Use, is_only_shown, method_call, uses_of, uses_of_variable
 from .taskattributes import MISSING_FIELDS, OF_CELERY, OF_CONVERTED
 
-__all__ = ["SIGNALS", "Handler", "check_argument", "configures_task_loggers", "handler_of"]
+__all__ = ["SIGNALS", "check_argument", "configures_task_loggers", "handler_of"]
 
 PUBLISHING = ("before_task_publish", "after_task_publish")
 SIGNALS = (
@@ -25,21 +23,13 @@ TASK_LOGGER_SIGNAL = "signals.after_setup_task_logger"
 LOST = frozenset({"body", "declare", "exchange", "properties", "retry_policy", "signal"})
 OF_EINFO = frozenset({"exc_info", "exception", "tb", "traceback", "type"})
 UNCHECKED = (
-    "not every use of a signal handler's arguments can be seen; those that hold Celery's own "
-    "objects are None or have fewer attributes"
+    "the handler's use of its arguments cannot be checked; define it in this file, and name the "
+    "arguments that it needs"
 )
 PROTOCOL_HEADERS = frozenset(
     {"eta", "expires", "group", "group_index", "ignore_result", "lang"}
     | {"origin", "parent_id", "retries", "root_id", "shadow", "stamps", "timelimit"}
 )
-
-
-class Handler(NamedTuple):
-    """The arguments that a handler takes by name, with their uses."""
-
-    arguments: list[tuple[str, list[Use]]]
-    notice: str
-    """Empty if these are all of its uses."""
 
 
 def configures_task_loggers(facts: Facts) -> bool:
@@ -57,24 +47,25 @@ def configures_task_loggers(facts: Facts) -> bool:
 
 def handler_of(
     file: PythonFile, connect: cst.BaseExpression, receiver: cst.BaseExpression | None
-) -> Handler:
-    """The function that ``connect`` decorates, or that ``receiver`` is."""
+) -> list[tuple[str, list[Use]]]:
+    """The uses of each argument, in the function that ``connect`` decorates or that ``receiver``
+    is. Raises `Unclear` if there may be others."""
     function: cst.CSTNode | None = receiver
     if isinstance(file.parent(connect), cst.Decorator):
         function = file.enclosing(connect, cst.FunctionDef)
     elif isinstance(receiver, cst.Name) and len(bound := file.resolver.assignments(receiver)) == 1:
         function = bound[0].node
     if not isinstance(function, cst.FunctionDef | cst.Lambda):
-        return Handler([], UNCHECKED)
-    params, notice = function.params, ""
+        raise Unclear(UNCHECKED)
+    params = function.params
     named = (*params.params, *params.kwonly_params)
     arguments = [(each.name.value, uses_of_variable(file, each.name)) for each in named]
     for use in uses_of_variable(file, params.star_kwarg.name) if params.star_kwarg else ():
         if item := _item(file, use):
             arguments.append((item[0], uses_of(file, item[1])))
         elif not is_only_shown(file, use.node):
-            notice = UNCHECKED
-    return Handler([(name, uses) for name, uses in arguments if uses], notice)
+            raise Unclear(UNCHECKED)
+    return [(name, uses) for name, uses in arguments if uses]
 
 
 def check_argument(file: PythonFile, signal: str, name: str, uses: list[Use]) -> None:

@@ -22,7 +22,9 @@ SETTING = re.compile(r"_(?:TASK|WORKER|RESULT|BEAT|SETTINGS)_[A-Z]")
 KEYWORDS = frozenset({"import", "global", "beat_schedule", "task_cls"})
 METHOD = re.compile(r"\.\s*(?:delay|apply_async|si?\b|config_from_|Task\b)|(?:@\w*|\.)task\b")
 DOTTED_STRING = re.compile(r"""(["'])\w+\.[\w.]+\1""")
-CANVAS_PATCH = re.compile(r"""\.(?:si?|chain|chord|group)["']""")
+PATCH_TARGET = re.compile(
+    r"""[."'](?:chain|chord|crontab|get_task_logger|group|signature|uuid)["'.]"""
+)
 START = re.compile(r"\s*(?:@|def |async )")
 WORD = re.compile(r"\w+")
 
@@ -41,7 +43,7 @@ def unrelated_tests(text: str, is_watched: Callable[[str], bool]) -> list[Span]:
 
 def _is_related(code: str, watched: frozenset[str]) -> bool:
     lower = code.lower()
-    if any(word in lower for word in ANYWHERE) or SETTING.search(code) or CANVAS_PATCH.search(code):
+    if any(word in lower for word in ANYWHERE) or SETTING.search(code) or PATCH_TARGET.search(code):
         return True
     code = DOTTED_STRING.sub("", code)  # Patch targets are found without a syntax tree.
     return bool(METHOD.search(code)) or not (KEYWORDS | watched).isdisjoint(WORD.findall(code))

@@ -94,6 +94,11 @@ class PythonFile(Document):
                 return each
         return None
 
+    def is_deferred(self, node: cst.CSTNode) -> bool:
+        """Whether a node is in a function's body, which importing the module does not run."""
+        around = [node, *self.ancestors(node)]
+        return any(isinstance(n, cst.FunctionDef | cst.Lambda) and n.body in around for n in around)
+
     # -- positions ----------------------------------------------------------------------------
 
     @cached_property
@@ -410,7 +415,7 @@ class PythonFile(Document):
 
     def _imported(self, full: str, at: cst.CSTNode) -> Iterator[str]:
         """How the module-level imports that have run by then let a full name be written."""
-        is_deferred = self.enclosing(at, cst.FunctionDef) is not None
+        is_deferred = self.is_deferred(at)
         for line in self.module.body:
             if not is_deferred and self.span(line).start > self.span(at).start:
                 return

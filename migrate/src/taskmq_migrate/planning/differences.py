@@ -17,13 +17,9 @@ AFTER_LAST_STEP = {
     "once.": ALWAYS,
     "When a task's process dies, on_failure is called. task_failure is sent once for each "
     "failure.": "on_failure|task_failure",
-    "A chord fails as soon as a member fails, with that member's exception.": (
-        r"\bchord\b|from celery\S* import[^\n]*\bgroup\b|celery\.group"
-    ),
     "A chain fails if a step expires. Submitting it raises for a step's wrong arguments.": CANVAS,
     "Every job has a state, also with ignore_result.": "ignore_result|store_result",
     "An id can be revoked only once it is sent.": r"revoke\(",
-    "Revoking a chain's result stops all its steps, not only the last.": r"revoke\(",
     "On Redis, each priority from 0 to 9 has its own rank; Celery has four.": "priority",
     "A crontab time that the clocks skip runs at the end of the gap, and an hourly one runs in "
     "both repeated hours.": r"cron(?:tab|\()|celery_beat",
@@ -34,9 +30,6 @@ AFTER_LAST_STEP = {
     "These are no longer errors: get() in a task, and a set or dataclass as a value.": ALWAYS,
     "A failed job keeps its arguments in the store until result_expires, also without a "
     "backend.": ALWAYS,
-    "With eager propagation, retries and on_failure run before the error is raised.": (
-        "eager_propagates"
-    ),
 }
 """`make last-step` finds these. Each has a pattern for the feature that it concerns."""
 
@@ -45,21 +38,8 @@ AROUND_THE_PROJECT = {
     "sees a converted producer's tasks as PENDING.": r"result_backend|backend\s*=|asyncresult",
     "Handlers that installed libraries connect to Celery's task signals are not called for native "
     "jobs. A worker names them at its start.": ALWAYS,
-    "An after_return that takes only *args is also called before a retry.": (
-        r"def after_return\(\s*self,\s*\*"
-    ),
-    "A result backend such as a database or MongoDB gets no new results. Code that queries it "
-    "sees only old ones.": r"celery_taskmeta|db\+\w|mongodb://",
     "A worker logs in its own format, and from INFO up unless its command gives a level.": ALWAYS,
-    "A call whose task_id belongs to an unfinished or failed job gets a new id.": "task_id=",
-    "forget() keeps a failed job, as a dead letter.": r"forget\(",
-    "A mock of app.send_task does not see delay or apply_async.": r"[.\"']send_task[\"']",
     "print() in a task goes to standard output, not to logging.": r"\bprint\(",
-    "A job's handle has no parent or children.": (
-        r"\.(?<!\)\.)(?<!parent\.)(?<!dir\.)(?<!path\.)parent\b|\.children\b"
-    ),
-    "run() of a task in a variable includes the former __call__ of its class.": r"task\.run\(",
-    "Progress is read from the result, not from a TaskResult row.": "django-db",
     "A type that a library has registered with kombu needs app.register_codec.": ALWAYS,
     "Eager mode keeps every job and its result in memory. In production, run a worker instead.": (
         "always_eager"

@@ -51,7 +51,7 @@ class Plan:
     finished: bool
     """Whether this run takes the last step."""
     todo: tuple[Finding, ...] = ()
-    """Work that is left after the last step, such as tests and command lines to adapt."""
+    """Work that can wait until after the last step, such as a requirement to remove."""
     differences: tuple[str, ...] = ()
     """What this project does differently after the last step."""
     notice: str = ""

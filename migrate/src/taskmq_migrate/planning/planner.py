@@ -19,7 +19,7 @@ from taskmq_migrate.problems import Unreadable
 from taskmq_migrate.registry import select
 from taskmq_migrate.scan.discovery import read
 from taskmq_migrate.scan.scanning import Progress, Spread
-from taskmq_migrate.text.kinds import is_test_file
+from taskmq_migrate.text.kinds import is_test_file, kind_of
 from taskmq_migrate.text.textcoding import decode
 
 from .appdefaults import with_app_default
@@ -45,7 +45,9 @@ LIBRARY_APP = (
     "this app does not come from a Celery(...) call of the project, so its class and settings "
     "cannot be converted; create it with Celery(...), and move what the library adds to task_cls="
 )
-APP_WAITS = "the app is converted last, once nothing needs Celery: see `taskmq-migrate plan`"
+MAX_MARKED = 10
+"""With more places in the way of the last step, only the plan lists them. That code runs as it is,
+and most such projects keep their Celery app."""
 
 
 def has_native_app(facts: Facts) -> bool:
@@ -81,11 +83,16 @@ class Planner:
     progress: Progress
 
     def convert(
-        self, files: Sequence[tuple[str, Kind]], other: Sequence[str], selected: set[str]
+        self,
+        files: Sequence[tuple[str, Kind]],
+        other: Sequence[str],
+        selected: set[str],
+        inexact: Sequence[Finding],
     ) -> tuple[Plan, list[tuple[bytes, Outcome]]]:
         """The plan, and each affected file's content and outcome.
 
         ``files`` are those that rules may apply to, ``other`` the remaining Python files.
+        ``inexact`` are the uses that hold the last step back and that no rule sees.
         """
         python = [name for name, kind in files if kind is Kind.PYTHON]
         hints = find_hints(self.root, [*python, *other], self.facts.task_aliases)
@@ -101,6 +108,7 @@ class Planner:
             planner = replace(planner, facts=expanded)
         if not decisions.tasks:
             refuse_without_tasks(self.root, self.facts, python)
+        decisions.blockers += inexact if has_last_step else ()
         # The last step leaves a task whose marker is ignored, and so its callers.
         blocked = [each.name for each in decisions.tasks if each.state is TaskState.BLOCKED]
         kept = {
@@ -139,32 +147,21 @@ class Planner:
         ]
         is_due = app in selected and not waiting
 
-        kinds = {each.path: Kind.PYTHON for each in known} | dict(files)
+        kinds = {each.path: kind for each in known if (kind := kind_of(each.path))} | dict(files)
         wanted = {name: kind for name, kind in kinds.items() if is_due or name in selected}
-        tests = {
-            name: kind
-            for name, kind in wanted.items()
-            if name in decisions.tests or is_test_file(name)
-        }
-        code = {name: kind for name, kind in wanted.items() if name not in tests}
-        trials = self._try(code, known, allowed)
+        trials = self._try(wanted, known, allowed)
         failed = {name for name, trial in trials.items() if trial.partial.error}
         narrower = self._allowed(decisions, selected - _with_groups(failed, decisions))
         if narrower.tasks != allowed.tasks:  # Those tasks stay, so their callers must stay too.
             allowed = narrower
-            trials |= self._try({name: code[name] for name in code.keys() - failed}, known, allowed)
-        # Tests keep working with the Celery app, so they change once all else is ready.
-        are_tests_due = is_due and not any(each.blockers for each in trials.values())
-        trials |= self._try(tests, known, allowed)
-        trials = dict(sorted(trials.items()))
-        blockers = sorted({each for trial in trials.values() for each in trial.blockers})
-        is_stuck = bool(blockers)
-        finished = is_due and not is_stuck and self._has_all_rules()
-        if home is not None and is_due and is_stuck and APP_RULE in self.rules:
-            path, line = home.path, (*home.apps, *home.library_apps)[0]
-            if not any(each.rule == APP_RULE and each.status is Status.MARKED for each in blockers):
-                note = Finding(path, line, 1, APP_RULE, APP_WAITS, Status.MARKED)
-                trials |= self._try({path: Kind.PYTHON}, [*known, note], allowed)
+            again = {name: kind for name, kind in wanted.items() if name not in failed}
+            trials |= self._try(again, known, allowed)
+        found = {each for trial in trials.values() for each in trial.blockers}
+        blockers = sorted(found | {each for each in known if each.path not in kinds})
+        if is_due and (skipped := self._skipped_rules()):
+            why = f"the last step needs every rule; remove {skipped[0]} from the skipped ones"
+            blockers.append(Finding(app or "", 1, 1, skipped[0], why, Status.REPORTED))
+        finished = is_due and not blockers
 
         plan = Plan(
             tasks=tuple(sorted(decisions.tasks)),
@@ -180,9 +177,9 @@ class Planner:
             if not any(task.converts for each in surveys for task in each.definitions):
                 done = with_app_default(done, self.facts)
             return plan, [each for each in done if each[1].path in selected or each[1].after]
-        quiet = decisions.tests if are_tests_due else tests
+        is_near = len({(each.path, each.line) for each in blockers}) <= MAX_MARKED
         return plan, [
-            (each.before, each.quiet if name in quiet else each.partial)
+            (each.before, each.partial if is_due and is_near else each.quiet)
             for name, each in trials.items()
             if name in selected
         ]
@@ -205,12 +202,12 @@ class Planner:
             paths=frozenset(selected),
             tasks=frozenset(tasks),
             calls=frozenset((tasks | native) - decisions.kept_calls),
-            tests=decisions.tests,
         )
 
-    def _has_all_rules(self) -> bool:
-        """Whether every rule is selected. Otherwise the trial would miss some remaining uses."""
-        return all(each.id in self.rules for each in select(Target.NATIVE) if each.stage_of())
+    def _skipped_rules(self) -> list[str]:
+        """Without these, the trial would miss some remaining uses."""
+        ids = [each.id for each in select(Target.NATIVE) if each.stage_of()]
+        return [each for each in ids if each not in self.rules]
 
     def _try(
         self, kinds: dict[str, Kind], known: Sequence[Finding], allowed: Allowed

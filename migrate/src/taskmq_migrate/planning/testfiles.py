@@ -1,4 +1,4 @@
-"""Find the Python files that only tests use. They never hold the last step back."""
+"""Find the Python files that only tests use."""
 
 from __future__ import annotations
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import libcst as cst
@@ -35,11 +35,9 @@ from .survey import extent
 
 __all__ = ["Allowed", "Trial", "try_file"]
 
-ISOLATION_RULES = frozenset({"TMQ100", "TMQ170"})
-"""They mark the apps, fixtures and settings with which tests avoid the real broker."""
-REWRITE_RULES = frozenset({"TMQ120", "TMQ130"})
-"""Their advice leads to Celery code, which a native app runs only once it is converted."""
-CELERY_IMPORT = re.compile(r"(?m)^[ \t]*(?:lazy[ \t]+)?(?:from|import)[ \t]+celery\b")
+CELERY_IMPORT = re.compile(
+    r"(?m)^[ \t]*(?:lazy[ \t]+)?(?:from|import)[ \t]+celery\b(?!\.utils\b| import utils$)"
+)
 
 
 @dataclass(frozen=True)
@@ -54,8 +52,6 @@ class Allowed:
     """The tasks, and the project's own decorators, to convert."""
     calls: frozenset[str]
     """The tasks whose calls may be converted."""
-    tests: frozenset[str] = frozenset()
-    """The files that never prevent the last step."""
 
     def __call__(self, file: Document, rule: AnyRule, site: Site) -> bool:
         stage = rule.stage_of(site)
@@ -101,10 +97,7 @@ def try_file(
         blocker = Finding(path, 1, 1, "TMQ190", str(problem), Status.REPORTED)
         return Trial(raw, outcome, outcome, outcome, [blocker])
     except Unreadable as problem:
-        failed = _failed(path, raw, str(problem))
-        return (
-            replace(failed, blockers=[], todo=failed.blockers) if path in allowed.tests else failed
-        )
+        return _failed(path, raw, str(problem))
 
 
 def _failed(path: str, raw: bytes, error: str) -> Trial:
@@ -141,23 +134,22 @@ def _try(
         line = final.file.position(found.end())[0]
         blocking = [Finding(path, line, 1, "TMQ190", "this import remains", Status.REPORTED)]
 
-    remaining = [
-        *relocate(left, final.file, partial.file),
-        *relocate(known, original, partial.file),
+    early_rules = {each.id for each in rules if each.stage_of() is Stage.ANY}
+    of_tasks = [
+        finding
+        for finding, (rule, site) in zip(left, final.left, strict=True)
+        if rule.stage_of(site) is Stage.TASK
     ]
-    updates = {each.id for each in rules if each.stage_of() is Stage.ANY}
-    urgent = [each for each in remaining if each.rule in updates or each.message.startswith(STAYS)]
+    urgent = [each for each in left if each.rule in early_rules or each in of_tasks]
+    urgent = relocate(urgent, final.file, partial.file)
+    urgent += relocate([n for n in known if n.message.startswith(STAYS)], original, partial.file)
+    remaining = [*urgent, *relocate(known, original, partial.file)]
+    remaining += relocate([each for each in left if each not in todo], final.file, partial.file)
     quiet = coding.encode(with_markers(partial.file, urgent))
-    marked = coding.encode(with_markers(partial.file, remaining))
+    marked = coding.encode(with_markers(partial.file, {*remaining}))
     blockers = [*relocate(blocking, final.file, original), *known]
-    if not blockers or path in allowed.tests:  # Otherwise this version is never written.
+    if not blockers:  # Otherwise this version is never written.
         check_names(partial.file, final)
-    if path in allowed.tests:
-        todo = [
-            _as_work(each) for each in (*todo, *blocking, *relocate(known, original, final.file))
-        ]
-        left = [*todo, *(each for each in left if each.status is Status.REPORTED)]
-        blockers = []
     bare = without_markers(final.file)
     finished = coding.encode(with_markers(bare, relocate(left, final.file, bare)))
     converted = [*partial.converted, *final.converted]
@@ -170,18 +162,6 @@ def _try(
         bool(final.converted),
         relocate(todo, final.file, original),
     )
-
-
-def _as_work(finding: Finding) -> Finding:
-    """The marker for something that the last step leaves in a test."""
-    message = finding.message
-    if finding.status is Status.UNSAFE:
-        message = f"convert this with --unsafe: {message}"
-    elif finding.rule in REWRITE_RULES:
-        message += "; then run apply again"
-    if finding.rule in ISOLATION_RULES:
-        message += "; until then, this test's jobs may reach the app's broker"
-    return replace(finding, message=message, status=Status.MARKED)
 
 
 def _outcome(path: str, raw: bytes, after: bytes, findings: list[Finding]) -> Outcome:

@@ -58,7 +58,7 @@ def _last_step(plan: Plan) -> str:
         )
     if plan.app is None:
         return "The project has no app of its own, so code that needs a Celery app stays."
-    return "The app stays a Celery app for now. `taskmq-migrate plan` shows what is left."
+    return "The app stays a Celery app, which is a good end. See `taskmq-migrate plan` for why."
 
 
 def _notices(plan: Plan) -> list[str]:

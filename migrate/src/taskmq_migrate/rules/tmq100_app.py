@@ -84,7 +84,7 @@ class MakeApp(PythonRule):
         for call in file.nodes(cst.Call):
             if _calls_subclass(file, call):
                 sites += _of_subclass(file, call)
-        yield from (replace(each, blocks=not is_test_file(file.path)) for each in sites)
+        yield from sites
         for node in references:
             if node not in makers and all(each.edits for each in sites):
                 may_be_shared = file.facts.answers.services and not makers
@@ -205,7 +205,7 @@ def _subclass_problems(file: PythonFile, node: cst.ClassDef) -> Iterator[str]:
             )
     inherited = [each for each in file.nodes(cst.Attribute) if is_super(each.value)]
     members |= {key_of(each) for each in inherited if file.enclosing(each, cst.ClassDef) is node}
-    for name in sorted(members & OF_APPS):
+    for name in sorted(members & OF_APPS - {"gen_task_name"}):
         yield f"{name}: a native app would not use this member as Celery does; remove or rename it"
 
 

@@ -11,6 +11,7 @@ from taskmq_migrate.analysis.settingfacts import key_of
 from taskmq_migrate.answers import or_accept
 from taskmq_migrate.edits.arguments import Arguments, dict_items
 from taskmq_migrate.model import Example, Page, Site
+from taskmq_migrate.native.flows import uses_of_variable
 from taskmq_migrate.native.settings import NOT_APPLIED, REDBEAT_NOTICE, REFUSED, REPLACEMENTS
 from taskmq_migrate.native.settingvalues import Given, all_values, given_settings, possible_values
 from taskmq_migrate.native.store import store_in_settings
@@ -25,6 +26,8 @@ ROUTE_OPTIONS = frozenset(
 )
 OWN_BACKEND = re.compile(r"""["']django[-_](?!db["'])\w+""")
 OF_RESULT_ROWS = ("result_extended", "task_store_eager_result", "task_track_started")
+QUEUE_ORDER = "queue_order_strategy: native queues take turns; remove it, and use priorities"
+ROUTER = "a router would get options={} and task=None; choose by the name and the arguments"
 APP = 'from celery import Celery\n\napp = Celery("shop", broker="redis://db")\n'
 
 
@@ -32,6 +35,7 @@ class Settings(PythonRule):
     id = "TMQ102"
     title = "settings that a native app cannot honour are marked"
     words = ("elery", "CELERY", "BROKER_", "broker_", "task_queues", "task_routes", *SETTINGS)
+    words += ("kwargs, options",)
     page = Page(
         why="The converted app translates its settings at run time, and refuses to start with one "
         "that it cannot honour. This rule finds those beforehand, and reports the ones whose loss "
@@ -61,13 +65,18 @@ class Settings(PythonRule):
             elif given.name == "beat_scheduler" and "RedBeat" in file.code(given.value):
                 yield file.report_at(given.node, REDBEAT_NOTICE)
             elif given.name in NOT_APPLIED:
-                advice = NOT_APPLIED[given.name]
-                yield file.report_at(given.node, f"{given.name} will have no effect: {advice}")
-            elif given.name == "broker_transport_options" and _orders_queues(file, given.value):
-                advice = "queues take turns, and priorities order jobs"
-                yield file.report_at(
-                    given.node, f"queue_order_strategy will have no effect: {advice}"
+                site = file.mark_at if given.name == "worker_state_db" else file.report_at
+                yield site(
+                    given.node, f"{given.name} will have no effect: {NOT_APPLIED[given.name]}"
                 )
+            elif given.name == "broker_transport_options" and _orders_queues(file, given.value):
+                yield file.mark_at(given.node, QUEUE_ORDER)
+        for function in file.nodes(cst.FunctionDef):
+            given_to = {each.name.value: each.name for each in function.params.params}
+            if given_to.keys() >= {"name", "args", "kwargs", "options"}:
+                read = (given_to[each] for each in given_to.keys() & {"options", "task"})
+                if any(uses_of_variable(file, each) for each in read):
+                    yield file.mark_at(function.name, ROUTER)
 
 
 def _refused(file: PythonFile, given: Given, problem: str) -> Site:
@@ -135,11 +144,6 @@ def _routes(file: PythonFile, given: Given) -> Iterator[Site]:
             yield file.mark_at(route, "task_routes: taskmq has no exchanges; add the route's queue")
         elif keys & {*ROUTE_OPTIONS, "serializer"} and (unknown := keys - ROUTE_OPTIONS):
             yield file.mark_at(route, f"task_routes: set {min(unknown)} on the task instead")
-    items = (
-        [each.value for each in value.elements] if isinstance(value, cst.List | cst.Tuple) else []
-    )
-    if any(isinstance(each, cst.Name | cst.Attribute | cst.SimpleString) for each in items):
-        yield file.report_at(given.node, "task_routes: a router will get options={} and task=None")
 
 
 RULE = Settings()

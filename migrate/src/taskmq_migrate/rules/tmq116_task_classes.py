@@ -8,6 +8,7 @@ from dataclasses import replace
 import libcst as cst
 
 from taskmq_migrate.edits.arguments import comma_separated, is_literal
+from taskmq_migrate.index.facts import TASK_CLASSES
 from taskmq_migrate.model import Action, Edit, Example, NewImport, Page, Safety, Site, Span
 from taskmq_migrate.native.retrying import OPTIONS as RETRY_OPTIONS
 from taskmq_migrate.native.retrying import policy_of
@@ -30,13 +31,11 @@ from taskmq_migrate.problems import Unclear
 from taskmq_migrate.rule import PythonRule
 
 AROUND = "__call__"
-SUBMITS = "move this code to a function that sends the task, and call that instead"
+OWN_BASE = "base=Task would get the app's default class; name an empty subclass of Task instead"
 NOT_INIT = "__init__: use class attributes or functools.cached_property instead"
 SUPER_INIT = "super().__init__(*args, **kwargs)"
 WHY_NOT = {
     "apply": "move this code to the callers of apply()",
-    "apply_async": SUBMITS,
-    "delay": SUBMITS,
     "on_bound": "move this code below the task's definition",
     "retry": "remove the override; pass countdown= to each retry, and observe them in on_retry",
     "send_events": "remove it; a native task has no such switch",
@@ -92,9 +91,14 @@ class TaskClasses(PythonRule):
                 # A half-converted class would work with neither Celery nor taskmq.
                 yield from marks
                 continue
-            found += [self._base(file, each) for each in bases(node) if is_base(file, each)]
+            found += [self._base(file, each) for each in bases(node) if _is_replaced(file, each)]
             safety = max((each.safety for each in found if each.safety), default=None)
             yield from (replace(each, safety=safety) for each in found)
+        for option in file.nodes(cst.Arg):
+            is_class = dotted(option.keyword) in ("base", "task_cls")
+            if is_class and file.is_(option.value, *TASK_CLASSES):
+                is_own = file.facts.default_task_members and dotted(option.keyword) == "base"
+                yield file.mark_at(option, OWN_BASE) if is_own else self._base(file, option.value)
         for method in file.nodes(cst.Attribute) if file.facts.wraps_task_calls else ():
             is_read = not isinstance(file.parent(method), cst.AssignTarget)
             if method.attr.value == "run" and is_read and file.is_task(method.value):
@@ -111,6 +115,8 @@ class TaskClasses(PythonRule):
                     yield self._around(file, node, function)
                 elif name == "__init__":
                     yield from _constructor(file, node, function)
+                elif name in ("apply_async", "delay"):
+                    yield from _through_bases(file, function, "apply_async", "delay")
                 elif name in WHY_NOT:
                     raise Unclear(f"{name}: {WHY_NOT[name]}")
                 else:
@@ -133,11 +139,8 @@ class TaskClasses(PythonRule):
 
     def _hook(self, file: PythonFile, function: cst.FunctionDef) -> Iterator[Site]:
         name = function.name.value
-        inside = [each for each in file.nodes(cst.Attribute) if function in file.ancestors(each)]
-        named = [each for each in inside if each.attr.value == name and _is_of_base(file, each)]
-        if named:  # The next round converts the hook.
-            edits = [_through_super(file, each, name) for each in named]
-            yield file.convert_at(function, "a call of super()", *edits, released=(*named,))
+        if sites := list(_through_bases(file, function, name)):  # The next round converts the hook.
+            yield from sites
             return
         made = hook_edits(file, function)
         if made is not None:
@@ -238,6 +241,21 @@ class TaskClasses(PythonRule):
 _AS_IT_IS = frozenset(
     {("acks_late", "True"), ("typing", "True"), ("ignore_result", "False"), ("rate_limit", "None")}
 )
+
+
+def _is_replaced(file: PythonFile, base: cst.BaseExpression) -> bool:
+    """``app.Task`` stays if it may be the app's own default class."""
+    return is_base(file, base) and (
+        file.is_(base, *TASK_CLASSES) or not file.facts.default_task_members
+    )
+
+
+def _through_bases(file: PythonFile, function: cst.FunctionDef, *names: str) -> Iterator[Site]:
+    """Write the calls ``Base.method(self, ...)`` in a method with ``super()``."""
+    inside = [each for each in file.nodes(cst.Attribute) if function in file.ancestors(each)]
+    if named := [each for each in inside if each.attr.value in names and _is_of_base(file, each)]:
+        edits = [_through_super(file, each, each.attr.value) for each in named]
+        yield file.convert_at(function, "a call of super()", *edits, released=(*named,))
 
 
 def _bound(line: cst.SimpleStatementLine) -> tuple[str, cst.BaseExpression | None]:

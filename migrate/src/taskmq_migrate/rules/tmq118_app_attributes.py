@@ -10,7 +10,10 @@ from taskmq_migrate.analysis.defaultapp import own_default_app
 from taskmq_migrate.analysis.settingfacts import key_of
 from taskmq_migrate.index.facts import NATIVE_CURRENT_APP
 from taskmq_migrate.model import Example, Page, Site
+from taskmq_migrate.native.annotations import is_annotation
 from taskmq_migrate.native.appattributes import OF_CELERY_APP
+from taskmq_migrate.native.bodies import is_of_library
+from taskmq_migrate.native.canvas import is_of_task
 from taskmq_migrate.native.flows import method_call, uses_of
 from taskmq_migrate.native.replacements import import_from_compat
 from taskmq_migrate.native.taskclasses import check_default_base
@@ -24,20 +27,22 @@ CURRENT_APP = ("celery.current_app", "celery._state.current_app")
 OTHER_RULES = frozenset({"conf", "control", "task", "timezone", *CONNECTIONS})
 KEPT = frozenset(
     {"autodiscover_tasks", "config_from_envvar", "config_from_object", "main", "send_task"}
-    | {"AsyncResult", "close", "current_task", "set_current", "set_default"}
+    | {"AsyncResult", "close", "current_task", "gen_task_name", "set_current", "set_default"}
     | {"add_periodic_task", "finalize", "on_after_configure", "on_after_finalize"}
 )
 """A converted app has these under Celery's names."""
-KNOWN = ("builtins.", "celery.", "taskmq.", "typing.")
+KNOWN = ("builtins.", "celery.", "mock.", "taskmq.", "typing.")
 """The packages whose functions accept a converted app, or are checked by other rules."""
 LISTING = tuple(f"builtins.{each}" for each in ("list", "set", "sorted", "tuple"))
 SEND_TASK = (
     "send_task submits a native job, with the task's own queue and limits, if this process knows "
     "the task. Otherwise it sends a Celery message, which needs the celery package"
 )
-PASSED_ON = "gets a converted app, which lacks Celery's internals such as backend, amqp and events"
-NEEDS_APP = "current_app has no default app: the app must exist before this module is imported"
-NO_MAPPING = "a native app's tasks are no dict: iterating over them gives tasks, not their names"
+PASSED_ON = (
+    "may need Celery's internals, such as backend, amqp and events, which the app would lack"
+)
+NEEDS_APP = "current_app needs an app that exists by now; import the app from its module"
+NO_MAPPING = "a native app's tasks are no dict; use app.tasks.keys() and app.tasks[name]"
 RUNS_CELERY = (
     "still needs the celery package. It runs only worker and beat, and refuses options that the "
     "taskmq command lacks"
@@ -64,8 +69,8 @@ class AppAttributes(PythonRule):
     words = ("elery", "taskmq")
     page = Page(
         why="celery.current_app is imported from taskmq.compat, and app.engine becomes the app "
-        "itself. An attribute that only Celery's app has is marked. Each send_task, and each "
-        "function that gets the app, is reported.",
+        "itself. An attribute that only Celery's app has is marked. So is an app that is passed "
+        "to a library. Each send_task is reported.",
         risk="current_app needs an app that exists already. app.tasks has only native tasks, not "
         "those of Celery or of libraries.",
         examples=(
@@ -89,9 +94,9 @@ class AppAttributes(PythonRule):
             # An import of the app's own module could build a second app.
             yield from import_from_compat(file, *CURRENT_APP)
         for node in file.nodes(cst.Attribute):
-            is_early = file.enclosing(node, cst.FunctionDef) is None
-            if is_early and file.is_(node.value, NATIVE_CURRENT_APP):
-                yield file.report_at(node, NEEDS_APP)
+            if file.is_(node.value, NATIVE_CURRENT_APP) and not file.is_deferred(node):
+                is_late = file.facts.django_settings or not file.is_app(node.value)
+                yield (file.report_at if is_late else file.mark_at)(node, NEEDS_APP)
             if _is_app(file, node.value):
                 try:
                     yield from _attribute(file, node)
@@ -102,7 +107,8 @@ class AppAttributes(PythonRule):
                 is_named = isinstance(each.value, cst.Name | cst.Attribute)
                 is_known = min(file.names(call.func), default="").startswith(KNOWN)
                 if is_named and not is_known and _is_app(file, each.value):
-                    yield file.report_at(each, f"{key_of(call.func) or 'this call'} {PASSED_ON}")
+                    site = file.mark_at if is_of_library(file, call.func) else file.report_at
+                    yield site(each, f"{key_of(call.func) or 'this call'} {PASSED_ON}")
 
 
 def _is_app(file: PythonFile, node: cst.BaseExpression) -> bool:
@@ -125,10 +131,13 @@ def _attribute(file: PythonFile, node: cst.Attribute) -> Iterator[Site]:
         yield file.report_at(node, f"{name} {RUNS_CELERY}")
     elif name == "Task" and isinstance(around, cst.AssignTarget):
         check_default_base(file, cst.ensure_type(file.parent(around), cst.Assign).value)
+    elif name == "signature" and is_of_task(file, around):
+        return  # TMQ130
     elif name == "tasks":
         yield from _registry(file, node)
     elif name in OF_CELERY_APP - KEPT and not (
         (name in OTHER_RULES and not isinstance(node.value, cst.Subscript))
+        or (name == "Task" and is_annotation(file, node))
         or (name == "Task" and all(_is_inherited(file, each.node) for each in uses_of(file, node)))
         or (name == "loader" and following == "import_default_modules")
     ):
@@ -140,7 +149,8 @@ def _is_inherited(file: PythonFile, node: cst.CSTNode) -> bool:
     use = file.parent(node) or node
     if key_of(use) == "__call__":
         return file.enclosing(node, cst.ClassDef) is not None
-    return isinstance(file.parent(use), cst.ClassDef)
+    is_option = isinstance(use, cst.Arg) and key_of(use.keyword) == "base"
+    return is_option or isinstance(file.parent(use), cst.ClassDef)
 
 
 def _registry(file: PythonFile, node: cst.Attribute) -> Iterator[Site]:
@@ -158,10 +168,8 @@ def _registry(file: PythonFile, node: cst.Attribute) -> Iterator[Site]:
     elif method == "keys" or _is_iterated(file, use):
         message = "the names of the project's tasks, without those of Celery and of libraries"
         yield file.convert_at(node, message, file.swap(call or node, node, ".names()"))
-    elif isinstance(use, cst.Attribute):
-        raise Unclear(f"{use.attr.value} is missing; use app.tasks.keys() and app.tasks[name]")
     else:
-        yield file.report_at(node, NO_MAPPING)
+        raise Unclear(NO_MAPPING)
 
 
 def _is_iterated(file: PythonFile, use: cst.CSTNode | None) -> bool:

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import replace
 
 import libcst as cst
 
 from taskmq_migrate.edits.arguments import Arguments, Parts
 from taskmq_migrate.model import Edit, Example, NewImport, Page, Site
 from taskmq_migrate.native.flows import method_call, uses_of, uses_of_variable
-from taskmq_migrate.parsing.names import literal_text
+from taskmq_migrate.native.settingvalues import possible_values
 from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
 from taskmq_migrate.rule import PythonRule
@@ -29,6 +28,7 @@ COUNTERPARTS = {"llen": "queue_length", "queue_purge": "purge"}
 CHECKS = frozenset({"connect", "ensure_connection", "ping"})
 LIST_COMMANDS = frozenset({"lindex", "llen", "lpop", "lpush", "lrange", "lrem", "ltrim", "rpop"})
 BROKER = re.compile(r"(?i)broker")
+QUEUE = re.compile(r"(?i)celery|queue")
 CONNECTION_ERRORS = re.compile(r"\b(?:OSError|IOError|Connection\w*Error|RedisError|socket\.error)")
 NATIVE = (
     "use app.engine.check_connection(), app.engine.queue_length(queue), app.engine.purge(queue) or "
@@ -45,9 +45,9 @@ class Broker(PythonRule):
         why="Native jobs are not in Celery's Redis lists. A connection of the app that is only "
         "checked, or used for llen or queue_purge, is replaced by the app. A handler of connection "
         "errors around these calls also catches TransportError. List commands of another Redis "
-        "client get a marker that does not hold the last step back.",
+        "client are marked.",
         risk="A Redis client counts as the broker's if its arguments contain the word broker, or "
-        'if the list is named "celery". Search for other readers, such as autoscalers. '
+        "if the list may be one of the queues. Search for readers outside the repository. "
         "Leftover Celery messages are counted and purged only after app.load().",
         examples=(
             Example(
@@ -164,9 +164,13 @@ def _list_command(file: PythonFile, method: cst.Attribute, call: cst.Call) -> It
         or BROKER.search(file.code(each.value))
         for each in client.args
     )
-    if is_broker or literal_text(call.args[0].value) == "celery":
+    key = call.args[0].value
+    names = [each for each in possible_values(file, key) if isinstance(each, str)]
+    is_queue = any(each == "celery" or f"queue {each}" in file.facts.features for each in names)
+    may_be_queue = not names and method.attr.value == "llen" and QUEUE.search(file.text)
+    if is_broker or is_queue or (may_be_queue and file.facts.broker != "amqp"):
         why = f"{method.attr.value}: native jobs are not in Celery's Redis lists; {NATIVE}"
-        yield replace(file.mark_at(method, why), blocks=False)
+        yield file.mark_at(method, why)
 
 
 def _handlers(file: PythonFile, calls: list[cst.Call]) -> tuple[list[Edit], tuple[NewImport, ...]]:

@@ -8,13 +8,19 @@ import libcst as cst
 
 from taskmq_migrate.model import Example, Page, Site
 from taskmq_migrate.native.annotations import RESULT_CLASSES
-from taskmq_migrate.native.flows import uses_of
+from taskmq_migrate.native.flows import call_with, is_only_shown, uses_of
 from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
+from taskmq_migrate.text.kinds import is_test_file
 
 MAKERS = (*RESULT_CLASSES, "taskmq.compat.AsyncResult", "taskmq.compat.celery_result")
 METHODS = ("AsyncResult", "apply_async", "delay", "send_task")
 NO_RELATIVES = "a converted result lists no other job; let the task return the ids that are needed"
+LEAVES = (
+    "this result leaves its function, and other code reads children or the like, which a "
+    "converted result lacks; pass its id instead"
+)
+INSPECTS = ("builtins.getattr", "builtins.isinstance")
 MISSING = {
     **dict.fromkeys(("children", "collect", "get_leaf", "graph", "iterdeps"), NO_RELATIVES),
     **dict.fromkeys(("parent", "build_graph"), NO_RELATIVES),
@@ -31,7 +37,7 @@ class ResultUses(PythonRule):
     page = Page(
         why="In a converted app, delay, apply_async and AsyncResult give Celery's view of a "
         "result, with its state names and the task's own exception. It lacks related results.",
-        risk="The rule sees the variables of one file. Elsewhere, such an attribute raises.",
+        risk="A result that leaves its function is marked if any code reads such an attribute.",
         examples=(
             Example(
                 "views.py",
@@ -46,11 +52,23 @@ class ResultUses(PythonRule):
 
     def sites(self, file: PythonFile) -> Iterator[Site]:
         results = [call for call in file.nodes(cst.Call) if _makes_result(file, call.func)]
-        for use in dict.fromkeys(
-            file.parent(node) for each in results for node, _ in uses_of(file, each)
-        ):
-            if isinstance(use, cst.Attribute) and (name := use.attr.value) in MISSING:
-                yield file.mark_at(use, f"{name}: {MISSING[name]}")
+        for node in dict.fromkeys(node for each in results for node, _ in uses_of(file, each)):
+            use = file.parent(node)
+            if isinstance(use, cst.Attribute):
+                if (name := use.attr.value) in MISSING:
+                    yield file.mark_at(use, f"{name}: {MISSING[name]}")
+            elif "related results" in file.facts.features and _leaves(file, node):
+                yield file.mark_at(node, LEAVES)
+
+
+def _leaves(file: PythonFile, node: cst.BaseExpression) -> bool:
+    """Whether other code of the project may get a value. A test only gives it to its mocks."""
+    if is_test_file(file.path):
+        return False
+    call = call_with(file, node)
+    if call is not None:
+        return not is_only_shown(file, node) and not file.is_(call.func, *INSPECTS)
+    return isinstance(file.parent(node), cst.Return | cst.Yield | cst.Assign | cst.DictElement)
 
 
 def _makes_result(file: PythonFile, callee: cst.BaseExpression) -> bool:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import replace
 
 from taskmq_migrate.model import Example, Kind, Page, Safety, Site, Span
 from taskmq_migrate.parsing.document import Document
@@ -24,7 +23,7 @@ class FlowerServices(TextRule):
     words = ("mher/flower", "basic_auth", "auth_provider", "oauth2_", "url_prefix =", "Celery")
     page = Page(
         why="Flower reads Celery's events, which native workers do not send. taskmq web imports "
-        "the app, so it needs the worker's image. These markers allow the last step.",
+        "the app, so it needs the worker's image.",
         risk="The dashboard has other pages and another API than Flower.",
         examples=(
             Example(
@@ -45,10 +44,10 @@ class FlowerServices(TextRule):
     def sites(self, file: Document) -> Iterator[Site]:
         if file.kind is Kind.PYTHON:
             if file.path.endswith("flowerconfig.py") and (setting := SETTING.search(file.text)):
-                yield replace(file.mark(Span(*setting.span()), CONFIG), blocks=False)
+                yield file.mark(Span(*setting.span()), CONFIG)
             return
         for found in IMAGE.finditer(file.text) if "mher/flower" in file.text else ():
-            yield replace(file.mark(Span(*found.span("image")), OWN_IMAGE), blocks=False)
+            yield file.mark(Span(*found.span("image")), OWN_IMAGE)
 
 
 RULE = FlowerServices()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import replace
 
 import libcst as cst
 
@@ -79,7 +78,7 @@ class FlowerRequirement(TextRule):
             try:
                 edit = _replacement(file, flower, span, found)
             except Unclear as problem:
-                yield replace(file.mark(span, str(problem)), blocks=False)
+                yield file.mark(span, str(problem))
             else:
                 yield file.convert(span, "taskmq web replaces flower", edit)
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator
-from dataclasses import replace
 
 import libcst as cst
 
@@ -32,8 +31,7 @@ class ProgramName(PythonRule):
         why="Settings often tell a worker from a web process by sys.argv. After the last step, "
         "either command may start a worker.",
         risk="A test that cannot be repeated for the other name is marked, and so is a test for "
-        "the name of a child process. Other tests for that word are reported. None of them holds "
-        "the last step back.",
+        "the name of a child process.",
         examples=(
             Example(
                 "settings.py",
@@ -52,11 +50,18 @@ class ProgramName(PythonRule):
             if test is None or "taskmq" in file.code(_condition(file, test)):
                 continue
             if is_child:
-                yield replace(file.mark_at(test, CHILD), blocks=False)
+                yield file.mark_at(test, CHILD)
             elif COMMAND_LINE.search(file.code(file.enclosing(test, cst.GeneratorExp) or test)):
                 yield _site(file, test, text)
-            else:
-                yield file.report_at(test, f"if this tests a process, {BY_HAND}")
+            elif any(COMMAND_LINE.search(each) for each in _origins(file, test)):
+                yield file.mark_at(test, BY_HAND)
+
+
+def _origins(file: PythonFile, test: cst.CSTNode) -> Iterator[str]:
+    """The statements that bind the variables of a test."""
+    for name in (each for each in file.nodes(cst.Name) if test in file.ancestors(each)):
+        bound = file.resolver.assignments(name)
+        yield from (file.code(file.statement(each.node)) for each in bound if each.node)
 
 
 def _test_of(file: PythonFile, text: cst.SimpleString) -> cst.CSTNode | None:
@@ -83,7 +88,7 @@ def _condition(file: PythonFile, test: cst.CSTNode) -> cst.CSTNode:
 
 def _site(file: PythonFile, test: cst.CSTNode, text: cst.SimpleString) -> Site:
     if (operator := _joining(test)) is None:
-        return replace(file.mark_at(test, BY_HAND), blocks=False)
+        return file.mark_at(test, BY_HAND)
     code, parent = file.code(test), file.parent(test)
     both = f"{code} {operator} {code.replace(text.value, PROGRAM.sub('taskmq', text.value))}"
     is_operand = isinstance(parent, cst.BaseExpression | cst.ComparisonTarget)

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 import libcst as cst
 
+from taskmq_migrate.analysis.settingfacts import key_of
 from taskmq_migrate.edits.arguments import dict_items, is_literal
 from taskmq_migrate.model import Example, Page, Site
 from taskmq_migrate.native.flows import uses_of
@@ -56,6 +57,7 @@ class BeatSchedule(PythonRule):
         for member in file.nodes(cst.Attribute) if "schedule" in file.text.lower() else ():
             if MEMBERS.fullmatch(member.attr.value):
                 is_certain = any(each.startswith(MODELS) for each in file.names(member))
+                is_certain |= key_of(member.value).endswith("schedule")
                 site = file.mark_at if is_certain else file.report_at
                 yield site(member, f"{member.attr.value}: {MAYBE_SCHEDULE}")
         for node in (*file.nodes(cst.Dict), *file.nodes(cst.Call)):

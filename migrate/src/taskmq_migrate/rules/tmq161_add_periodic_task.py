@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import replace
 
 import libcst as cst
 
@@ -49,11 +48,7 @@ class AddPeriodicTask(PythonRule):
                     _check(file, call)
                     yield from _by_name(file, task_argument(call))
                 except Unclear as problem:
-                    site = file.mark_at(call, f"add_periodic_task: {problem}")
-                    method = file.bound_to(call.func)[0] or call.func
-                    yield replace(
-                        site, blocks=file.is_app(cst.ensure_type(method, cst.Attribute).value)
-                    )
+                    yield file.mark_at(call, f"add_periodic_task: {problem}")
 
 
 def _check(file: PythonFile, call: cst.Call) -> None:

@@ -12,19 +12,11 @@ from taskmq_migrate.parsing.names import literal_text
 from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
-APP = "use the project's app after the last step, inside `with taskmq.testing.isolated(app):`"
-WORKER = (
-    "use `with isolated(app), worker_for(app) as worker:` from taskmq.testing after the last step, "
-    "and call worker.run_until_idle() before reading a result"
+FIXTURES = frozenset(
+    f"celery_{each}"
+    for each in ("app", "config", "session_app", "session_worker", "worker", "worker_parameters")
 )
-FIXTURES = {
-    "celery_app": APP,
-    "celery_config": "set these values on the project's app.conf instead",
-    "celery_session_app": APP,
-    "celery_session_worker": WORKER,
-    "celery_worker": WORKER,
-    "celery_worker_parameters": "use taskmq.testing.worker_for(app, pool=..., concurrency=...)",
-}
+ADVICE = "this fixture needs a Celery app; use the project's app, with task_always_eager"
 
 
 class Testing(PythonRule):
@@ -38,7 +30,7 @@ class Testing(PythonRule):
         examples=(
             Example(
                 "test_worker.py",
-                after=f"# TODO(taskmq-migrate TMQ170): celery_worker: {WORKER}\n"
+                after=f"# TODO(taskmq-migrate TMQ170): celery_worker: {ADVICE}\n"
                 "def test_add(celery_worker):\n    assert add.delay(1, 2).get() == 3\n",
             ),
         ),
@@ -58,10 +50,10 @@ class Testing(PythonRule):
         for call in file.nodes(cst.Call):
             for each in call.args if key_of(call.func) == "usefixtures" else ():
                 if (name := literal_text(each.value) or "") in FIXTURES:
-                    yield file.mark_at(call, f"{name}: {FIXTURES[name]}")
+                    yield file.mark_at(call, f"{name}: {ADVICE}")
 
     def _fixture(self, file: PythonFile, name: cst.Name) -> Site:
-        return file.mark_at(name, f"{name.value}: {FIXTURES[name.value]}")
+        return file.mark_at(name, f"{name.value}: {ADVICE}")
 
 
 RULE = Testing()

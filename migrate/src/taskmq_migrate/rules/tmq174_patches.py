@@ -9,29 +9,30 @@ import libcst as cst
 from taskmq_migrate.index.facts import APP_CLASSES, TASK_CLASSES
 from taskmq_migrate.model import Example, Page, Site
 from taskmq_migrate.native.annotations import RESULT_CLASSES
-from taskmq_migrate.native.canvas import KINDS
 from taskmq_migrate.native.taskattributes import CELERY_METHODS
 from taskmq_migrate.parsing.names import dotted, literal_text
 from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
+from .tmq190_no_counterpart import HELPERS
+
 PATCHERS = (".patch", ".patch.object", ".setattr")
 METHODS = CELERY_METHODS | {"delay", "request", "retry"}
 NAMES = (*RESULT_CLASSES, "celery.current_app", "celery.current_task")
-CANVAS = (
-    "a canvas is now built with call() or partial(), and sent with submit(); "
-    "adapt this mock if it is part of one"
-)
+REWRITTEN = "the last step replaces this name, so the mock would miss; check the effects instead"
+REPLACED = ("chain", "chord", "crontab", "get_task_logger", "group", "signature", "uuid")
+"""The names of Celery that tests commonly patch in the project's own modules."""
+TARGETS = ('.{}"', ".{}'", ', "{}"', ", '{}'", ".{}.apply", ".{}.delay")
 
 
 class Patches(PythonRule):
     id = "TMQ174"
     title = "patches of Celery's own classes get the targets of taskmq.compat"
-    words = ("elery", *(f"{name}{quote}" for name in (".s", ".si") for quote in "\"'"))
+    words = ("elery", *(form.format(name) for name in REPLACED for form in TARGETS))
     page = Page(
         why="A patch of a task's own method stays as it is. Celery's methods of all tasks are in "
         "compat.CeleryMethods, and they take the same arguments.",
-        risk="None. A patch of a part of a canvas is marked.",
+        risk="None. A patch of a name that the last step replaces is marked.",
         examples=(
             Example(
                 "test_send.py",
@@ -48,9 +49,8 @@ class Patches(PythonRule):
                 continue
             owner, _, name = written.rpartition(".")
             owner, target = file.facts.canonical(owner, file.path), patch.args[0].value
-            is_step = name in ("s", "si") and file.facts.is_task(owner, file.path)
-            if is_step or file.facts.canonical(written, file.path) in KINDS:
-                yield file.mark_at(patch, f"{name}: {CANVAS}")
+            if _is_replaced(file, written):
+                yield file.mark_at(patch, f"{name}: {REWRITTEN}")
             elif (new := _counterpart(owner, name)) and literal_text(target):
                 yield file.convert_at(
                     patch, f"a patch of {new}", file.swap(target, f'"{new}.{name}"')
@@ -61,6 +61,14 @@ class Patches(PythonRule):
                 yield file.convert_at(
                     patch, f"a patch of {new}", edit, imports=imports, released=(target,)
                 )
+
+
+def _is_replaced(file: PythonFile, written: str) -> bool:
+    """Whether a target is a name that a module imports from Celery, and will not keep."""
+    full = file.facts.canonical(written, file.path)
+    is_kept = full.startswith((*NAMES, "celery.states")) or HELPERS.fullmatch(full)
+    is_celerys = full.partition(".")[0] == "celery" and not is_kept
+    return is_celerys and not _counterpart(*full.rpartition(".")[::2])
 
 
 def _patched_name(file: PythonFile, call: cst.Call) -> str:

@@ -13,7 +13,7 @@ from taskmq_migrate.rule import PythonRule
 from taskmq_migrate.text.kinds import is_test_file
 
 RUNS_A_JOB = (".delay", ".apply", ".submit", "celery_apply")
-EAGER = "an eager native job runs all of its retries; expect its last error instead of Retry"
+EAGER = "an eager native job runs all of its retries; call the task directly, and expect its error"
 
 
 class RetryException(PythonRule):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import replace
 
 import libcst as cst
 
@@ -89,20 +88,18 @@ def _site(file: PythonFile, method: cst.Attribute) -> Site:
     options = Arguments.of(call).named("receiver") if call is not None else {}
     if options is None or not options.keys() <= OPTIONS:
         raise Unclear("only weak= and dispatch_uid= can be passed with it")
-    notice = ""
     if signal in LIFECYCLE and method.attr.value == "connect":
-        arguments, notice = handler_of(file, call or method, options.get("receiver"))
+        arguments = handler_of(file, call or method, options.get("receiver"))
         if lost := [name for name, _ in arguments if name not in LIFECYCLE[signal]]:
             raise Unclear(f"{lost[0]} has no native counterpart")
     module, imports = file.import_as(MODULE, method)
-    site = file.convert_at(
+    return file.convert_at(
         method,
         f"{signal} is sent by taskmq",
         file.swap(method.value, f"{module}.{signal}"),
         imports=(NewImport(MODULE),) if "." in module else imports,  # its package does not load it
         released=(method.value,),
     )
-    return replace(site, notice=notice)
 
 
 RULE = Signals()

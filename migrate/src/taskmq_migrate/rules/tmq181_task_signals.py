@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import replace
 
 import libcst as cst
 
@@ -67,21 +66,19 @@ class TaskSignals(PythonRule):
         options = given.named("receiver", "sender", "weak", "dispatch_uid")
         if options is None or not options.keys() <= {"receiver", "sender", "weak", "dispatch_uid"}:
             raise Unclear("the arguments of connect() are not understood")
-        handler = handler_of(file, whole, options.get("receiver"))
-        for name, uses in handler.arguments:
+        for name, uses in handler_of(file, whole, options.get("receiver")):
             check_argument(file, signal, name, uses)
         compat, imports = compat_at(file, whole)
         sender: Parts = (", sender=", file.whole(options["sender"])) if "sender" in options else ()
         called: Parts = ("(", file.whole(options["receiver"]), ")") if "receiver" in options else ()
         start = f'{compat}.on_signal({_app(file, whole)}, "{signal}"'
-        site = file.convert_at(
+        return file.convert_at(
             connect,
             f"{signal} is sent by middleware",
             file.replace(file.span(whole), start, *sender, ")", *called),
             imports=imports,
             released=(connect.value,),
         )
-        return replace(site, notice=handler.notice)
 
 
 def _app(file: PythonFile, at: cst.CSTNode) -> str:

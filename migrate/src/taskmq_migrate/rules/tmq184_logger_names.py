@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.model import Example, Page, Safety, Site
+from taskmq_migrate.model import Example, Page, Site
 from taskmq_migrate.parsing.names import literal_text
 from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
@@ -22,22 +22,17 @@ LOGGERS = {
 
 class LoggerNames(PythonRule):
     id = "TMQ184"
-    title = "logging configuration for Celery's loggers is reported"
-    safety = Safety.REPORT_ONLY
+    title = "logging configuration for Celery's loggers is copied for taskmq's"
     words = ('"celery', "'celery")
     page = Page(
         why="Native workers log below the name taskmq, so handlers and levels for Celery's loggers "
         "no longer apply to them. The entry stays, because the project may use that name itself.",
-        risk="None. Nothing is changed, and the last step is not held back.",
+        risk="The messages have other texts.",
         examples=(
             Example(
                 "settings.py",
-                before='LOGGING = {"loggers": {"celery": {"handlers": ["file"]}}}\n',
-                reports=1,
-            ),
-            Example(
-                "both.py",
-                before='LOGGING = {"loggers": {"celery": TO_FILE, "taskmq": TO_FILE}}\n',
+                before='LOGGING = {"loggers": {"celery": TO_FILE}}\n',
+                after='LOGGING = {"loggers": {"taskmq": TO_FILE, "celery": TO_FILE}}\n',
             ),
         ),
     )
@@ -47,11 +42,14 @@ class LoggerNames(PythonRule):
             if literal_text(section.key) != "loggers" or not isinstance(section.value, cst.Dict):
                 continue
             entries = [each for each in section.value.elements if isinstance(each, cst.DictElement)]
-            keys = {literal_text(each.key): each.key for each in entries}
+            keys = {literal_text(each.key): each for each in entries}
             for old, new in LOGGERS.items():
                 if old in keys and new not in keys:
-                    advice = f"native workers do not log to {old}; configure {new} the same way"
-                    yield file.report_at(keys[old], advice)
+                    start = file.span(keys[old]).start
+                    before = file.text[file.line_start(start) : start]
+                    gap = " " if before.strip() else file.newline + before
+                    edit = file.insert(start, f'"{new}": {file.code(keys[old].value)},{gap}')
+                    yield file.convert_at(keys[old], f"native workers log to {new}", edit)
 
 
 RULE = LoggerNames()

@@ -11,10 +11,10 @@ import libcst as cst
 from taskmq_migrate.analysis.settingfacts import key_of
 from taskmq_migrate.model import Example, Kind, Page, Safety, Site
 from taskmq_migrate.native.annotations import annotation_type, is_annotation
-from taskmq_migrate.native.djangoapps import DATABASE_SCHEDULERS, is_installed_app, is_label
+from taskmq_migrate.native.djangoapps import is_installed_app, is_label
 from taskmq_migrate.native.flows import call_with
 from taskmq_migrate.native.handlers import SIGNALS
-from taskmq_migrate.native.settings import REDBEAT, REDBEAT_NOTICE
+from taskmq_migrate.native.settings import REDBEAT_NOTICE, REFUSED
 from taskmq_migrate.native.settingvalues import given_settings
 from taskmq_migrate.parsing.document import Document
 from taskmq_migrate.parsing.names import dotted
@@ -74,12 +74,18 @@ NOT_CODE = re.compile(
 """Programs, key prefixes and files."""
 LOOKS_LIKE_CODE = re.compile(r".*(?:[.:][A-Z][a-z]\w*|\..*:\w+|\.contrib\..*)")
 """A class, an entry point or a plugin, unlike the name of a metric or of a task."""
+HARMLESS = ("celery.app.log.TaskFormatter", "celery.contrib.pytest")
 IMPORTS_TEXT = re.compile(r"include|patch|setattr|_*import\w*|resolve_name|symbol_by_name")
 OWN_LIBRARY = re.compile(
     r"kombu(?!\.(?:common\.Broadcast|compression|exceptions\.(?:En|De)code|serialization|transport"
     r"|utils\.json))\b.*|billiard(?!\.(?:einfo|exceptions|(?:process\.)?current_process))\b.*"
 )
 """The parts of these libraries that work the same without Celery."""
+HELPERS = re.compile(
+    r"celery\.utils(?!.*\.(?:abstract|base_logger|current_process\w*|gen_unique_id|get_logger"
+    r"|get_task_logger|task_logger|uuid|worker_direct)\b)(?:[.:].*)?"
+)
+"""The functions that need no Celery app. The ``celery`` package has them after the last step."""
 QUEUE_LENGTH = re.compile(r"\.(?:message_count|qsize|queue_declare|llen|_size)\b")
 REQUIREMENT = re.compile(rf"""(?i)(?:^\s*|["'])({PACKAGES})(?=\s*(?:$|[\[=<>~!;@#"']))""")
 NO_DJANGO_APP = "celery has no models or commands; remove it from the installed apps"
@@ -91,7 +97,7 @@ TASK_SIGNAL = (
 STEP = "move this code to handlers of worker_ready and worker_shutdown, which are converted"
 GROUP = "use group(task.s(item) for item in items), which is converted"
 BY_NAME = "import the task, or use app.send_task(name, ...)"
-TESTING = "use isolated(app) and worker_for(app) from taskmq.testing after the last step"
+TESTING = "use the project's app, with task_always_eager"
 HINTS = (
     ("celery.exceptions.Ignore", "return from the task, or raise taskmq.errors.RejectJob"),
     (
@@ -100,7 +106,7 @@ HINTS = (
     ),
     *((f"celery.signals.{name}", TASK_SIGNAL) for name in SIGNALS),
     ("celery.signals.task_received", f"use on_deliveries of {HOOK}"),
-    ("celery.signals.task_revoked", f"use on_dropped of {HOOK}"),
+    ("celery.signals.task_revoked", "move this code to the callers of revoke"),
     ("celery.signals.task_sent", "use after_task_publish, which is converted"),
     ("celery.signals", f"use {HOOK}"),
     ("celery.canvas.", "call chain, group or chord directly, which is converted"),
@@ -144,8 +150,8 @@ class NoCounterpart(TextRule):
     page = Page(
         why="Imports, dotted names in strings and requirements that need a Celery app are marked, "
         "with the native replacement. Names that other rules convert are marked where they are "
-        "used. A string holds the last step back only if it is visibly imported, or is an "
-        "installed app. The celery requirement stays: it installs the engine and drain_celery.",
+        "used. A string holds the last step back if it names a class, or is imported or "
+        "installed. The celery requirement stays: it installs the engine and drain_celery.",
         risk="None. Only markers are added.",
         examples=(
             Example(
@@ -212,7 +218,7 @@ def _imports(file: PythonFile) -> Iterator[Site]:
                 advice = (
                     "kombu.Connection: for the app's own queues, use app.engine.queue_length(queue)"
                 )
-                yield replace(file.mark_at(statement, advice), blocks=False)
+                yield file.mark_at(statement, advice)
         elif left:
             yield file.mark_at(statement, _message(list(dict.fromkeys(left))))
 
@@ -222,7 +228,8 @@ def _is_foreign(file: PythonFile, name: str) -> bool:
     is_own = root != "celery" and any(
         file.facts.module(each, file.path) for each in (name, name.rpartition(".")[0]) if each
     )
-    return FOREIGN.fullmatch(name) is not None and not is_own and not ONLY_TASKS.fullmatch(name)
+    is_harmless = ONLY_TASKS.fullmatch(name) or HELPERS.fullmatch(name)
+    return FOREIGN.fullmatch(name) is not None and not is_own and not is_harmless
 
 
 def _left(
@@ -259,25 +266,21 @@ def _left(
 def _strings(file: PythonFile) -> Iterator[Site]:
     for node in file.nodes(cst.SimpleString):
         text = node.raw_value
-        if text in (*DATABASE_SCHEDULERS, *REDBEAT) and _is_scheduler_setting(file, node):
-            continue
         if text == "celery" and is_installed_app(file, node):
             yield replace(file.mark_at(node, NO_DJANGO_APP), blocks=False)
         if NOT_CODE.fullmatch(text) or OWN_LIBRARY.fullmatch(text) or is_label(text):
             continue
-        if not FOREIGN.fullmatch(text) or not _is_foreign(file, text):
+        if not FOREIGN.fullmatch(text) or not _is_foreign(file, text) or _is_checked(file, node):
             continue
         importer = call_with(file, node)
         is_imported = importer is not None and IMPORTS_TEXT.fullmatch(key_of(importer.func))
-        if is_imported or is_installed_app(file, node):
-            yield file.mark_at(node, _message([text]))
-        elif LOOKS_LIKE_CODE.fullmatch(text):
-            yield replace(file.mark_at(node, _message([text])), blocks=False)
+        if is_imported or is_installed_app(file, node) or LOOKS_LIKE_CODE.fullmatch(text):
+            yield replace(file.mark_at(node, _message([text])), blocks=text not in HARMLESS)
 
 
-def _is_scheduler_setting(file: PythonFile, node: cst.SimpleString) -> bool:
-    """Whether a string is a value of ``beat_scheduler``, which the converted app reads itself."""
-    values = [each.value for each in given_settings(file) if each.name == "beat_scheduler"]
+def _is_checked(file: PythonFile, node: cst.SimpleString) -> bool:
+    """Whether a string is the value of a setting that TMQ102 checks."""
+    values = [each.value for each in given_settings(file) if each.name in REFUSED]
     return any(each in values for each in (node, *file.ancestors(node)))
 
 

@@ -14,13 +14,14 @@ from taskmq_migrate.rule import AnyRule
 from taskmq_migrate.text.kinds import kind_of
 from taskmq_migrate.text.textcoding import searchable
 
-__all__ = ["Filter", "find_files", "is_git_tree", "read"]
+__all__ = ["Filter", "find_files", "is_git_tree", "read", "read_text"]
 
 SKIPPED = frozenset(
     {".eggs", ".git", ".hg", ".mypy_cache", ".nox", ".pytest_cache", ".ruff_cache", ".semgrep"}
     | {".svn", ".taskmq-migrate", ".tox", "__pycache__", "node_modules", "site-packages"}
 )
 MAX_SHEBANG_BYTES = 80
+MAX_TEXT_BYTES = 500_000
 
 
 def is_git_tree(root: Path) -> bool:
@@ -54,6 +55,13 @@ def read(path: Path) -> bytes:
         return path.read_bytes()
     except OSError:
         return b""
+
+
+def read_text(path: Path) -> str:
+    """The text of a file to search in; empty for binary files and large data files."""
+    is_data = path.suffix != ".py" and path.is_file() and path.stat().st_size > MAX_TEXT_BYTES
+    raw = b"" if is_data else searchable(read(path))
+    return "" if b"\0" in raw else raw.decode(errors="replace").replace("\r\n", "\n")
 
 
 def _relative(root: Path, path: Path) -> str:

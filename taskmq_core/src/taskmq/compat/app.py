@@ -271,7 +271,15 @@ class ConvertedApp(LazyApp):
             apply_default_base(each, base)
             self._front_end.on_bind(each)
 
+    def gen_task_name(self, name: str, module: str) -> str:
+        """The name of a function's task that has no ``name=``. A subclass can override this."""
+        return f"{self.main if module == '__main__' and self.main else module}.{name}"
+
     def register(self, task: Any) -> Any:
+        if isinstance(task, FunctionTask) and task._app is None:
+            is_overridden = getattr(self.gen_task_name, "__func__", None) is not _DEFAULT_NAMING
+            if is_overridden and task._taskmq_spec.has_default_name:
+                task.name = self.gen_task_name(task.__name__, task.__module__)
         known = self.tasks.find(task.name) if isinstance(task, NativeTask) else None
         if known is not None and known is task and known._app is self:
             return task  # Other threads may be using it, so its class must not change.
@@ -464,6 +472,9 @@ class ConvertedApp(LazyApp):
 
     def _stored_outcome(self, task_id: str) -> StoredOutcome | None:
         return self._drained.outcome(task_id) if self._drained else None
+
+
+_DEFAULT_NAMING = ConvertedApp.gen_task_name
 
 
 def _exists(module: str) -> bool:
