@@ -16,19 +16,10 @@ from taskmq_migrate.answers import ACCEPTABLE
 REFUSED = {
     "at-least-once": "task_acks_late=False",
     "builtin-autoscaler": "worker_autoscaler='own:Scaler'",
-    "builtin-scheduler": "beat_scheduler='own:Scheduler'",
     "current-app": "set_as_current=False",
-    "json-only": "task_serializer='pickle', result_serializer='yaml', accept_content=['pickle']",
     "late-schedules": "beat_cron_starting_deadline=60",
-    "no-default-rate-limit": "task_default_rate_limit='5/s'",
-    "no-direct-queues": "worker_direct=True",
     "no-inherited-priority": "task_inherit_parent_priority=True",
-    "no-redelivery-on-failure": "task_acks_on_failure_or_timeout=False",
-    "no-task-annotations": "task_annotations={'*': {'time_limit': 1}}",
     "rate-limits-apply": "worker_disable_rate_limits=True",
-    "results-in-store": "result_backend='django-cache'",
-    "thread-pool": "worker_pool='gevent'",
-    "utc-schedules": "enable_utc=False",
 }
 
 
@@ -37,7 +28,7 @@ def with_arguments(*names):
     return {"main.py": MAIN.replace("include=", f"{arguments}, include="), "jobs.py": JOBS}
 
 
-@pytest.mark.parametrize("name", ACCEPTABLE)
+@pytest.mark.parametrize("name", REFUSED)
 def test_a_marker_names_the_difference_that_lifts_it(name):
     others = tuple(ACCEPTABLE.keys() - {name})
     asked = convert(with_arguments(name), accept=others)
@@ -50,8 +41,7 @@ def test_a_marker_names_the_difference_that_lifts_it(name):
 
 @pytest.mark.system
 def test_a_project_with_every_difference_runs_a_job(tmp_path, redis_url):
-    files = convert(with_arguments(*ACCEPTABLE), accept=tuple(ACCEPTABLE)).files
-    assert '"json", ' in files["main.py"].replace("'", '"').partition("accept_content=[")[2]
+    files = convert(with_arguments(*REFUSED), accept=tuple(ACCEPTABLE)).files
     for name, text in files.items():
         (tmp_path / name).write_text(text.replace(URL, redis_url).replace("...", "return to"))
     code = "import main, jobs; print(jobs.send.delay(7).get(40), main.app.result('x').state)"
@@ -61,36 +51,11 @@ def test_a_project_with_every_difference_runs_a_job(tmp_path, redis_url):
 
 
 @pytest.mark.parametrize(
-    ("name", "path", "text", "gone"),
-    [
-        ("thread-pool", "Procfile", "w: celery -A main worker -P gevent\n", "gevent"),
-        ("builtin-scheduler", "Procfile", "b: celery -A main beat -S own:Own\n", "Own"),
-        (
-            "json-only",
-            "jobs.py",
-            JOBS.replace("_task\ndef", "_task(serializer='pickle')\ndef"),
-            "pickle",
-        ),
-        (
-            "json-only",
-            "web.py",
-            "from jobs import send\nsend.apply_async(serializer='pickle')\n",
-            "pickle",
-        ),
-    ],
-)
-def test_a_difference_is_accepted_outside_the_settings_too(name, path, text, gone):
-    files = {"main.py": MAIN, "jobs.py": JOBS, path: text}
-    assert f"--accept {name}" in "".join(each.message for each in convert(files).result.findings)
-    run = convert(files, accept=(name,))
-    assert run.result.plan.finished
-    assert gone not in run.files[path]
-
-
-@pytest.mark.parametrize(
     ("options", "error"),
     [
-        (["--accept", "json"], "did you mean json-only?"),
+        (["--accept", "at-least"], "did you mean at-least-once?"),
+        (["--accept", "json-only"], "because JSON changes or refuses values"),
+        (["--accept", "thread-pool"], "timeouts never fire"),
         (["--accept", "all"], "not a known difference"),
         (["--store", "redis://:hunter2@db"], "use env:NAME"),
         (["--store", "mysql://db"], "a Redis or PostgreSQL URL"),

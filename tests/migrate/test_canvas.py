@@ -34,8 +34,6 @@ def test_the_result_of_a_canvas(canvas, expected):
         ("s = []\nfor n in (1, 2):\n    s.append(e.s(n))\nout = group(s)().get()", [[1], [2]]),
         ("s = [e.s(1)]\ns += [e.s(2)]\nc = chain(*s)\nout = c.delay().get()", [[1], 2]),
         ("last = e.s(2)\nout = chord(e.s(n) for n in [1])(last).get()", [[[1]], 2]),
-        ("out = [s.delay().id for s in [e.s(1)]]\nout = app.result(out[0]).get()", [1]),
-        ("out = app.result(queue.s().set(queue='a').apply_async(countdown=1).id).get()", ["a"]),
         ("out = (queue.s() | queue.s()).apply_async(queue='a').get()", [["a"], "default"]),
         ("out = chord([queue.s()], queue.s()).apply_async(queue='a').get()", [[["a"]], "a"]),
         (
@@ -64,6 +62,8 @@ def test_the_native_names_replace_celerys():
     [
         "s = [e.s(1)]; go(s); group(s)()",
         "c = e.s(1); c |= e.s(2); c.delay()",
+        "return e.s(1)",
+        "xs.append(e.s(1))",
         "chord([e.s(1)]).delay()",
         "group(e.s(1) | group(e.s(), e.s()) for x in xs).delay()",
         "chain(e.s(1), e.s(2)).apply_async(link=xs)",
@@ -77,8 +77,6 @@ def test_other_uses_are_marked(line):
 @pytest.mark.parametrize(
     "line",
     [
-        "return e.s(1)",
-        "xs.append(e.s(1))",
         "s = e.s(1); s.set(queue='q'); s.delay()",
         "e.s(1).delay(2)",
         "e.s(1)()",

@@ -34,33 +34,10 @@ def test_revoke_purge_and_lengths_act_on_native_jobs(tmp_path):
     code = """ids = [send.delay(n).id for n in range(6)]
 app.control.revoke(ids[0], terminate=True, signal="SIGKILL")
 app.control.revoke(ids[1:3])
-print(app.connection().channel().client.llen("celery"))
-with app.connection() as conn, conn.channel() as channel:
-    conn.ensure_connection(max_retries=1)
-    print(channel.queue_purge(queue="celery"))
+print(app.engine.queue_length("celery"), app.engine.purge("celery"))
 send.delay(1)
 print(app.control.purge(), app.control.ping(timeout=1), app.control.inspect().active())"""
     assert output(code, tmp_path, broker="memory://") == ["3", "3", "1", "[]", "None"]
-
-
-def test_handlers_catch_an_unreachable_store(tmp_path):
-    code = """from kombu.exceptions import OperationalError
-
-
-def check():
-    try:
-        client = app.broker_connection().channel().client
-        client.llen("celery")
-    except OSError:
-        print("down")
-    try:
-        app.connection().ensure_connection(max_retries=1)
-    except OperationalError:
-        print("down")
-
-
-check()"""
-    assert output(code, tmp_path) == ["down", "down"]
 
 
 def test_apply_needs_no_broker(tmp_path):
@@ -91,7 +68,9 @@ print(start().state, start().ready(), app.control.purge())"""
         'app.control.revoke("id", terminate=True, signal="SIGINT")',
         'app.control.broadcast("reload")',
         "app.control.inspect().conf()",
-        "use(app.connection())",
+        "app.connection().ensure_connection(max_retries=1)",
+        'r = redis.from_url(settings.BROKER_URL)\nr.lrange("mail", 0, -1)',
+        'pipeline.lrem("celery", 1, message)',
         'use(app.connection().channel().client.lrange("mail", 0, -1))',
     ],
 )
@@ -99,19 +78,6 @@ def test_a_use_without_a_counterpart_is_marked_and_keeps_the_app(code):
     run = convert(project(code))
     assert not run.result.plan.finished
     assert run.files["web.py"].count("TODO(taskmq-migrate TMQ12") == 1
-
-
-@pytest.mark.parametrize(
-    "code",
-    [
-        'r = redis.from_url(settings.BROKER_URL)\nr.lrange("mail", 0, -1)',
-        'pipeline.lrem("celery", 1, message)',
-    ],
-)
-def test_a_list_that_may_be_celerys_is_marked_and_allows_the_last_step(code):
-    run = convert(project(code))
-    assert run.result.plan.finished
-    assert "TODO(taskmq-migrate TMQ126)" in run.files["web.py"]
 
 
 def test_a_list_in_another_redis_is_left_alone():

@@ -213,7 +213,7 @@ def run_chain():
 
 
 def run_chord(numbers):
-    return chord([add.s(n, n) for n in numbers])(total.s(factor=2)).id
+    return chord([add.s(n, n) for n in numbers])(total.s(factor=2)).get()
 
 
 def run_one():

@@ -1,4 +1,4 @@
-"""A project's tests pass after the last step, or are listed as work to do."""
+"""A project's tests pass after the last step, or hold it back."""
 
 import os
 import sys
@@ -273,29 +273,9 @@ def test_common_tests_pass_at_every_step(tmp_path):
     run = convert(between)
     plan = run.result.plan
     assert (plan.blockers, plan.finished) == ((), True)
-    assert [each.message.partition(":")[0] for each in plan.todo] == ["si"]
     passes({**run.files, "celery.py": "raise ImportError\n"}, tmp_path / "after")
-    assert [name for name, text in run.files.items() if "convert=False" in text] == ["main.py"]
     assert "send.apply_async((1,), **LATER)" in run.files["web.py"]
     assert run.files["meter.py"] == METER
-
-
-def test_convert_stays_on_the_tasks_if_a_native_one_relies_on_its_annotations():
-    own = "from taskmq import task\n\n\n@task\ndef own(ids: set[int]): ...\n"
-    run = convert({**FILES, "own.py": own})
-    assert run.result.plan.finished
-    assert run.files["jobs.py"].count("convert=False") == 2
-    assert "convert=" not in run.files["main.py"]
-
-
-def test_moving_convert_to_the_app_keeps_the_layout():
-    jobs = (
-        'from main import app\n\n\n@app.task(queue="a")\ndef one(ids: set): ...\n\n\n'
-        '@app.task(\n    queue="b",  # slow\n)\ndef two(ids: set): ...\n'
-    )
-    run = convert({"main.py": APP, "jobs.py": jobs})
-    assert run.files["jobs.py"] == jobs
-    assert ", convert=False" in run.files["main.py"]
 
 
 NEEDS_CELERY = "from celery import bootsteps\n\nbootsteps.Step\n"
@@ -314,10 +294,10 @@ NEEDS_CELERY = "from celery import bootsteps\n\nbootsteps.Step\n"
         ("test_it.py", "def test_it(celery_worker): ...\n"),
     ],
 )
-def test_a_test_that_cannot_be_converted_is_work_to_do(path, text):
+def test_a_test_that_cannot_be_converted_holds_the_last_step_back(path, text):
     run = convert({**PROJECT, path: text})
-    assert run.result.plan.finished
-    assert {each.path for each in run.result.plan.todo} == {path}
+    assert not run.result.plan.finished
+    assert {each.path for each in run.result.plan.blockers} == {path}
     assert [name for name, text in run.files.items() if "TODO(taskmq-migrate" in text] == [path]
 
 

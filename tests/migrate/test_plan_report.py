@@ -6,8 +6,6 @@ import pytest
 from tests.migrate.test_commands import Call
 from tests.migrate.test_finish import JOBS, MAIN, URL
 
-from taskmq_migrate.planning.differences import differences_for
-
 SERVICE = {"main.py": MAIN, "jobs.py": JOBS}
 
 
@@ -44,16 +42,9 @@ def test_a_reason_that_several_tasks_share_is_given_once(tmp_path):
     assert "web.py:4, web.py:5" in said
 
 
-def test_related_results_are_listed_only_where_they_may_be_read():
-    difference = "A job's handle has no parent or children."
-    assert difference in differences_for([b"start().children"])
-    assert difference in differences_for([b"self.job.parent.id"])
-    assert difference not in differences_for([b"Path(__file__).resolve().parent.parent"])
-
-
 def test_the_verdict_shows_every_obstacle_at_once(tmp_path):
     files = {
-        "main.py": MAIN.replace(URL, "amqp://db") + "app.conf.task_serializer = 'pickle'\n"
+        "main.py": MAIN.replace(URL, "amqp://db") + "app.conf.task_acks_late = False\n"
         "CACHE = 'redis://:hunter2@cache/1'\napp.send_task('billing.charge')\n",
         "steps.py": "from celery import bootsteps\n\nbootsteps.Step\n",
         "requirements.txt": "celery\ncelery-progress\nflower\n",
@@ -70,10 +61,10 @@ def test_the_verdict_shows_every_obstacle_at_once(tmp_path):
     ):
         assert part in said
     assert "redis://***@cache/1 as setting:CACHE (main.py:5)" in said
-    assert [each for each in ("hunter2", "flower needs", "at-least-once") if each in said] == []
+    assert [each for each in ("hunter2", "flower needs", "late-schedules") if each in said] == []
 
     table = "\n".join(json.loads(report(tmp_path, files, "plan", "--json"))["verdict"]["answers"])
-    table = table.replace('# store = ""', 'store = "redis://db"').replace('# "json', '"json')
+    table = table.replace('# store = ""', 'store = "redis://db"').replace('# "at-', '"at-')
     answered = report(tmp_path, files | {"pyproject.toml": table}, "plan", "--json")
     assert json.loads(answered)["verdict"]["questions"] == []
 

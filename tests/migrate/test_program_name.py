@@ -48,6 +48,6 @@ def test_other_uses_of_the_word_stay(code):
     assert convert(code) == f"{code}\n"
 
 
-def test_a_name_that_may_come_from_the_command_line_is_reported():
+def test_a_name_that_may_come_from_the_command_line_is_marked():
     run = migrate({"role.py": 'name = sys.argv[0]\nout = name == "celery"\n'}, to="native")
-    assert run.messages() == ["TMQ153 reported"]
+    assert run.messages() == ["TMQ153 marked"]

@@ -99,7 +99,6 @@ def test_a_command_that_stays(command: str) -> None:
     ("command", "ending"),
     [
         ("celery -A other beat", "-A other beat"),
-        ("celery -A shop worker -P gevent", " -P threads"),
     ],
 )
 def test_a_command_that_may_change_waits_for_unsafe(command: str, ending: str) -> None:
@@ -245,18 +244,17 @@ def test_prose_is_left_alone(path: str, text: str) -> None:
 @pytest.mark.parametrize(
     ("script", "still_starts"),
     [
-        ("celery -A shop inspect active", True),
+        ("celery -A shop inspect active", False),
         ("$CELERY_BIN -A shop worker", True),
-        ("celery -A shop purge -f && celery -A shop worker", True),
+        ("celery -A shop purge -f && celery -A shop worker", False),
         ("$CELERY_BIN -A shop worker --statedb s", False),
         ("celery multi start a -A shop", True),
         ("celery multi start a -A shop -P gevent", False),
     ],
 )
-def test_a_command_is_marked_and_allows_the_last_step(script, still_starts) -> None:
+def test_a_command_that_would_fail_holds_the_last_step_back(script, still_starts) -> None:
     app = APP.replace('"shop"', '"shop", broker="redis://127.0.0.1:1"')
     app += "@application.task\ndef ping(): ...\n"
     files = migrate({"shop.py": app, "run.sh": f"{script}\n"}, to="native", planned=True).files
-    assert "ConvertedApp" in files["shop.py"]
+    assert ("ConvertedApp" in files["shop.py"]) is still_starts
     assert "TODO(taskmq-migrate TMQ150)" in files["run.sh"]
-    assert ("this command fails" not in files["run.sh"]) is still_starts

@@ -100,7 +100,7 @@ def test_a_converted_test_is_still_read():
     )
     files = {"shop/__init__.py": "", "shop/main.py": APP, "jobs.py": PROJECT["jobs.py"]}
     plan = convert({**files, "test_it.py": test}).result.plan
-    assert [each.rule for each in plan.todo] == ["TMQ142"]
+    assert [each.rule for each in plan.blockers] == ["TMQ142"]
 
 
 @pytest.mark.parametrize("path", ["jobs.py", "tests/test_jobs.py"])

@@ -187,10 +187,9 @@ def test_a_handler_that_needs_celerys_objects_is_marked(handler: str) -> None:
 
 
 @pytest.mark.parametrize("handler", ["library.handler", "lambda **kwargs: save(kwargs)"])
-def test_a_handler_that_cannot_be_followed_is_converted_with_a_notice(handler: str) -> None:
+def test_a_handler_that_cannot_be_followed_is_marked(handler: str) -> None:
     run = migrate({"shop.py": f"{APP}signals.worker_ready.connect({handler})\n"}, to="native")
-    assert run.text.endswith(f"\nworker_signals.worker_ready.connect({handler})\n")
-    assert any("not every use" in each.message for each in run.result.findings)
+    assert "TMQ180): the handler's use of its arguments cannot be checked" in run.text
 
 
 def test_a_signal_that_the_project_sends_stays() -> None:

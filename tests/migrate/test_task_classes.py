@@ -92,7 +92,6 @@ def test_what_a_task_class_becomes(before: str, after: str) -> None:
         "    def after_return(self, status, retval, task_id, args, kwargs, einfo):\n"
         "        log(retval)\n",
         "    def __call__(self, *args, **kwargs):\n        return 1\n",
-        "    def apply_async(self, *args, **kwargs):\n        return 1\n",
         "    def __init__(self, many):\n        self.many = many\n",
         "    def __init__(self):\n        self.queue = 'a'\n",
         "    timeout = 300\n",

@@ -237,9 +237,9 @@ def test_a_task_that_a_package_exports_with_a_star_is_known():
         "main.py": APP,
         "work/__init__.py": "from work.mail import *\n",
         "work/mail.py": "from celery import shared_task\n\n\n@shared_task\ndef send(to): ...\n",
-        "web.py": "from work import send\n\nsend.s(1).delay()\n",
+        "web.py": "from work import send\n\nsend.apply_async((1,))\n",
     }
-    assert "send.call(1).submit()" in convert(files).files["web.py"]
+    assert "send.submit(1)" in convert(files).files["web.py"]
 
 
 def test_a_converted_app_has_the_members_that_the_rules_leave():
@@ -255,9 +255,8 @@ def test_a_converted_app_has_the_members_that_the_rules_leave():
     [
         ("send.apply_async((1,), countdown=5)", "send.submit(1, eta=5)"),
         ("job = send.apply_async([1]); print(job.id)", "job = send.submit(1)"),
-        ("send.signature((1,), countdown=5).delay()", "send.call(1).options(eta=5).submit()"),
         ("(send.s(1) | send.subtask((2,), immutable=True))()", "send.partial(1), send.call(2))"),
-        ("return (send.s(1) | send.s()).delay()", "return compat.celery_result(chain("),
+        ("return (send.s(1) | send.s()).delay().get()", "return compat.celery_result(chain("),
     ],
 )
 def test_a_call_gets_the_native_form_where_that_is_certain(line, expected):
@@ -398,19 +397,13 @@ def test_outside_django_a_shared_task_gets_the_decorator_that_has_a_default_app(
     assert convert(new).files == new
 
 
-@pytest.mark.parametrize("use", ["", "\n\ndef go():\n    LATER.delay()\n"])
-def test_a_global_signature_stays_because_other_files_may_add_arguments(use):
-    text = f"from jobs import send\n\nLATER = send.s('a')\n{use}"
-    run = convert(PROJECT | {"later.py": text})
-    assert (run.files["later.py"], "ConvertedApp" in run.files["main.py"]) == (text, True)
-
-
 @pytest.mark.parametrize(
     ("body", "advice"),
     [
         ("FLOW = send.s('a') | send.s()", "sent in another file"),
         ("def go():\n    one = send.s('a')\n    one.link(send.s())\n    one.delay()", "no links"),
         ("def go(start):\n    start(send, link_error=send.s())", "no links"),
+        ("LATER = send.s('a')\ndef go():\n    LATER.delay()", "sent in another file"),
     ],
 )
 def test_a_canvas_that_would_fail_at_run_time_holds_the_app_back(body, advice):

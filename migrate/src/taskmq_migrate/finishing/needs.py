@@ -59,7 +59,7 @@ BROUGHT_BY_CELERY = {
 IMPORT = re.compile(
     rf"(?m)^[ \t]*(?:lazy[ \t]+)?(?:from|import)[ \t]+({'|'.join(BROUGHT_BY_CELERY)})\b"
 )
-HELPER = re.compile(r"""(?:(?:from|import) +|["'])celery(?:\.utils\b| import utils\b)""")
+HELPER = re.compile(r"""(?:(?:from|import) +|["'])celery(?:\.utils\b| import u(?:tils|uid)\b)""")
 DRIVERS = {"amqp": "kombu", "postgres": "psycopg", "redis": "redis"}
 SERVERS = re.compile(r"""amqps?://|state["']? *[:=][^\n]*?(?:redis|postgres)\w*(?:://|%3A)""")
 """RabbitMQ, and the store beside it."""

@@ -22,9 +22,7 @@ SETTING = re.compile(r"_(?:TASK|WORKER|RESULT|BEAT|SETTINGS)_[A-Z]")
 KEYWORDS = frozenset({"import", "global", "beat_schedule", "task_cls"})
 METHOD = re.compile(r"\.\s*(?:delay|apply_async|si?\b|config_from_|Task\b)|(?:@\w*|\.)task\b")
 DOTTED_STRING = re.compile(r"""(["'])\w+\.[\w.]+\1""")
-PATCH_TARGET = re.compile(
-    r"""[."'](?:chain|chord|crontab|get_task_logger|group|signature|uuid)["'.]"""
-)
+PATCH_TARGET = re.compile(r"""[."'](?:chain|chord|crontab|get_task_logger|group|signature)["'.]""")
 START = re.compile(r"\s*(?:@|def |async )")
 WORD = re.compile(r"\w+")
 

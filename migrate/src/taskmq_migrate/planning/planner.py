@@ -22,7 +22,6 @@ from taskmq_migrate.scan.scanning import Progress, Spread
 from taskmq_migrate.text.kinds import is_test_file, kind_of
 from taskmq_migrate.text.textcoding import decode
 
-from .appdefaults import with_app_default
 from .decisions import Decisions, decide
 from .hints import find_hints
 from .notasks import refuse_without_tasks
@@ -174,8 +173,6 @@ class Planner:
         )
         if finished:
             done = [(each.before, each.final) for each in trials.values()]
-            if not any(task.converts for each in surveys for task in each.definitions):
-                done = with_app_default(done, self.facts)
             return plan, [each for each in done if each[1].path in selected or each[1].after]
         is_near = len({(each.path, each.line) for each in blockers}) <= MAX_MARKED
         return plan, [

@@ -55,7 +55,7 @@ WHY_NOT = {
     "backend": "read results with app.AsyncResult(id)",
     "events": "use handlers of task_prerun, task_success and task_failure, which are converted",
     "loader": "name the modules in app.conf.imports, and call only loader.import_default_modules()",
-    "pool": "use app.connection() to check the broker, or app.control.purge()",
+    "pool": "use app.engine.check_connection() to check the broker, or app.control.purge()",
     "signature": "import the task, or use app.send_task(name, ...)",
     "start": WORKER,
     "steps": "move this code to handlers of worker_ready and worker_shutdown, which are converted",

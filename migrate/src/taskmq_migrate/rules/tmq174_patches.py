@@ -20,7 +20,7 @@ PATCHERS = (".patch", ".patch.object", ".setattr")
 METHODS = CELERY_METHODS | {"delay", "request", "retry"}
 NAMES = (*RESULT_CLASSES, "celery.current_app", "celery.current_task")
 REWRITTEN = "the last step replaces this name, so the mock would miss; check the effects instead"
-REPLACED = ("chain", "chord", "crontab", "get_task_logger", "group", "signature", "uuid")
+REPLACED = ("chain", "chord", "crontab", "get_task_logger", "group", "signature")
 """The names of Celery that tests commonly patch in the project's own modules."""
 TARGETS = ('.{}"', ".{}'", ', "{}"', ", '{}'", ".{}.apply", ".{}.delay")
 

@@ -39,10 +39,7 @@ ELSEWHERE = (
     "celery.schedules.",
     "celery.shared_task",
     "celery.task",
-    "celery.utils.gen_unique_id",
     "celery.utils.log.get_task_logger",
-    "celery.utils.uuid",
-    "celery.uuid",
     "kombu.exceptions.OperationalError",
 )
 # Exceptions for which TMQ114 has no replacement.
@@ -82,8 +79,8 @@ OWN_LIBRARY = re.compile(
 )
 """The parts of these libraries that work the same without Celery."""
 HELPERS = re.compile(
-    r"celery\.utils(?!.*\.(?:abstract|base_logger|current_process\w*|gen_unique_id|get_logger"
-    r"|get_task_logger|task_logger|uuid|worker_direct)\b)(?:[.:].*)?"
+    r"celery\.uuid|celery\.utils(?!.*\.(?:abstract|base_logger|current_process\w*|get_logger"
+    r"|get_task_logger|task_logger|worker_direct)\b)(?:[.:].*)?"
 )
 """The functions that need no Celery app. The ``celery`` package has them after the last step."""
 QUEUE_LENGTH = re.compile(r"\.(?:message_count|qsize|queue_declare|llen|_size)\b")

@@ -241,6 +241,5 @@ SAMPLES = [
             d: celery -A main flower --address=127.0.0.1 --port=0
             """,
         },
-        after_last_step=True,
     ),
 ]

@@ -1,27 +1,34 @@
-"""Advice about tests, which the last step leaves as work to do."""
+"""Advice about tests that the last step would break."""
 
 from tests.migrate.advice.sample import Sample
+
+RUN_TEST = """
+        import runpy
+
+        def observe():
+            return runpy.run_path("./test_jobs.py")["test_all"]()
+"""
 
 SAMPLES = [
     Sample(
         "patches_of_canvases",
-        ["adapt this mock if it is part of one"],
-        """
-        import runpy
+        ["check its effects", "check the effects instead", "patch the task's apply_async"],
+        f"""
+        from celery import chain
+        SEEN = []
 
         @app.task
-        def add(one, other):
-            return one + other
+        def note(value):
+            SEEN.append(value)
 
         def send():
-            (echo.si(1) | add.s(2)).delay()
-
-        def observe():
-            return runpy.run_path("./test_jobs.py")["test_all"]()
-        """,
-        {"echo.si": "echo.call", "add.s": "add.partial"},
-        [[1], [2]],
-        after_last_step=True,
+            chain(echo.si(1), note.s()).delay()
+        {RUN_TEST}""",
+        {
+            'with patch("jobs.chain"), patch("jobs.echo.si"):': "if True:",
+            '"jobs.app.send_task"': '"jobs.print", create=True',
+        },
+        [1],
         more={
             "test_jobs.py": """
             from unittest.mock import patch
@@ -29,35 +36,33 @@ SAMPLES = [
             import jobs
 
             def test_all():
-                with patch("jobs.echo.si", wraps=jobs.echo.si) as first:
+                with patch("jobs.chain"), patch("jobs.echo.si"):
                     jobs.send()
-                with patch("jobs.add.s", wraps=jobs.add.s) as second:
-                    jobs.send()
-                return [first.call_args.args, second.call_args.args]
+                with patch("jobs.app.send_task"):
+                    return jobs.SEEN
             """,
         },
     ),
     Sample(
-        "retries_in_a_test",
-        [
-            "expect its last error instead of Retry",
-        ],
-        """
-        import runpy
+        "retries_and_hooks_in_a_test",
+        ["call the task directly, and expect its error", "let the task fail or succeed instead"],
+        f"""
+        from celery import Task
 
-        @app.task(autoretry_for=(KeyError,))
+        class Base(Task):
+            def on_failure(self, exc, task_id, args, kwargs, einfo): ...
+
+        @app.task(autoretry_for=(KeyError,), base=Base)
         def broken():
             raise KeyError
-
-        def observe():
-            return runpy.run_path("./test_jobs.py")["test_all"]()
-        """,
+        {RUN_TEST}""",
         {
             "from celery.exceptions import Retry": "",
             "suppress(Retry)": "suppress(KeyError)",
+            "broken.delay().get()": "broken()",
+            'broken.on_failure(OSError(), "7", (), {}, None)': "broken.apply(retries=3)",
         },
         "done",
-        after_last_step=True,
         more={
             "test_jobs.py": """
             from contextlib import suppress
@@ -68,31 +73,8 @@ SAMPLES = [
             def test_all():
                 with suppress(Retry):
                     broken.delay().get()
+                broken.on_failure(OSError(), "7", (), {}, None)
                 return "done"
-            """,
-        },
-    ),
-    Sample(
-        "calls_in_a_test",
-        ["one job for each value; then run apply again"],
-        """
-        import runpy
-
-        def observe():
-            return runpy.run_path("./test_jobs.py")["test_all"]()
-        """,
-        {
-            "from jobs import echo": "from celery import group\nfrom jobs import echo",
-            "echo.map([2])": "group(echo.s(value) for value in [2])",
-        },
-        [2],
-        after_last_step=True,
-        more={
-            "test_jobs.py": """
-            from jobs import echo
-
-            def test_all():
-                return echo.map([2]).delay().get()
             """,
         },
     ),

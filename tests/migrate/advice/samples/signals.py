@@ -89,7 +89,7 @@ SAMPLES = [
         [
             "change the handler, or pass a taskmq.hooks.WorkerHook to app.engine.add_hook()",
             f"task_received: use on_deliveries of {HOOK}",
-            f"task_revoked: use on_dropped of {HOOK}",
+            "task_revoked: move this code to the callers of revoke",
             f"worker_ready: use {HOOK}",
             f"return it from lifespan() of {HOOK}",
         ],

@@ -327,7 +327,6 @@ SAMPLES = [
             ),
         },
         [True, False],
-        after_last_step=True,
         more={
             "test_jobs.py": """
             from celery_singleton import Singleton
