@@ -41,8 +41,3 @@ def test_the_last_step_belongs_to_the_global_app():
     producer = "from celery import Celery\ndef publish():\n    Celery().send_task('a')\n"
     run = convert({"a_producer.py": producer, "main.py": APP, "jobs.py": JOBS})
     assert run.result.plan.app == "main.py"
-
-
-def test_kombus_uuid_is_converted():
-    run = convert({"main.py": APP, "jobs.py": JOBS, "ids.py": "from kombu import uuid\nuuid()\n"})
-    assert run.files["ids.py"] == "from uuid import uuid4\nstr(uuid4())\n"

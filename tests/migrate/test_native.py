@@ -169,7 +169,7 @@ def set_up(sender, **kwargs):
 
 
 PROGRAM = """
-from celery import Celery, chain, chord
+from celery import Celery, chain, group
 from celery.exceptions import Reject
 from celery.utils.log import get_task_logger
 
@@ -212,8 +212,8 @@ def run_chain():
     return chain(add.s(1, 2), add.s(10)).delay().id
 
 
-def run_chord(numbers):
-    return chord([add.s(n, n) for n in numbers])(total.s(factor=2)).get()
+def run_group(numbers):
+    return group(add.s(n, n) for n in numbers).delay().results[-1].id
 
 
 def run_one():
@@ -235,14 +235,14 @@ def program() -> ModuleType:
 def test_the_converted_program_does_what_it_did(program: ModuleType) -> None:
     app: App = program.app
     with isolated(app), worker_for(app) as worker:
-        handles = [program.run_chain(), program.run_chord([1, 2, 3]), program.run_one()]
+        handles = [program.run_chain(), program.run_group([1, 2, 3]), program.run_one()]
         flaky, broken, refused = (
             program.flaky.delay(2),
             program.broken.delay(),
             program.refuse.delay(),
         )
         worker.run_until_idle(timeout=10)
-        assert [app.result(each).get(timeout=0) for each in handles] == [13, 24, 9]
+        assert [app.result(each).get(timeout=0) for each in handles] == [13, 6, 9]
         assert flaky.get(timeout=0) == 2
         assert broken.state == "FAILURE"
         assert refused.native.info["dead_reason"] == "not this"

@@ -214,17 +214,21 @@ observed(
         time.sleep(2)
         return {"outcome": outcome(echo.apply_async([1], task_id="order-1").id)}
     """,
-    named={"outcome": Named("revoked only once it is sent", "SUCCESS: 1")},
+    held_back_by="TMQ142",
 )
 
 observed(
     "task_id_used_again",
     """
     def observe():
+        # taskmq-migrate: ignore[TMQ142]
         outcome(echo.apply_async(["first"], task_id="report").id)
+        # taskmq-migrate: ignore[TMQ142]
         echo.apply_async(["after it finished"], task_id="report")
         notes("echo", 2, 5)
+        # taskmq-migrate: ignore[TMQ142]
         echo.apply_async(["one of two"], task_id="twice", countdown=1)
+        # taskmq-migrate: ignore[TMQ142]
         echo.apply_async(["two of two"], task_id="twice", countdown=2)
         return {"ran": notes("echo", 4, 8)}
     """,
@@ -329,6 +333,7 @@ EAGER = """
             "failure": attempt(failure),
             "retried": attempt(retried),
             "chain": chain(echo.s(1), echo.s()).delay().get(),
+            # taskmq-migrate: ignore[TMQ130]
             "chord": chord([echo.s(1), echo.s(2)], echo.s()).delay().get(),
         }
 """
@@ -342,10 +347,7 @@ def eager_mode(site):
 @situation(
     EAGER,
     settings="app.conf.update(task_always_eager=True, task_eager_propagates=True)\n",
-    named={
-        "retried": Named("eager propagation", "raised OSError when sent"),
-        "on_failure calls": Named("eager propagation", 1),
-    },
+    held_back_by="TMQ102",
 )
 def eager_mode_that_propagates(site):
     return site.call("observe")

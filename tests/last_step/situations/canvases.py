@@ -18,10 +18,14 @@ observed(
             "None is passed": outcome(chain(echo.s(), collect.s()).delay().id),
             "group": group(echo.s(each) for each in range(5)).delay().get(timeout=20),
             "empty group": group(none).delay().get(timeout=20),
+            # taskmq-migrate: ignore[TMQ130]
             "chord": outcome(chord([echo.s(1), echo.s(2)], collect.s()).delay().id),
+            # taskmq-migrate: ignore[TMQ130]
             "empty chord": outcome(chord(none, collect.s()).delay().id),
+            # taskmq-migrate: ignore[TMQ130]
             "chord of one": outcome(chord(one, collect.s()).delay().id),
             "group in a chain": outcome(
+                # taskmq-migrate: ignore[TMQ130]
                 chain(echo.s(1), group(collect.s(2), collect.s(3)), collect.s()).delay().id
             ),
         }
@@ -68,10 +72,7 @@ observed(
             "failing body": outcome(chord([echo.s(1), echo.s(2)], fail.s()).delay().id),
         }
     """,
-    named={
-        "before the header has ended": Named("as soon as a member fails", "FAILURE"),
-        "outcome": Named("that member's exception", "FAILURE: raised KeyError"),
-    },
+    held_back_by="TMQ130",
 )
 
 observed(
@@ -86,6 +87,7 @@ observed(
     def observe():
         return {
             "chain": outcome(chain(echo.s(1), second_time.s(), echo.s()).delay().id),
+            # taskmq-migrate: ignore[TMQ130]
             "chord": outcome(chord([second_time.s(1), echo.s(2)], echo.s()).delay().id),
         }
     """,
@@ -100,6 +102,7 @@ observed(
 
     def observe():
         in_chain = chain(slow.si(), echo.si("next")).delay().id
+        # taskmq-migrate: ignore[TMQ130]
         in_chord = chord([slow.si(), echo.si("member")], echo.si("body")).delay().id
         return {
             "chain": outcome(in_chain, 10),
@@ -135,6 +138,7 @@ observed(
         ids = {
             "countdown": chain(slow.s(), delay_since.s().set(countdown=2)).delay().id,
             "expires": chain(slow.s(), echo.si("ran").set(expires=2)).delay().id,
+            # taskmq-migrate: ignore[TMQ130]
             "chord": chord([slow.s(), slow.s()], echo.si("ran").set(expires=2)).delay().id,
         }
         return {key: outcome(each) for key, each in ids.items()}
@@ -169,7 +173,7 @@ observed(
         open_gate()
         return {"outcome": outcome(result.id), "ran": notes("echo", 2, 3)}
     """,
-    named={"ran": Named("stops all its steps", [])},
+    held_back_by="TMQ130",
 )
 
 observed(

@@ -22,6 +22,7 @@ SENDS = """
     def send_canvases():
         return [
             chain(block.si(), echo.si("chain")).delay().id,
+            # taskmq-migrate: ignore[TMQ130]
             chord([block.si(), echo.si("member")], echo.si("body")).delay().id,
         ]
 """

@@ -98,6 +98,7 @@ observed(
         return {
             "task": outcome(spaced.delay().id),
             "queue": outcome(echo.apply_async([1], queue="{shop}:high/1").id),
+            # taskmq-migrate: ignore[TMQ142]
             "id": outcome(echo.apply_async([1], task_id="order 1/{a}:" + "x" * 200).id),
         }
     """,

@@ -81,6 +81,7 @@ def test_advice_can_be_followed_at_once(sample, is_run, tmp_path, redis_url, req
         (tmp_path / name).write_text(text.replace("redis://SERVER", redis_url))
     first = apply(tmp_path)
     said = "\n".join(each.message for each in (*first.findings, *first.plan.blockers))
+    said += "".join(f"\n{each.message}" for each in first.plan.todo)
     said += "".join(f"\n{each.reason}" for each in first.plan.tasks)
     assert first.plan.finished == sample.after_last_step, said
     assert [each for each in sample.says if each not in said] == [], said

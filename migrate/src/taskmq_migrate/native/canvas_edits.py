@@ -6,6 +6,7 @@ import libcst as cst
 
 from taskmq_migrate.analysis.settingfacts import key_of
 from taskmq_migrate.edits.arguments import Arguments, Parts, comma_separated
+from taskmq_migrate.edits.markers import is_ignored
 from taskmq_migrate.model import Edit, NewImport, Site, Span
 from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.problems import Unclear
@@ -69,7 +70,8 @@ class CanvasEditor:
         for call in self._canvas.submissions():
             self._submission(call)
             is_replacement = key_of(call.func) == "replace"
-            if not is_replacement:
+            line = self._file.position(self._file.span(call).start)[0]
+            if not is_replacement and not is_ignored(self._file, line, "TMQ130"):
                 self._check_handle(call)
             if not is_replacement and not needs_only_id(self._file, call):
                 view, span = self._compat("celery_result", call), self._file.span(call)
@@ -178,12 +180,18 @@ class CanvasEditor:
             for each in self._canvas.links
         )
         is_dropped = isinstance(file.parent(call), cst.Lambda) and needs_only_id(file, call)
-        for node, depth in () if is_dropped else uses_of(file, call):
+        if has_chord and any("task_id" in Arguments.of(n).keywords for n in self._canvas.calls()):
+            raise Unclear(CHORD_HANDLE)
+        stops_steps = "revoke" in file.facts.features and set(SEQUENTIAL) & set(kinds.values())
+        uses = [] if is_dropped else uses_of(file, call)
+        for node, depth in uses:  # The list grows while it is read.
             use = file.parent(node)
             name = use.attr.value if isinstance(use, cst.Attribute) and depth <= 0 else ""
             if has_chord and (name != "get" or "handled errors" in file.facts.features):
                 raise Unclear(CHORD_HANDLE)
-            if name not in OF_HANDLES or (name == "id" and "revoke" in file.facts.features):
+            if isinstance(use, cst.Attribute) and name == "results":
+                uses += uses_of(file, use, 1)
+            elif name not in OF_HANDLES or (name == "id" and stops_steps):
                 raise Unclear(HANDLE)
 
     def _submission(self, call: cst.Call) -> None:

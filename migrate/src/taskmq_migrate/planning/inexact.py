@@ -18,13 +18,15 @@ from taskmq_migrate.text.kinds import kind_of
 
 __all__ = ["features_of", "inexact_uses"]
 
+HOOK = r"(?:after_return|before_start|on_failure|on_retry|on_success)"
 FEATURES = {
-    "autoretry": r"autoretry_for",
+    "autoretry class": r"autoretry_for(?::.*)? = ",
     "delay": r"\.(?:delay|apply_async)\(",
     "django": r"django\.db\.backends|dj_database_url|DJANGO_SETTINGS_MODULE",
     "eager": r"(?:always_eager|ALWAYS_EAGER)\W*[=:] *(?! |False)",
     "failure hooks": r"\.retry\(|autoretry_for|on_failure",
     "handled errors": r"\bexcept\b|[Rr]aises|suppress\(|propagate=",
+    "hooks": rf"def {HOOK}\([^)]*\b(?:einfo|retval|task_id)\b",
     "mocked signatures": r"""\.si?(?:["']|\.(?:assert_|call_args|call_count|called|return_v))""",
     "psycopg 3": r"""(?m)(?:^|["'])psycopg(?:\[| *[=<>~]|$)""",
     "related results": r"\.(?:children|as_tuple|get_leaf|iterdeps|_get_task_meta)\b",
@@ -50,6 +52,8 @@ class Use(NamedTuple):
     features: tuple[str, ...] = ()
 
 
+RETRY_LIMIT = r"\.retry\((?:[^()]|\([^()]*\))*\bmax_retries="
+OWN_LIMIT = "this limit would not apply to automatic retries; set max_retries on the task"
 USES = (
     Use(
         "TMQ126",
@@ -98,11 +102,13 @@ USES = (
         ("task wrapper",),
     ),
     Use(
-        "TMQ122",
-        r"\.retry\((?:[^()]|\([^()]*\))*\bmax_retries=",
-        "this limit would not apply to automatic retries; set max_retries on the task",
-        ("autoretry",),
+        "TMQ116",
+        rf"(?<!super\(\))(?<!self\))\.{HOOK}\((?!\s*self\b)",
+        "a native hook takes other arguments; let the task fail or succeed instead",
+        ("hooks",),
     ),
+    Use("TMQ122", rf"autoretry_for=(?:(?!\n *@)[\s\S])*?{RETRY_LIMIT}", OWN_LIMIT),
+    Use("TMQ122", RETRY_LIMIT, OWN_LIMIT, ("autoretry class",)),
     Use(
         "TMQ122",
         r"""\.update_state\((?:\s*meta=(?![^)]*state=)|[^()]*state=[\w."']*(?:SUCCESS|FAILURE))""",
@@ -137,7 +143,7 @@ DRIVER = Use(
     "TMQ100",
     r"""(?m)(?:^|["'])psycopg2(?:-binary)?(?:\[| *[=<>~]|["'],?$|$)""",
     "the PostgreSQL store installs psycopg 3, which Django then uses in place of psycopg2; "
-    f"require psycopg, and test the site with it{or_accept('psycopg-3')}",
+    f"the site should be tested with psycopg in its requirements first{or_accept('psycopg-3')}",
     ("django",),
 )
 

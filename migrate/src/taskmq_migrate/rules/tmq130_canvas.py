@@ -177,6 +177,7 @@ def _single(file: PythonFile, signature: cst.BaseExpression) -> Iterator[Site]:
             yield file.mark_at(node, LINKED)
         elif not (
             is_canvas(file, taker)
+            or (taker and any(each.startswith("taskmq.") for each in file.names(taker.func)))
             or any(takes_options(file, each) for each in file.ancestors(node))
             or (not depth and (isinstance(use, cst.Call) or name in MEMBERS))
         ):

@@ -6,10 +6,14 @@ from collections.abc import Iterator
 
 import libcst as cst
 
+from taskmq_migrate.analysis.settingfacts import key_of
+from taskmq_migrate.edits.arguments import Arguments
 from taskmq_migrate.model import Example, Page, Site
 from taskmq_migrate.native.annotations import RESULT_CLASSES
 from taskmq_migrate.native.flows import call_with, is_only_shown, uses_of
+from taskmq_migrate.native.options import options_of
 from taskmq_migrate.parsing.pythonfile import PythonFile
+from taskmq_migrate.problems import Unclear
 from taskmq_migrate.rule import PythonRule
 from taskmq_migrate.text.kinds import is_test_file
 
@@ -20,6 +24,7 @@ LEAVES = (
     "this result leaves its function, and other code reads children or the like, which a "
     "converted result lacks; pass its id instead"
 )
+OWN_ID = "task_id: a job gets another id while this one is in use; make a new id each time"
 INSPECTS = ("builtins.getattr", "builtins.isinstance")
 MISSING = {
     **dict.fromkeys(("children", "collect", "get_leaf", "graph", "iterdeps"), NO_RELATIVES),
@@ -59,6 +64,13 @@ class ResultUses(PythonRule):
                     yield file.mark_at(use, f"{name}: {MISSING[name]}")
             elif "related results" in file.facts.features and _leaves(file, node):
                 yield file.mark_at(node, LEAVES)
+        for call in results:
+            given = Arguments.of(call).keywords
+            try:
+                if "task_id" in given and key_of(call.func) in ("apply_async", "send_task"):
+                    options_of(file, {"task_id": given["task_id"]})
+            except Unclear:
+                yield file.mark_at(call, OWN_ID)
 
 
 def _leaves(file: PythonFile, node: cst.BaseExpression) -> bool:

@@ -124,7 +124,6 @@ HINTS = (
     ("celery.worker", STEP),
     ("celery.beat", "define the schedules in beat_schedule"),
     ("celery.backends", "read results with app.AsyncResult(id)"),
-    ("celery.utils", "use the standard library"),
     ("sentry_sdk.integrations.celery", "use only CeleryIntegration, which is converted"),
     ("django_structlog.celery", "bind variables in a handler of task_prerun instead"),
     (

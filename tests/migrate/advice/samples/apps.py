@@ -158,7 +158,6 @@ SAMPLES = [
     Sample(
         "attributes_of_the_app",
         [
-            "see `taskmq-migrate plan`",
             "use app.tasks.keys() and app.tasks[name]",
             "signature: import the task, or use app.send_task(name, ...)",
             "keep the ids of the tasks, and read each with app.AsyncResult(id)",
@@ -166,7 +165,7 @@ SAMPLES = [
             "backend: read results with app.AsyncResult(id)",
             "replace this use",
             "use app.conf.setdefault(name, value), or config_from_object(...)",
-            "use app.connection() to check the broker, or app.control.purge()",
+            "use app.engine.check_connection() to check the broker, or app.control.purge()",
             "use app.tasks.get(name)",
             "start the worker with the command `celery -A APP worker`, which is converted",
         ],

@@ -9,7 +9,6 @@ SAMPLES = [
             "argsrepr: a native job has no such option; remove it",
             "make a new id each time",
             "use datetime.now(timezone.utc)",
-            "pass a function that returns str(uuid.uuid4())",
         ],
         """
         import uuid
@@ -25,7 +24,6 @@ SAMPLES = [
             ]
         """,
         {
-            "new_id)": "lambda: str(uuid.uuid4()))",
             ', argsrepr="hidden"': "",
             '"five"': "str(uuid.uuid4())",
             "utcnow()": "now(timezone.utc)",

@@ -79,7 +79,7 @@ SAMPLES = [
         {
             "def apply_async(self, *args, **options): return super().apply_async(*args, "
             "**options)": "",
-            "after_return(self, *args)": "after_return(self, status, value, id, args, kwargs, info)",
+            "after_return(self, *args)": "after_return(self, status, value, id, args, kw, info)",
             "task.run(1)": "task(1)",
             "base=Task": "base=Empty, max_retries=1",
             "retry(max_retries=1)": "retry()",

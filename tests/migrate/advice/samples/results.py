@@ -25,11 +25,12 @@ SAMPLES = [
             both.save()
             seen.append(app.GroupResult.restore(both.id).get())
             parent = spawn.delay()
-            parent.get()
+            parent.get(), parent.as_tuple()
             seen.append(parent._get_task_meta()["status"])
             return [*seen, AsyncResult(parent.children[0].id).get()]
         """,
         {
+            ", parent.as_tuple()": "",
             "echo.delay(5)": "return echo.delay(5).id",
             "echo.delay(2).then(echo)": "(echo.s(2) | echo.s()).delay().get()",
             "both.save()": "ids = [each.id for each in both.results]",

@@ -6,7 +6,6 @@ SAMPLES = [
     Sample(
         "overridden_methods",
         [
-            "move this code to a function that sends the task, and call that instead",
             "move this code to the callers of apply()",
             "move this code below the task's definition",
             "remove the override; pass countdown= to each retry, and observe them in on_retry",
