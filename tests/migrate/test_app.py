@@ -145,11 +145,11 @@ def test_rabbitmq_with_a_store_is_converted(arguments):
         ("key = uuid4().hex\nfor _ in 'ab':\n    pack.apply_async(task_id=key)", False),
     ],
 )
-def test_an_id_that_may_be_used_again_does_not_drop_the_call(code, is_new):
+def test_an_id_that_may_be_used_again_is_marked(code, is_new):
     text = f"{APP}@app.task\ndef pack(): ...\n{code}\n"
     text = text.replace("pack.apply_async", "pack.s().apply_async")
-    after = migrate({"main.py": text}, to="native", only=("TMQ130",)).text
-    assert (".options(id=" in after, after == text) == (is_new, not is_new)
+    after = migrate({"main.py": text}, to="native", only=("TMQ142",)).text
+    assert ("TMQ142" in after, after == text) == (not is_new, is_new)
 
 
 @pytest.mark.parametrize(

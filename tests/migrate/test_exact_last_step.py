@@ -34,6 +34,7 @@ def with_code(code, others=None):
         (f"print({GROUP}.results)", {}),
         ("return chord([send.s(1)], send.s()).delay().id", {}),
         ("return (send.s(1) | send.s()).delay().id", {"stop.py": "job.revoke()"}),
+        ("print((send.s(1) | send.s()).delay().parent)", {}),
         ("return send.delay(1)", {"view.py": "go(1).children"}),
         ("value.llen('mail')", {"other.py": "OPTIONS = {'queue': 'mail'}"}),
         ("send.apply_async((1,), serializer='pickle')", {}),

@@ -210,7 +210,7 @@ def _round(file: Document, rules: Sequence[AnyRule], unsafe: bool, gate: Gate | 
                 if site.notice and rule.stage_of(site) is Stage.APP:  # A task's is in the plan.
                     note = file.report(site.span, site.notice)
                     step.converted.append(_finding(file, rule, note, Status.REPORTED))
-                start = min(each.start for each in (site.span, *site.edits))
+                start = min([site.span.start, *(each.start for each in site.edits)])
                 wanted |= {each: min(start, wanted.get(each, start)) for each in site.imports}
                 released += site.released
             elif not step.tree:

@@ -105,8 +105,6 @@ class TaskSpec:
     """The user's function, if the task is an adapter for it. It names the arguments of jobs."""
     declared_options: frozenset[str] = frozenset()
     """The fields of the policy that the task or its base classes set, even to their defaults."""
-    has_default_name: bool = False
-    """Whether a function task is named after its function, because it was given no name."""
     retry_name: str | None = None
     """The name by which the task asked for its retry policy, once an app has looked it up."""
     celery_base: type | None = None

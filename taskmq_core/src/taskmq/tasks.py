@@ -417,9 +417,7 @@ class FunctionTask(Task[P, R]):
         self.__wrapped__ = function
         is_wrapped = type(self).run not in (FunctionTask.run, CoroutineTask.run)  # by a base class
         entry = None if is_wrapped else partial(function, self) if bind else function
-        self._taskmq_change(
-            declared=function, is_bound=bind, entry=entry, has_default_name=not name
-        )
+        self._taskmq_change(declared=function, is_bound=bind, entry=entry)
         if bind and not list(signature_of(function).parameters):
             raise ConfigError(f"task {self.name!r}: bind=True needs a first parameter (self)")
 

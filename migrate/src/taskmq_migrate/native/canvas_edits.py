@@ -70,8 +70,8 @@ class CanvasEditor:
         for call in self._canvas.submissions():
             self._submission(call)
             is_replacement = key_of(call.func) == "replace"
-            line = self._file.position(self._file.span(call).start)[0]
-            if not is_replacement and not is_ignored(self._file, line, "TMQ130"):
+            lines = (self._file.position(self._file.span(n).start)[0] for n in (call, where))
+            if not is_replacement and not any(is_ignored(self._file, n, "TMQ130") for n in lines):
                 self._check_handle(call)
             if not is_replacement and not needs_only_id(self._file, call):
                 view, span = self._compat("celery_result", call), self._file.span(call)

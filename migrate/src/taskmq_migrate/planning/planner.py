@@ -155,8 +155,8 @@ class Planner:
             allowed = narrower
             again = {name: kind for name, kind in wanted.items() if name not in failed}
             trials |= self._try(again, known, allowed)
-        found = {each for trial in trials.values() for each in trial.blockers}
-        blockers = sorted(found | {each for each in known if each.path not in kinds})
+        left = {each for trial in trials.values() for each in trial.blockers}
+        blockers = sorted(left | {each for each in known if each.path not in kinds})
         if is_due and (skipped := self._skipped_rules()):
             why = f"the last step needs every rule; remove {skipped[0]} from the skipped ones"
             blockers.append(Finding(app or "", 1, 1, skipped[0], why, Status.REPORTED))

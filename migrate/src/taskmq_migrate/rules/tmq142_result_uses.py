@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 
 import libcst as cst
 
-from taskmq_migrate.analysis.settingfacts import key_of
 from taskmq_migrate.edits.arguments import Arguments
 from taskmq_migrate.model import Example, Page, Site
 from taskmq_migrate.native.annotations import RESULT_CLASSES
+from taskmq_migrate.native.canvas import is_signature
 from taskmq_migrate.native.flows import call_with, is_only_shown, uses_of
 from taskmq_migrate.native.options import options_of
 from taskmq_migrate.parsing.pythonfile import PythonFile
@@ -25,6 +26,7 @@ LEAVES = (
     "converted result lacks; pass its id instead"
 )
 OWN_ID = "task_id: a job gets another id while this one is in use; make a new id each time"
+SENDS = re.compile(r"(?s)(?!super\b).*\.(?:apply_async\w*|send_task)")
 INSPECTS = ("builtins.getattr", "builtins.isinstance")
 MISSING = {
     **dict.fromkeys(("children", "collect", "get_leaf", "graph", "iterdeps"), NO_RELATIVES),
@@ -64,10 +66,10 @@ class ResultUses(PythonRule):
                     yield file.mark_at(use, f"{name}: {MISSING[name]}")
             elif "related results" in file.facts.features and _leaves(file, node):
                 yield file.mark_at(node, LEAVES)
-        for call in results:
-            given = Arguments.of(call).keywords
+        for call in file.nodes(cst.Call) if "task_id" in file.text else ():
+            given, code = Arguments.of(call).keywords, file.code(call.func)
             try:
-                if "task_id" in given and key_of(call.func) in ("apply_async", "send_task"):
+                if "task_id" in given and (SENDS.fullmatch(code) or is_signature(file, call)):
                     options_of(file, {"task_id": given["task_id"]})
             except Unclear:
                 yield file.mark_at(call, OWN_ID)

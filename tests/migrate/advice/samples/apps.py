@@ -198,7 +198,7 @@ SAMPLES = [
             'import_task_module("colorsys")': "import_default_modules()",
             'add_defaults({"result_expires": 60})': 'conf.setdefault("result_expires", 60)\n'
             'app.conf.imports = ["colorsys"]',
-            "pool.acquire()": "connection()",
+            "pool.acquire().ensure_connection()": "engine.check_connection()",
             "tasks[name]": "tasks.get(name)",
             "dict(app.tasks.items())": "app.tasks",
             'signature("jobs.echo", args=[2]).delay()': 'send_task("jobs.echo", args=[2])',
