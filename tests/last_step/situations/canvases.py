@@ -17,6 +17,7 @@ observed(
             "immutable": outcome(chain(echo.s(1), collect.si(2)).delay().id),
             "None is passed": outcome(chain(echo.s(), collect.s()).delay().id),
             "group": group(echo.s(each) for each in range(5)).delay().get(timeout=20),
+            # taskmq-migrate: ignore[TMQ130]
             "empty group": group(none).delay().get(timeout=20),
             # taskmq-migrate: ignore[TMQ130]
             "chord": outcome(chord([echo.s(1), echo.s(2)], collect.s()).delay().id),

@@ -54,6 +54,7 @@ class Use(NamedTuple):
 
 RETRY_LIMIT = r"\.retry\((?:[^()]|\([^()]*\))*\bmax_retries="
 OWN_LIMIT = "this limit would not apply to automatic retries; set max_retries on the task"
+PROGRESS_ROW = "progress would not reach the TaskResult row; keep it in a model of your own"
 USES = (
     Use(
         "TMQ126",
@@ -114,12 +115,7 @@ USES = (
         r"""\.update_state\((?:\s*meta=(?![^)]*state=)|[^()]*state=[\w."']*(?:SUCCESS|FAILURE))""",
         "update_state would only report progress; give it a state of your own",
     ),
-    Use(
-        "TMQ122",
-        r"\.update_state\(",
-        "progress would not reach the TaskResult row; keep it in a model of your own",
-        ("result rows",),
-    ),
+    Use("TMQ122", r"\.update_state\(", PROGRESS_ROW, ("result rows",)),
     Use(
         "TMQ174",
         r"""(?:patch|setattr)[\w.]*\([^()]*[."']send_task["']""",

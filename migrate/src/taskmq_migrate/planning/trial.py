@@ -36,7 +36,7 @@ from .survey import extent
 __all__ = ["Allowed", "Trial", "try_file"]
 
 CELERY_IMPORT = re.compile(
-    r"(?m)^[ \t]*(?:lazy[ \t]+)?(?:from|import)[ \t]+celery\b(?!\.utils\b| import u(?:tils|uid)\b[^,\n]*$)"
+    r"(?m)^[ \t]*(?:lazy\s+)?(?:from|import) +celery\b(?!\.utils| import u(?:tils|uid)[^,\n]*$)"
 )
 
 
