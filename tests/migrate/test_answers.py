@@ -25,7 +25,10 @@ REFUSED = {
 
 def with_arguments(*names):
     arguments = ", ".join(REFUSED[each] for each in names)
-    return {"main.py": MAIN.replace("include=", f"{arguments}, include="), "jobs.py": JOBS}
+    return {
+        "main.py": MAIN.replace("include=", f"{arguments}, backend='rpc://', include="),
+        "jobs.py": JOBS,
+    }
 
 
 @pytest.mark.parametrize("name", REFUSED)

@@ -91,7 +91,7 @@ def test_a_call_stays_if_a_test_may_mock_it(test, is_kept):
 )
 def test_a_patch_of_celerys_own_class_gets_its_counterpart(before, after):
     tests = f"from celery import Task\n\n\ndef test_it():\n    {before}\n"
-    run = convert(project("send.delay(1)", tests))
+    run = convert(project("send(1)", tests))
     assert (run.result.plan.finished, run.result.plan.todo) == (True, ())
     assert after in run.files["test_web.py"]
 

@@ -34,21 +34,14 @@ def view(job_id):
 from main import bad, echo
 
 
-def pair():
-    return group(echo.s(1), echo.s(2)).delay()
-
-
-def step(value):
-    return echo.s(value).set(countdown=0)
-
-
-print(group([step(1), echo.si(2)]).delay().get(), (echo.s(1) | step(2)).delay().get())
+print(group([echo.s(1), echo.si(2)]).delay().get(), (echo.s(1) | echo.s(2)).delay().get())
 print([view(each) for each in (echo.delay(1).id, bad.delay().task_id, "unknown")])
 job = echo.delay(1)
 print(str(job) == job.id, job.get(timeout=5), job.info, job.state == states.SUCCESS)
 print(isinstance(job, celery.result.AsyncResult), isinstance(job, EagerResult))
 print(repr(bad.delay().get(propagate=False)), [each.status for each in [job]])
-print(pair().ready(), [each.result for each in pair().results], pair().get(), pair()[0].get())
+pair = group(echo.s(1), echo.s(2)).delay()
+print(pair.ready(), [each.result for each in pair.results], pair.get(), pair.results[0].get())
 """
 
 

@@ -39,6 +39,8 @@ class Sample:
     """The worker of the ``Procfile`` runs the jobs. Otherwise the app is eager."""
     store: str = ""
     """The value of ``--store``, after the first ``apply``."""
+    needs_library: bool = False
+    """Until the last step it needs a library that is not installed, so it runs only after that."""
     after_last_step: bool = False
     """The last step leaves these markers as work to do, so the edits follow it."""
 

@@ -96,7 +96,7 @@ def test_advice_can_be_followed_at_once(sample, is_run, tmp_path, redis_url, req
             path.write_text(text.replace(old, new))
     if any("run apply again" in each for each in sample.says):
         apply(tmp_path)
-    if is_run:
+    if is_run and not sample.needs_library:
         assert observe(sample, tmp_path) == sample.observed
     if sample.after_last_step:
         return

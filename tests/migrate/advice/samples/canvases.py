@@ -29,8 +29,8 @@ SAMPLES = [
         """,
         {
             "from celery.canvas import Signature": "",
-            "return step": "return step.delay()",
-            "first().delay()": "first()",
+            "return step": "return step.delay().get()",
+            "first().delay().get()": "first()",
             "first(), ": "echo.s(1), ",
             'Signature("jobs.echo", [5])': "echo.s(5)",
         },

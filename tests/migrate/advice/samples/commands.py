@@ -241,5 +241,6 @@ SAMPLES = [
             d: celery -A main flower --address=127.0.0.1 --port=0
             """,
         },
+        needs_library=True,
     ),
 ]

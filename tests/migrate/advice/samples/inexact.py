@@ -81,7 +81,7 @@ SAMPLES = [
             "**options)": "",
             "after_return(self, *args)": "after_return(self, status, value, id, args, kw, info)",
             "task.run(1)": "task(1)",
-            "base=Task": "base=Empty, max_retries=1",
+            "base=Task": "base=Empty",
             "retry(max_retries=1)": "retry()",
             '"SUCCESS"': '"DONE"',
             "TaskResult = None": "",

@@ -26,6 +26,7 @@ SAMPLES = [
         """,
         {
             "app.conf.worker_prefetch_multiplier": "4",
+            "from celery import current_app\nEAGER = current_": "from main import app\nEAGER = ",
             "app.timezone =": "app.conf.timezone =",
             "app.conf.table()": "dict(app.conf)",
         },

@@ -326,6 +326,7 @@ SAMPLES = [
             ),
         },
         [True, False],
+        needs_library=True,
         more={
             "test_jobs.py": """
             from celery_singleton import Singleton
