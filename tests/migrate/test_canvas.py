@@ -63,6 +63,7 @@ def test_the_native_names_replace_celerys():
         "s = [e.s(1)]; go(s); group(s)()",
         "c = e.s(1); c |= e.s(2); c.delay()",
         "return e.s(1)",
+        "return list(map(e.s, xs))",
         "xs.append(e.s(1))",
         "chord([e.s(1)]).delay()",
         "group(e.s(1) | group(e.s(), e.s()) for x in xs).delay()",
@@ -80,7 +81,6 @@ def test_other_uses_are_marked(line):
         "s = e.s(1); s.set(queue='q'); s.delay()",
         "e.s(1).delay(2)",
         "e.s(1)()",
-        "list(map(e.s, xs))",
     ],
 )
 def test_a_single_signature_stays_for_the_converted_app(line):

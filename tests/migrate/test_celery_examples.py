@@ -50,7 +50,7 @@ MARKED_TO_NATIVE = {
     "resultgraph": {"TMQ130": 2, "TMQ190": 2},
     "security": {"TMQ102": 2, "TMQ118": 1},
     "stamping": {
-        "TMQ112": 1,
+        "TMQ112": 2,
         "TMQ116": 2,
         "TMQ130": 23,
         "TMQ190": 1,

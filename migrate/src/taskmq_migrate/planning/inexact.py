@@ -55,7 +55,12 @@ class Use(NamedTuple):
 RETRY_LIMIT = r"\.retry\((?:[^()]|\([^()]*\))*\bmax_retries="
 OWN_LIMIT = "this limit would not apply to automatic retries; set max_retries on the task"
 PROGRESS_ROW = "progress would not reach the TaskResult row; keep it in a model of your own"
+SERIALIZER = (
+    r"""\.(?:apply_async|send_task)\((?:[^()]|\([^()]*\))*\bserializer=(?!["']|None)"""
+    r"""| = \{[^{}]*["']serializer["']: *["'](?:msgpack|pickle|yaml)"""
+)
 USES = (
+    Use("TMQ120", SERIALIZER, "serializer: a native job has no such option; remove it"),
     Use(
         "TMQ126",
         r"celery-task(?:set)?-meta|celery_task(?:set)?meta",
@@ -64,7 +69,7 @@ USES = (
     Use(
         "TMQ126",
         r"""_kombu\.binding|unacked_index|\(b?["']unacked["']|(?:llen|LLEN) +["'$]*celery"""
-        r"|listName:|--check-(?:single-)?keys",
+        r"""|listName:|--check-(?:single-)?keys|\.delete\(b?["']celery["']""",
         "native jobs are not in Celery's Redis keys; use app.engine.queue_length(queue)",
     ),
     Use(

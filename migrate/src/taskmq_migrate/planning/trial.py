@@ -134,13 +134,8 @@ def _try(
         line = final.file.position(found.end())[0]
         blocking = [Finding(path, line, 1, "TMQ190", "this import remains", Status.REPORTED)]
 
-    early_rules = {each.id for each in rules if each.stage_of() is Stage.ANY}
-    of_tasks = [
-        finding
-        for finding, (rule, site) in zip(left, final.left, strict=True)
-        if rule.stage_of(site) is Stage.TASK
-    ]
-    urgent = [each for each in left if each.rule in early_rules or each in of_tasks]
+    stages = [rule.stage_of(site) for rule, site in final.left]
+    urgent = [each for each, stage in zip(left, stages, strict=True) if stage <= Stage.TASK]
     urgent = relocate(urgent, final.file, partial.file)
     urgent += relocate([n for n in known if n.message.startswith(STAYS)], original, partial.file)
     remaining = [*urgent, *relocate(known, original, partial.file)]

@@ -108,6 +108,9 @@ class Canvases(PythonRule):
                     yield file.mark_at(call, OF_LIBRARY)
                 elif not is_step and _is_unknown_signature(file, method):
                     yield from _single(file, call)
+            elif name in MAKERS[:2] and file.is_task(method.value):  # as in `map(task.s, values)`
+                if not any(_is_composed(file, each) for each in file.ancestors(method)):
+                    yield file.mark_at(method, ESCAPES)
             elif name in ("chunks", "map", "starmap") and file.is_task(method.value):
                 yield file.mark_at(method, f"{name}: {MAP}")
         for node in file.references():
@@ -176,12 +179,17 @@ def _single(file: PythonFile, signature: cst.BaseExpression) -> Iterator[Site]:
         elif name in ("link", "link_error", "on_error"):
             yield file.mark_at(node, LINKED)
         elif not (
-            is_canvas(file, taker)
-            or (taker and any(each.startswith("taskmq.") for each in file.names(taker.func)))
+            _is_composed(file, taker)
             or any(takes_options(file, each) for each in file.ancestors(node))
             or (not depth and (isinstance(use, cst.Call) or name in MEMBERS))
         ):
             yield file.mark_at(node, ESCAPES)
+
+
+def _is_composed(file: PythonFile, node: cst.CSTNode | None) -> bool:
+    """Whether an expression is a canvas, or the workflow that an earlier round made of it."""
+    names = file.names(node.func) if isinstance(node, cst.Call) else ()
+    return is_canvas(file, node) or any(each.startswith("taskmq.") for each in names)
 
 
 def _takers(file: PythonFile, signature: cst.CSTNode | None) -> Iterator[cst.CSTNode]:

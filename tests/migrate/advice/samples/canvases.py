@@ -31,6 +31,8 @@ SAMPLES = [
             "from celery.canvas import Signature": "",
             "return step": "return step.delay().get()",
             "first().delay().get()": "first()",
+            "make = echo.si": "",
+            "make(3)": "echo.si(3)",
             "first(), ": "echo.s(1), ",
             'Signature("jobs.echo", [5])': "echo.s(5)",
         },
