@@ -89,7 +89,7 @@ def test_an_override_of_apply_async_sees_the_calls():
             calls.append(args)
             return super().apply_async(*args, **options)
 
-    with ConvertedApp(celery_calls=True, task_always_eager=True) as app:
+    with ConvertedApp(task_always_eager=True) as app:
         assert app.task(base=Own, name="one")(lambda value: value).delay(1).get() == 1
     assert calls == [((1,), {})]
 
@@ -103,7 +103,7 @@ def test_an_app_class_names_the_tasks_that_have_no_name():
     def late(): ...
 
     shared = task(early)
-    with Short(celery_calls=True) as app:
+    with Short() as app:
         names = [shared.name, app.task(late).name, app.task(name="own")(late).name]
         assert names == ["short.early", "short.late", "own"]
         assert app.tasks["short.early"] is shared

@@ -117,7 +117,7 @@ USES = (
     Use("TMQ122", RETRY_LIMIT, OWN_LIMIT, ("autoretry class",)),
     Use(
         "TMQ122",
-        r"""\.update_state\((?:\s*meta=(?![^)]*state=)|[^()]*state=[\w."']*(?:SUCCESS|FAILURE))""",
+        r"""\.update_state\([^()]*state=[\w."']*(?:SUCCESS|FAILURE)""",
         "update_state would only report progress; give it a state of your own",
     ),
     Use("TMQ122", r"\.update_state\(", PROGRESS_ROW, ("result rows",)),

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import json
-import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
@@ -118,7 +117,7 @@ def _sections(plan: Plan, start: str) -> list[Section]:
         ("Convert in this order, with `taskmq-migrate apply --to native FILE`:", steps),
         ("Converting changes this:", [f"  {each}" for each in _notices(plan)]),
         _last_step_section(plan, blocked),
-        ("Work to do, which does not hold the last step back:", _finding_groups(plan, plan.todo)),
+        ("Work to do, which does not hold the last step back:", _finding_groups(plan.todo)),
         (DIFFERS, [f"  - {each}" for each in plan.differences if plan.finished]),
     ]
 
@@ -139,7 +138,7 @@ def _last_step_section(plan: Plan, blocked: list[PlannedTask]) -> tuple[str, lis
         for start in ("", STAYS)
     }
     others = [each for each in plan.blockers if (each.path, each.message) not in explained]
-    lines = _finding_groups(plan, others)
+    lines = _finding_groups(others)
     if plan.app is None:
         title = "No last step: the project has no app of its own. Still using Celery:"
         return title, lines or ["  nothing else"]
@@ -153,30 +152,16 @@ def _task_groups(tasks: list[PlannedTask]) -> list[str]:
         for each in tasks
         for reason in (each.reason, *each.more_reasons)
     ]
-    return groups(_merged(places, tasks), "task")
+    return groups(places, "task")
 
 
-def _finding_groups(plan: Plan, findings: Sequence[Finding]) -> list[str]:
+def _finding_groups(findings: Sequence[Finding]) -> list[str]:
     flags = {Status.UNSAFE: " (converted with --unsafe)"}
     places = [
         (f"{each.rule} {each.message}{flags.get(each.status, '')}", f"{each.path}:{each.line}")
         for each in findings
     ]
-    return groups(_merged(places, plan.tasks), "place")
-
-
-def _merged(places: list[tuple[str, str]], tasks: Sequence[PlannedTask]) -> list[tuple[str, str]]:
-    """Give one text to those that differ only in the name of a task."""
-    names = {each.name.rpartition(".")[2] for each in tasks}
-    forms = {
-        text: [re.sub(rf"\b{word}\b", "TASK", text) for word in sorted(names & words)]
-        for text, words in {text: set(re.findall(r"\w+", text)) for text, _ in places}.items()
-    }
-    counts = Counter(form for each in forms.values() for form in each)
-    return [
-        (next((form for form in forms[text] if counts[form] > 1), text), place)
-        for text, place in places
-    ]
+    return groups(places, "place")
 
 
 def groups(places: list[tuple[str, str]], noun: str, shown: int = PLACES_SHOWN) -> list[str]:
