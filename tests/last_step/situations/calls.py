@@ -45,7 +45,7 @@ observed(
 observed(
     "link_and_a_task_from_a_dict",
     """
-    @app.task(ignore_result=True)
+    @app.task
     def quiet(value):
         return value
 

@@ -88,16 +88,14 @@ IGNORED = """
         chain(quiet.s(False), echo.s()).delay()
         return {{**found, "passed on in a chain": notes("echo", 1, 10)}}
 """
-HAS_STATE = {
-    "success": Named("also with ignore_result", "SUCCESS: None"),
-    "failure": Named("also with ignore_result", "FAILURE: raised KeyError"),
-}
-observed("ignore_result_option", IGNORED.format(options="ignore_result=True"), named=HAS_STATE)
+observed(
+    "ignore_result_option", IGNORED.format(options="ignore_result=True"), held_back_by="TMQ122"
+)
 observed(
     "ignore_result_setting",
     IGNORED.format(options=""),
     settings="app.conf.task_ignore_result = True\n",
-    named=HAS_STATE,
+    held_back_by="TMQ122",
 )
 
 observed(

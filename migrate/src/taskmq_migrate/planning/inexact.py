@@ -28,12 +28,14 @@ FEATURES = {
     "handled errors": r"\bexcept\b|[Rr]aises|suppress\(|propagate=",
     "hooks": rf"def {HOOK}\([^)]*\b(?:einfo|retval|task_id)\b",
     "mocked signatures": r"""\.si?(?:["']|\.(?:assert_|call_args|call_count|called|return_v))""",
+    "progress": r"\.update_state\(",
     "psycopg 3": r"""(?m)(?:^|["'])psycopg(?:\[| *[=<>~]|$)""",
     "related results": r"\.(?:children|as_tuple|get_leaf|iterdeps|_get_task_meta)\b",
     "resending": r"\.retry\(|autoretry_for|beat_schedule|BEAT_SCHEDULE|periodic_task|celery_beat",
     "result rows": r"\bTaskResult\b",
     "retry": r"\.retry\(|autoretry_for",
     "revoke": r"\.revoke\b",
+    "state reads": r"AsyncResult\(|\.(?:ready|successful)\(\)|\bresult\w*\.(?:info|state)\b",
     "task wrapper": r"def __call__\(",
 }
 QUEUE = re.compile(r"""(?:(?:queue|QUEUE)["']? *[=:] *|Queue\(\s*(?:name=)?)["']([\w.:-]+)["']""")
@@ -113,8 +115,24 @@ USES = (
         "a native hook takes other arguments; let the task fail or succeed instead",
         ("hooks",),
     ),
-    Use("TMQ122", rf"autoretry_for=(?:(?!\n *@)[\s\S])*?{RETRY_LIMIT}", OWN_LIMIT),
     Use("TMQ122", RETRY_LIMIT, OWN_LIMIT, ("autoretry class",)),
+    Use(
+        "TMQ122",
+        r"""(?i)ignore_result\b["'\]]*\s*[=:] *(?! |False|None)|store_result=False""",
+        "such a job would not stay PENDING, and other code reads states; remove this option",
+        ("state reads",),
+    ),
+    Use(
+        "TMQ122",
+        r"\.update_state\([^()]*\btask_id=(?![\w.]*request\.id)",
+        "only a running job takes a state; leave task_id out, and call it in that job",
+    ),
+    Use(
+        "TMQ122",
+        r"\.apply\((?:\)|[(\[]|(?:kw)?args=|task_id=)",
+        "the progress of an inline run could not be read by its id; call the task itself",
+        ("progress", "state reads"),
+    ),
     Use(
         "TMQ122",
         r"""\.update_state\([^()]*state=[\w."']*(?:SUCCESS|FAILURE)""",

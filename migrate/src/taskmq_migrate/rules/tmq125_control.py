@@ -18,7 +18,7 @@ from taskmq_migrate.rule import PythonRule
 INSPECTS = frozenset(
     {"active", "active_queues", "ping", "registered", "reserved", "scheduled", "stats"}
 )
-KILLS = ("KILL", "SIGKILL", "SIGTERM", "TERM")
+KILLS = ("KILL", "SIGKILL", "SIGTERM", "SIGUSR1", "TERM", "USR1")
 INSPECT_CLASS = "celery.app.control.Inspect"
 COMMANDS = frozenset({"discard_all", "inspect", "ping", "purge", "revoke"})
 HINTS = {
@@ -85,7 +85,7 @@ def _check_call(file: PythonFile, name: str, call: cst.Call) -> None:
     signal = literal_text(given.get("signal")) or key_of(given.get("signal"))
     if signal.isupper() and signal not in KILLS:
         raise Unclear(
-            "terminate=True kills the job's process; remove signal=. If the task must "
+            "a job gets only SIGTERM, SIGKILL or SIGUSR1; remove signal=. If the task must "
             "clean up, let it check a flag in your database or cache instead"
         )
     for use in uses_of(file, call) if name == "inspect" else ():

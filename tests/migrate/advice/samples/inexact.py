@@ -4,6 +4,21 @@ from tests.migrate.advice.sample import Sample
 
 SAMPLES = [
     Sample(
+        "states",
+        ["remove this option", "call it in that job", "call the task itself"],
+        """
+        @app.task(bind=True, ignore_result=True)
+        def work(self, key):
+            self.update_state(task_id=key, state="HALF")
+            return 1
+
+        def observe():
+            return [work.apply(["a"]).result, work.delay("b").ready()]
+        """,
+        {", store_result=False": "", "task_id=key, ": "", 'work.apply(["a"]).result': 'work("a")'},
+        [1, True],
+    ),
+    Sample(
         "handles_and_keys",
         [
             "call only its get() or ready(), in this function",
