@@ -228,7 +228,6 @@ observed(
     def observe():
         return {"outcome": outcome(send_each.delay([1, 2, 3]).id), "sent": notes("sent")}
     """,
-    held_back_by="TMQ110",
 )
 
 observed(

@@ -228,6 +228,7 @@ SAMPLES = [
             '= "django-db"': '= "django-db"\nCELERY_RESULT_EXTENDED = True',
         },
         [5, "jobs.echo"],
+        needs_library=True,
         more={
             "main.py": """
             import os
