@@ -19,8 +19,8 @@ from taskmq_migrate.text.kinds import kind_of
 __all__ = ["features_of", "inexact_uses"]
 
 HOOK = r"(?:after_return|before_start|on_failure|on_retry|on_success)"
+RETRY_LIMIT = r"\.retry\((?:[^()]|\([^()]*\))*\bmax_retries="
 FEATURES = {
-    "autoretry class": r"autoretry_for(?::.*)? = ",
     "delay": r"\.(?:delay|apply_async)\(",
     "django": r"django\.db\.backends|dj_database_url|DJANGO_SETTINGS_MODULE",
     "eager": r"(?:always_eager|ALWAYS_EAGER)\W*[=:] *(?! |False)",
@@ -34,6 +34,7 @@ FEATURES = {
     "resending": r"\.retry\(|autoretry_for|beat_schedule|BEAT_SCHEDULE|periodic_task|celery_beat",
     "result rows": r"\bTaskResult\b",
     "retry": r"\.retry\(|autoretry_for",
+    "retry limit": RETRY_LIMIT,
     "revoke": r"\.revoke\b",
     "state reads": r"AsyncResult\(|\.(?:ready|successful)\(\)|\bresult\w*\.(?:info|state)\b",
     "task wrapper": r"def __call__\(",
@@ -54,8 +55,7 @@ class Use(NamedTuple):
     features: tuple[str, ...] = ()
 
 
-RETRY_LIMIT = r"\.retry\((?:[^()]|\([^()]*\))*\bmax_retries="
-OWN_LIMIT = "this limit would not apply to automatic retries; set max_retries on the task"
+OWN_LIMIT = "retry(max_retries=) would not limit automatic retries; set max_retries on the task"
 PROGRESS_ROW = "progress would not reach the TaskResult row; keep it in a model of your own"
 SERIALIZER = (
     r"""\.(?:apply_async|send_task)\((?:[^()]|\([^()]*\))*\bserializer=(?!["']|None)"""
@@ -115,7 +115,7 @@ USES = (
         "a native hook takes other arguments; let the task fail or succeed instead",
         ("hooks",),
     ),
-    Use("TMQ122", RETRY_LIMIT, OWN_LIMIT, ("autoretry class",)),
+    Use("TMQ122", r"autoretry_for(?::.*)? = ", OWN_LIMIT, ("retry limit",)),
     Use(
         "TMQ122",
         r"""(?i)ignore_result\b["'\]]*\s*[=:] *(?! |False|None)|store_result=False""",
