@@ -97,7 +97,7 @@ REPLACEMENTS = {
 NOT_APPLIED = {
     "task_compression": "set compression= on each task",
     "worker_soft_shutdown_timeout": "set taskmq_shutdown_timeout to limit a shutdown",
-    "worker_state_db": "its revocations are not read; remove it once the revoked tasks are gone",
+    "worker_state_db": "revocations from before the switch are not read; revoke those tasks again",
     **{
         f"worker_{kind}_{part}": "the worker has its own format; configure logging in a "
         "handler of setup_logging"

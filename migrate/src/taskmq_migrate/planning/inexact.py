@@ -55,7 +55,7 @@ class Use(NamedTuple):
     features: tuple[str, ...] = ()
 
 
-OWN_LIMIT = "retry(max_retries=) would not limit automatic retries; set max_retries on the task"
+OWN_LIMIT = "a retry's limit would not apply here; give max_retries only to the decorator"
 PROGRESS_ROW = "progress would not reach the TaskResult row; keep it in a model of your own"
 SERIALIZER = (
     r"""\.(?:apply_async|send_task)\((?:[^()]|\([^()]*\))*\bserializer=(?!["']|None)"""

@@ -27,6 +27,7 @@ ROUTE_OPTIONS = frozenset(
 OWN_BACKEND = re.compile(r"""["']django[-_](?!db["'])\w+""")
 OF_RESULT_ROWS = ("result_extended", "task_store_eager_result", "task_track_started")
 QUEUE_ORDER = "queue_order_strategy: native queues take turns; remove it, and use priorities"
+STATE_FILE = "worker_state_db would not be read; remove it once the revoked tasks are gone"
 ROUTER = "a router would get options={} and task=None; choose by the name and the arguments"
 APP = 'from celery import Celery\n\napp = Celery("shop", broker="redis://db")\n'
 
@@ -64,11 +65,10 @@ class Settings(PythonRule):
                 yield _refused(file, given, problem)
             elif given.name == "beat_scheduler" and "RedBeat" in file.code(given.value):
                 yield file.report_at(given.node, REDBEAT_NOTICE)
-            elif given.name in NOT_APPLIED:
-                site = file.mark_at if given.name == "worker_state_db" else file.report_at
-                yield site(
-                    given.node, f"{given.name} will have no effect: {NOT_APPLIED[given.name]}"
-                )
+            elif given.name == "worker_state_db":
+                yield file.mark_at(given.node, STATE_FILE)
+            elif advice := NOT_APPLIED.get(given.name):
+                yield file.report_at(given.node, f"{given.name} will have no effect: {advice}")
             elif given.name == "broker_transport_options" and _orders_queues(file, given.value):
                 yield file.mark_at(given.node, QUEUE_ORDER)
         for function in file.nodes(cst.FunctionDef):

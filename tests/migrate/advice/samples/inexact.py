@@ -61,7 +61,7 @@ SAMPLES = [
             "name its parameters",
             "call the task itself",
             "name an empty subclass of Task instead",
-            "set max_retries on the task",
+            "give max_retries only to the decorator",
             "give it a state of your own",
             "keep it in a model of your own",
             "remove it, and call get() on the result",
