@@ -62,7 +62,7 @@ class Ready(WorkerHook, threading.Event):
 @contextmanager
 def running_worker(app: App) -> Iterator[None]:
     ready = Ready()
-    worker = Worker(app, name="web-1", hook=ready)
+    worker = Worker(app, name="celery@web-1", hook=ready)
     thread = threading.Thread(target=worker.run)
     thread.start()
     try:

@@ -44,7 +44,7 @@ def with_code(code, others=None):
         ("pass", {"report.sql": "SELECT * FROM celery_taskmeta"}),
         ("send.apply_async((1,), ignore_result=True)", {"view.py": "job.ready()"}),
         ("send.update_state(task_id=value, state='HALF')", {}),
-        ("send.apply((1,))", {"view.py": "work.update_state(); job.ready()"}),
+        ("send.apply((1,), task_id=value)", {"view.py": "work.update_state(); job.ready()"}),
         ("pass", {".env": "OPTIONS=--pool=eventlet"}),
         ("app.worker_main(['worker', '-P', 'gevent'])", {}),
     ],

@@ -40,6 +40,7 @@ def decorator(run):
         ("(max_retries=5)", "(retry=celery_retry(max_attempts=6))"),
         ("(base=Patient, max_retries=5)", '(base=Patient, celery={"max_retries": 5})'),
         ("(base=settings.Once, once=1)", '(base=settings.Once, celery={"once": 1})'),
+        ("(time_limit=settings.N or None)", "(hard_timeout=settings.N or None)"),
         ("(timeout=5)", '(celery={"timeout": 5})'),
         ("(queue=Queue('a'))", """(celery={"queue": Queue('a')})"""),
         ("(**settings.ALL)", "(celery=settings.ALL)"),
@@ -96,3 +97,50 @@ def test_two_tasks_of_one_app_with_the_same_name_stay():
     run = convert({"main.py": APP, "jobs.py": jobs.format("one", "two")})
     assert "engine" not in run.files["jobs.py"]
     assert "same name" in run.result.plan.tasks[0].reason
+
+
+OWN_METHOD = """from celery import Celery
+
+
+class Shop(Celery):
+    def task(self, *args, **options):
+        return super().task(*args, **{"time_limit": 1, **options})
+
+
+app = Shop(broker="redis://db")
+"""
+
+
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ("", ""),
+        ("()", "(celery={})"),
+        ("(bind=True, time_limit=5)", '(bind=True, celery={"time_limit": 5})'),
+    ],
+)
+def test_an_apps_own_task_method_gets_all_options_as_they_were(before, after):
+    jobs = f"from main import app\n\n\n@app.task{before}\ndef send(self): ...\n"
+    run = convert({"main.py": OWN_METHOD, "jobs.py": jobs})
+    assert (decorator(run), run.result.plan.finished) == (f"@app.engine.task{after}", False)
+
+
+@pytest.mark.parametrize(
+    ("test", "stays"),
+    [
+        ('sys.modules["celery"] = stub\nimport jobs', True),
+        ('patch.dict(sys.modules, {"main": stub})\nimport jobs', True),
+        ('sys.modules.setdefault("celery", stub)\nimport other', False),
+        ('sys.modules["torch"] = stub\nimport jobs', False),
+    ],
+)
+def test_a_task_stays_if_its_test_stubs_celery_or_the_app(test, stays):
+    run = convert(project("") | {"test_it.py": f"import sys\n{test}\n"}, "jobs.py")
+    assert (decorator(run) == "@shared_task") == stays
+
+
+def test_a_value_of_several_lines_is_indented_in_its_new_place():
+    options = "(\n    acks_late=True,\n    ignored=(\n" + "        OSError,\n" * 8 + "    ),\n)"
+    text = convert(project(options), "jobs.py").files["jobs.py"]
+    assert '        "ignored": (\n            OSError,\n' in text
+    assert "            OSError,\n        ),\n    },\n)\n" in text

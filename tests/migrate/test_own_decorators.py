@@ -196,10 +196,34 @@ def test_any_other_decorator_passes_celerys_options_on(body, decorator, shown, t
     assert output(run.files, tmp_path / "run") == f"{shown}\nslow 9 4".strip()
 
 
+RETRYING = """
+class job:
+    def __init__(self, *args, **options):
+        self.args, self.options = args, options
+
+    def __call__(self, function):
+        @wraps(function)
+        def inner(box):
+            if not made.request.retries:
+                raise made.retry(countdown=0)
+            return function(box)
+
+        made = shared_task(*self.args, **self.options)(inner)
+        return made
+"""
+
+
+def test_a_decorator_that_is_a_class_passes_celerys_options_on(tmp_path):
+    run = convert(project(RETRYING, '@job(queue="slow", soft_time_limit=9)'))
+    assert states(run) == {"jobs.pack": TaskState.READY}
+    assert "task(*self.args, celery=self.options, convert=False)(inner)" in run.files["own.py"]
+    assert not run.result.plan.finished
+    assert output(run.files, tmp_path / "run") == "slow 9 4"
+
+
 @pytest.mark.parametrize(
     ("definition", "decorator"),
     [
-        ("class job:\n    def __call__(self, f):\n        return app.task(f)", "@job()"),
         (
             "class Jobs:\n    def add(self, **o):\n        return app.task(**o)\n\n\njob = Jobs()",
             "@job.add()",

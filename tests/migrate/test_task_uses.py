@@ -320,9 +320,9 @@ def test_a_name_without_a_counterpart_blocks_until_it_is_ignored(line):
     assert convert({**PROJECT, "jobs.py": ignored}).result.plan.finished
 
 
-def test_a_refused_option_of_an_unknown_receiver_is_only_marked():
+def test_a_refused_option_of_an_unknown_receiver_blocks():
     run = convert({**PROJECT, "any.py": "find().apply_async(link_error=handler)\n"})
-    assert run.result.plan.finished
+    assert not run.result.plan.finished
     assert "TMQ120): link_error" in run.files["any.py"]
 
 

@@ -281,16 +281,3 @@ def test_tasks_that_the_plan_misses_are_named(call, broker, monkeypatch, tmp_pat
         "These tasks come from installed libraries, and stay Celery tasks:",
         "  kit.tasks.mail (kit.tasks)",
     ]
-
-
-def test_a_native_task_that_skips_the_apps_own_task_method_differs(call, broker):
-    code = (
-        "import celery\nclass App(celery.Celery):\n"
-        "    def task(self, *args, **more): return super().task(*args, **more)\n"
-        f"app = App(broker={broker!r})\n@app.task\ndef pack(): ...\n"
-    )
-    call.write("shop.py", code)
-    commit(call)
-    call.write("shop.py", code.replace("@app.task", "@app.engine.task"))
-    assert call("verify", "-A", "shop") == 1
-    assert b"skips_app_task_method: false -> true" in call.output

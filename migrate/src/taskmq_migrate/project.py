@@ -23,7 +23,6 @@ from .rule import AnyRule
 from .scan.discovery import Filter, find_files, read, read_text
 from .scan.exports import broken_imports
 from .scan.gather import gather_text
-from .scan.installed import library_members
 from .scan.linelength import line_lengths
 from .scan.pinned import release_evidence
 from .scan.related import module_index
@@ -184,7 +183,6 @@ def _run(
             facts = Facts(
                 [*facts.modules.values(), *(replace(each, started_apps=()) for each in outside)],
                 skips_tests=plan.needs_plan,
-                library_members=library_members(plan.root, facts),
                 other_packages=module_index(plan.root, files.other).own_packages,
                 release_evidence=release_evidence(plan.root, everything),
                 selected=frozenset(chosen),

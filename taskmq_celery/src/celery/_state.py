@@ -13,6 +13,7 @@ import sys
 import threading
 import weakref
 from collections.abc import Callable, Mapping
+from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 
 from _taskmq_first_use import SetupLock
@@ -55,6 +56,11 @@ _last_current: weakref.ReferenceType[Celery] | None = None
 _apps: weakref.WeakSet[Celery] = weakref.WeakSet()
 _on_app_finalizers: set[Callable[[Celery], Any]] = set()
 _on_native_task: list[Callable[[Any], None]] = []
+
+native_declaration: ContextVar[tuple[Celery, Callable[..., Any]] | None] = ContextVar(
+    "native_declaration", default=None
+)
+"""While ``app.engine.task`` calls an app's own ``task()``: what replaces Celery's method."""
 
 _task_join_will_block = threading.local()
 """A per-thread override for `task_join_will_block`."""

@@ -171,6 +171,39 @@ def test_the_apps_class_names_a_task_that_has_no_name(monkeypatch):
         assert shared.s().task == "shop.pack"
 
 
+class Labelled(Task):
+    label = "own"
+
+
+class WithDefaults(Celery):
+    def task(self, *args, **options):
+        return super().task(*args, **{"base": Labelled, "soft_time_limit": 1, **options})
+
+
+class Wrapping(Celery):
+    def task(self, **options):
+        if options["name"].startswith("celery."):
+            return super().task(**options)
+        declare = super().task(base=Labelled, **options)
+        return lambda body: declare(functools.wraps(body)(lambda *args: body(*args) + 1))
+
+
+@pytest.mark.parametrize(("kind", "result"), [(WithDefaults, 2), (Wrapping, 3)])
+def test_an_apps_own_task_method_sees_native_tasks(kind, result):
+    with kind(broker="memory://", set_as_current=False) as shop:
+        work = shop.engine.task(name="own", timeout=5, celery={"max_retries": 7})(lambda x: x)
+        assert issubclass(type(work), taskmq.Task)
+        assert (work.label, work.max_retries, work.soft_time_limit) == ("own", 7, 5)
+        assert work.apply((2,)).get() == result
+        assert not issubclass(type(shop.tasks["celery.chord_unlock"]), taskmq.Task)
+
+
+def test_a_task_is_native_although_the_apps_own_method_does_not_declare_it():
+    with Celery(broker="memory://", set_as_current=False) as shop:
+        shop.task = lambda function: function
+        assert shop.engine.task(lambda: 1).apply().get() == 1
+
+
 def test_a_definition_that_runs_again_gives_the_first_task():
     def define():
         return _state.get_current_app().engine.task(name="once")(lambda: 1)

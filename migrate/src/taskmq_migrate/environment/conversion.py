@@ -43,7 +43,7 @@ RULES = {
 MANIFESTS = (Kind.REQUIREMENTS, Kind.TOML, Kind.INI, Kind.PYTHON)
 PACKAGES = ("TMQ007", "TMQ100", "TMQ152", "TMQ185")
 """The rules that change requirements other than that of ``celery``."""
-LIFTED = "the pin is changed, so test the code and the packages that use it"
+LIFTED = "check the changed requirements, and test the code that uses these packages"
 OTHER_COMMAND = "this file is not converted; if it starts celery, change that to taskmq"
 PIN = SHIM_VERSIONS.encode()
 GIT_HAS_NO_HASH = ". pip cannot check hashes for a git URL, so use a wheel folder as --source"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -15,7 +16,6 @@ from taskmq_migrate.environment.python_version import TOO_OLD, old_pythons
 from taskmq_migrate.native.djangoapps import APPS
 from taskmq_migrate.project import Result, Run
 from taskmq_migrate.scan.discovery import find_files, read
-from taskmq_migrate.scan.installed import site_packages
 from taskmq_migrate.text.kinds import is_test_file, kind_of
 
 from .needs import Need, libraries, outside_tasks
@@ -60,7 +60,7 @@ def verdict_of(asked: Run, result: Result) -> Verdict:
     root = asked.root
     names = list(find_files(root, (root,), asked.exclude))
     python = [Need(each.message, f"{each.path}:{each.line}") for each in old_pythons(root, names)]
-    found = distributions(path=[str(each) for each in site_packages(root)])
+    found = distributions(path=[str(each) for each in _site_packages(root)])
     installed = {each.name: each.requires or [] for each in found if each.name}
     needing = [each for each in libraries(root, names, installed) if each[0] not in REPLACED]
     kept = [Need(f"{name} needs Celery", path) for name, path in needing]
@@ -128,3 +128,10 @@ def _stores(root: Path, names: list[str]) -> Iterator[tuple[str, str]]:
                 yield f"{shown}{f' as {kind}:{named[1]}' if named else ''}", f"{name}:{number}"
             elif server:
                 yield "PostgreSQL" if "postg" in server[0] else "Redis", f"{name}:{number}"
+
+
+def _site_packages(root: Path) -> list[Path]:
+    """The folders of the project's environment."""
+    environments = [Path(each) for each in (os.environ.get("VIRTUAL_ENV"), root / ".venv") if each]
+    patterns = ("lib/python*/site-packages", "Lib/site-packages")
+    return [site for each in environments for glob in patterns for site in each.glob(glob)]

@@ -60,7 +60,6 @@ class Facts(AppIndex):
         *,
         skips_tests: bool = False,
         mocks: frozenset[tuple[str, str]] = frozenset(),
-        library_members: Mapping[str, frozenset[str]] | None = None,
         forms: Iterable[DecoratorForm] = (),
         other_packages: frozenset[str] = frozenset(),
         release_evidence: Iterable[Evidence] = (),
@@ -71,7 +70,6 @@ class Facts(AppIndex):
     ) -> None:
         """With ``skips_tests``, files are parsed without the tests that no rule can match.
         ``mocks`` are those of `Hints.mocks`.
-        ``library_members`` are those of `installed.library_members`.
         ``other_packages`` are the top-level import names of the files without Celery.
         ``selected`` are the files that the run may change.
         ``features`` are those of `inexact.features_of`, until the last step is taken."""
@@ -84,7 +82,6 @@ class Facts(AppIndex):
         self.features = features
         self.answers = answers or Answers()
         self.line_lengths = line_lengths or {}
-        self.library_members = library_members or {}
         self.forms = {each.name: each for each in forms}
         self._wrapped: dict[tuple[str, str], list[tuple[str, str]]] = {}
         self._offers: dict[str, frozenset[str]] = {}
@@ -108,7 +105,6 @@ class Facts(AppIndex):
             self.modules.values(),
             skips_tests=self.skips_tests,
             mocks=mocks,
-            library_members=self.library_members,
             other_packages=self.other_packages,
             release_evidence=self.release_evidence,
             selected=self.selected,
@@ -122,12 +118,11 @@ class Facts(AppIndex):
         """Whether the uses of a task's member must stay, because a test may replace it."""
         return ("", member) in self.mocks or (task.rpartition(".")[2], member) in self.mocks
 
-    def app_members(self, name: str, near: str = "") -> frozenset[str]:
-        """The members of Celery's class that an app's own class, or an assignment, may replace."""
+    def has_own_maker(self, name: str, near: str = "") -> bool:
+        """Whether an app's own class, or an assignment, may replace its method ``task``."""
         app = self.canonical(name, near)
-        members = set(self.library_members.get(app, ()))
-        members.update(*(self.members(*each) for each in self.origins(app, near)))
-        return frozenset(members | ({"task"} if app in self._replaced_makers else set()))
+        is_overridden = any("task" in self.members(*each) for each in self.origins(app, near))
+        return is_overridden or app in self._replaced_makers or app in self.library_apps
 
     @cached_property
     def _replaced_makers(self) -> frozenset[str]:

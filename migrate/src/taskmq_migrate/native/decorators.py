@@ -93,7 +93,7 @@ def makers_of(file: PythonFile, name: str) -> list[cst.Name | cst.Attribute]:
     makers = [
         each
         for each in maker_references(file)
-        if owner_of(file, each) == owner and not file.is_(each, owner)
+        if f"{owner_of(file, each)}.".startswith(f"{owner}.") and not file.is_(each, owner)
     ]
     if not makers:
         raise Unclear("it does not call @shared_task or @app.task itself")

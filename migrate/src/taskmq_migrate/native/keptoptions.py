@@ -38,7 +38,9 @@ def split_options(
     """Native options where they are exact, and ``celery=`` with the others."""
     given = {each.keyword.value: each.value for each in arguments if each.keyword}
     names = given.keys() & OF_FUNCTION
-    if len(given) == len(arguments):  # A dict after ** may hold anything.
+    apps = file.resolver.raw(at.value) if isinstance(at, cst.Attribute) else ()
+    is_seen = any(file.facts.has_own_maker(each, file.path) for each in apps)  # It gets them all.
+    if len(given) == len(arguments) and not is_seen:  # A dict after ** may hold anything.
         names = {name for name in given if _is_exact(file, at, {name: given[name]})}
         limits = {name: given[name] for name in names & RENAMED.keys()}
         names -= set() if _converts(file, at, limits) else limits.keys()
@@ -49,7 +51,8 @@ def split_options(
     rest = [each for each in arguments if dotted(each.keyword) not in names]
     is_shared = task is not None and file.is_(at, "celery.shared_task")
     needs_app = is_shared and task and file.facts.is_mocked(task.name.value, WITHOUT_APP)
-    return [*options, *kept_option(file, rest, is_needed=bool(needs_app))], imports
+    is_called = is_seen and not arguments and isinstance(file.parent(at), cst.Call)
+    return [*options, *kept_option(file, rest, is_needed=bool(needs_app or is_called))], imports
 
 
 def kept_option(file: PythonFile, arguments: Sequence[cst.Arg], *, is_needed: bool) -> list[Option]:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 import libcst as cst
@@ -90,8 +90,16 @@ def _wrapped(file: PythonFile, option: Option, indent: str) -> Parts:
     if not option.arguments or len(indent) + _length(file, option.flat()) < file.line_length:
         return option.flat()
     line = file.newline + indent + file.module.default_indent
-    inner = [part for each in option.arguments for part in (line, *each, ",")]
+    inner = [part for each in option.arguments for part in (line, *_deeper(file, each), ",")]
     return (*option.parts, option.brackets[0], *inner, file.newline + indent + option.brackets[1])
+
+
+def _deeper(file: PythonFile, parts: Parts) -> Iterator[Part]:
+    """With the further lines of each value indented once more, unless they may be a string's."""
+    for each in parts:
+        text = each if isinstance(each, str) else file.source(each)
+        is_plain = "\n" in text and not any(quotes in text for quotes in ('"""', "'''", "\\"))
+        yield text.replace("\n", f"\n{file.module.default_indent}") if is_plain else each
 
 
 def _before(file: PythonFile, argument: cst.Arg) -> str:

@@ -41,5 +41,5 @@ def time_limit_of(file: PythonFile, value: cst.BaseExpression) -> Parts:
         return (file.whole(value),)
     if number(value) == 0:
         return ("None",)
-    is_computed = isinstance(value, cst.BinaryOperation)
+    is_computed = isinstance(value, cst.BinaryOperation) or file.code(value).endswith(" or None")
     return (file.whole(value),) if is_computed else (*operand(file, value), " or None")

@@ -66,11 +66,6 @@ def check_maker(file: PythonFile, maker: cst.BaseExpression) -> None:
         or maker.attr.value != "task"
     ):
         raise Unclear(f"this is not Celery's own decorator; {PLAIN_DECORATOR}")
-    if "task" in file.app_members(maker.value):
-        raise Unclear(
-            "the app replaces Celery's task(), which a native task would bypass; move that code "
-            "to a task class, and pass it as task_cls="
-        )
 
 
 def native_maker(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import warnings
 from collections.abc import Mapping
 
 import libcst as cst
@@ -45,7 +46,9 @@ def root_name(node: cst.CSTNode) -> cst.Name | None:
 def literal_text(node: cst.CSTNode | None) -> str | None:
     """The value of a plain string literal; None for anything else."""
     if isinstance(node, cst.SimpleString | cst.ConcatenatedString):
-        value = node.evaluated_value
+        with warnings.catch_warnings():  # about the user's escape sequences
+            warnings.simplefilter("ignore")
+            value = node.evaluated_value
         return value if isinstance(value, str) else None
     return None
 

@@ -326,11 +326,6 @@ class PythonFile(Document):
             and self.is_app(node.value)
         )
 
-    def app_members(self, node: cst.CSTNode) -> frozenset[str]:
-        """What the class of the app in an expression defines on top of Celery's."""
-        names = self.resolver.raw(node)
-        return frozenset[str]().union(*(self.facts.app_members(each, self.path) for each in names))
-
     def is_wrapper(self, node: cst.CSTNode) -> bool:
         """Whether an expression is a project's own decorator that makes Celery tasks."""
         return any(self.facts.is_wrapper(each, self.path) for each in self.resolver.raw(node))

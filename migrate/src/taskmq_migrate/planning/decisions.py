@@ -54,7 +54,7 @@ class Decisions:
     blockers: list[Finding] = field(default_factory=list)
     groups: list[Group] = field(default_factory=list)
     tests: frozenset[str] = frozenset()
-    """The files whose findings are work to do, and do not prevent the last step."""
+    """The files whose apps are not the project's."""
 
 
 def decide(surveys: Sequence[Survey], hints: Hints, facts: Facts) -> Decisions:
@@ -80,6 +80,7 @@ def decide(surveys: Sequence[Survey], hints: Hints, facts: Facts) -> Decisions:
             hard = [] if task.is_marked else [task.reason]
             if not has_app and hints.modules.module("celeryconfig") is not None:
                 hard.append(DEFAULT_APP)
+            hard += _stubbing_tests(each.path, homes, hints)
             soft = list(_reasons_to_wait(task, uses[task.name], facts))
             early = [
                 use
@@ -115,8 +116,6 @@ def _planned(
     reasons = tuple(dict.fromkeys(blocking))
     if task.state is TaskState.NATIVE:
         return planned
-    if path in decisions.tests and (reasons or task.state is TaskState.BLOCKED):
-        return replace(planned, state=TaskState.WITH_APP, reason=task.reason or reasons[0])
     if task.state is TaskState.BLOCKED and task.is_marked:
         return replace(planned, more_reasons=reasons)
     if reasons:
@@ -133,6 +132,16 @@ def _reasons_to_wait(task: Definition, uses: Sequence[Use], facts: Facts) -> Ite
     if hidden := members & NEVER_FORWARDED:
         yield f"a native task's {min(hidden)} would hide that of its class"
     yield from (f"{each.path} registers it again" for each in uses if each.attribute == REGISTERED)
+
+
+def _stubbing_tests(path: str, homes: set[str], hints: Hints) -> Iterator[str]:
+    """A stub of Celery or of the app gives the plain function only from Celery's decorators."""
+    own = hints.modules.modules[path].module.rpartition(".")[2]
+    for test, names, words in hints.stubs:
+        stubbed = {found.path for name in names if (found := hints.modules.module(name, test))}
+        is_stubbed = "celery" in names or (stubbed & homes and path not in stubbed)
+        if is_stubbed and (own in words or test.endswith("conftest.py")):
+            yield f"{test} puts a stub in place of Celery or the app; import the real module there"
 
 
 def _needs_default_app(task: Definition, uses: Sequence[Use], facts: Facts) -> bool:

@@ -18,6 +18,7 @@ AFTER_LAST_STEP = {
     "When a task's process dies, on_failure is called. task_failure is sent once for each "
     "failure.": "on_failure|task_failure",
     "A chain fails if a step expires. Submitting it raises for a step's wrong arguments.": CANVAS,
+    "Every job has a state, also with ignore_result.": "ignore_result|store_result",
     "On Redis, each priority from 0 to 9 has its own rank; Celery has four.": "priority",
     "A crontab time that the clocks skip runs at the end of the gap, and an hourly one runs in "
     "both repeated hours.": r"cron(?:tab|\()|celery_beat",

@@ -23,6 +23,8 @@ ANNOTATED = re.compile(rb"(?:task|CELERY|TASK)_(?:annotations|ANNOTATIONS)")
 REPLACED = re.compile(r"""(?:\.|["'])(apply_async|retry|si?)\b(?!\()""")
 """A member that is named and not called: a patch's target, or a part of an assertion."""
 OWNER = re.compile(r"(\w*)\W*\Z")
+STUB = re.compile(r"""(?m)(?:modules(?:\[|\.setdefault\(|, *\{?\s*)|^\s*)["']([\w.]+)["'][]:,]""")
+"""A name that a file may put into ``sys.modules``."""
 OVERRIDDEN = re.compile(rb"def apply_async\b")
 MOCKED_ANYWHERE = ("apply_async", "retry")
 """These count also where a test reads them from a mock, or from a variable."""
@@ -35,6 +37,8 @@ class Hints:
     mocks: set[tuple[str, str]] = field(default_factory=set)
     """A task's function name, and a member that other code may read or replace. No name means all
     tasks."""
+    stubs: list[tuple[str, set[str], set[str]]] = field(default_factory=list)
+    """Each test that changes ``sys.modules``, with the names that it may stub, and its words."""
     modules: ModuleIndex = field(default_factory=ModuleIndex)
     """All Python files, also those that were not parsed."""
     tests: frozenset[str] = frozenset()
@@ -50,6 +54,9 @@ def find_hints(root: Path, paths: Sequence[str], names: frozenset[str]) -> Hints
         raw = read(root / path)
         if path in tests or b"mock" in raw:
             hints.mocks.update(_mocks(raw.decode(errors="replace"), names))
+        if path in tests and b"sys.modules" in raw:
+            text = raw.decode(errors="replace")
+            hints.stubs.append((path, set(STUB.findall(text)), set(re.findall(r"\w+", text))))
         read_options = {each.decode() for each in READ_OPTION.findall(raw)}
         if "_orig_run" in read_options or ANNOTATED.search(raw):
             read_options.add("autoretry_for")

@@ -28,6 +28,7 @@ FEATURES = {
     "handled errors": r"\bexcept\b|[Rr]aises|suppress\(|propagate=",
     "hooks": rf"def {HOOK}\([^)]*\b(?:einfo|retval|task_id)\b",
     "mocked signatures": r"""\.si?(?:["']|\.(?:assert_|call_args|call_count|called|return_v))""",
+    "no chosen results": r"\A(?![\s\S]*(?:ignore_result=False|store_result=True))",
     "progress": r"\.update_state\(",
     "psycopg 3": r"""(?m)(?:^|["'])psycopg(?:\[| *[=<>~]|$)""",
     "related results": r"\.(?:children|as_tuple|get_leaf|iterdeps|_get_task_meta)\b",
@@ -56,6 +57,8 @@ class Use(NamedTuple):
 
 
 OWN_LIMIT = "a retry's limit would not apply here; give max_retries only to the decorator"
+IGNORES_RESULT = r"""(?i)ignore_result\b["'\]]*\s*[=:] *(?! |False|None)|store_result=False"""
+HAS_STATE = "such a job would not stay PENDING, and other code reads states; remove this option"
 PROGRESS_ROW = "progress would not reach the TaskResult row; keep it in a model of your own"
 SERIALIZER = (
     r"""\.(?:apply_async|send_task)\((?:[^()]|\([^()]*\))*\bserializer=(?!["']|None)"""
@@ -116,12 +119,8 @@ USES = (
         ("hooks",),
     ),
     Use("TMQ122", r"autoretry_for(?::.*)? = ", OWN_LIMIT, ("retry limit",)),
-    Use(
-        "TMQ122",
-        r"""(?i)ignore_result\b["'\]]*\s*[=:] *(?! |False|None)|store_result=False""",
-        "such a job would not stay PENDING, and other code reads states; remove this option",
-        ("state reads",),
-    ),
+    Use("TMQ122", IGNORES_RESULT, HAS_STATE, ("state reads", "no chosen results")),
+    Use("TMQ122", IGNORES_RESULT, HAS_STATE, ("state reads", "progress")),
     Use(
         "TMQ122",
         r"\.update_state\([^()]*\btask_id=(?![\w.]*request\.id)",
@@ -129,7 +128,7 @@ USES = (
     ),
     Use(
         "TMQ122",
-        r"\.apply\((?:\)|[(\[]|(?:kw)?args=|task_id=)",
+        r"(\w+) = \S+\.apply\((?=[\s\S]*\(\1\.id\b)|\.apply\(.*(?:task_id=|\)\.id\b)",
         "the progress of an inline run could not be read by its id; call the task itself",
         ("progress", "state reads"),
     ),

@@ -15,7 +15,6 @@ from taskmq_migrate.index.decoratorforms import DecoratorForm
 from taskmq_migrate.index.facts import APP_CLASSES
 from taskmq_migrate.model import Action, Site, Span, Stage
 from taskmq_migrate.native.bodies import bound_parameter, is_task_function
-from taskmq_migrate.native.conversion import needs_convert_false
 from taskmq_migrate.native.makers import (
     decorated_by,
     is_template,
@@ -38,10 +37,6 @@ __all__ = ["Definition", "Survey", "extent", "survey"]
 
 WRAPPER_RULES = frozenset({"TMQ110", "TMQ124"})
 NOT_CONVERTIBLE = "its decorator is not one that can be converted"
-UNSEEN_LIBRARY = (
-    "the app's class is not installed here; `taskmq-migrate verify` checks that it does not "
-    "replace task()"
-)
 
 
 @dataclass(frozen=True)
@@ -59,8 +54,6 @@ class Definition:
     """The project's own decorator that it has, if that has a `DecoratorForm`."""
     registered_as: str = ""
     """Its app and its name, unless it is a shared task."""
-    converts: bool = False
-    """Whether it is native already, and its annotations may convert its values."""
     is_marked: bool = True
     """Whether a rule marks the reason of a blocked task."""
 
@@ -121,7 +114,6 @@ def survey(
         form = next((each for each in forms if each is not None), None)
         clash = _native_option(function, form) if state is not TaskState.BLOCKED else ""
         has_base = "base" in _keywords(function) or (form is not None and "base" in form.options)
-        options = file.source(head)
         name = f"{file.resolver.module}.{function.name.value}"
         definitions.append(
             Definition(
@@ -133,9 +125,6 @@ def survey(
                 base_members=members_of(file, function) if has_base else None,
                 wrapper="" if form is None else form.name,
                 registered_as=_registered_as(file, function, name),
-                converts=state is TaskState.NATIVE
-                and "convert=" not in options
-                and needs_convert_false(file, function),
                 is_marked=not clash and reason != NOT_CONVERTIBLE,
             )
         )
@@ -241,13 +230,7 @@ def _state(
     if form is not None and (missing := WRAPPER_RULES - selected):
         return TaskState.BLOCKED, f"it needs the rule {min(missing)}, which is not selected"
     if any(rule.stage_of(site) is Stage.TASK for rule, site in sites):
-        return TaskState.READY, _library_notice(file, makers[0])
+        return TaskState.READY, ""
     if form is not None and not form.is_expanded:
         return TaskState.READY, ""  # Only the decorator's definition changes.
     return TaskState.BLOCKED, NOT_CONVERTIBLE
-
-
-def _library_notice(file: PythonFile, maker: cst.BaseExpression) -> str:
-    apps = file.names(maker.value) if isinstance(maker, cst.Attribute) else frozenset[str]()
-    unseen = apps & file.facts.library_apps.keys() - file.facts.library_members.keys()
-    return UNSEEN_LIBRARY if unseen else ""

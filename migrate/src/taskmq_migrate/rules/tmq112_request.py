@@ -55,7 +55,7 @@ class Request(PythonRule):
             elif _is_projects_own(name) or (function and name in members_of(file, function)):
                 continue
             elif _is_target(file, node):
-                yield file.mark_at(node, f"{name}: a native task's attributes are not assigned")
+                yield file.mark_at(node, f"{name}: after the last step, it cannot be assigned")
             elif name == "app" and function and bound_parameter(file, function) is not None:
                 yield from _own_app(file, function, node)
             elif name == "app" and not function and key_of(file.parent(node)) not in OF_ANY_APP:
@@ -85,7 +85,9 @@ def _request(file: PythonFile, request: cst.BaseExpression) -> Iterator[Site]:
     if not field or field == "__dict__":
         yield file.mark_at(request, WHOLE)
     elif isinstance(use, cst.Attribute) and _is_target(file, use):
-        yield file.mark_at(request, f"{field}: the fields of a native request are read-only")
+        yield file.mark_at(
+            request, f"{field}: after the last step, a request's fields are read-only"
+        )
     elif field in MISSING_FIELDS:
         yield file.mark_at(request, f"{field}: {WHY_NOT.get(field, NO_FIELD)}")
 

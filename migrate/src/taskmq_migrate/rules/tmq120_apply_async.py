@@ -77,8 +77,7 @@ class ApplyAsync(PythonRule):
                 yield _native(file, call, method, task)
             except Unclear:
                 if advice := refused_option(call):
-                    is_certain = task is not None or file.is_app(method.value)
-                    yield replace(file.mark_at(call, advice), stage=Stage.APP, blocks=is_certain)
+                    yield replace(file.mark_at(call, advice), stage=Stage.APP)
 
 
 def _native(file: PythonFile, call: cst.Call, method: cst.Attribute, task: str | None) -> Site:

@@ -73,7 +73,8 @@ class OwnDecorators(PythonRule):
             if not is_in_wrapper(file, node):
                 yield _in_call(file, node)
             elif not file.is_(node, owner):
-                definitions.setdefault(owner, node)
+                holder = owner.rpartition(".")[0]  # a decorator that is written as a class
+                definitions.setdefault(holder if holder in file.facts.forms else owner, node)
         for owner, maker in definitions.items():
             yield _definition(file, owner, maker, file.facts.forms.get(owner))
         for method in file.nodes(cst.Attribute):

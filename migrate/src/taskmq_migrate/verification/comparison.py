@@ -17,7 +17,6 @@ FIELDS = (
     "retry",
     "retry.jitter",
     "runs",
-    "skips_app_task_method",
     "soft_time_limit",
     "time_limit",
 )

@@ -191,7 +191,6 @@ def task_fields(task: Any, retry: Fields, **fields: Any) -> Fields:
     if is_default and not calls_retry(body_of(task)):
         retry = NO_RETRY  # Every Celery task has these values, whether or not it retries.
     return {
-        "skips_app_task_method": False,
         **fields,
         **{f"retry.{name}": value for name, value in retry.items()},
     }
@@ -210,12 +209,6 @@ def native_task(task: Any, queue: str) -> Fields:
     )
 
 
-def replaces_task_method(app: Any) -> bool:
-    """Whether ``app.task`` is not Celery's own, which ``app.engine.task`` does not call."""
-    owners = [each for each in type(app).__mro__ if "task" in vars(each)]
-    return "task" in vars(app) or not owners[0].__module__.startswith("celery.")
-
-
 def celery_task(app: Any, task: Any) -> Fields:
     rate = not app.conf.worker_disable_rate_limits and task.rate_limit
     fields = {
@@ -230,9 +223,6 @@ def celery_task(app: Any, task: Any) -> Fields:
         return task_fields(task, celery_retry(task, body_of(task)), **fields)
     # A native task in a Celery app has its own retry policy and follows the app in the rest.
     policy = task.native.policy
-    fields["skips_app_task_method"] = (
-        replaces_task_method(app) and vars(native).get("_app") is app.engine
-    )
     if policy.rate_scope != "worker":
         fields["rate_limit"] = (
             rate_text(policy.rate_limit, policy.rate_scope) or fields["rate_limit"]

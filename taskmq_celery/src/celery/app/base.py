@@ -38,6 +38,7 @@ from celery._state import (
     get_current_app,
     get_current_task,
     get_current_worker_task,
+    native_declaration,
     note_task_options,
     set_default_app,
     thread_id,
@@ -351,6 +352,9 @@ class Celery(Configured, Connected, Declared, Subscriptable):
         Options become attributes of the task. The task is created on first use or when the app is
         finalized; until then, the decorator's result is a proxy.
         """
+        native = native_declaration.get()
+        if native is not None and native[0] is self and self._finalizing_pid is None:
+            return native[1](*args, **opts)
         lazy = opts.pop("lazy", True)
         shared = opts.pop("shared", True)
         apply_filter = opts.pop("filter", None) or (lambda task: task)

@@ -6,10 +6,8 @@ without owning them, so an app can still include them later.
 
 from __future__ import annotations
 
-import importlib
 import sys
 from collections.abc import Sequence
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 from weakref import WeakValueDictionary
 
@@ -49,8 +47,7 @@ def announce(task: Task[..., Any], *, needs_front_end: bool = False) -> None:
         _adopt(_adopter, task)
         return
     if needs_front_end:
-        with suppress(ModuleNotFoundError):  # The app that takes it says what is missing.
-            importlib.import_module(FRONT_END)
+        _load_front_end()
     if adopt := getattr(sys.modules.get(FRONT_END), "adopt_native_task", None):
         adopt(task, needs_front_end)
 
@@ -94,6 +91,15 @@ def check_arguments(task: Task[..., Any], args: Sequence[Any], kwargs: dict[str,
     if task._app is None and not task._taskmq_spec.fits(args, kwargs):
         find_app(task)
     task._taskmq_spec.check(args, kwargs)
+
+
+def _load_front_end() -> None:
+    """If it is not installed, the app that takes the task says what is missing."""
+    if FRONT_END not in sys.modules:
+        from importlib.metadata import entry_points  # slow to import, and rarely needed
+
+        for each in entry_points(group="taskmq.foreign_jobs", name="shared_tasks"):
+            each.load()
 
 
 def _adopt(app: App, task: Task[..., Any]) -> None:

@@ -75,14 +75,14 @@ SAMPLES = [
         def observe():
             first = endless.delay()
             tools.heard("running")
-            app.control.revoke(first.id, terminate=True, signal="SIGUSR1")
+            app.control.revoke(first.id, terminate=True, signal="SIGINT")
             app.control.revoke(first.id, reply=False)
             second = polite.delay()
             AbortableAsyncResult(second.id).abort()
             return second.get(timeout=40)
         """,
         {
-            ', signal="SIGUSR1"': "",
+            ', signal="SIGINT"': "",
             "from celery.contrib.abortable import AbortableAsyncResult": "",
             "self.is_aborted()": 'tools.heard("stop")',
             "AbortableAsyncResult(second.id).abort()": 'tools.tell("stop")',

@@ -125,6 +125,14 @@ SAMPLES = [
         [1, 2],
     ),
     Sample(
+        "a_stub_of_celery",
+        ["import the real module there"],
+        "def observe(): return echo.delay(1).get()",
+        {'sys.modules["celery"] = None': ""},
+        1,
+        more={"test_jobs.py": 'import sys\nsys.modules["celery"] = None\nimport jobs\n'},
+    ),
+    Sample(
         "presets",
         ["define that above this task", "give it only task options, as keywords"],
         """

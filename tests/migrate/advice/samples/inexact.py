@@ -13,9 +13,13 @@ SAMPLES = [
             return 1
 
         def observe():
-            return [work.apply(["a"]).result, work.delay("b").ready()]
+            return [work.apply(["a"], task_id="a").result, work.delay("b").ready()]
         """,
-        {", store_result=False": "", "task_id=key, ": "", 'work.apply(["a"]).result': 'work("a")'},
+        {
+            ", store_result=False": "",
+            "task_id=key, ": "",
+            'work.apply(["a"], task_id="a").result': 'work("a")',
+        },
         [1, True],
     ),
     Sample(

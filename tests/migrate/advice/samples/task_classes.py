@@ -215,39 +215,6 @@ SAMPLES = [
         },
     ),
     Sample(
-        "app_that_replaces_task",
-        ["move that code to a task class, and pass it as task_cls="],
-        """
-        def observe():
-            return echo.delay(1).get()
-        """,
-        {
-            (
-                "class Shop(Celery):\n"
-                "    def task(self, function):\n"
-                "        return super().task(lambda *args: [function(*args)])"
-            ): (
-                "class Base(Task):\n"
-                "    def __call__(self, *args):\n"
-                "        return [super().__call__(*args)]"
-            ),
-            'Shop("shop"': 'Celery("shop", task_cls=Base',
-        },
-        [1],
-        more={
-            "main.py": """
-            from celery import Celery, Task
-
-            class Shop(Celery):
-                def task(self, function):
-                    return super().task(lambda *args: [function(*args)])
-
-            app = Shop("shop", broker="redis://SERVER")
-            app.conf.task_always_eager = True
-            """,
-        },
-    ),
-    Sample(
         "registered_class",
         ["move its run() to a task function with this base= and name="],
         """

@@ -29,6 +29,7 @@ from taskmq_celery.wire.mode import mode_of
 from .celery_methods import add_celery_methods
 from .counterpart import counterpart_of, register_counterpart
 from .options import call_options, needs_store
+from .own_decorator import has_own_decorator, through_own_decorator
 from .results import CeleryResult
 from .values import encode_arguments
 
@@ -118,6 +119,12 @@ class EngineApp(App):
             trace_celery_app(self, sink.tracer)
         else:
             super().add_sink(sink)
+
+    def task(self, function: Any = None, **options: Any) -> Any:
+        """If the Celery app has its own ``task()``, that sees the function too."""
+        if has_own_decorator(self.celery_app):
+            return through_own_decorator(self.celery_app, super().task, function, options)
+        return super().task(function, **options)
 
     def register(self, task: Any) -> Any:
         """As with ``@app.task``, every Celery app that is finalized later can run the task too."""

@@ -52,7 +52,7 @@ def register_counterpart(app: Celery, task: Task[..., Any], *, is_observed: bool
     if batch_policy_of(task) is not None:
         logger.warning("Task %s gets one item per call: batches need a taskmq.App", task.name)
     spec = task._taskmq_spec
-    options = task_options(app, task.policy) | dict(spec.celery_options)
+    options = dict(spec.celery_options) | task_options(app, task.policy)
     base: Any = spec.celery_base or app.Task
     if spec.converter is not None or policy_needs_store(task.policy):
         # Only where it is needed: an overridden apply_async makes canvases advance step by step.
