@@ -459,6 +459,13 @@ def test_a_backend_outage_loses_no_result(
     assert (result.get(timeout=1), result.state, len(runs)) == (3, "SUCCESS", 1)
 
 
+def test_a_revocation_is_written_although_the_result_is_ignored(app: Any) -> None:
+    app.backend = app.backend
+    revoked = app.task(name="quiet", ignore_result=True)(print).apply_async(countdown=60)
+    revoked.revoke()
+    assert app.backend.record(revoked.id)["status"] == "REVOKED"
+
+
 def test_outcomes_of_tasks_that_did_not_finish_a_run_are_written_too(app: Any) -> None:
     app.backend = app.backend
 

@@ -245,6 +245,7 @@ def report_unfinished(app: Any, request: dict[str, Any], state: str, exc: BaseEx
     if ignored is None:
         ignored = getattr(task, "ignore_result", False)
     store = not ignored or context.chord or getattr(task, "store_errors_even_if_ignored", False)
+    store = store or (state == states.REVOKED and "expired" not in exc.args)
 
     def report() -> None:
         stored = backend.get_state(context.id) if backend.written_by_worker else None
