@@ -146,3 +146,13 @@ def test_the_plan_names_a_skipped_rule_that_the_last_step_needs():
     rules = select(Target.NATIVE, (), ("TMQ150",))
     plan = migrate(PROJECT, rules=rules, planned=True).result.plan
     assert ([each.rule for each in plan.blockers], plan.finished) == (["TMQ150"], False)
+
+
+def test_a_command_in_a_template_is_marked_without_an_error():
+    chart = (
+        'name: {{ include "a" . }}-beat\ncommand: ["celery", "-A", "main", "beat", "-S", "a:B"]\n'
+    )
+    run = convert(PROJECT | {"templates/beat.yaml": chart})
+    assert [(each.path, each.line) for each in run.result.plan.blockers] == [
+        ("templates/beat.yaml", 2)
+    ]

@@ -96,7 +96,7 @@ class YamlFile(Document):
     def statement_start(self, offset: int) -> int:
         """The line of the innermost key or item around an offset, in block style."""
         best = self.line_start(offset)
-        for start, span in self._entries:
+        for start, span in () if self.is_template else self._entries:
             if span.start <= offset <= span.end:
                 best = self.line_start(start)
         return best
