@@ -156,3 +156,9 @@ def test_a_command_in_a_template_is_marked_without_an_error():
     assert [(each.path, each.line) for each in run.result.plan.blockers] == [
         ("templates/beat.yaml", 2)
     ]
+
+
+@pytest.mark.parametrize("code", ["pass", "return send.si(1)"])
+def test_an_unknown_release_is_reported_at_both_ends(code):
+    files = with_code(code, {"requirements.txt": "celery\n"})
+    assert migrate(files, to="native", planned=True).messages().count("TMQ036 reported") == 1

@@ -71,7 +71,12 @@ VALUES = """
         return "FAILURE" if found.startswith("FAILURE") else found
 """
 
-ACCEPTED = {"set": "[1]", "enum": "2", "dataclass": "{'x': 1}", "timedelta": "'PT1S'"}
+ACCEPTED = {
+    "set": "[1]",
+    "enum": "2",
+    "dataclass": "{'x': 1}",
+    "timedelta": "datetime.timedelta(seconds=1)",
+}
 """The values that Celery refuses, as a native task gets them."""
 LENIENT = "a set or dataclass as a value"
 

@@ -108,6 +108,20 @@ def test_a_base_sees_the_parameters_behind_a_decorator(declare):
     assert list(inspect.signature(work.run).parameters) == ["shop", "day"]
 
 
+@pytest.mark.parametrize("options", [{}, {"autoretry_for": (OSError,)}])
+@pytest.mark.parametrize("bind", [False, True])
+def test_run_and_its_wrappers_have_the_functions_parameters(declare, bind, options):
+    def plain(shop, day=1): ...
+
+    def bound(self, shop, day=1): ...
+
+    work = declare(bind=bind, **options)(bound if bind else plain)
+    for run in (work.run, functools.wraps(work.run)(lambda: None)):
+        assert inspect.signature(run).bind(7).arguments == {"shop": 7}
+    if not options:
+        assert inspect.getfullargspec(work.run).args == ["self"] * bind + ["shop", "day"]
+
+
 def test_an_option_that_is_not_set_is_missing_and_wrong_arguments_get_celerys_error(declare):
     work = declare()(lambda self, value: 1)
     assert (getattr(work, "queue", "usual"), getattr(work, "timeout", 30)) == ("usual", 30)

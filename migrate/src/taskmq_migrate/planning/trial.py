@@ -35,6 +35,7 @@ from .survey import extent
 
 __all__ = ["Allowed", "Trial", "try_file"]
 
+RELEASE_RULE = "TMQ036"
 CELERY_IMPORT = re.compile(
     r"(?m)^[ \t]*(?:lazy\s+)?(?:from|import) +celery\b(?!\.utils| import u(?:tils|uid)[^,\n]*$)"
 )
@@ -147,12 +148,14 @@ def _try(
         check_names(partial.file, final)
     bare = without_markers(final.file)
     finished = coding.encode(with_markers(bare, relocate(left, final.file, bare)))
-    converted = [*partial.converted, *final.converted]
+    # The last step removes what this rule looks for, and the pins that tell the release go now.
+    done = [finding_of(partial.file, *each) for each in partial.left if each[0].id == RELEASE_RULE]
+    done += partial.converted
     return Trial(
         raw,
-        _outcome(path, raw, marked, [*partial.converted, *remaining]),
-        _outcome(path, raw, quiet, [*partial.converted, *urgent]),
-        _outcome(path, raw, finished, [*converted, *left]),
+        _outcome(path, raw, marked, [*done, *remaining]),
+        _outcome(path, raw, quiet, [*done, *urgent]),
+        _outcome(path, raw, finished, [*done, *final.converted, *left]),
         blockers,
         bool(final.converted),
         relocate(todo, final.file, original),

@@ -12,7 +12,7 @@ from taskmq_migrate.analysis.releasesetting import (
     is_set_for,
 )
 from taskmq_migrate.index.releases import Source
-from taskmq_migrate.model import Example, Page, Safety, Site, Target
+from taskmq_migrate.model import Example, Page, Safety, Site
 from taskmq_migrate.parsing.pythonfile import PythonFile
 from taskmq_migrate.rule import PythonRule
 
@@ -21,7 +21,6 @@ class UnknownRelease(PythonRule):
     id = "TMQ036"
     title = "an app whose Celery release is unknown is reported"
     safety = Safety.REPORT_ONLY
-    targets = frozenset({Target.SHIM})
     words = ("Celery", "config_from_object", "current_app")
     page = Page(
         why="Without taskmq_replaces, an app behaves as on Celery 5.6. The release is "

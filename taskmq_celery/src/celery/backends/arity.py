@@ -23,7 +23,7 @@ def takes_new_style(
     id instead. So does a bound task (``bind=True``), which may need its own request in order to
     retry.
     """
-    function = getattr(task, "declared_run", task.run)  # A native task's `run` is a wrapper.
+    function = task.run
     if isinstance(function, MethodType):
         return False
     signature = signature_of(function)

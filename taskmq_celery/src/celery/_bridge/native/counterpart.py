@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-import inspect
 import logging
 from collections.abc import Callable
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
-from _taskmq_signatures import annotations_of
 from celery._bridge.execution.tracer import call_native_hooks
 from celery.app.task import Task as CeleryTask
 from taskmq import Task
 from taskmq.batching import batch_policy_of
 from taskmq.client.adoption import check_arguments
 
+from .body import Body
 from .options import native_options, policy_needs_store, task_options
-from .run import NativeRun, hooks_after
+from .run import hooks_after
 from .values import encode_arguments
 
 if TYPE_CHECKING:
@@ -73,11 +71,11 @@ def register_counterpart(app: Celery, task: Task[..., Any], *, is_observed: bool
         options["__header__"] = app.type_checker(spec.declared, bound=spec.is_bound)
     else:
         options["__header__"] = staticmethod(lambda *a, **k: check_arguments(task, a, k))
-    if spec.function is spec.declared:  # a function that is not bound
-        options["declared_run"] = staticmethod(spec.function)
     options["__hash__"] = lambda celery_task: hash(task)  # The two are equal.
-    options |= {"name": name_in(app, task), "base": base, "bind": True, "native": task}
-    return app._task_from_fun(_body(task), **options)
+    body = Body(task)
+    options |= {"name": name_in(app, task), "base": base, "bind": body.is_method, "native": task}
+    body.celery_task = app._task_from_fun(body, **options)
+    return body.celery_task
 
 
 def _after_native_hooks(inherited: Callable[..., Any]) -> Callable[..., Any]:
@@ -86,32 +84,6 @@ def _after_native_hooks(inherited: Callable[..., Any]) -> Callable[..., Any]:
         return inherited(celery_task, *args, **kwargs)
 
     return hook
-
-
-def _body(task: Task[..., Any]) -> Callable[..., Any]:
-    spec = task._taskmq_spec
-
-    def run(celery_task: Any, /, *args: Any, **kwargs: Any) -> Any:
-        if spec.is_bound and spec.declared and vars(type(celery_task)).get("native") is not task:
-            return spec.declared(celery_task, *args, **kwargs)  # task.run.__func__(mock, ...)
-        if celery_task.request.called_directly:
-            return NativeRun(task, celery_task).call_directly(args, kwargs)
-        return NativeRun(task, celery_task).run(args, kwargs)
-
-    described = spec.declared or type(task)
-    run.__name__ = getattr(described, "__name__", task.name)
-    run.__qualname__ = getattr(described, "__qualname__", task.name)
-    run.__module__, run.__doc__ = described.__module__, described.__doc__
-    if "pydantic" in spec.celery_options:  # Celery reads the models from the annotations.
-        run.__annotations__ = annotations_of(described)
-        vars(run)["__wrapped__"] = described
-    # Base classes build lock keys and the like from the signature of `run`.
-    own = inspect.Parameter("_celery_task", inspect.Parameter.POSITIONAL_ONLY)
-    signature = spec.call_signature
-    with suppress(TypeError, ValueError):
-        signature = spec.named_signature  # It looks through decorators, as `inspect` does.
-    vars(run)["__signature__"] = inspect.Signature([own, *signature.parameters.values()])
-    return run
 
 
 def _apply_async(base: Any, task: Task[..., Any]) -> Callable[..., Any]:
