@@ -100,15 +100,21 @@ def makers_of(file: PythonFile, name: str) -> list[cst.Name | cst.Attribute]:
     return makers
 
 
-def _convert_maker(
-    file: PythonFile, maker: cst.BaseExpression, function: cst.FunctionDef | None, made: Rewrite
-) -> None:
+def _call_of(file: PythonFile, maker: cst.BaseExpression) -> cst.Call | None:
+    """The call that gives Celery's own decorator its options. Raises `Unclear`."""
     if not file.is_task_decorator(maker):
         raise Unclear(f"{file.code(maker)} cannot be traced to @shared_task or @app.task")
     check_maker(file, maker)
     call = options_call(file, maker)
     if call is None and decorated_by(file, maker) is None:
         raise Unclear(f"it passes {file.code(maker)} on")
+    return call
+
+
+def _convert_maker(
+    file: PythonFile, maker: cst.BaseExpression, function: cst.FunctionDef | None, made: Rewrite
+) -> None:
+    call = _call_of(file, maker)
     is_partial = call is not None and call.func is not maker
     _check_only_returned(file, call if call is not None and is_partial else maker, function)
     arguments = list(call.args[is_partial:]) if call is not None else []
@@ -136,12 +142,7 @@ def keeping_options(file: PythonFile, makers: Sequence[cst.BaseExpression]) -> R
     """Make native tasks with Celery's options, whatever these are. Raises `Unclear`."""
     made = Rewrite()
     for maker in makers:
-        if not file.is_task_decorator(maker):
-            raise Unclear(f"{file.code(maker)} cannot be traced to @shared_task or @app.task")
-        check_maker(file, maker)
-        call = options_call(file, maker)
-        if call is None and decorated_by(file, maker) is None:
-            raise Unclear(f"it passes {file.code(maker)} on")
+        call = _call_of(file, maker)
         is_partial = call is not None and call.func is not maker
         arguments = call.args[is_partial:] if call is not None else ()
         kept = [

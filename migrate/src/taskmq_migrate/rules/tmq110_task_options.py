@@ -54,7 +54,7 @@ class TaskOptions(PythonRule):
         "Celery app, @app.task becomes @app.engine.task, a base= class stays a Celery class, and "
         "options without an exact native form move into celery={...}. The last step converts or "
         "marks those. convert=False is added where an annotation would change a value that Celery "
-        "leaves alone; if several tasks need it, the last step moves it to the app.",
+        "leaves alone.",
         risk="None. The task's body and its callers keep all of Celery's members.",
         examples=(
             Example(
