@@ -17,7 +17,7 @@ pytestmark = pytest.mark.unit
 
 def test_the_typed_keywords_are_those_that_the_engine_takes():
     policy = {each.name for each in fields(TaskPolicy)}
-    assert TaskOptions.__optional_keys__ == {*policy, *HOOKS, "serializer"}
+    assert TaskOptions.__optional_keys__ == {*policy, *HOOKS, "celery", "serializer"}
     assert CallOptions.__optional_keys__ == {each.name for each in fields(Options)}
 
 
