@@ -93,9 +93,12 @@ observed(
 )
 observed(
     "ignore_result_setting",
-    IGNORED.format(options=""),
+    IGNORED.format(options="") + "\n    @app.task(ignore_result=False)\n    def chosen(): ...\n",
     settings="app.conf.task_ignore_result = True\n",
-    held_back_by="TMQ122",
+    named={
+        "success": Named("also with ignore_result", "SUCCESS: None"),
+        "failure": Named("also with ignore_result", "FAILURE: raised KeyError"),
+    },
 )
 
 observed(
