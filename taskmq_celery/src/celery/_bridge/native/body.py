@@ -60,9 +60,8 @@ class Body:
         task, celery_task = self._task, self.celery_task
         spec = task._taskmq_spec
         if self.is_method:
-            if (
-                args[0] is not celery_task and spec.declared is not None
-            ):  # task.run.__func__(mock, ...)
+            # A test may pass its own self, as in task.run.__func__(mock, ...).
+            if args[0] is not celery_task and spec.declared is not None:
                 return spec.declared(*args, **kwargs)
             args = args[1:]
         if celery_task.request.called_directly:
