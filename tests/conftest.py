@@ -89,6 +89,8 @@ def pytest_configure() -> None:
     """A developer's own settings never decide an outcome; two busy cores break no deadline."""
     for name in [each for each in os.environ if each.startswith(("TASKMQ_", "CELERY_", "PG"))]:
         del os.environ[name]
+    # With it, `print` writes each argument apart, and another process's output can split the line.
+    os.environ.pop("PYTHONUNBUFFERED", None)
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         # Of a shell's background job. Whoever is started here would ignore it as well.
         signal.signal(signal.SIGINT, signal.default_int_handler)
