@@ -1,5 +1,7 @@
 """After the last step: old messages and results, and the tasks of libraries and other services."""
 
+import signal
+
 import pytest
 from tests.real_celery import CELERY_5_7, celery_folder
 
@@ -146,6 +148,71 @@ app.result({running!r}).forget()
 print(json.dumps([*states, celery_result(app.result({running!r})).state]))
 """)
     assert states == ["REVOKED", "REVOKED", "PENDING"]
+
+
+INTERRUPTED = """
+import os, time
+
+@app.task(name="export")
+def export(marker):
+    if os.path.exists(marker):
+        return "finished"
+    open(marker, "w").close()
+    try:
+        print("exporting")
+        for _ in range(60_000):  # a thread is interrupted only between calls
+            time.sleep(0.01)
+    finally:
+        print("cleaned up")
+"""
+
+
+def send_as_old(program, options, arguments):
+    """Call ``send_task`` on the original Celery, and return the task's id."""
+    old_options = {name: value for name, value in options.items() if name != "state"}
+    program.write(BEFORE.format(options=old_options), "old.py")
+    code = f"import json, old; print(json.dumps(old.app.send_task({arguments}).id))"
+    return program.ask(code, env={"PYTHONPATH": str(celery_folder(CELERY_5_7))})
+
+
+def start_a_waiting_message(program, options, pool):
+    """Returns a native worker, and the id of the Celery message that it is running."""
+    program.write(AFTER.format(options=options) + INTERRUPTED)
+    task_id = send_as_old(program, options, "'export', ['begun']")
+    worker = program.taskmq("-A", "proj", "worker", "-c", "1", "-P", pool)
+    worker.wait_for("exporting")
+    return worker, task_id
+
+
+def test_a_terminated_message_can_clean_up(program, options):
+    worker, task_id = start_a_waiting_message(program, options, "processes")
+    revoke = f"app.control.revoke({task_id!r}, terminate=True)"
+    assert program.ask(f"{STATUS}{revoke}\nprint(json.dumps(outcome({task_id!r})[1]))") == "REVOKED"
+    worker.wait_for("cleaned up")
+
+
+@pytest.mark.pairs("options", "pool")
+@pytest.mark.parametrize("pool", ["processes", "threads", "solo", "asyncio"])
+def test_a_message_runs_again_after_a_cold_shutdown(program, options, pool):
+    worker, task_id = start_a_waiting_message(program, options, pool)
+    worker.stop(signal.SIGQUIT)
+    assert "cleaned up" in worker.output
+    program.taskmq("-A", "proj", "worker", "-c", "1", "-P", pool)
+    outcome = program.ask(f"{STATUS}print(json.dumps(outcome({task_id!r})))")
+    assert outcome == ["'finished'", "SUCCESS"]
+
+
+def test_a_message_that_exits_ends_only_its_child(program, options):
+    program.write(
+        AFTER.format(options=options) + "import sys\napp.task(name='exit')(lambda: sys.exit(3))"
+    )
+    worker = program.taskmq("-A", "proj", "worker", "-c", "1", "-P", "processes")
+    exited = send_as_old(program, options, "'exit'")
+    error, state = program.ask(f"{STATUS}print(json.dumps(outcome({exited!r})))")
+    assert (error.startswith("WorkerLostError"), state) == (True, "FAILURE")
+    later = send_as_old(program, options, "'proj.total', [1, 2]")
+    assert program.ask(f"{STATUS}print(json.dumps(outcome({later!r})))") == ["3", "SUCCESS"]
+    assert worker.stop() == 0
 
 
 def test_the_app_starts_its_own_worker(program):

@@ -16,7 +16,7 @@ from taskmq.client.binding import is_free_for
 from taskmq.client.front_end import FrontEnd
 from taskmq.client.function_tasks import TaskBase, apply_default_base, is_defined_again
 from taskmq.context import TaskContext
-from taskmq.envelope import Envelope, try_load
+from taskmq.envelope import Envelope
 from taskmq.errors import ConfigError
 from taskmq.execution.foreign_jobs import ForeignJobs, celery_jobs
 from taskmq.execution.outcome_publisher import OutcomePublisher
@@ -97,10 +97,7 @@ class _ConvertedFrontEnd(RunningFrontEnd):
     def kills_after_sigterm(self) -> bool:  # type: ignore[override]  # The engine only reads it.
         return bool(self.app.conf.given("taskmq_kill_after_terminate", True))
 
-    def termination_signal(self, delivery: Delivery) -> int | None:
-        envelope, foreign = try_load(delivery.envelope), self.app.foreign
-        if envelope and foreign and foreign.task_for(envelope):
-            return None  # A Celery message would take the SystemExit for its own.
+    def termination_signal(self, delivery: Delivery) -> int:
         return termination_signals.read(self.app.transport, delivery.job_id)
 
     def hides_termination(self, task: NativeTask[..., Any]) -> bool:

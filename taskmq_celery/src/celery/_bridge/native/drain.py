@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 from typing import Any
 
 from celery import Celery
@@ -84,6 +83,7 @@ class CeleryJobs:
             if task.name not in self.celery.tasks:
                 self._register(task)
         engine = engine_for(self.celery)
+        engine.child_index = self._app.child_index
         job = engine.tasks.find(envelope.task)
         return None if job is None else _InEngine(job, engine, self.celery.tasks.get(job.name))
 
@@ -102,22 +102,33 @@ class _InEngine(Task[..., Any]):
         self._engine = engine
 
     def run(self, /, *args: Any, **kwargs: Any) -> Any:
-        token = active_context.set(self._context(current_task()))
+        token = active_context.set(_ContextInEngine(current_task(), self._engine))
         try:
             return self._job._taskmq_spec.body(*args, **kwargs)
         finally:
             active_context.reset(token)
 
     def on_failure(self, ctx: TaskContext, error: BaseException) -> None:
-        self._job.on_failure(self._context(ctx), error)
+        self._job.on_failure(_ContextInEngine(ctx, self._engine), error)
         if self._native is not None and isinstance(error, HardTimeLimit | WorkerLost):
             # Its process has died before it could call this.
             call_in_thread(self._native.on_failure, ctx, error)
 
     def after_return(self, ctx: TaskContext, state: JobState) -> None:
-        self._job.after_return(self._context(ctx), state)
+        self._job.after_return(_ContextInEngine(ctx, self._engine), state)
 
-    def _context(self, ctx: TaskContext) -> TaskContext:
-        copied = copy.copy(ctx)
-        copied.app = self._engine
-        return copied
+
+class _ContextInEngine(TaskContext):
+    """A job's context with another ``app``. All other state is shared, because the pool marks the
+    original when it revokes or interrupts the job."""
+
+    __slots__ = ("_original",)
+
+    def __init__(self, original: TaskContext, app: App) -> None:
+        self._original, self.app = original, app
+
+    def __getattr__(self, name: str) -> object:  # called for each slot that is not set here
+        return getattr(self._original, name)
+
+    def __setattr__(self, name: str, value: object) -> None:
+        object.__setattr__(self if name in ("_original", "app") else self._original, name, value)
