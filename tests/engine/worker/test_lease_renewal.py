@@ -4,11 +4,13 @@ import sys
 from collections.abc import Sequence
 
 import pytest
+from tests.waiting import PATIENCE
 
 from taskmq import App, Config
 from taskmq.context import TaskContext
 from taskmq.envelope import load
 from taskmq.errors import TransportUnavailable
+from taskmq.support.bounded_waits import call_or_abandon
 from taskmq.testing import FakeClock
 from taskmq.transport import Ack, Delivery, Reservation
 from taskmq.worker.leases.lease_renewal import RENEW_EVERY, LeaseKeeper
@@ -68,6 +70,17 @@ def test_leases_are_renewed_for_as_long_as_they_are_held() -> None:
         bench.keeper.renew()
         assert bench.lease_until() == bench.clock.now() + LEASE
     assert bench.reserve(1) == []
+
+
+def test_a_signal_handler_can_list_the_deliveries_while_they_change() -> None:
+    bench, seen = Bench(), []
+
+    def interrupted():  # runs inside `hold`, as a handler may
+        seen.extend(bench.keeper.held())
+        yield from ()
+
+    assert call_or_abandon(lambda: bench.keeper.hold(interrupted()), PATIENCE, "hold")
+    assert seen == list(bench.deliveries)
 
 
 def test_a_young_lease_costs_no_renewal() -> None:

@@ -133,9 +133,9 @@ class LeaseKeeper:
         return len(self._held)
 
     def held(self) -> list[Delivery]:
-        """All held deliveries, started or not, oldest first."""
-        with self._lock:
-            return list(self._held.values())
+        """All held deliveries, started or not, oldest first. Takes no lock, because a signal
+        handler may call it in the thread that holds the lock."""
+        return list(self._held.copy().values())
 
     def renew(self) -> None:
         """Extend all leases once any is due. Call it at the `RENEW_EVERY` interval."""
