@@ -70,6 +70,8 @@ def test_a_worker_writes_task_results(site, pool):
 
 
 def test_workers_outlast_missing_tables_and_then_run_a_new_row_once(site):
+    # Workers write during `migrate`. A deferred transaction would not wait for SQLite's lock.
+    site.configure(TASKMQ=TASKMQ, DATABASE={"OPTIONS": {"transaction_mode": "IMMEDIATE"}})
     command = [site.python, "manage.py", "taskmq", "worker", "--log-level", "info"]
     environ = os.environ | {"DJANGO_SETTINGS_MODULE": site.settings_module}
     log = site.folder / "log"
