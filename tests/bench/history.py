@@ -120,7 +120,7 @@ def main():
         print(f"drain on/off {median:.3f} (quartiles {low:.3f} to {high:.3f})")
         print(f"in the recorder {statistics.median(shares):.1%}")
         with App(Config(transport=place.new_url())) as app:
-            print(f"size {fill(app.transport, app.clock.now()) / 1e6:.1f} MB")
+            print(f"size {fill(app.transport, app._runtime.clock.now()) / 1e6:.1f} MB")
             with TestClient(create_app(app), "http://localhost", client=("127.0.0.1", 1)) as client:
                 for path in ("/", "/tasks", f"/tasks/{TASKS[0]}"):
                     for length in ("1h", "6h", "24h", "7d", "30d"):

@@ -19,7 +19,7 @@ def state(shop, job):
 
 
 def test_overview_workers_queues_and_schedules(shop, visit):
-    page, now = visit(shop.app), shop.app.clock.now()
+    page, now = visit(shop.app), shop.app._runtime.clock.now()
     times = {"started_at": now, "heartbeat_at": now, "heartbeat_interval": 60}
     record = WorkerRecord(id="w1", queues=("email",), pool="solo", concurrency=1, **times)
     shop.app.transport.register(record)

@@ -137,8 +137,8 @@ def test_the_clock_and_ids_are_real_after_a_first_call_under_patches(launcher):
             app = taskmq.App(taskmq.Config(transport="memory://"))
             app.call("any").submit()
             seeded = [ids._reseed() or ids.random_bits(64) for _ in range(2)]
-        is_current = time.time() <= app.clock.now() <= time.time()
-        is_running = time.monotonic() <= app.clock.monotonic() <= time.monotonic()
+        is_current = time.time() <= app._runtime.clock.now() <= time.time()
+        is_running = time.monotonic() <= app._runtime.clock.monotonic() <= time.monotonic()
         print(json.dumps([is_current, is_running, seeded]))
     """)
     assert is_current

@@ -59,11 +59,11 @@ def test_the_default_follows_the_platform_with_and_without_billiard(launcher):
         found = {}
         for platform in ("linux", "darwin"):
             sys.platform, sys.modules["billiard"] = platform, None
-            found[f"{platform}, not installed"] = app._front_end.default_start_method()
+            found[f"{platform}, not installed"] = app._runtime.front_end.default_start_method()
         del sys.modules["billiard"]
-        found["darwin"] = app._front_end.default_start_method()
+        found["darwin"] = app._runtime.front_end.default_start_method()
         sys.modules["billiard"].set_start_method("fork", force=True)
-        found["darwin, fork"] = app._front_end.default_start_method()
+        found["darwin, fork"] = app._runtime.front_end.default_start_method()
         print(json.dumps(found))
     """)
     assert found == {

@@ -49,7 +49,7 @@ def measured(url: str, jobs: int) -> tuple[int, int]:
 
     def drain() -> None:
         engine = engine_for(app, pool="solo")
-        engine.clock = FakeClock(time.time())  # batch sizes follow the measured run time
+        engine._runtime.clock = FakeClock(time.time())  # batch sizes follow the measured run time
         Worker(engine, queues=["celery"]).run_until_idle(60)
 
     with Celery("costs", broker=url, set_as_current=False) as app:
@@ -69,7 +69,7 @@ def with_results(url: str, jobs: int) -> tuple[int, int]:
         task = app.task(lambda order: {"number": order["number"]}, name="price")
         engine = engine_for(app, pool="processes", concurrency=2)
         engine.load()
-        executor, store = Executor(engine), engine.transport
+        executor, store = Executor(engine._runtime), engine.transport
         wanted = Reservation(queues={"celery": 1}, worker="costs", lease=60, limit=jobs)
         for count in (2, jobs):  # The first round does what only a first call has to do.
             for number in range(count):

@@ -155,7 +155,7 @@ def test_freeze_time_moves_an_open_store(url, tmp_path):
             worker.run_until_idle()
             finished = datetime.datetime(2040, 1, 1, 1, tzinfo=datetime.timezone.utc)
             assert handle.info["finished_at"] == finished.timestamp()
-        assert app.clock.now() < clock.now() - 3600
+        assert app._runtime.clock.now() < clock.now() - 3600
 
 
 def test_transport_conformance_names_the_broken_cases(monkeypatch):
@@ -241,7 +241,7 @@ def test_a_task_handle_is_a_result():
 def test_null_events_are_not_written(capsys):
     app = App(Config(eager=True, events="null"))
     assert app.task(name="t")(lambda: 1).delay().get() == 1
-    assert not app.emitter.active
+    assert not app._runtime.emitter.active
     assert capsys.readouterr() == ("", "")
 
 

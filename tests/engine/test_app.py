@@ -153,7 +153,7 @@ def test_call_options_override_the_task_and_the_task_overrides_the_app() -> None
     )(print)
 
     def sealed(call: object) -> tuple[object, ...]:
-        e = app.seal(call, 1000.0).envelope  # type: ignore[arg-type]  # a call of either task
+        e = app._runtime.seal(call, 1000.0).envelope  # type: ignore[arg-type]  # a call of either task
         return e.queue, e.priority, e.store_result, e.result_ttl, e.expires_at
 
     assert sealed(plain.call()) == ("app", 0, False, 5, None)
@@ -163,7 +163,7 @@ def test_call_options_override_the_task_and_the_task_overrides_the_app() -> None
             queue="call", priority=-1, store_result=False, result_ttl=0, expires=0.0
         )
     ) == ("call", -1, False, 0, 1000.0)
-    assert app.seal(plain.call(), 1000.0).envelope.key_ttl == 7
+    assert app._runtime.seal(plain.call(), 1000.0).envelope.key_ttl == 7
 
 
 def test_a_sealed_call_keeps_its_workflow_fields() -> None:
@@ -171,7 +171,7 @@ def test_a_sealed_call_keeps_its_workflow_fields() -> None:
     call = replace(
         app.task(name="a")(print).call(), after=(Dependency("J0", 0),), workflow="W", feeds=True
     )
-    envelope = load(app.seal(call, 0.0).data)
+    envelope = load(app._runtime.seal(call, 0.0).data)
     assert (envelope.after, envelope.workflow, envelope.feeds) == (
         (Dependency("J0", 0),),
         "W",
@@ -195,7 +195,7 @@ def test_a_task_or_call_selects_the_codec() -> None:
     app.add_codec(Yaml())
     task = app.task(name="a", codec="yaml")(print)
     for call, codec in [(task.call(1), "yaml"), (task.call(1).options(codec="json"), "json")]:
-        envelope = load(app.seal(call, 0.0).data)
+        envelope = load(app._runtime.seal(call, 0.0).data)
         assert envelope.codec == codec
         assert list(app.arguments_of(envelope)[0]) == [1]
 
@@ -206,7 +206,7 @@ def test_registered_custom_types_round_trip() -> None:
     with pytest.raises(EncodeError, match=r"cannot encode a builtins\.complex"):
         task.delay(1j)
     app.register_codec(complex, encode=lambda c: [c.real, c.imag], decode=lambda v: complex(*v))
-    assert app.arguments_of(load(app.seal(task.call(1j), 0.0).data)) == ([1j], {})
+    assert app.arguments_of(load(app._runtime.seal(task.call(1j), 0.0).data)) == ([1j], {})
 
 
 def test_a_job_over_the_limit_is_refused_whole() -> None:
@@ -264,12 +264,12 @@ def test_events_are_written_as_json_lines(capsys: pytest.CaptureFixture[str]) ->
 
 def test_event_output_can_be_redirected_later(capsys: pytest.CaptureFixture[str]) -> None:
     app = App(Config(transport="memory://", events="stderr"))
-    app.write_events("stdout")
+    app._runtime.write_events("stdout")
     app.task(name="a")(print).delay()
     out, err = capsys.readouterr()
     assert (out.count("task.submitted"), err) == (1, "")
-    app.write_events("none")
-    assert not app.emitter.active
+    app._runtime.write_events("none")
+    assert not app._runtime.emitter.active
 
 
 def test_result_gives_a_handle_for_a_foreign_job() -> None:

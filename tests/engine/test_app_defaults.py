@@ -10,7 +10,9 @@ pytestmark = pytest.mark.unit
 def test_time_limits_of_the_config_apply_unless_a_task_has_its_own():
     app = App(Config(transport="memory://", task_timeout="5s", task_hard_timeout=9))
     own = app.task(name="own", timeout=2)(lambda: None)
-    plain, special = (app.seal(each, 0).envelope for each in (app.call("elsewhere"), own.call()))
+    plain, special = (
+        app._runtime.seal(each, 0).envelope for each in (app.call("elsewhere"), own.call())
+    )
     assert (plain.timeout, plain.hard_timeout, special.timeout) == (5, 9, 2)
     assert "elsewhere" not in app.tasks
 

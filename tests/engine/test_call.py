@@ -53,7 +53,7 @@ def test_options_are_refused_or_make_an_envelope_that_reads_back(
     task: Task[..., Any], options: dict[str, Any]
 ) -> None:
     try:
-        sealed = task.app.seal(task.call(1).options(**options), NOW)
+        sealed = task.app._runtime.seal(task.call(1).options(**options), NOW)
     except (ConfigError, EncodeError):
         return
     read = load(sealed.data)

@@ -48,7 +48,7 @@ def test_call_options(app, given):
     assert [getattr(envelope, name) for name in names] == [120] * len(names)
 
     envelope = load(task.submit(eta=given, expires=given, timeout=given).record.envelope)
-    later = app.clock.now() + 120
+    later = app._runtime.clock.now() + 120
     assert (envelope.eta, envelope.expires_at, envelope.timeout) == (later, later, 120)
 
 
@@ -105,7 +105,7 @@ def test_the_poll_and_join_of_a_scheduler(app, given):
     scheduler = Scheduler(app, poll=given)
     scheduler.start()
     try:
-        wait_for(lambda: (app.clock.advance(1), app.queue_length("default"))[1] > 1)
+        wait_for(lambda: (app._runtime.clock.advance(1), app.queue_length("default"))[1] > 1)
         assert not scheduler.join(given)
     finally:
         scheduler.stop()

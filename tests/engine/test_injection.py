@@ -94,7 +94,7 @@ def test_middleware_can_be_added_after_the_task(database):
         task._taskmq_spec.check(["mine", DAY], {})
         app.add_middleware(database)
         assert task.delay(DAY).get() == ["connection", 2026, 1]
-        assert not app.middleware.wraps_runs
+        assert not app._runtime.middleware.wraps_runs
 
 
 def test_other_middleware_sees_only_the_arguments_of_the_caller(app):

@@ -239,8 +239,10 @@ def test_events_of_a_success_are_built_only_if_a_sink_uses_them(
     pool: str, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     app, built = App(Config(transport="memory://", pool=pool)), []
-    logs.log_jobs(app.emitter)
-    monkeypatch.setattr(app.emitter, "emit", lambda *events: built.extend(map(type, events)))
+    logs.log_jobs(app._runtime.emitter)
+    monkeypatch.setattr(
+        app._runtime.emitter, "emit", lambda *events: built.extend(map(type, events))
+    )
 
     async def invert(number):
         return 1 / number
@@ -256,7 +258,7 @@ def test_events_of_a_success_are_built_only_if_a_sink_uses_them(
 
     assert events_of(1, logging.WARNING) == set()
     assert events_of(1, logging.INFO) == {JobStarted, JobSucceeded}
-    app.emitter.add(other := CollectingSink())
+    app._runtime.emitter.add(other := CollectingSink())
     assert events_of(1, logging.WARNING) == {JobStarted, JobSucceeded}
-    app.emitter.remove(other)
+    app._runtime.emitter.remove(other)
     assert events_of(0, logging.WARNING) == {JobFailed}

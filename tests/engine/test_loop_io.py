@@ -79,7 +79,7 @@ class Site(ExitStack):
 
     async def warm_waits(self, task):
         """The same for ``aget``. Returns a spy of the waits that go to a thread."""
-        waits = self.spy(task.app.result_watcher, "finished")
+        waits = self.spy(task.app._runtime.result_watcher, "finished")
         job = task.delay(0)
         self.callback(task.app.transport.listen(jobs=[job.id]).close)
         self.run_jobs()

@@ -36,7 +36,7 @@ def run_jobs(app):
 @pytest.mark.parametrize("pool", ["threads", "solo", "asyncio"])
 @pytest.mark.parametrize("option", ["timeout", "hard_timeout"])
 def test_a_job_that_outlives_its_limit_warns_once(app, warnings, pool, option):
-    slow = app.task(name="slow")(lambda: app.clock.advance(2))
+    slow = app.task(name="slow")(lambda: app._runtime.clock.advance(2))
     results = [slow.call().options(**{option: 1}).submit() for _ in range(2)]
     Worker(app, config=app.config.replace(pool=pool)).run_until_idle(timeout=60)
     assert all(result.successful() for result in results)
@@ -47,7 +47,7 @@ def test_a_job_that_outlives_its_limit_warns_once(app, warnings, pool, option):
 def test_a_job_that_hangs_past_its_timeout_warns_while_it_runs(app, warnings):
     @app.task(timeout=1)
     def hang():
-        app.clock.advance(2)
+        app._runtime.clock.advance(2)
         wait_for(warnings)
 
     result = hang.delay()

@@ -124,7 +124,7 @@ def test_a_worker_parks_such_text_from_another_sender(hint, sent):
     with App(Config(transport="memory://", pool="solo")) as app:
         show_as(app, hint)
         with App(app.config) as sender:
-            job = sender.seal(sender.call("show", sent), app.clock.now())
+            job = sender._runtime.seal(sender.call("show", sent), app._runtime.clock.now())
         app.transport.enqueue([job])
         Worker(app).run_until_idle(PATIENCE)
         assert app.result(job.envelope.id).info["parked_reason"] == "undecodable_arguments"

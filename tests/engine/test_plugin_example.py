@@ -94,7 +94,7 @@ rows = sqlite3.connect("jobs.db").execute("SELECT * FROM jobs").fetchall()
 assert b"tasks.double" not in b"".join(x for x in rows[0] if isinstance(x, bytes)), rows
 Worker(tasks.app).run_until_idle(60)
 assert result.get(0) == "taskmq " * 2000
-print(sorted(tasks.app.emitter._sinks[0].counts.items()))
+print(sorted(tasks.app._runtime.emitter._sinks[0].counts.items()))
 """
 
 

@@ -134,7 +134,7 @@ def test_a_module_can_register_every_kind_of_plugin(module: ModuleMaker) -> None
     result = length.delay("abc")
     assert Worker(app).run_until_idle(30).succeeded == 1
     assert result.get(0) == 3
-    (sink,) = app.emitter._sinks
+    (sink,) = app._runtime.emitter._sinks
     assert isinstance(sink, CollectingSink)
     assert len(sink.events) > 2
 
@@ -243,7 +243,7 @@ def test_an_installed_codec_is_loaded_only_when_the_program_names_it(
     points.append(_point("codecs", "upper", "mine:Upper"))
     producer, stranger = App(Config(transport="memory://")), App(Config(transport="memory://"))
     task = producer.task(name="t", codec="upper")(len)
-    envelope = producer.seal(task.call("x"), 0.0).envelope
+    envelope = producer._runtime.seal(task.call("x"), 0.0).envelope
     with pytest.raises(Exception, match="codec 'upper' is not registered in this app"):
         stranger.arguments_of(envelope)  # a message chooses nothing that is imported
     stranger.task(name="t", codec="upper")(len)

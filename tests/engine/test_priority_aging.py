@@ -29,7 +29,7 @@ def test_a_worker_does_not_put_prefetched_jobs_behind_younger_ones(limit):
         job = app.task(name="job", **limit)(lambda priority: ran.append(priority))
         for priority in (0, 5):
             app.submit_many([job.call(priority).options(priority=priority) for _ in range(300)])
-            app.clock.advance(600)
+            app._runtime.clock.advance(600)
         Worker(app).run_until_idle(60)
     assert ran == [0] * 300 + [5] * 300
 

@@ -72,9 +72,9 @@ def test_workers_delete_the_reports_of_finished_jobs():
     result = app.task(report).delay()
     with worker_for(app) as worker:
         worker.run_until_idle()
-    progress.prune(app.transport, app.clock.now() + progress.KEPT_FOR - 1)
+    progress.prune(app.transport, app._runtime.clock.now() + progress.KEPT_FOR - 1)
     assert result.progress is not None
-    progress.prune(app.transport, app.clock.now() + progress.KEPT_FOR + 1)
+    progress.prune(app.transport, app._runtime.clock.now() + progress.KEPT_FOR + 1)
     assert result.progress is None
 
 

@@ -54,7 +54,7 @@ class Desk:
     def run_one(self) -> Settlement:
         delivery = self.reserve()
         self.clock.advance(2)
-        settlement = Executor(self.app, worker="w1").execute(delivery).settlement
+        settlement = Executor(self.app._runtime, worker="w1").execute(delivery).settlement
         self.app.transport.settle([settlement])
         return settlement
 

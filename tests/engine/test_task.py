@@ -273,7 +273,7 @@ def test_submit_takes_every_documented_option(app: App) -> None:
         key="order-42",
         headers={"tenant": "x"},
     )
-    now = app.clock.now()
+    now = app._runtime.clock.now()
     envelope = envelope_of(result)
     assert arguments_of(result) == (["a@b.com"], {"subject": "hi"})
     assert (envelope.queue, envelope.priority, envelope.timeout) == ("email", 5, 30)

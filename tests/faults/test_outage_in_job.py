@@ -32,7 +32,7 @@ class Outage(ExitStack):
         self.task.delay()
         wanted = Reservation(queues={"default": 1}, worker="w", lease=600, limit=1)
         (delivery,) = app.transport.reserve(wanted)
-        self.context = TaskContext(app, delivery, load(delivery.envelope), clock=app.clock)
+        self.context = TaskContext(app, delivery, load(delivery.envelope), clock=app._runtime.clock)
         self.flow = group(self.task.call()).submit()
         self.jobs = [self.task.delay() for _ in range(2)]
         self.threads = self.enter_context(ThreadPoolExecutor(20))
@@ -74,7 +74,7 @@ def test_each_call_waits_for_the_store(outage, caplog):
         revoked.revoke,
         outage.flow.run.states,
     ]
-    if app.store_name == "redis://":
+    if app._runtime.store_name == "redis://":
         streams = outage.enter_context(closing(Streams(app)))
         calls.append(lambda: streams.publish("orders", {"id": 1}))
     started = [outage.start(call) for call in calls]
@@ -88,13 +88,13 @@ def waits(caplog):
 
 
 def test_the_wait_ends_at_the_deadline_of_the_job(outage):
-    outage.context.deadline = outage.app.clock.now() + 0.1
+    outage.context.deadline = outage.app._runtime.clock.now() + 0.1
     assert outage.error_of(outage.task.delay) is TransportUnavailable
 
 
 def test_a_hook_waits_after_the_deadline_of_its_job(outage, caplog):
     context = outage.context
-    context.deadline = outage.app.clock.now() - 1
+    context.deadline = outage.app._runtime.clock.now() - 1
     hook = outage.threads.submit(
         context.call_with_variables, outage.task.call().options(queue="refunds").submit
     )
@@ -121,7 +121,7 @@ def test_a_revocation_ends_the_wait_but_a_lost_lease_does_not(outage, caplog):
 
 def test_a_blocking_call_does_not_hold_up_the_loop_of_a_web_server(outage):
     async def job():
-        outage.app.host_loop = asyncio.get_running_loop()
+        outage.app._runtime.host_loop = asyncio.get_running_loop()
         outage.task.delay()
 
     outage.app.config = Config(transport=outage.app.config.transport, publish_timeout=0.1)

@@ -200,7 +200,7 @@ def test_a_submit_repeated_after_a_reset_stores_each_job_once(
     proxy = start_service(services.Proxy, start_service(services.Redis))
     app = opened(proxy.url)
     submit(app, 0, 0)  # the server knows the script for several from now on
-    batch = [app.seal(app.tasks["echo"].call(number), 0.0) for number in range(50)]
+    batch = [app._runtime.seal(app.tasks["echo"].call(number), 0.0) for number in range(50)]
     proxy.reset_after(10 if way is services.Way.REQUESTS else 0, way)
     proxy.refuse()  # or the store would repeat the call by itself
     with pytest.raises(TransportUnavailable):

@@ -279,9 +279,9 @@ def create_app(**settings):
 """
     )
     module.create_app(CELERY_ALWAYS_EAGER=True)
-    assert (module.jobs.config.transport, module.jobs.is_eager) == ("redis://db", True)
+    assert (module.jobs.config.transport, module.jobs._runtime.is_eager) == ("redis://db", True)
     module.create_app(CELERY_ALWAYS_EAGER=False)
-    assert not module.jobs.is_eager
+    assert not module.jobs._runtime.is_eager
 
 
 def test_a_function_that_configures_the_app_is_followed(tmp_path):
@@ -368,10 +368,10 @@ def test_djangos_settings_are_read_late_and_can_be_overridden(tmp_path):
 from django.conf import settings
 from django.test import override_settings
 from main import app
-print(settings.configured, app.schedules[0].rule.tz, app.is_eager)
+print(settings.configured, app.schedules[0].rule.tz, app._runtime.is_eager)
 with override_settings(CELERY_TASK_ALWAYS_EAGER=True):
-    print(app.is_eager)
-print(app.is_eager)
+    print(app._runtime.is_eager)
+print(app._runtime.is_eager)
 """
     assert output(run, tmp_path, code) == ["False", "America/New_York", "False", "True", "False"]
 

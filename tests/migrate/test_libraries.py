@@ -98,7 +98,7 @@ from taskmq.compat import ConvertedApp
 instrumentor = entry_points(group="opentelemetry_instrumentor")["taskmq"].load()()
 instrumentor.instrument(skip_dep_check=True)
 apps = [ConvertedApp(broker="memory://", taskmq_events=each) for each in ("none", "otel")]
-count = lambda: [app.config and len(list(app.middleware)) for app in apps]
+count = lambda: [app.config and len(list(app._runtime.middleware)) for app in apps]
 before = count()
 instrumentor.uninstrument()
 print([before, count()])

@@ -81,7 +81,7 @@ class Engine:
         config = Config(transport=url, lease=LEASE, concurrency=4)
         self.app = App(config, clock=self.clock)
         self.ledger = Ledger(self.app.transport)
-        self.app._transport = self.ledger
+        self.app._runtime.opened_store = self.ledger
         self.effects: Counter[str] = Counter()
         define(self.app, self.note, self.die)
 

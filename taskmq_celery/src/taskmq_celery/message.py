@@ -429,7 +429,7 @@ def requeued_envelope(ctx: TaskContext) -> Sealed:
     """The envelope after ``Reject(requeue=True)``. Its next run does not count as a retry."""
     headers = ctx.envelope.headers
     headers = {**headers, REQUEUED: headers.get(REQUEUED, 0) + 1}
-    return ctx.app.seal_envelope(msgspec.structs.replace(ctx.envelope, headers=headers))
+    return ctx._runtime.seal_envelope(msgspec.structs.replace(ctx.envelope, headers=headers))
 
 
 # -- delays that count from the end of the predecessor -------------------------------------------

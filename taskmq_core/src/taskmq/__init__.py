@@ -41,6 +41,7 @@ if TYPE_CHECKING:
     from .app import App, task
     from .batching import batch, current_batch
     from .call import Call
+    from .client.runtime import Runtime as _Runtime
     from .client.store_access import EagerMode as _EagerMode
     from .clock import Clock
     from .config import Config, QueueConfig
@@ -111,11 +112,11 @@ __all__ = [
 __version__ = "0.6.0"
 
 
-def _start_eager_mode(app: "App") -> "_EagerMode":
+def _start_eager_mode(runtime: "_Runtime") -> "_EagerMode":
     from .execution.eager import EagerRunner, SkippingClock  # a producer runs no jobs
 
-    app.clock = clock = SkippingClock(app._real_clock)
-    return EagerRunner(app, clock)
+    runtime.clock = clock = SkippingClock(runtime.real_clock)
+    return EagerRunner(runtime, clock)
 
 
 def _embed_scheduler(app: "App", stack: "_ExitStack") -> "_WorkerHook":

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from .app import App
+    from .client.runtime import Runtime
     from .client.store_access import EagerMode
     from .config import Config
     from .events import EventSink
@@ -15,14 +16,14 @@ if TYPE_CHECKING:
 
 __all__ = ["EAGER_MODE", "LOAD_HOOKS", "NAMED_SINKS", "RUN_HOOKS", "SCHEDULER", "SENTRY_HOOKS"]
 
-EAGER_MODE: list[Callable[[App], EagerMode]] = []
+EAGER_MODE: list[Callable[[Runtime], EagerMode]] = []
 """Its one entry starts eager mode. That needs the executor, which stands on the app."""
 SCHEDULER: list[Callable[[App, ExitStack], WorkerHook]] = []
 """Its one entry creates the hook that runs schedules in a worker, until the stack is closed."""
 LOAD_HOOKS: list[Callable[[App], None]] = []
 """Called by each `App.load`, after the task modules are imported."""
 SENTRY_HOOKS: list[Callable[[App], bool]] = []
-"""Called by `App.detect_sentry` until they return true."""
+"""Called by `Runtime.detect_sentry` until they return true."""
 NAMED_SINKS: dict[str, Callable[[], EventSink]] = {}
 """Further values of ``Config.events``."""
 RUN_HOOKS: list[Callable[[Config, ExitStack], WorkerHook | None]] = []

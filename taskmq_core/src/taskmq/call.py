@@ -99,7 +99,7 @@ class Call(msgspec.Struct, Generic[R], frozen=True):
     id: str | None = None
     """The job's id, if it must be known before submission."""
     pattern: Pattern | None = None
-    """Precomputed envelope fields; see `taskmq.App.prepared`."""
+    """Precomputed envelope fields; see `Runtime.prepared`."""
     excluded: tuple[str, ...] = ()
     """The ids of jobs that a unique call must not be merged into."""
     scope_headers: tuple[str, ...] = ()

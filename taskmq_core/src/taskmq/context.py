@@ -92,7 +92,7 @@ def current_app() -> App:
 
 def _field_of_front_end(context: TaskContext, name: str) -> Callable[[], object] | None:
     is_own = name.startswith("_") or hasattr(type(context), name)  # such as an empty slot
-    return None if is_own else context.app._front_end.request_field(context, name)
+    return None if is_own else context._runtime.front_end.request_field(context, name)
 
 
 @explain_attributes("context", _field_of_front_end)
@@ -115,6 +115,7 @@ class TaskContext(StepMethods):
         "_is_stopping",
         "_lease_left",
         "_progress_revision",
+        "_runtime",
         "app",
         "cancelled",
         "clock",
@@ -155,6 +156,7 @@ class TaskContext(StepMethods):
         lease_left: Callable[[Delivery], float] = lambda delivery: math.inf,
     ) -> None:
         self.app = app
+        self._runtime = app._runtime
         self.delivery = delivery
         self.envelope = envelope
         self.worker = worker
@@ -217,7 +219,7 @@ class TaskContext(StepMethods):
     @property
     def _steps(self) -> Journal:
         with _creating_journal:
-            self.journal = self.journal or self.app._front_end.open_journal(self)
+            self.journal = self.journal or self._runtime.front_end.open_journal(self)
             return self.journal
 
     def _note_ending(self, ending: object) -> None:
@@ -288,10 +290,10 @@ class TaskContext(StepMethods):
         return self._stored_arguments()
 
     def _stored_arguments(self) -> tuple[list[Any], dict[str, Any]]:
-        args, kwargs = self.app.arguments_of(self.envelope)
+        args, kwargs = self._runtime.arguments_of(self.envelope)
         if not self.envelope.after:
             return args, kwargs
-        return inject(self.delivery, self.envelope, self.app.codecs.decode, args, kwargs)
+        return inject(self.delivery, self.envelope, self._runtime.codecs.decode, args, kwargs)
 
     @property
     def headers(self) -> Mapping[str, Any]:
@@ -317,7 +319,9 @@ class TaskContext(StepMethods):
     def is_last_attempt(self) -> bool:
         """Whether the job will not be retried, because its attempts are used up or its ack policy
         is ``on_completion``."""
-        policy = policy_of_job(self.app.tasks[self.task].policy.retry, self.envelope.max_attempts)
+        policy = policy_of_job(
+            self._runtime.tasks[self.task].policy.retry, self.envelope.max_attempts
+        )
         is_last = (policy or DEFAULT_RETRY).is_last(self.attempt)
         return is_last or self.envelope.ack == "on_completion"
 
@@ -331,7 +335,7 @@ class TaskContext(StepMethods):
 
     def _save_progress(self, state: str, meta: Any) -> None:
         name_of("the progress state", state)
-        payload, limit = self.app.codecs.encode(meta), self.app.config.max_message_bytes
+        payload, limit = self._runtime.codecs.encode(meta), self._runtime.config.max_message_bytes
         if len(payload.data) > limit:
             raise MessageTooLarge(
                 f"the progress of {self.task} is {len(payload.data):,} bytes, over the limit of "
@@ -341,7 +345,9 @@ class TaskContext(StepMethods):
             now, arguments = self.clock.now(), copy_for_masking(self.envelope)
             last, self._progress_revision = self._progress_revision, new_id()
             report = Report(self.id, state, payload, self.attempt, now, self.deliveries, arguments)
-            self.app.save_progress(replace(report, revision=self._progress_revision, replaces=last))
+            self._runtime.save_progress(
+                replace(report, revision=self._progress_revision, replaces=last)
+            )
 
     async def aprogress(self, state: str = "PROGRESS", meta: Any = None) -> None:
         """`progress` for ``async def`` tasks, through a thread."""
@@ -443,8 +449,8 @@ class TaskContext(StepMethods):
 
     def begin_submit(self, calls: Iterable[Call[Any]]) -> PendingSubmit:
         """Pass calls through routers and middleware now. They are stored with the job's outcome."""
-        accepted = self.app.before_submit([self.with_trace(call) for call in calls])
-        pending = self.app.middleware.pending(accepted)
+        accepted = self._runtime.before_submit([self.with_trace(call) for call in calls])
+        pending = self._runtime.middleware.pending(accepted)
         self.pending_submits += (pending,)
         return pending
 

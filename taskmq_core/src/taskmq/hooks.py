@@ -198,7 +198,7 @@ def check_hook(hook: WorkerHook) -> None:
 
 def hooks_of(app: App) -> list[WorkerHook]:
     """The hooks that apply to an app, in the order in which they are called."""
-    return [*PROCESS_HOOKS, *app.hooks]
+    return [*PROCESS_HOOKS, *app._runtime.hooks]
 
 
 def call_hooks(hooks: Iterable[WorkerHook], call: Callable[[WorkerHook], object]) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, ClassVar
 
 from _taskmq_first_use import SetupLock
 
@@ -11,12 +11,13 @@ from .app import App
 from .client.front_end import FrontEnd
 from .client.function_tasks import TaskBase
 from .client.routing import Router, Routing
+from .client.runtime import Runtime
 from .config import Config
 
 if TYPE_CHECKING:
     from .schedule import Schedule
 
-__all__ = ["LazyApp"]
+__all__ = ["LazyApp", "LazyRuntime"]
 
 CONFIGURED = (
     "config",
@@ -27,11 +28,26 @@ CONFIGURED = (
     "routing",
     "schedules",
     "spool",
-    "_eager",
-    "_envelope_builder",
-    "_wants_foreign",
+    "eager",
+    "envelope_builder",
+    "wants_foreign",
 )
-"""The attributes of an app that depend on the settings."""
+"""The attributes of a runtime that depend on the settings."""
+
+
+class LazyRuntime(Runtime):
+    """Has its app read the settings when an attribute that depends on them is first used."""
+
+    app: LazyApp
+
+    if not TYPE_CHECKING:  # Type checkers should still report unknown attributes.
+
+        def __getattr__(self, name: str) -> object:
+            if name in CONFIGURED:
+                with self.app._reading:
+                    if not self.app._has_read_settings:
+                        self.app._read_settings()
+            return object.__getattribute__(self, name)
 
 
 class _LazyFrontEnd(FrontEnd):
@@ -44,6 +60,7 @@ class LazyApp(App):
     ``config``, ``include``, ``router`` and ``schedules`` are functions, called on first use.
     """
 
+    _runtime_class: ClassVar[type[Runtime]] = LazyRuntime
     _front_end_class: ClassVar[type[FrontEnd]] = _LazyFrontEnd
 
     def __init__(
@@ -63,20 +80,11 @@ class LazyApp(App):
         self._routes: Router | None = None
         self._reading = SetupLock()
         for name in CONFIGURED:
-            delattr(self, name)
-
-    if not TYPE_CHECKING:  # Type checkers should still report unknown attributes.
-
-        def __getattr__(self, name: str) -> Any:
-            if name in CONFIGURED:
-                with self._reading:
-                    if not self._has_read_settings:
-                        self._read_settings()
-            return super().__getattr__(name)
+            delattr(self._runtime, name)
 
     @property
     def _has_read_settings(self) -> bool:
-        return "config" in vars(self)
+        return "config" in vars(self._runtime)
 
     def _current_config(self) -> Config:
         return self._read_config()
@@ -86,17 +94,17 @@ class LazyApp(App):
         self._read_routes()
         self._set_schedules(config)
         self._from_settings = config
-        self._configure(config)
+        self._runtime.configure(config)
 
     def _set_schedules(self, config: Config) -> None:
         schedules = self._read_schedules()
-        self.schedules = []
+        self._runtime.schedules = []
         App.schedule(self, *schedules, default_tz=config.timezone)
 
     def _read_routes(self) -> None:
         routes = self._read_router() or None
-        if "routing" not in vars(self) or routes != self._routes:
-            self._routes, self.routing = routes, Routing(routes)
+        if "routing" not in vars(self._runtime) or routes != self._routes:
+            self._routes, self._runtime.routing = routes, Routing(routes)
 
     def _follow_settings(self) -> None:
         """Read the config and the router again, after a setting has changed."""
@@ -108,9 +116,7 @@ class LazyApp(App):
         if config == before.replace(timezone=config.timezone):  # A memory store keeps its jobs.
             self.config = self.config.replace(timezone=config.timezone)
             return
-        self.close()
-        vars(self).pop("store_name", None)
-        self._configure(config)
+        self._runtime.reconfigure(config)
 
     def _set_up(self) -> None:
         self.include(*self._read_include())

@@ -41,11 +41,12 @@ from .support.celery_words import explain_attributes, explain_keywords
 from .support.to_thread import in_thread, submit_in_thread
 from .support.units import to_seconds
 from .support.validation import positive
-from .transport import known_capabilities, queue_position, reschedule
+from .transport import Transport, known_capabilities, queue_position, reschedule
 
 if TYPE_CHECKING:
     from .admin.steps import JobSteps
     from .app import App
+    from .client.runtime import Runtime
     from .client.wait_diagnosis import WaitCheck
     from .tasks import Task
 
@@ -85,19 +86,27 @@ class Result(Generic[R]):
         self._task = task
 
     @property
+    def _runtime(self) -> Runtime:
+        return self.app._runtime
+
+    @property
+    def _store(self) -> Transport:
+        return self.app._runtime.job_store
+
+    @property
     def record(self) -> JobRecord | None:
         """The job's stored record; ``None`` for an unknown id."""
         return self._record(with_values=True)
 
     def _record(self, *, with_values: bool = False) -> JobRecord | None:
-        record = records_of(self.app, [self.id], with_values=with_values)[0]
+        record = records_of(self._runtime, [self.id], with_values=with_values)[0]
         return record and self._followed(record)
 
     def _followed(self, record: JobRecord) -> JobRecord:
         """The job that a call was merged into after it had got an id of its own, or ``record``."""
         if not _is_merged(record):
             return record
-        return self.app.job_store.get([str(record.delegated_to)])[0] or record
+        return self._store.get([str(record.delegated_to)])[0] or record
 
     @property
     def state(self) -> JobState:
@@ -134,7 +143,7 @@ class Result(Generic[R]):
     def progress(self) -> Progress | None:
         """The job's last `TaskContext.progress` report. ``None`` if there is none; workers delete
         it ten minutes or more after the job has finished."""
-        load_report = partial(progress.load, self.app.job_store, self.app.codecs)
+        load_report = partial(progress.load, self._store, self._runtime.codecs)
         report = load_report(self.id)
         if report is None and (job_id := self._job_id()) != self.id:
             return load_report(job_id)
@@ -228,7 +237,7 @@ class Result(Generic[R]):
         it is only asked to stop. With the id of a chain, a group or a workflow, or of a job that
         was replaced, all their jobs are revoked.
         """
-        store = self.app.job_store
+        store = self._store
         return revoke_handles(store, [self.id], terminate=terminate, by=author(by))[0]
 
     def signal(
@@ -247,7 +256,7 @@ class Result(Generic[R]):
         """
         from .steps.signals import send_signal
 
-        send_signal(self.app, self.id, name, value, key=key, connection=connection)
+        send_signal(self._runtime, self.id, name, value, key=key, connection=connection)
 
     async def asignal(
         self,
@@ -265,13 +274,13 @@ class Result(Generic[R]):
         """The job's recorded steps, and what it waits for."""
         from .admin.steps import steps_of
 
-        return steps_of(self.app.job_store, self._job_id(), self.app.clock.now())
+        return steps_of(self._store, self._job_id(), self._runtime.clock.now())
 
     def run_now(self) -> bool:
         """Make a delayed, retrying or sleeping job run now. False if it is finished or unknown."""
         from .admin.steps import run_now
 
-        return run_now(self.app.job_store, self._job_id())
+        return run_now(self._store, self._job_id())
 
     def reschedule(self, eta: When) -> bool:
         """Move a job that has not started, or its next retry, to an earlier or a later time.
@@ -284,9 +293,9 @@ class Result(Generic[R]):
         >>> reminder.reschedule("2h")
         """
         Options(eta=eta)  # the checks of a submit
-        now = self.app.clock.now()
+        now = self._runtime.clock.now()
         due_at = max(now, instant("eta", eta, now))
-        return reschedule(self.app.job_store, self._job_id(), due_at)
+        return reschedule(self._store, self._job_id(), due_at)
 
     async def areschedule(self, eta: When) -> bool:
         """`reschedule` for asyncio callers."""
@@ -298,7 +307,7 @@ class Result(Generic[R]):
         Counting stops at 100,000, which bounds the cost. Raises `ConfigError` if the store cannot
         tell.
         """
-        return queue_position(self.app.job_store, self._job_id(), self.app.config.priority_aging)
+        return queue_position(self._store, self._job_id(), self._runtime.config.priority_aging)
 
     async def aposition(self) -> int | None:
         """`position` for asyncio callers."""
@@ -306,27 +315,27 @@ class Result(Generic[R]):
 
     def forget(self) -> bool:
         """Delete the finished job and its value from the store; false if there was none."""
-        forgotten = self.app.job_store.forget([self.id]) == 1
+        forgotten = self._store.forget([self.id]) == 1
         if not forgotten and self._wait_for_hooks():
-            forgotten = self.app.job_store.forget([self.id]) == 1
+            forgotten = self._store.forget([self.id]) == 1
         if forgotten:
-            progress.delete(self.app.job_store, self.id)
-            if self.app.config.job_logs:
+            progress.delete(self._store, self.id)
+            if self._runtime.config.job_logs:
                 from .model import job_logs  # imported only if configured
 
-                job_logs.delete_orphans(self.app.job_store, [self.id])
+                job_logs.delete_orphans(self._store, [self.id])
         return forgotten
 
     def _wait_for_hooks(self) -> bool:
         """If the job is shown as finished before its settlement, wait for that and return true."""
         own = active_context.get()
         if (
-            self.app._front_end.outcome_publisher is None
+            self._runtime.front_end.outcome_publisher is None
             or (own and own.id == self.id)
             or not self.ready()
         ):
             return False
-        store, deadline = self.app.job_store, time.monotonic() + HOOKS_TIMEOUT
+        store, deadline = self._store, time.monotonic() + HOOKS_TIMEOUT
         with closing(store.listen(jobs=[self.id])) as listener:
             while (job := store.get([self.id])[0]) and job.state is JobState.RUNNING:
                 if (left := deadline - time.monotonic()) <= 0:
@@ -339,27 +348,29 @@ class Result(Generic[R]):
         return _Wait(self, timeout).run()
 
     async def _afinished(self, timeout: float | None) -> JobRecord:
-        if self.app.is_eager:  # waiting runs the job
+        if self._runtime.is_eager:  # waiting runs the job
             return await in_thread(self.wait_for_record, timeout)
         deadline = time.monotonic() + (math.inf if timeout is None else timeout)
-        session = None if timeout == 0 else self.app._loop_session()
+        session = None if timeout == 0 else self._runtime.loop_session()
         if session is not None and (record := await session.finished(self.id, timeout)):
             return record
         record = await self._await_watcher(timeout, deadline)
         if record.state not in TERMINAL:
-            raise await in_thread(_timeout_error, self.app, record, timeout)
+            raise await in_thread(_timeout_error, self._runtime, record, timeout)
         return await in_thread(self._followed, record) if _is_merged(record) else record
 
     async def _await_watcher(self, timeout: float | None, deadline: float) -> JobRecord:
         """`ResultWatcher.finished`. A wait that may be a deadlock is checked at intervals."""
-        checks = _Checks(self.app, timeout)
+        checks = _Checks(self._runtime, timeout)
         interval = CHECK_INTERVAL if checks.are_needed else math.inf
         try:
             while True:
                 left = max(0.0, deadline - time.monotonic())
                 is_last = left <= interval
                 try:
-                    record = await self.app.result_watcher.finished(self.id, min(left, interval))
+                    record = await self._runtime.result_watcher.finished(
+                        self.id, min(left, interval)
+                    )
                 except ResultTimeout as outage:
                     if is_last:
                         cause = outage.__cause__ or outage
@@ -376,13 +387,13 @@ class Result(Generic[R]):
     def value_of(self, record: JobRecord) -> R:
         """The return value in the record of a finished job. Raises as `get` does."""
         if record.state is JobState.SKIPPED:
-            raise _skipped(self.app, record)
+            raise _skipped(self._runtime, record)
         if record.state is not JobState.SUCCEEDED:
             raise _error_of(record)
         if record.result is None and record.task == COLLECT:
             from .client.final_results import final_results  # most jobs have their own
 
-            return cast("R", final_results(self.app, record))
+            return cast("R", final_results(self._store, self._runtime.codecs, record))
         if record.result is None:
             raise ResultError(
                 f"job {self.id} succeeded; its result was not stored (see store_result)"
@@ -392,10 +403,12 @@ class Result(Generic[R]):
                 f"job {self.id} was skipped: another job with its dedup key has done the work "
                 f"({record.result.data.decode()})"
             )
-        value = self.app.codecs.decode(record.result)
-        task = self._task or self.app.tasks.find(record.task)
+        value = self._runtime.codecs.decode(record.result)
+        task = self._task or self._runtime.tasks.find(record.task)
         hint = task._taskmq_spec.result_type if task else None
-        return cast("R", value if hint is None else convert(value, hint, self.app.codecs.adapters))
+        return cast(
+            "R", value if hint is None else convert(value, hint, self._runtime.codecs.adapters)
+        )
 
     def _awaited_ids(self) -> tuple[str, ...]:
         """For the option ``after``."""
@@ -436,7 +449,7 @@ class _Wait:
             record = self._read()
             if record.state in TERMINAL:
                 return record
-        if not self._result.app.run_eagerly(self._result.id):
+        if not self._result._runtime.run_eagerly(self._result.id):
             with long_wait():
                 return self._listen()
         record = self._read()
@@ -454,14 +467,14 @@ class _Wait:
         """Whether the job was submitted so recently that reading it before listening is
         pointless."""
         try:
-            age = self._result.app.clock.now() - timestamp_of(self._result.id)
+            age = self._result._runtime.clock.now() - timestamp_of(self._result.id)
         except ValueError:  # not a ULID
             return False
         return age < JUST_SUBMITTED
 
     def _listen(self) -> JobRecord:
-        app, job_id = self._result.app, self._result.id
-        store, poll, checks = app.job_store, self._poll, _Checks(app, self._timeout)
+        runtime, job_id = self._result._runtime, self._result.id
+        store, poll, checks = runtime.job_store, self._poll, _Checks(runtime, self._timeout)
         if checks.are_needed:
             poll = min(poll or CHECK_INTERVAL, CHECK_INTERVAL)
         check_at = time.monotonic() + CHECK_INTERVAL
@@ -483,7 +496,7 @@ class _Wait:
                     checks.check(record)
                     check_at = time.monotonic() + CHECK_INTERVAL
                 if is_over:
-                    raise _timeout_error(app, record, self._timeout)
+                    raise _timeout_error(runtime, record, self._timeout)
                 wait_interruptibly(listener.wait, left if poll is None else min(poll, left or poll))
                 ended: JobRecord | None = getattr(listener, "ended", None)
                 if ended is not None:  # some stores send the record with the wake-up
@@ -513,9 +526,11 @@ class _Wait:
         return record
 
 
-def records_of(app: App, job_ids: Sequence[str], *, with_values: bool) -> list[JobRecord | None]:
+def records_of(
+    runtime: Runtime, job_ids: Sequence[str], *, with_values: bool
+) -> list[JobRecord | None]:
     """The jobs as their handles show them."""
-    store, publisher = app.job_store, app._front_end.outcome_publisher
+    store, publisher = runtime.job_store, runtime.front_end.outcome_publisher
     if with_values:
         return store.get(job_ids) if publisher is None else publisher.read(job_ids)
     jobs = states_of(store, job_ids)
@@ -529,12 +544,12 @@ def records_of(app: App, job_ids: Sequence[str], *, with_values: bool) -> list[J
 class _Checks:
     """The checks of a wait that may never end: inside a task, or without a timeout in a test."""
 
-    def __init__(self, app: App, timeout: float | None) -> None:
-        self._app = app
+    def __init__(self, runtime: Runtime, timeout: float | None) -> None:
+        self._runtime = runtime
         self._has_timeout = timeout is not None
         self._check: WaitCheck | None = None
-        self.are_needed = app._front_end.explains_mistakes and (
-            active_context.get() is not None or (timeout is None and _is_under_test(app))
+        self.are_needed = runtime.front_end.explains_mistakes and (
+            active_context.get() is not None or (timeout is None and _is_under_test(runtime))
         )
 
     @property
@@ -544,7 +559,7 @@ class _Checks:
     def check(self, record: JobRecord) -> None:
         from .client.wait_diagnosis import WaitCheck  # most waits need no diagnosis
 
-        self._check = self._check or WaitCheck(self._app, has_timeout=self._has_timeout)
+        self._check = self._check or WaitCheck(self._runtime, has_timeout=self._has_timeout)
         self._check.check(record)
 
     def close(self) -> None:
@@ -552,18 +567,20 @@ class _Checks:
             self._check.close()
 
 
-def _is_under_test(app: App) -> bool:
+def _is_under_test(runtime: Runtime) -> bool:
     """Whether only a worker of this process is expected. This does not open the store."""
-    store = app._transport
+    store = runtime.opened_store
     is_local = store is not None and not known_capabilities(store).shared
-    return not app.is_eager and (is_local or app._test_workers > 0)
+    return not runtime.is_eager and (is_local or runtime.test_workers > 0)
 
 
-def _timeout_error(app: App, record: JobRecord, timeout: float | None) -> ResultTimeout:
+def _timeout_error(runtime: Runtime, record: JobRecord, timeout: float | None) -> ResultTimeout:
     from .client.wait_diagnosis import why_unfinished  # most waits need no diagnosis
 
     reasons = (
-        why_unfinished(app, record, timeout or 0.0) if app._front_end.explains_mistakes else ""
+        why_unfinished(runtime, record, timeout or 0.0)
+        if runtime.front_end.explains_mistakes
+        else ""
     )
     return timed_out(record, timeout, reasons)
 
@@ -588,9 +605,9 @@ def _error_of(record: JobRecord) -> ResultError:
     return RemoteError(failure.type, failure.message, failure.traceback, reason)
 
 
-def _skipped(app: App, record: JobRecord) -> JobSkipped:
+def _skipped(runtime: Runtime, record: JobRecord) -> JobSkipped:
     """Build the error of a skipped job, naming the root cause if it is still stored."""
-    culprit = _root_cause(app, record)
+    culprit = _root_cause(runtime, record)
     if culprit is None and _run_if(record) == "failed":
         return JobSkipped(
             f"job {record.id} was skipped: it runs only if a dependency fails, and none did"
@@ -615,13 +632,13 @@ _ENDED = {
 }
 
 
-def _root_cause(app: App, record: JobRecord) -> JobRecord | None:
+def _root_cause(runtime: Runtime, record: JobRecord) -> JobRecord | None:
     """Follow skipped dependencies to the job that failed, expired or was revoked."""
     for _ in range(MAX_SKIP_CHAIN):
         if record.state in _ENDED:
             return record
         skipped = None
-        for needed in states_of(app.job_store, _dependency_ids(record), with_envelopes=True):
+        for needed in states_of(runtime.job_store, _dependency_ids(record), with_envelopes=True):
             if needed is not None and needed.state in _ENDED:
                 return needed
             if needed is not None and needed.state is JobState.SKIPPED:

@@ -291,7 +291,7 @@ class TaskSpec:
         if not self.task.policy.convert or not self.parameters.written:
             return None
         app = self.task._app
-        converts = app is None or app._front_end.converts_plain_arguments
+        converts = app is None or app._runtime.front_end.converts_plain_arguments
         return plain_converter(self.task.name, self.parameters, converts=converts)
 
     @cached_property

@@ -355,7 +355,9 @@ class Task(Generic[P, R]):
         called directly gets an empty one."""
         if self._app is None:
             find_app(self)
-        return current_task() if self._app is None else self._app._front_end.request_of(self)
+        return (
+            current_task() if self._app is None else self._app._runtime.front_end.request_of(self)
+        )
 
     @cached_property
     def _taskmq_spec(self) -> TaskSpec:

@@ -30,7 +30,7 @@ class Morgue:
         wanted = Reservation(
             queues={"default": 1, "email": 1}, worker="w", lease=60.0, limit=10_000
         )
-        executor = Executor(self.app)
+        executor = Executor(self.app._runtime)
         deliveries = self.app.transport.reserve(wanted)
         self.app.transport.settle([executor.execute(each).settlement for each in deliveries])
 

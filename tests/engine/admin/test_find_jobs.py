@@ -101,9 +101,9 @@ def test_a_job_behind_a_whole_window_is_found(make_app, url):
     app, task = make_app(url)
     due = task.submit(1, eta=5)
     app.submit_many([app.call("other").options(eta=60)] * (WINDOW + 1))
-    app.clock.advance(5)
+    app._runtime.clock.advance(5)
     assert ids(app.jobs(state="ready")) == having(app, task, customer=1) == [due.id]
-    app.clock.advance(60)
+    app._runtime.clock.advance(60)
     assert task.delay(2).position() == WINDOW + 2
 
 

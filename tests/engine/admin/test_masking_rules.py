@@ -96,7 +96,7 @@ def app():
 
 
 def row(app, result, hook=None):
-    return JobRows(app, hook).row(result.record)["arguments"]
+    return JobRows(app._runtime, hook).row(result.record)["arguments"]
 
 
 def test_a_row_has_short_masked_arguments(app):
@@ -109,14 +109,14 @@ def test_a_row_has_short_masked_arguments(app):
     assert row(app, task.delay("x" * 999, 42)).endswith("x…, 42")
     assert len(row(app, task.delay(*range(999)))) == MAX_ARGUMENTS
     assert "\x1b" not in row(app, task.delay(**{"\x1b[2J": "\x1b[2J"}))
-    assert JobRows(app, None).has_argument(task.delay(user="ada").record, "user='ada'")
+    assert JobRows(app._runtime, None).has_argument(task.delay(user="ada").record, "user='ada'")
 
 
 def test_a_row_does_not_fetch_offloaded_arguments(tmp_path, monkeypatch):
     config = Config(transport="memory://", payload_store=f"file://{tmp_path}", offload_above=10)
     with App(config) as app:
         job = app.task(name="any")(lambda text: None).delay("x" * 100)
-        monkeypatch.setattr(app, "fetch", pytest.fail)
+        monkeypatch.setattr(app._runtime, "fetch", pytest.fail)
         assert row(app, job) == "(in the payload store)"
 
 
@@ -218,7 +218,7 @@ def test_an_edit_keeps_hidden_only_what_the_sender_hid(redis_url, edit, text, sh
         bury(app, "celery")
         assert edit(app, job.id, {"n": 2, "card": "***" if text else SECRET})
         assert stored(app, job.id)["kwargs"] == {"n": 2, "card": SECRET}
-        assert JobRows(app, None).row(app.transport.get([job.id])[0])["arguments"] == shown
+        assert JobRows(app._runtime, None).row(app.transport.get([job.id])[0])["arguments"] == shown
 
 
 def test_periodic_tasks_without_names_are_masked_and_can_still_be_run(tmp_path):

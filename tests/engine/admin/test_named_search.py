@@ -53,7 +53,7 @@ def test_a_value_matches_by_position_by_keyword_and_in_an_event(app, text, same,
         printed = {"args": Raw(encode(repr(args))), "kwargs": Raw(b'"{}"')}
         event = replace(job, envelope=encode(replace(load(job.envelope), codec=TEXT, **printed)))
         jobs = (job, task.delay(**named).record, event)
-        return {JobRows(app, None).has_argument(each, text) for each in jobs}
+        return {JobRows(app._runtime, None).has_argument(each, text) for each in jobs}
 
     assert list(map(matches, same + others)) == [{True}] * len(same) + [{False}] * len(others)
 

@@ -31,7 +31,7 @@ def make_app(url="memory://", **settings):
 
 def test_it_takes_what_eta_takes():
     with make_app() as app:
-        job, now = app.call("echo").submit(), app.clock.now()
+        job, now = app.call("echo").submit(), app._runtime.clock.now()
         moment = datetime.fromtimestamp(now + 7, timezone.utc)
         for eta, delay in ((5, 5), ("2m", 120), (timedelta(hours=1), 3600), (moment, 7), (-5, 0)):
             assert job.reschedule(eta) is True
@@ -62,17 +62,17 @@ def test_a_sleeping_worker_wakes_for_an_earlier_time(request, run_worker, tmp_pa
 
 def test_the_wait_counts_from_the_new_time():
     with make_app() as app:
-        job = app.task(name="work")(lambda: app.clock.advance(1)).delay()
+        job = app.task(name="work")(lambda: app._runtime.clock.advance(1)).delay()
         job.reschedule("10m")
-        app.clock.advance(610)
+        app._runtime.clock.advance(610)
         Worker(app).run_until_idle()
-        (row,) = report_of(app.transport, Window.of(3600, app.clock.now())).tasks
+        (row,) = report_of(app.transport, Window.of(3600, app._runtime.clock.now())).tasks
         assert 5 < row.wait_p95 < 20
 
 
 def test_it_replaces_a_delay_that_counts_from_the_dependencies():
     with make_app(times_from_ready=True) as app, worker_for(app) as worker:
-        flow, start = Workflow("two"), app.clock.now()
+        flow, start = Workflow("two"), app._runtime.clock.now()
         flow.add(app.call("echo", flow.add(app.call("echo", 1))).options(eta="1d"))
         flow.submit()
         (job,) = app.jobs(state="waiting")
@@ -87,13 +87,13 @@ def test_a_moved_job_keeps_its_unique_key():
         job = task.delay()
         assert job.reschedule("1h")
         assert task.submit(eta="2h").id == job.id
-        assert job.record.visible_at == app.clock.now() + 3600
+        assert job.record.visible_at == app._runtime.clock.now() + 3600
 
 
 @pytest.mark.parametrize("eta", [None, 60])
 def test_a_repeated_relay_still_recognizes_the_job(eta):
     with make_app() as app:
-        sealed = app.seal(app.call("echo").options(eta=eta), app.clock.now())
+        sealed = app._runtime.seal(app.call("echo").options(eta=eta), app._runtime.clock.now())
         job = app.result(app.transport.enqueue([sealed])[0].job_id)
         assert (job.reschedule(5), job.reschedule(9), job.revoke()) == (True, True, True)
         assert is_same_call(job.record, sealed.envelope)
@@ -109,7 +109,7 @@ def test_a_job_in_the_outbox_is_relayed_in_its_turn(tmp_path):
             first, second = (app.call("echo").submit(connection=connection) for _ in range(2))
         assert first.position() is None
         assert second.reschedule(60)
-        assert (first.position(), second.record.visible_at) == (0, app.clock.now() + 60)
+        assert (first.position(), second.record.visible_at) == (0, app._runtime.clock.now() + 60)
 
 
 def test_the_new_time_survives_a_move_to_another_store(tmp_path, redis_url):

@@ -96,7 +96,7 @@ def plant(app, name, tmp_path):
     revoked = sync.delay({"login": {"api_key": SECRET + "n"}}, "other")
     revoked.revoke()
     conflict = once.call("other", SECRET).options(key=SECRET)
-    app.spool.file.put([app.seal(conflict, app.clock.now())])
+    app.spool.file.put([app._runtime.seal(conflict, app._runtime.clock.now())])
     app.spool.flush()
     with closing(sqlite3.connect(tmp_path / "shop.db")) as connection, connection:
         connection.execute("BEGIN")

@@ -223,7 +223,7 @@ def test_call_local_shows_the_traceback_of_the_task(run: Run) -> None:
 
 
 def register(name: str, **fields: Any) -> None:
-    now = the_app().clock.now()
+    now = the_app()._runtime.clock.now()
     record = {
         "queues": ("default",),
         "pool": "threads",
@@ -251,7 +251,7 @@ def test_status_shows_workers_queues_and_priorities(run: Run) -> None:
     submitted(run, "tasks.add", "--args", "[1]", "--priority", "5")
     submitted(run, "tasks.add", "--args", "[1]", "--eta", "60", "--queue", "later")
     register("w1", running=3, processed=1200)
-    register("w2", heartbeat_at=the_app().clock.now() - 300)
+    register("w2", heartbeat_at=the_app()._runtime.clock.now() - 300)
     out = run("status", "--by-priority").out
     assert "Workers  1 live, 1 stale" in out
     lines = [line.split() for line in out.splitlines()]
@@ -569,11 +569,11 @@ def test_a_traceback_is_shown_on_request(
 
 def test_an_unexpected_error_is_one_line_too(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     submitted(run, "tasks.nothing")
-    monkeypatch.setattr(the_app(), "_transport", object())
+    monkeypatch.setattr(the_app()._runtime, "opened_store", object())
     ran = run("status")
     assert ran.code == 70
     assert ran.err.startswith("taskmq: error: unexpected AttributeError: ")
-    monkeypatch.setattr(the_app(), "_transport", None)
+    monkeypatch.setattr(the_app()._runtime, "opened_store", None)
 
 
 # -- pause, resume, revoke -----------------------------------------------------------------------

@@ -242,7 +242,7 @@ def test_the_worker_checks_for_jobs_that_the_submit_has_missed(kind, declines, s
         assert "ship" not in drain(app)
         app.declines = declines
         release(app)
-        app.clock.advance(1)
+        app._runtime.clock.advance(1)
         assert ("ship" in drain(app)) != declines
         assert [job.state for job in jobs] == [state] * 2
         if declines:
@@ -327,5 +327,7 @@ def test_the_added_ids_are_kept_beside_the_arguments(config):
         job = app.task(name="parent")(lambda password: current_task().extend(later)).delay("secret")
         drain(app)
         assert (b"secret" in job.record.envelope) == ("keep_arguments" in config)
-        assert Redaction(app, None, job.record).lacks_secrets != ("keep_arguments" in config)
+        assert Redaction(app._runtime, None, job.record).lacks_secrets != (
+            "keep_arguments" in config
+        )
         assert app.note.call(2).options(after=[job]).submit().state is JobState.WAITING

@@ -66,7 +66,7 @@ def test_a_producer_waits_until_a_worker_made_room() -> None:
 def test_a_producer_waits_at_most_block_timeout() -> None:
     app = an_app("block")
     app.tasks["work"].submit_many([(1,), (2,)])
-    sealed = [app.seal(app.tasks["work"].call(3), 0.0)]
+    sealed = [app._runtime.seal(app.tasks["work"].call(3), 0.0)]
     ticks = itertools.count(0.0, 20.0)
     with pytest.raises(QueueFull):
         enqueue_or_wait(
@@ -104,7 +104,7 @@ def test_eager_mode_never_waits() -> None:
 
 def test_every_built_in_transport_enforces_capacity() -> None:
     assert open_transport(
-        "memory://", clock=App(Config(transport="memory://")).clock
+        "memory://", clock=App(Config(transport="memory://"))._runtime.clock
     ).capabilities.capacity
 
 

@@ -140,7 +140,7 @@ def test_required_capabilities_of_a_url_are_checked_when_it_is_opened() -> None:
 
 def test_the_error_does_not_show_the_url_password() -> None:
     app = App(Config(transport="shelf://user:secret@host"))
-    assert app.store_name == "shelf://"
+    assert app._runtime.store_name == "shelf://"
 
 
 def test_eager_apps_have_a_store_of_their_own() -> None:

@@ -58,7 +58,10 @@ def test_batch_sealing_equals_sealing_one_by_one(serializer: str, has_types: boo
     if has_types:
         app.register_codec(complex, encode=str, decode=complex)
     calls = calls_of(app)
-    many, alone = app.seal_many(calls, NOW), [app.seal(call, NOW) for call in calls]
+    many, alone = (
+        app._runtime.envelope_builder.seal_many(calls, NOW),
+        [app._runtime.seal(call, NOW) for call in calls],
+    )
     for one, other in zip(many, alone, strict=True):
         assert without_id(one.envelope) == without_id(other.envelope)
         assert one.capacity == other.capacity
@@ -74,9 +77,9 @@ def test_batch_sealing_equals_sealing_one_by_one(serializer: str, has_types: boo
 def test_similar_calls_share_one_pattern() -> None:
     app = make_app()
     plain = app.tasks["plain"]
-    many = app.seal_many([plain.call(number) for number in range(5)], NOW)
+    many = app._runtime.envelope_builder.seal_many([plain.call(number) for number in range(5)], NOW)
     assert len({id(one.pattern) for one in many}) == 1
-    for one in app.seal_many(calls_of(app), NOW):
+    for one in app._runtime.envelope_builder.seal_many(calls_of(app), NOW):
         assert one.pattern is not None
         own = {name: getattr(one.envelope, name) for name in OWN}
         assert msgspec.structs.replace(one.pattern, **own) == one.envelope
@@ -85,22 +88,22 @@ def test_similar_calls_share_one_pattern() -> None:
 def test_a_pattern_is_kept_until_its_task_has_another_policy() -> None:
     app = make_app()
     plain = app.tasks["plain"]
-    first, second = app.seal(plain.call(), NOW), app.seal(plain.call(), NOW + 1)
+    first, second = app._runtime.seal(plain.call(), NOW), app._runtime.seal(plain.call(), NOW + 1)
     assert first.pattern is second.pattern
     assert (first.envelope.enqueued_at, second.envelope.enqueued_at) == (NOW, NOW + 1)
     other = App(Config(transport="memory://"))
     other.task(name="plain", priority=5)(anything)
     plain.policy = other.tasks["plain"].policy
-    assert app.seal(plain.call(), NOW).envelope.priority == 5
-    assert app.seal(app.tasks["due"].call(), NOW + 9).envelope.expires_at == NOW + 69
+    assert app._runtime.seal(plain.call(), NOW).envelope.priority == 5
+    assert app._runtime.seal(app.tasks["due"].call(), NOW + 9).envelope.expires_at == NOW + 69
 
 
 def test_the_pattern_cache_is_bounded_for_generated_task_names() -> None:
     app = make_app()
     for number in range(1_100):
         task = app.task(name=f"made.up.{number}")(anything)
-        app.seal(task.call(), NOW)
-    assert len(app._envelope_builder._patterns) <= 1_000
+        app._runtime.seal(task.call(), NOW)
+    assert len(app._runtime.envelope_builder._patterns) <= 1_000
 
 
 def test_a_bad_call_raises_the_same_error_in_a_batch_as_alone() -> None:
@@ -109,9 +112,11 @@ def test_a_bad_call_raises_the_same_error_in_a_batch_as_alone() -> None:
 
     def error_of(value: object) -> tuple[type[Exception], str]:
         with pytest.raises((EncodeError, MessageTooLarge)) as alone:
-            app.seal(plain.call(value), NOW)
+            app._runtime.seal(plain.call(value), NOW)
         with pytest.raises((EncodeError, MessageTooLarge)) as many:
-            app.seal_many([plain.call(1), plain.call(value), plain.call(2)], NOW)
+            app._runtime.envelope_builder.seal_many(
+                [plain.call(1), plain.call(value), plain.call(2)], NOW
+            )
         assert str(many.value) == str(alone.value)
         return alone.type, str(alone.value)
 
@@ -120,14 +125,16 @@ def test_a_bad_call_raises_the_same_error_in_a_batch_as_alone() -> None:
     assert error_of("x" * 300)[0] is MessageTooLarge
     bad = {"headers": {"x": float("inf")}}
     with pytest.raises(EncodeError, match="cannot encode inf"):
-        app.seal_many([Call(plain, (1,), {}, Options(**bad))] * 2, NOW)  # type: ignore[arg-type]
+        app._runtime.envelope_builder.seal_many([Call(plain, (1,), {}, Options(**bad))] * 2, NOW)  # type: ignore[arg-type]
 
 
 def test_multiline_raw_json_is_sealed_intact() -> None:
     app = make_app()
     plain = app.tasks["plain"]
     lines = msgspec.Raw(b"[1,\n2]")
-    many = app.seal_many([plain.call(lines), plain.call(3), plain.call(4)], NOW)
+    many = app._runtime.envelope_builder.seal_many(
+        [plain.call(lines), plain.call(3), plain.call(4)], NOW
+    )
     assert [app.arguments_of(load(one.data))[0] for one in many] == [[[1, 2]], [3], [4]]
 
 
@@ -138,5 +145,7 @@ def ids_of(sealed: list[Sealed]) -> list[str]:
 def test_ids_ascend_in_the_order_of_the_calls() -> None:
     app = make_app()
     plain = app.tasks["plain"]
-    made = ids_of(app.seal_many([plain.call(number) for number in range(600)], NOW))
+    made = ids_of(
+        app._runtime.envelope_builder.seal_many([plain.call(number) for number in range(600)], NOW)
+    )
     assert made == sorted(made)

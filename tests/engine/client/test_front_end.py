@@ -19,14 +19,17 @@ def supplying(**members):
 
 def test_an_app_with_several_bases_has_the_front_ends_of_all():
     bases = supplying(masks_logs="a"), supplying(masks_logs="b"), supplying(hard_limit_grace=3.0)
-    front_end = make(type("All", bases, {}))._front_end
+    front_end = make(type("All", bases, {}))._runtime.front_end
     assert (front_end.masks_logs, front_end.hard_limit_grace) == ("a", 3.0)
 
 
 def test_an_assigned_switch_changes_one_app():
     app, other = make(), make()
-    app._front_end.hard_limit_grace = 3.0
-    assert (app._front_end.hard_limit_grace, other._front_end.hard_limit_grace) == (3.0, 0.0)
+    app._runtime.front_end.hard_limit_grace = 3.0
+    assert (app._runtime.front_end.hard_limit_grace, other._runtime.front_end.hard_limit_grace) == (
+        3.0,
+        0.0,
+    )
 
 
 def test_a_method_of_an_app_class_never_replaces_a_hook():

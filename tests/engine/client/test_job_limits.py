@@ -23,14 +23,14 @@ def app() -> App:
 
 
 def sealed(app: App, call: Call[Any]) -> Envelope:
-    return load(app.seal(call, 0.0).data)
+    return load(app._runtime.seal(call, 0.0).data)
 
 
 def body(user_id: int, *, plan: str = "free") -> None: ...
 
 
 def test_a_plain_call_has_no_limits_and_its_envelope_does_not_mention_them(app: App) -> None:
-    data = app.seal(app.task(name="plain")(body).call(1), 0.0).data
+    data = app._runtime.seal(app.task(name="plain")(body).call(1), 0.0).data
     assert b'"limits"' not in data
     assert b"fair" not in data
 
@@ -73,7 +73,7 @@ def test_a_call_can_name_its_own_keys(app: App) -> None:
     assert envelope.fair == Fair("f")
     plain = app.task(name="plain")(body)
     with pytest.raises(ConfigError, match="task 'plain' has no fleet-wide rate_limit"):
-        app.seal(plain.call(1).options(rate_key="r"), 0.0)
+        app._runtime.seal(plain.call(1).options(rate_key="r"), 0.0)
 
 
 def test_a_template_may_use_keywords_defaults_and_attributes(app: App) -> None:
@@ -93,7 +93,7 @@ def test_a_dependency_result_cannot_be_a_key(app: App, place: int | str) -> None
     task = app.task(concurrency_key="user:{user_id}")(body)
     call = replace(Call(task), after=(Dependency("other", into=place),))
     with pytest.raises(ConfigError, match="result of another job is not known yet"):
-        app.seal(call, 0.0)
+        app._runtime.seal(call, 0.0)
 
 
 WRONG: list[tuple[str, Callable[[], object]]] = [

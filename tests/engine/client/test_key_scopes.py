@@ -311,8 +311,8 @@ def test_a_relay_refuses_the_id_of_another_tenants_job(make_app):
     task.options(id="report").delay()
 
     def relay():
-        (call,) = app.middleware.before_submit([task.call().options(id="report")])
-        return enqueue_late(app.transport, [app.seal(call, app.clock.now())])
+        (call,) = app._runtime.middleware.before_submit([task.call().options(id="report")])
+        return enqueue_late(app.transport, [app._runtime.seal(call, app._runtime.clock.now())])
 
     assert not relay()[0].created
     tenant.name = "zeta"

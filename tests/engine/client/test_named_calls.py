@@ -84,7 +84,7 @@ def record_of(app, started_at):
         pool="solo",
         concurrency=1,
         started_at=started_at,
-        heartbeat_at=app.clock.now(),
+        heartbeat_at=app._runtime.clock.now(),
         heartbeat_interval=60.0,
         tasks=("t",),
     )
@@ -134,7 +134,7 @@ def test_a_task_without_a_queue_goes_to_the_callers_default(app, make_app):
 def test_calls_made_from_one_template_get_their_own_keys(app, web):
     app.task(name="t", concurrency_key="{n}")(lambda n: n)
     work(app)
-    template = web.prepared(web.call("t"))
+    template = web._runtime.prepared(web.call("t"))
     jobs = web.submit_many([template.with_arguments(n) for n in (1, 2)])
     assert [keys_of(job) for job in jobs] == [["1"], ["2"]]
 
@@ -157,7 +157,7 @@ def test_calls_before_the_first_declaration_get_their_rules(each_store, make_app
     app = web if each_store == "memory://" else make_app(each_store, **settings)
     jobs = [web.call("t", "ann", n).submit() for n in range(5)]
     ordered(app, posted, queue="bank", priority=2)
-    Declarer(app).declare(["bank"])
+    Declarer(app._runtime).declare(["bank"])
     jobs.append(app.tasks["t"].delay("ann", 5))
     Worker(app, queues=["bank"], config=app.config.replace(concurrency=4)).run_until_idle(PATIENCE)
     assert posted == list(range(6))
@@ -197,7 +197,7 @@ def test_a_caller_that_has_missed_the_declaration_does_not_overtake_itself(app, 
     ordered(app, posted)
     monkeypatch.setattr(named_calls, "MAX_AGE_OF_MISS", 1e6)
     web.call("t", "ann", 0).submit()
-    Declarer(app).declare(["default"])
+    Declarer(app._runtime).declare(["default"])
     web.call("t", "ann", 1).submit()
     monkeypatch.setattr(named_calls.DeclarationCache, "cached", lambda *_: None)
     web.call("t", "ann", 2).submit()
@@ -212,7 +212,7 @@ def test_a_delivery_that_overtakes_earlier_calls_keeps_their_order(app, web):
     ordered(app, posted)
     jobs = [web.call("t", "ann", n).submit() for n in range(3)]
     wanted = Reservation(queues={"default": 1}, worker="w", lease=60, limit=3)
-    deliveries, executor = app.transport.reserve(wanted), Executor(app, worker="w")
+    deliveries, executor = app.transport.reserve(wanted), Executor(app._runtime, worker="w")
     app.transport.settle([executor.execute(each).settlement for each in reversed(deliveries)])
     work(app)
     assert (posted, [job.state for job in jobs]) == ([0, 1, 2], [JobState.SUCCEEDED] * 3)
@@ -240,7 +240,7 @@ def test_a_job_in_a_paused_queue_keeps_its_turn(app, web):
     web.call("t", "ann", 0).submit()
     web.pause("default")
     ordered(app, posted, queue="bank")
-    Declarer(app).declare(["bank"])
+    Declarer(app._runtime).declare(["bank"])
     app.tasks["t"].delay("ann", 1)
     web.resume("default")
     work(app)
@@ -260,8 +260,8 @@ def test_the_scan_for_early_calls_outlasts_a_deleted_page_end(app):
 
 def test_a_worker_without_the_task_sends_an_early_call_to_its_queue(app, web, make_app):
     app.task(name="t", queue="gpu")(own_rules)
-    late = web.seal(web.call("t"), web.clock.now())
-    Declarer(app).declare(["gpu"])
+    late = web._runtime.seal(web.call("t"), web._runtime.clock.now())
+    Declarer(app._runtime).declare(["gpu"])
     web.transport.enqueue([late])
     work(make_app())
     Worker(app, queues=["gpu"]).run_until_idle(PATIENCE)
@@ -361,7 +361,7 @@ def test_an_old_worker_that_restarts_in_a_deploy_decides_only_while_it_lives(
     old, new = (App(Config(), transport=web.transport) for _ in range(2))
     old.task(name="t", concurrency_key="{n}")(lambda n: n)
     new.task(name="t")(lambda n: n)
-    declarers = [Declarer(app) for app in (old, new, new, old)]
+    declarers = [Declarer(app._runtime) for app in (old, new, new, old)]
     for declarer in declarers:
         declarer.declare(["default"])
     web.transport.register(restarted := record_of(old, 4.0))
@@ -378,13 +378,13 @@ def test_a_worker_of_other_queues_leaves_the_rules_to_one_that_runs_the_task(eac
     real, stub = (App(Config(), transport=web.transport) for _ in range(2))
     real.task(name="t", concurrency_key="{n}")(lambda n: n)
     stub.task(name="t")(lambda n: n)
-    Declarer(real).declare(["default"])
+    Declarer(real._runtime).declare(["default"])
     web.transport.register(running := record_of(real, 1.0))
-    (declarer := Declarer(stub)).declare(["front"])
+    (declarer := Declarer(stub._runtime)).declare(["front"])
     declarer.restore(record_of(stub, 2.0))
     assert keys_of(web.call("t", 1).submit()) == ["1"]
     web.transport.deregister(running.id)
-    Declarer(stub).declare(["front"])
+    Declarer(stub._runtime).declare(["front"])
     assert keys_of(web.call("t", 1).submit()) == []
 
 
@@ -405,7 +405,7 @@ def test_an_app_without_rules_stores_no_declaration(app):
 @pytest.mark.usefixtures("no_cache")
 def test_rules_outlast_a_store_that_loses_its_data(app, web, make_app):
     app.task(name="t", concurrency_key="{n}")(lambda n: n)
-    declarer = Declarer(app)
+    declarer = Declarer(app._runtime)
     declarer.declare(["default"])
     assert keys_of(web.call("t", 1).submit()) == ["1"]
     erase(app, "t")

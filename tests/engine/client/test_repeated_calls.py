@@ -85,7 +85,7 @@ def test_the_outbox_can_reuse_a_revoked_id(define, postgres_url, ttl):
         first = visit(echo, "monday", eta="1d").submit(connection=connection)
         connection.commit()
         assert first.revoke()
-        echo.app.clock.advance(1)
+        echo.app._runtime.clock.advance(1)
         again = visit(echo, "friday").submit(connection=connection)
     assert (again.state, value_of(again)) == (JobState.QUEUED, "friday")
 
@@ -125,7 +125,7 @@ def test_a_reused_id_has_new_step_keys_that_outlast_retries_and_replays(define, 
 
 def test_a_call_that_is_relayed_twice_stays_revoked(define):
     app = (echo := define()).app
-    sealed = [app.seal(visit(echo, "monday"), app.clock.now())]
+    sealed = [app._runtime.seal(visit(echo, "monday"), app._runtime.clock.now())]
     enqueue_late(app.transport, sealed)
     app.result("visit-7").revoke()
     enqueue_late(app.transport, sealed)
@@ -207,9 +207,9 @@ def test_arguments_without_a_json_form_are_compared_as_encoded(define):
 @pytest.mark.parametrize("way", ["alone", "in one batch", "after a commit", "in order"])
 def test_a_late_debounced_call_leaves_the_newer_arguments(define, way):
     app = (echo := define(unique="{{all}}", debounce=5)).app
-    old = PreparedSubmit(app, [echo.call("old")])
-    app.clock.advance(1)
-    new = PreparedSubmit(app, [echo.call("new")])
+    old = PreparedSubmit(app._runtime, [echo.call("old")])
+    app._runtime.clock.advance(1)
+    new = PreparedSubmit(app._runtime, [echo.call("new")])
     if way == "in one batch":
         answers = enqueue_late(app.transport, [*new.sealed, *old.sealed])
     elif way == "after a commit":
@@ -218,6 +218,6 @@ def test_a_late_debounced_call_leaves_the_newer_arguments(define, way):
         first, second = (old, new) if way == "in order" else (new, old)
         answers = [*first.store(), *enqueue_late(app.transport, second.sealed)]
     (job_id,) = {each.job_id for each in answers}
-    assert app.result(job_id).record.visible_at == app.clock.now() + 5
-    app.clock.advance(5)
+    assert app.result(job_id).record.visible_at == app._runtime.clock.now() + 5
+    app._runtime.clock.advance(5)
     assert value_of(app.result(job_id)) == "new"

@@ -86,7 +86,7 @@ def test_a_debounced_job_keeps_the_offloaded_arguments_of_its_last_call(tmp_path
     )
     reindex = define(app, debounce=3)
     jobs = [reindex.delay("a", letter * 1000) for letter in "xyz"]
-    report = sweep(app.transport, app.offload.store, now=2**40)
+    report = sweep(app.transport, app._runtime.offload.store, now=2**40)
     assert (report.kept, report.deleted) == (2, 1)
     with worker_for(app) as worker:
         worker.advance(3)

@@ -114,7 +114,7 @@ def schedule(service, calls):
     """The leader lacks the tasks, so it has only their stored templates."""
     options = {"headers": {"tenant": service.tenant.name}} if service.tenant.name else {}
     for task, *args in calls:
-        name, now = service.app.new_id(), service.app.clock.now()
+        name, now = service.app._runtime.new_id(), service.app._runtime.clock.now()
         entry = every(task.name, seconds=HOUR, name=name, args=args, options=options)
         due = datetime.datetime.fromtimestamp(now, datetime.timezone.utc)
         job = job_of(service.other, entry, template_of(service.app, entry), due, now)

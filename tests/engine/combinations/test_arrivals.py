@@ -75,7 +75,7 @@ def debounce(service, send):
     task = service.task(unique="{key}", debounce=600, debounce_max_wait=900)
     send((task, "ann", 1), (task, "ann", 2))
     jobs = service.app.transport.find(JobFilter(task="task"))
-    delays = [job.visible_at - service.app.clock.now() for job in jobs]
+    delays = [job.visible_at - service.app._runtime.clock.now() for job in jobs]
     return arguments(service, jobs) == [("ann", 2)] and 500 < delays[0] <= 600
 
 

@@ -54,12 +54,12 @@ def test_an_async_task_is_retried(app):
 def test_expiry_drops_a_waiting_job_and_spares_a_running_one(app):
     @app.task(expires=60)
     async def slow():
-        app.clock.advance(2)
+        app._runtime.clock.advance(2)
         await asyncio.sleep(0)
         return "done"
 
     late = slow.delay()
-    app.clock.advance(60)
+    app._runtime.clock.advance(60)
     running = slow.call().options(expires=1).submit()
     advance(app)
     assert (late.state, running.get(0)) == (JobState.EXPIRED, "done")
@@ -77,7 +77,7 @@ def test_revocation_cancels_a_job_that_waits_for_a_plain_step(app, run_worker):
     run_worker(app)
     assert started.wait(PATIENCE)
     job.revoke()
-    wait_for(lambda: app.clock.advance(0.1) or job.state is JobState.REVOKED)
+    wait_for(lambda: app._runtime.clock.advance(0.1) or job.state is JobState.REVOKED)
     finish.set()
 
 

@@ -153,7 +153,7 @@ def test_a_debounced_job_is_reported_as_delayed_and_not_as_a_backlog(app):
         job = reindex.delay(version)
         run(app, 6)
     (stats,) = app.transport.stats()
-    situation = situation_of(app.transport, job.record, app.clock.now())
+    situation = situation_of(app.transport, job.record, app._runtime.clock.now())
     assert (stats.ready, stats.delayed) == (0, 1)
     assert "for another 4" in diagnose(job.record, situation)[0].text
 

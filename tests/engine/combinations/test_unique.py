@@ -39,7 +39,7 @@ def run(app, seconds=0):
 
 def findings(app, job):
     (record,) = app.transport.get([job.id])
-    situation = situation_of(app.transport, record, app.clock.now())
+    situation = situation_of(app.transport, record, app._runtime.clock.now())
     return " ".join(each.text for each in diagnose(record, situation))
 
 
@@ -176,9 +176,9 @@ def test_a_retry_is_never_merged_and_holds_the_key_only_until_finished(app, unti
 def test_a_merged_call_does_not_expire_with_an_earlier_one(app):
     refresh = define(app, expires=60)
     first, lone = refresh.delay(7), refresh.delay(8)
-    app.clock.advance(50)
+    app._runtime.clock.advance(50)
     assert refresh.delay(7).id == first.id
-    app.clock.advance(50)
+    app._runtime.clock.advance(50)
     run(app)
     assert (first.state, lone.state) == (JobState.SUCCEEDED, JobState.EXPIRED)
 
@@ -189,9 +189,9 @@ def test_a_job_runs_if_its_extended_expiry_cannot_be_read(app, monkeypatch):
 
     refresh = define(app, expires=60)
     job = refresh.delay(7)
-    app.clock.advance(50)
+    app._runtime.clock.advance(50)
     refresh.delay(7)
-    app.clock.advance(50)
+    app._runtime.clock.advance(50)
     with monkeypatch.context() as patch:
         patch.setattr(app.transport, "get", refuse)
         run(app)

@@ -77,7 +77,7 @@ def run_one(app):
     """Run the next job of the default queue, and return its settlement."""
     wanted = Reservation(queues={"celery": 1}, worker="w1", lease=60, limit=1)
     (delivery,) = app.transport.exchange((), wanted).deliveries
-    settlement = Executor(app, worker="w1").execute(delivery).settlement
+    settlement = Executor(app._runtime, worker="w1").execute(delivery).settlement
     app.transport.settle([settlement])
     return settlement
 
@@ -88,7 +88,7 @@ def stored(result):
 
 def sent_options(task, **options):
     with patch.object(task, "submit_call") as submit:
-        submit.return_value.app.is_eager = False
+        submit.return_value.app._runtime.is_eager = False
         task.apply_async((1,), **options)
     return submit.call_args.args[0].with_
 
@@ -633,7 +633,7 @@ def test_arguments_beyond_the_limit_are_shortened_and_keep_their_types(app):
 
 def test_a_secret_in_a_long_argument_is_masked(app):
     record = error_of(app, ["pad" * 10_000, "hunter2-hunter2", "pad" * 10_000]).native.record
-    (shown,) = Redaction(app, None, record).with_errors().failure.args
+    (shown,) = Redaction(app._runtime, None, record).with_errors().failure.args
     assert len(shown) > 60_000
     assert "hunter2" not in shown
 
@@ -709,6 +709,6 @@ def test_a_tasks_celery_priority_follows_the_broker_that_is_set_later(make, brok
     app = make(task_default_priority=5)
     task = app.task(name="add", celery={"priority": given})(plus)
     app.conf.broker_url = broker
-    app._front_end.refresh_settings()
+    app._runtime.front_end.refresh_settings()
     assert task.policy.priority == native
     assert app.routing.apply(task.call(1, 2)).with_.priority is None

@@ -23,7 +23,7 @@ def app(request, tmp_path):
 
 
 def register(app, name, silent_for=0.0, **meta):
-    at = app.clock.now() - silent_for
+    at = app._runtime.clock.now() - silent_for
     record = WorkerRecord(
         id=name,
         queues=("mail",),

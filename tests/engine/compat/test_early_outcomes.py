@@ -81,18 +81,18 @@ def test_a_worker_that_dies_in_a_hook_loses_nothing(app):
     seen, values = [], iter("ab")
     task = app.task(name="t", after_return=lambda *_: seen.append(handle.get(0)))
     handle = task(lambda: next(values)).submit()
-    Executor(app).execute(first := reserve(app))
+    Executor(app._runtime).execute(first := reserve(app))
     app.transport.settle([Nack(first)])
     second = reserve(app)
     assert handle.state is JobState.RUNNING
-    Executor(app).execute(second)
+    Executor(app._runtime).execute(second)
     assert seen == ["a", "b"]
 
 
 def test_nothing_is_written_for_an_outcome_without_a_hook(app):
     on_signal(app, "task_failure")(print)
     app.task(name="t", on_retry=print)(lambda: 1).submit()
-    Executor(app).execute(reserve(app))
+    Executor(app._runtime).execute(reserve(app))
     assert app.transport.documents(EARLY_OUTCOME_KIND) == []
 
 
@@ -101,11 +101,11 @@ def test_hooks_run_when_the_outcome_cannot_be_published(app, caplog):
         raise TransportUnavailable("down")
 
     seen = []
-    app._front_end.outcome_publisher.recorders.append(fail)
+    app._runtime.front_end.outcome_publisher.recorders.append(fail)
     handle = app.task(name="t", on_success=lambda task, ctx, value: seen.append(value))(
         lambda: 1
     ).submit()
-    app.transport.settle([Executor(app).execute(reserve(app)).settlement])
+    app.transport.settle([Executor(app._runtime).execute(reserve(app)).settlement])
     assert (seen, handle.get(0)) == ([1], 1)
     assert "cannot read its outcome: down" in caplog.text
 

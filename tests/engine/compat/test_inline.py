@@ -13,7 +13,7 @@ def app():
 
 
 def test_values_are_not_serialized_and_the_store_is_not_opened(app):
-    app.deny_transport("no store here")
+    app._runtime.deny_transport("no store here")
     echo = app.task(name="echo")(lambda value, *, other: (value, other, current_task().id))
     thing = object()
     result = celery_apply(echo.call(thing, other=thing))

@@ -163,7 +163,7 @@ def test_changed_arguments_are_encrypted_and_offloaded(tmp_path):
     with app:
         result = grow.delay([])
         while taken := app.transport.exchange((), ONE_JOB).deliveries:
-            app.transport.settle([Executor(app).execute(taken[0]).settlement])
+            app.transport.settle([Executor(app._runtime).execute(taken[0]).settlement])
         assert result.get(60) == 2
         files = [each for each in tmp_path.rglob("*") if each.is_file()]
         assert any("payloads" in each.parts for each in files)

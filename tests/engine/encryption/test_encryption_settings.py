@@ -68,7 +68,7 @@ def test_a_given_transport_is_encrypted():
     app = App(Config(encryption_keys=[NEW]), transport=store)
     job = app.call("echo", "PLANTED").submit()
     assert b"PLANTED" not in store.get([job.id])[0].envelope
-    assert app.store_name == "MemoryTransport"
+    assert app._runtime.store_name == "MemoryTransport"
 
 
 def test_the_dead_letter_of_a_stream_entry_is_encrypted(app_with, redis_url):

@@ -161,7 +161,7 @@ def test_a_sweep_keeps_the_payload_of_an_unreadable_reference(app_with, keys, tm
     task = app.task(name="d", unique="{{all}}", debounce=60)(lambda value: value)
     task.delay("a" * 50)
     job = task.delay("b" * 50)
-    report = sweep(app_with(*keys).transport, app.offload.store, now=time.time() + 7200)
+    report = sweep(app_with(*keys).transport, app._runtime.offload.store, now=time.time() + 7200)
     assert (report.kept, report.deleted) == (2, 0)
     assert app.arguments_of(load(job.record.envelope))[0] == ["b" * 50]
 

@@ -9,7 +9,7 @@ from taskmq.model.late_calls import enqueue_late
 @every_store
 def test_a_repeated_relay_does_not_revive_a_moved_and_revoked_job(app_with):
     app = app_with(NEW)
-    sealed = [app.seal(app.call("echo", 1), app.clock.now())]
+    sealed = [app._runtime.seal(app.call("echo", 1), app._runtime.clock.now())]
     job = app.result(enqueue_late(app.transport, sealed)[0].job_id)
     assert job.reschedule("1h")
     assert load(job.record.envelope).eta == job.record.visible_at

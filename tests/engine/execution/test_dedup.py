@@ -227,7 +227,7 @@ def test_an_unrenewed_claim_expires_after_two_leases(app: App, clock: FakeClock)
     count, ran = counting(app, dedup="{{k}}", max_deliveries=1)
     first = count.delay()
     (delivery,) = app.transport.reserve(_wanted())
-    assert Dedup(app, lease=60.0).claim(delivery, load(delivery.envelope))
+    assert Dedup(app._runtime, lease=60.0).claim(delivery, load(delivery.envelope))
     clock.advance(61)  # its worker is lost
     work(app)
     assert first.state is JobState.FAILED
@@ -248,7 +248,7 @@ def test_a_redelivered_job_runs_despite_its_own_claim(app: App, clock: FakeClock
     count, ran = counting(app, dedup="{{k}}")
     first = count.delay()
     (delivery,) = app.transport.reserve(_wanted())
-    assert Dedup(app, lease=60.0).claim(delivery, load(delivery.envelope))
+    assert Dedup(app._runtime, lease=60.0).claim(delivery, load(delivery.envelope))
     clock.advance(61)
     work(app)
     assert ran == [first.id]
@@ -280,7 +280,7 @@ def test_a_long_job_keeps_its_claim(app: App, clock: FakeClock) -> None:
     count.delay()
     plain.delay()
     first, second, third = app.transport.reserve(_wanted(3))
-    dedup = Dedup(app, lease=60.0)
+    dedup = Dedup(app._runtime, lease=60.0)
     assert dedup.claim(first, load(first.envelope))
     running = {each.job_id: Job(each) for each in (first, third)}
     for _ in range(5):
@@ -312,7 +312,7 @@ def test_a_renewal_never_shortens_the_window(clock: FakeClock) -> None:
     count, _ = counting(app, dedup="{{k}}")
     count.delay()
     (delivery,) = store.reserve(_wanted())
-    dedup, envelope = Dedup(app, lease=60.0), load(delivery.envelope)
+    dedup, envelope = Dedup(app._runtime, lease=60.0), load(delivery.envelope)
     assert dedup.claim(delivery, envelope)
     running = {delivery.job_id: Job(delivery)}
     store.slow = True
@@ -399,11 +399,11 @@ def test_a_job_does_not_start_if_the_claim_cannot_be_checked(clock: FakeClock) -
     count.delay()
     store.error = TransportUnavailable("no answer")
     delivery = _delivered(app, store)
-    outcome = Executor(app).execute(delivery)
+    outcome = Executor(app._runtime).execute(delivery)
     assert isinstance(outcome.settlement, Defer)
     assert ran == []
-    app.deny_transport("a child has no store")
-    outcome = Executor(app).execute(delivery)
+    app._runtime.deny_transport("a child has no store")
+    outcome = Executor(app._runtime).execute(delivery)
     assert isinstance(outcome.settlement, DeadLetter)
     assert outcome.settlement.reason == "dedup_unavailable"
     assert outcome.settlement.failure.message == "a child has no store"
@@ -418,7 +418,7 @@ def test_a_success_is_acked_even_if_the_claim_update_fails(clock: FakeClock) -> 
         return "done"
 
     t.delay()
-    outcome = Executor(app).execute(_delivered(app, store))
+    outcome = Executor(app._runtime).execute(_delivered(app, store))
     assert isinstance(outcome.settlement, Ack)
 
 
@@ -430,7 +430,7 @@ def test_arguments_that_do_not_fit_free_the_key(clock: FakeClock) -> None:
     envelope = msgspec.json.decode(delivery.envelope)
     envelope["args"] = []
     delivery = msgspec.structs.replace(delivery, envelope=msgspec.json.encode(envelope))
-    outcome = Executor(app).execute(delivery)
+    outcome = Executor(app._runtime).execute(delivery)
     assert isinstance(outcome.settlement, Defer)
     assert outcome.settlement.park == "arguments_do_not_fit"
     assert store.acquire("dedup:1:t:{k}", "other", 1.0)
@@ -446,7 +446,7 @@ def test_a_lost_lease_leaves_the_claim_to_the_next_holder(clock: FakeClock) -> N
         context.check_cancelled()
 
     t.delay()
-    Executor(app).execute(_delivered(app, store))
+    Executor(app._runtime).execute(_delivered(app, store))
     assert not store.acquire("dedup:1:t:{k}", "other", 1.0)
 
 
@@ -455,10 +455,10 @@ def test_a_lost_child_frees_the_claim_only_at_its_last_delivery(clock: FakeClock
     count, _ = counting(app, dedup="{{k}}", max_deliveries=2)
     count.delay()
     delivery = _delivered(app, store)
-    dedup = Dedup(app, lease=60.0)
+    dedup = Dedup(app._runtime, lease=60.0)
     told: list[Outcome] = []
     done = dedup.closing(told.append)
-    child = Dedup(app, lease=60.0, closes=False)
+    child = Dedup(app._runtime, lease=60.0, closes=False)
     assert child.claim(delivery, load(delivery.envelope))
     child.close(DeadLetter(delivery, "error", Failure(type="E")), load(delivery.envelope))
     assert not store.acquire("dedup:5:count:{k}", "other", 1.0)

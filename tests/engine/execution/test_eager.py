@@ -62,7 +62,7 @@ def test_retries_run_with_their_delays_skipped(app: App) -> None:
 
     @app.task(retry=Retry(max_attempts=3, base=DAY, max_delay=DAY, jitter=False))
     def flaky() -> int:
-        starts.append(app.clock.now())
+        starts.append(app._runtime.clock.now())
         if current_task().attempt < 3:
             raise OSError("not yet")
         return current_task().attempt
@@ -82,8 +82,8 @@ def test_a_failure_is_reported_through_the_handle(app: App) -> None:
 
 
 def test_a_delayed_job_runs_at_once_and_later_ones_keep_their_time(app: App) -> None:
-    when = app.task(name="when")(lambda: app.clock.now())
-    start = app.clock.now()
+    when = app.task(name="when")(lambda: app._runtime.clock.now())
+    start = app._runtime.clock.now()
     assert when.submit(eta=DAY).get() == start + DAY
     assert when.submit(expires=60).get() >= start + DAY  # counts from the time that it is by now
     assert when.submit(eta=-DAY).get() >= start + DAY

@@ -49,12 +49,14 @@ class Bench:
         else:
             register: Any = self.app.task(name="t", **policy)
             self.task = register(body)
-        self.executor = Executor(self.app, worker="w1")
+        self.executor = Executor(self.app._runtime, worker="w1")
 
     def delivery(self, *args: Any, data: bytes | None = None, **options: Any) -> Delivery:
         attempt = options.pop("attempt", 1)
         inputs, changes = options.pop("inputs", None), options.pop("envelope", {})
-        envelope = self.app.seal(self.task.call(*args).options(**options), self.clock.now())
+        envelope = self.app._runtime.seal(
+            self.task.call(*args).options(**options), self.clock.now()
+        )
         changed = msgspec.structs.replace(envelope.envelope, **changes)
         return Delivery(
             job_id=changed.id,
@@ -270,7 +272,7 @@ def test_an_unlimited_retry_ignores_max_attempts() -> None:
 
 def test_a_retry_records_its_error_and_may_replace_the_envelope() -> None:
     bench = Bench(lambda: None)
-    replacement = bench.app.seal(bench.task.call(), 0.0)
+    replacement = bench.app._runtime.seal(bench.task.call(), 0.0)
     retry = RetryJob(error=OSError("disk"), envelope=replacement)
     bench.task._taskmq_change(entry=lambda: fail(retry))
     settlement = bench.run()

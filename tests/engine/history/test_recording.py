@@ -41,7 +41,7 @@ def shop(url, clock=None, **settings):
 
 
 def by_task(app):
-    report = report_of(app.transport, Window.of(86_400, app.clock.now()))
+    report = report_of(app.transport, Window.of(86_400, app._runtime.clock.now()))
     return {each.task: each for each in report.tasks}
 
 
@@ -72,7 +72,7 @@ def test_each_attempt_is_counted_once_by_its_outcome(worked):
 def test_the_crash_that_makes_a_dead_letter_counts_as_failed():
     with shop("memory://") as app:
         app.task(name="crash", max_deliveries=2)(lambda: None).delay()
-        recorder = HistoryRecorder(app.transport, app.clock)
+        recorder = HistoryRecorder(app.transport, app._runtime.clock)
         wanted = Reservation(worker="w", queues=("default",), limit=1, lease=60)
         for _ in range(2):
             lost = Nack(*app.transport.reserve(wanted), 0.0, "killed")

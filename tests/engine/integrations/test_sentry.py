@@ -245,7 +245,7 @@ def submit():
     plain.delay()
     app.transport.reserve(Reservation(queues={"default": 1}, worker="gone", lease=0.001, limit=1))
     App(app.config).task(name="unknown")(lambda: None).delay()
-    app.transport.enqueue([Sealed(app.seal(plain.call(), time.time()).envelope, b"{")])
+    app.transport.enqueue([Sealed(app._runtime.seal(plain.call(), time.time()).envelope, b"{")])
     plain.delay("x" * 2000), shutil.rmtree("payloads"), os.mkdir("payloads")
     plain.delay(), plain.submit(expires=0.001)
     for number in range(3):

@@ -60,7 +60,7 @@ def test_no_output_has_a_secret(how, caplog, tmp_path):
     with app_with(job_logs=True, **options.get(how, {})) as app:
         app.add_sink(JsonLinesSink(events))
         app.add_sink(OtelEventSink(provider.get_tracer("shop")))
-        logs.log_jobs(app.emitter)
+        logs.log_jobs(app._runtime.emitter)
         app.add_codec(Binary())
         task = app.task(name="pay", codec="binary" if how == "binary" else None)(pay)
         if how == "workflow":
@@ -262,7 +262,9 @@ def test_a_stored_error_is_hidden_if_its_secrets_have_a_custom_codec():
         without_codec.task(name="bad")(refuse)
         job = app.task(name="bad", codec="binary")(refuse).delay(PIN)
         Worker(app).run_until_idle()
-        shown = [Redaction(each, None, job.record).record() for each in (app, without_codec)]
+        shown = [
+            Redaction(each._runtime, None, job.record).record() for each in (app, without_codec)
+        ]
     assert [each.failure.message for each in shown] == [UNDECODABLE] * 2
     assert PIN not in str(shown)
 

@@ -222,7 +222,7 @@ def test_queues_beyond_the_limit_share_one_label():
 
 def test_an_unreadable_store_is_reported_as_down():
     app = App(Config(transport="memory://"))
-    app.deny_transport("down")
+    app._runtime.deny_transport("down")
     assert scraped(StoreCollector(app)).endswith("taskmq_store_up 0.0\n")
 
 

@@ -201,9 +201,13 @@ def test_a_fan_in_is_one_trace_with_links_to_its_dependencies(tracer, exporter):
 
 def test_replacing_the_events_setting_removes_the_tracing():
     app = App(Config(transport="memory://", events="otel"))
-    assert app.middleware.wraps_runs
-    app.write_events("none")
-    assert (app.middleware.wraps_runs, app.middleware.wraps_submits, app.hooks) == (
+    assert app._runtime.middleware.wraps_runs
+    app._runtime.write_events("none")
+    assert (
+        app._runtime.middleware.wraps_runs,
+        app._runtime.middleware.wraps_submits,
+        app._runtime.hooks,
+    ) == (
         False,
         False,
         [],

@@ -57,7 +57,7 @@ def test_a_commit_stores_the_jobs_and_a_rollback_discards_them(make_shop, databa
             total = await chord([note.call(6), note.call(7)], shop.total.partial()).asubmit(
                 connection=c
             )
-            assert not shop.app.job_store.get([total.id])[0]
+            assert not shop.app._runtime.job_store.get([total.id])[0]
             await c.commit()
         return total
 

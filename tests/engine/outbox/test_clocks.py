@@ -21,4 +21,6 @@ def test_submitter_and_relay_have_different_clocks(
     connection.commit()
     set_clock(-skew)
     assert relay.drain() == ["in time"]
-    assert 60 < relay.app.result(delayed.id).record.visible_at - relay.app.clock.now() <= 121
+    assert (
+        60 < relay.app.result(delayed.id).record.visible_at - relay.app._runtime.clock.now() <= 121
+    )

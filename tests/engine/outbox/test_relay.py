@@ -88,7 +88,7 @@ def test_a_duplicate_follows_the_job_that_owns_its_key(shop, connection):
     connection.commit()
     assert shop.drain() == [1]
     assert (duplicate.get(0), duplicate.record.id) == (1, owner.id)
-    shop.app.outbox.table.prune_duplicates(shop.app.clock.now() + 1)
+    shop.app.outbox.table.prune_duplicates(shop.app._runtime.clock.now() + 1)
     assert duplicate.state == "UNKNOWN"
 
 

@@ -46,12 +46,12 @@ def fatal(text: str) -> str:
     mark = FOLDER / "killed"
     if not mark.exists():
         mark.write_text("")
-        assert app.offload is not None
-        send_result = app.offload.send_result
+        assert app._runtime.offload is not None
+        send_result = app._runtime.offload.send_result
 
         def send_and_die(*args: object, **kwargs: object) -> None:
             send_result(*args, **kwargs)  # type: ignore[arg-type]  # handed through
             os.kill(os.getpid(), signal.SIGKILL)
 
-        app.offload.send_result = send_and_die  # type: ignore[assignment,method-assign]  # dies
+        app._runtime.offload.send_result = send_and_die  # type: ignore[assignment,method-assign]  # dies
     return text * 2

@@ -71,7 +71,9 @@ def test_large_arguments_and_results_round_trip(app: App, folder: Path, pool: st
 
 def test_a_small_result_needs_no_thread_in_the_asyncio_pool(app: App) -> None:
     small, large = app.tasks["adouble"].delay("ab"), app.tasks["adouble"].delay(BIG)
-    with patch.object(app.offload, "send_result", wraps=app.offload.send_result) as blocking:
+    with patch.object(
+        app._runtime.offload, "send_result", wraps=app._runtime.offload.send_result
+    ) as blocking:
         assert work(app, pool="asyncio").succeeded == 2
     assert [call.args[0] for call in blocking.call_args_list] == [large.id]
     assert small.get(0) == "abab"
@@ -221,12 +223,12 @@ def test_a_kill_between_offloading_and_settling_loses_nothing(app: App, folder: 
         second.stop()
     assert result.info["reclaims"] == 1
     # What is referred to survives any sweep, and nothing else does once the job is forgotten.
-    assert app.offload is not None
+    assert app._runtime.offload is not None
     later = time.time() + 7200
-    assert sweep(app.transport, app.offload.store, now=later).deleted == 0
+    assert sweep(app.transport, app._runtime.offload.store, now=later).deleted == 0
     assert result.get(0) == BIG * 2
     assert result.forget()
-    assert sweep(app.transport, app.offload.store, now=later).deleted == 2
+    assert sweep(app.transport, app._runtime.offload.store, now=later).deleted == 2
     assert payloads(folder) == []
 
 

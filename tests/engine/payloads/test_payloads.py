@@ -223,26 +223,28 @@ def make_app(store: PayloadStore, above: int | None = 1000, **config: Any) -> Ap
 
 def test_an_envelope_with_large_arguments_refers_to_them(store: PayloadStore) -> None:
     app = make_app(store)
-    small = app.seal(app.tasks["echo"].call("x"), 0.0).envelope
+    small = app._runtime.seal(app.tasks["echo"].call("x"), 0.0).envelope
     assert small.codec == "json"
-    sealed = app.seal(app.tasks["echo"].call(BIG, a=1), 0.0)
+    sealed = app._runtime.seal(app.tasks["echo"].call(BIG, a=1), 0.0)
     assert sealed.envelope.codec == OFFLOADED
     assert len(sealed.data) < 500
     reference = reference_of(load(sealed.data))
     assert job_of(reference.name) == sealed.envelope.id
     assert reference.codec == "json"
     assert app.arguments_of(load(sealed.data)) == ([BIG], {"a": 1})
-    fetched = app.fetch(sealed.envelope)
+    fetched = app._runtime.fetch(sealed.envelope)
     assert (fetched.codec, bytes(fetched.kwargs)) == ("json", b'{"a":1}')
 
 
 def test_an_argument_over_the_message_limit_is_offloaded(store: PayloadStore) -> None:
     app = make_app(store, max_message_bytes=2000)
     huge = "y" * 3_000_000
-    sealed = app.seal(app.tasks["echo"].call(huge), 0.0)
+    sealed = app._runtime.seal(app.tasks["echo"].call(huge), 0.0)
     assert app.arguments_of(sealed.envelope) == ([huge], {})
     with pytest.raises(MessageTooLarge):
-        make_app(store, None, max_message_bytes=2000).seal(app.tasks["echo"].call(huge), 0.0)
+        make_app(store, None, max_message_bytes=2000)._runtime.seal(
+            app.tasks["echo"].call(huge), 0.0
+        )
 
 
 def test_offloading_keeps_the_codec(store: PayloadStore) -> None:
@@ -259,7 +261,7 @@ def test_offloading_keeps_the_codec(store: PayloadStore) -> None:
     app = make_app(store)
     app.add_codec(Text())
     call = app.tasks["echo"].call(BIG).options(codec="text")
-    sealed = app.seal(call, 0.0)
+    sealed = app._runtime.seal(call, 0.0)
     assert reference_of(sealed.envelope).codec == "text"
     assert app.arguments_of(sealed.envelope) == ([BIG], {})
 
@@ -271,14 +273,17 @@ def test_offloading_does_not_change_the_fingerprint(
     call = app.tasks["echo"].call(BIG, a=1, b=2).options(key="k")
     twin = app.tasks["echo"].call(BIG, b=2, a=1).options(key="k")
     other = app.tasks["echo"].call(BIG, b=2, a=2).options(key="k")
-    marks = [fingerprint(each.envelope) for each in (app.seal(call, 0.0), app.seal(twin, 0.0))]
-    assert marks[0] == marks[1] == fingerprint(inline.seal(call, 0.0).envelope)
-    assert marks[0] != fingerprint(app.seal(other, 0.0).envelope)
+    marks = [
+        fingerprint(each.envelope)
+        for each in (app._runtime.seal(call, 0.0), app._runtime.seal(twin, 0.0))
+    ]
+    assert marks[0] == marks[1] == fingerprint(inline._runtime.seal(call, 0.0).envelope)
+    assert marks[0] != fingerprint(app._runtime.seal(other, 0.0).envelope)
 
 
 def test_an_app_without_a_payload_store_cannot_read_it(store: PayloadStore) -> None:
     app = make_app(store)
-    sealed = app.seal(app.tasks["echo"].call(BIG), 0.0)
+    sealed = app._runtime.seal(app.tasks["echo"].call(BIG), 0.0)
     with pytest.raises(DecodeError, match="this app has none: set payload_store") as caught:
         App(Config(transport="memory://")).arguments_of(sealed.envelope)
     assert not isinstance(caught.value, PayloadLost)
@@ -290,7 +295,7 @@ def test_an_app_without_a_payload_store_cannot_read_it(store: PayloadStore) -> N
 
 def test_missing_and_damaged_payloads_raise_payload_lost(store: PayloadStore) -> None:
     app = make_app(store)
-    envelope = app.seal(app.tasks["echo"].call(BIG), 0.0).envelope
+    envelope = app._runtime.seal(app.tasks["echo"].call(BIG), 0.0).envelope
     stored = reference_of(envelope).name
     data = store.get(stored)
     assert data is not None
@@ -307,7 +312,7 @@ def test_missing_and_damaged_payloads_raise_payload_lost(store: PayloadStore) ->
 
 def test_an_invalid_reference_is_a_decode_error(store: PayloadStore) -> None:
     app = make_app(store)
-    envelope = app.seal(app.tasks["echo"].call(BIG), 0.0).envelope
+    envelope = app._runtime.seal(app.tasks["echo"].call(BIG), 0.0).envelope
     bad = {"name": "../../etc/passwd", "size": 1, "sha256": "0", "codec": "json"}
     for args in (b"[]", b"{}", b'["x"]', msgspec.json.encode([bad])):
         forged = msgspec.structs.replace(envelope, args=msgspec.Raw(args))
@@ -496,9 +501,9 @@ def handed_over(app: App) -> tuple[str, str]:
     )
     wanted = Reservation(queues={"default": 1}, worker="w", lease=60.0, limit=1)
     (delivery,) = app.transport.reserve(wanted)
-    assert app.offload is not None
+    assert app._runtime.offload is not None
     result = app.codecs.encode([BIG])
-    sent = app.offload.send_result(first.id, result)
+    sent = app._runtime.offload.send_result(first.id, result)
     app.transport.settle([Ack(delivery, sent)])
     assert app.transport.forget([first.id]) == 1
     return first.id, second.id
@@ -527,9 +532,9 @@ def test_a_result_in_a_workflow_stays_until_the_workflow_is_gone() -> None:
     """Spawned jobs are waited for by jobs whose envelopes do not name them."""
     shelf = Shelf()
     app = make_app(shelf)
-    assert app.offload is not None
+    assert app._runtime.offload is not None
     other = app.submit(msgspec.structs.replace(app.tasks["echo"].call(), workflow="flow"))
-    sent = app.offload.send_result("gone", app.codecs.encode(BIG), "flow")
+    sent = app._runtime.offload.send_result("gone", app.codecs.encode(BIG), "flow")
     assert app.codecs.decode(sent) == BIG
     assert sweep(app.transport, shelf, now=HOUR).deleted == 0
     app.transport.revoke([other.id])
@@ -542,9 +547,9 @@ def test_a_delegated_result_is_kept() -> None:
     """As of a job that had delegated its work."""
     shelf = Shelf()
     app = make_app(shelf)
-    assert app.offload is not None
+    assert app._runtime.offload is not None
     heir = app.tasks["echo"].delay()
-    sent = app.offload.send_result("gone", app.codecs.encode(BIG))
+    sent = app._runtime.offload.send_result("gone", app.codecs.encode(BIG))
     (delivery,) = app.transport.reserve(
         Reservation(queues={"default": 1}, worker="w", lease=60.0, limit=1)
     )

@@ -30,7 +30,7 @@ class Bench:
 
     def __init__(self, slots: int = 4) -> None:
         self.app = App(Config(transport="memory://"))
-        self.executor = Executor(self.app, worker="w1")
+        self.executor = Executor(self.app._runtime, worker="w1")
         self.pool = AsyncioPool(slots, self.executor)
         self.outcomes: SimpleQueue[Outcome] = SimpleQueue()
         self.pool.start(self.executor.execute, self.outcomes.put)
@@ -38,7 +38,7 @@ class Bench:
         self.seen: list[asyncio.Task[Any] | None] = []
 
     def delivery(self, task: Task[..., Any], *args: Any) -> Delivery:
-        envelope = self.app.seal(task.call(*args), self.app.clock.now()).envelope
+        envelope = self.app._runtime.seal(task.call(*args), self.app._runtime.clock.now()).envelope
         return Delivery(
             job_id=envelope.id,
             queue=envelope.queue,
@@ -433,7 +433,7 @@ def test_stop_cancels_leftover_asyncio_tasks(bench: Bench) -> None:
 
 def test_a_pool_that_never_started_stops() -> None:
     app = App(Config(transport="memory://"))
-    assert AsyncioPool(1, Executor(app)).stop(0)
+    assert AsyncioPool(1, Executor(app._runtime)).stop(0)
 
 
 def test_the_configured_event_loop_is_used(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -442,7 +442,7 @@ def test_the_configured_event_loop_is_used(monkeypatch: pytest.MonkeyPatch) -> N
 
     def make() -> Any:
         app = App(Config(transport="memory://", event_loop="uvloop"))
-        setting = Setting(app, app.config, "w1", (), Executor(app))
+        setting = Setting(app._runtime, app.config, "w1", (), Executor(app._runtime))
         return make_pool("asyncio", 1, setting)
 
     monkeypatch.setitem(sys.modules, "uvloop", None)

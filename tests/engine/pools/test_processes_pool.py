@@ -49,8 +49,8 @@ class Bench:
 
     def start(self) -> None:
         config = self.app.config
-        hooks = [*self.app.hooks, *([self.hook] if self.hook else [])]
-        self.pool = ProcessPool(config.concurrency, Setting(self.app, config, "w", hooks))
+        hooks = [*self.app._runtime.hooks, *([self.hook] if self.hook else [])]
+        self.pool = ProcessPool(config.concurrency, Setting(self.app._runtime, config, "w", hooks))
         self.pool.prepare()
         self.pool.start(_never, self._put)
 
@@ -583,7 +583,7 @@ def test_stop_starts_nothing_more(bench: MakeBench) -> None:
 
 def test_a_pool_that_was_prepared_and_not_started_leaves_nothing(bench: MakeBench) -> None:
     b = bench()
-    b.pool = ProcessPool(1, Setting(b.app, b.app.config, "w"))
+    b.pool = ProcessPool(1, Setting(b.app._runtime, b.app.config, "w"))
     b.pool.prepare()
     fork_server = b.pool.fork_server_pid
     assert b.pool.stop(0.0)

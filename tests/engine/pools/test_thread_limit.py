@@ -137,10 +137,10 @@ def test_jobs_with_a_rate_do_not_pile_up_for_a_thread(owner, scope):
 
 def test_other_pools_honour_or_refuse_it():
     with closing(App(Config(transport="memory://", thread_limit=2))) as app:
-        assert make_pool("threads", 8, Setting(app, app.config, "w")).slots == 2
+        assert make_pool("threads", 8, Setting(app._runtime, app.config, "w")).slots == 2
         for kind in ("processes", "gevent", "plugin:other"):
             with pytest.raises(ConfigError, match="thread_limit=2 applies to"):
-                make_pool(kind, 8, Setting(app, app.config, "w"))
+                make_pool(kind, 8, Setting(app._runtime, app.config, "w"))
     with pytest.raises(ConfigError, match="thread_limit"):
         Config(thread_limit=0)
     assert Config.from_env({"TASKMQ_THREAD_LIMIT": "3"}).thread_limit == 3

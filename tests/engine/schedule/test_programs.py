@@ -64,7 +64,7 @@ def entry_of(app: App, name: str) -> Entry:
 
 
 def pass_time(app: App, seconds: float, *schedulers: Scheduler) -> None:
-    clock: Any = app.clock
+    clock: Any = app._runtime.clock
     for _ in range(int(seconds)):
         clock.advance(1)
         for scheduler in schedulers:

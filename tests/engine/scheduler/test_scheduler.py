@@ -66,7 +66,7 @@ def due_of(app: App) -> list[float]:
 
 
 def run_all(app: App, seconds: float, *schedulers: Scheduler, step: float = 1.0) -> None:
-    clock: Any = app.clock
+    clock: Any = app._runtime.clock
     for _ in range(int(seconds / step)):
         clock.advance(step)
         for scheduler in schedulers:
@@ -289,7 +289,7 @@ def test_a_thread_wakes_up_for_a_change() -> None:
     scheduler.start()
     try:
         listener = real.transport.listen(queues=["default"])
-        past = datetime.fromtimestamp(real.clock.now() - 1, timezone.utc)
+        past = datetime.fromtimestamp(real._runtime.clock.now() - 1, timezone.utc)
         Schedules(real).add(at("now", past, name="once"))
         assert listener.wait(10)
         listener.close()
@@ -317,7 +317,7 @@ def test_a_newer_format_is_refused_and_left_as_it_is(app, kind):
         kind=kind, name=stored.name, data=newer, revision="r", expected=stored.revision
     )
     app.transport.write([change])
-    app.clock.advance(TTL + 60)
+    app._runtime.clock.advance(TTL + 60)
     with pytest.raises(SchemaMismatch, match=r"format version 2.*upgrade taskmq"):
         Scheduler(app).step()
     assert [document.data for document in app.transport.documents(kind)] == [newer]

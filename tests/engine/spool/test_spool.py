@@ -362,7 +362,9 @@ class CountingFile(SpoolFile):
 def sealed_jobs(count: int) -> list[Sealed]:
     app = App(Config(transport="memory://"))
     task = app.task(name="echo")(lambda value: value)
-    return app.seal_many([task.call(number) for number in range(count)], time.time())
+    return app._runtime.envelope_builder.seal_many(
+        [task.call(number) for number in range(count)], time.time()
+    )
 
 
 def test_no_operation_on_a_batch_reads_the_backlog(tmp_path: Path) -> None:

@@ -121,23 +121,25 @@ def test_on_failure_after_a_lost_process_agrees_with_the_store(app, makes_progre
 
     job = app.task(name="task", base=Watched, max_deliveries=2)(lambda: None).delay()
     reserve(app)
-    app.clock.advance(11)
+    app._runtime.clock.advance(11)
     delivery = reserve(app)
     if makes_progress:
         app.transport.checkpoint(delivery, {})
-    app.transport.settle([Executor(app).conclude(delivery, WorkerLost("killed"), 0).settlement])
+    app.transport.settle(
+        [Executor(app._runtime).conclude(delivery, WorkerLost("killed"), 0).settlement]
+    )
     assert (job.state, len(failures)) == (("QUEUED", 0) if makes_progress else ("FAILED", 1))
 
 
 def test_progress_of_a_lost_lease_does_not_overwrite_the_successors(app):
     def context():
         delivery = reserve(app)
-        return TaskContext(app, delivery, load(delivery.envelope), clock=app.clock)
+        return TaskContext(app, delivery, load(delivery.envelope), clock=app._runtime.clock)
 
     job = app.task(name="task")(lambda: None).delay()
     stale = context()
     stale.progress("STALE", 1)
-    app.clock.advance(11)
+    app._runtime.clock.advance(11)
     context().progress("CURRENT", 2)
     stale.progress("STALE", 3)
     assert (job.progress.state, job.progress.meta) == ("CURRENT", 2)
@@ -163,14 +165,14 @@ class TestOffloadedValues:
             return len(value)
 
         job = task.delay()
-        monkeypatch.setattr(app.offload.store, operation, fail_once)
+        monkeypatch.setattr(app._runtime.offload.store, operation, fail_once)
         worker.advance(1)
         assert (job.get(0), len(effects)) == (5000, 1)
 
     def test_a_lost_result_of_a_child_fails_its_parent(self, app, worker, monkeypatch):
         child = app.task(name="child")(lambda: self.LARGE)
         job = app.task(name="parent")(lambda: current_task().run("run", child.call())).delay()
-        monkeypatch.setattr(app.offload.store, "get", lambda name: None)
+        monkeypatch.setattr(app._runtime.offload.store, "get", lambda name: None)
         worker.run_until_idle()
         with pytest.raises(RemoteError, match="not in the payload store"):
             job.get(0)

@@ -58,7 +58,7 @@ def test_the_cursor_is_saved_every_few_seconds(app, worker, effects):
         ctx = current_task()
         for _ in ctx.iterate("rows", after, cursor=int, state={}):
             effects.add([step.count for step in app.result(ctx.id).steps.steps])
-            app.clock.advance(SAVE_INTERVAL / 2)
+            app._runtime.clock.advance(SAVE_INTERVAL / 2)
 
     task.delay()
     worker.run_until_idle()

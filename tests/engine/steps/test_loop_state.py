@@ -245,7 +245,7 @@ def test_a_loop_stops_after_its_item_at_a_shutdown(app, effects, options):
     def task():
         for item in current_task().iterate("rows", range(9), **options, state={}):
             worker.stop()
-            app.clock.advance(1)
+            app._runtime.clock.advance(1)
             effects.add(item)
 
     job = task.delay()

@@ -83,7 +83,7 @@ class Simulation(TransportWrapper):
         for delivery in self.inner.reserve(wanted):
             self.is_in_worker, self.depth = True, self.depth + 1
             with suppress(Crash):
-                self.settle([Executor(self.app).execute(delivery).settlement])
+                self.settle([Executor(self.app._runtime).execute(delivery).settlement])
             self.is_in_worker, self.depth = False, self.depth - 1
         job, steps = self.job.record, self.job.steps
         if job.state == "QUEUED" and steps.pending_signals:

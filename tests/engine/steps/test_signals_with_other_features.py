@@ -94,7 +94,7 @@ def test_a_retry_gets_the_same_signal(worker, retried, effects):
 def test_a_signal_does_not_keep_a_job_from_expiring(app, worker, waits):
     job = waits.submit(expires=10)
     job.signal("go")
-    app.clock.advance(11)
+    app._runtime.clock.advance(11)
     worker.run_until_idle()
     assert job.state == "EXPIRED"
     with pytest.raises(JobFinished, match="EXPIRED"):

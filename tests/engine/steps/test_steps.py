@@ -134,7 +134,7 @@ def test_a_replay_keeps_steps_or_drops_them_from_a_named_one(app, worker, effect
 
 def test_a_worker_that_lost_its_lease_runs_no_further_step(app, worker, effects):
     def be_overtaken():
-        app.clock.advance(app.config.lease + 1)
+        app._runtime.clock.advance(app.config.lease + 1)
         app.transport.reserve(Reservation(queues={"default": 1}, worker="new", lease=9e9, limit=1))
 
     @app.task

@@ -334,7 +334,7 @@ def test_a_worker_without_its_lease_commits_no_step(app, worker, database, effec
     def write(session):
         session.add(Order(status=f"delivery {current_task().deliveries}"))
         if current_task().deliveries == 1:
-            app.clock.advance(10 * app.config.lease)
+            app._runtime.clock.advance(10 * app.config.lease)
             app.transport.maintain()
 
     job = app.task(name="task")(

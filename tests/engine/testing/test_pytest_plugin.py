@@ -34,7 +34,7 @@ OWN_APP = """
         assert handle.state == "QUEUED"
         taskmq_worker.advance(60)
         assert handle.get(timeout=0) == 6
-        assert program.clock is taskmq_clock
+        assert program._runtime.clock is taskmq_clock
 
     def test_the_store_of_the_last_test_is_gone(taskmq_worker):
         assert taskmq_worker.jobs() == []

@@ -112,9 +112,9 @@ def test_a_fake_clock_is_moved_only_by_advance(app: App) -> None:
 
     @app.task
     def remind() -> None:
-        seen.append(app.clock.now())
+        seen.append(app._runtime.clock.now())
 
-    start = app.clock.now()
+    start = app._runtime.clock.now()
     with worker_for(app) as w:
         handle = remind.submit(eta=3600)
         w.run_until_idle(timeout=PATIENCE)
@@ -123,7 +123,7 @@ def test_a_fake_clock_is_moved_only_by_advance(app: App) -> None:
         assert handle.state == "QUEUED"
         assert w.advance(100).succeeded == 1
     assert seen == [start + 3600]
-    assert app.clock.now() == start + 3699
+    assert app._runtime.clock.now() == start + 3699
 
 
 def test_advance_follows_a_chain_of_retries(app: App) -> None:
@@ -296,13 +296,13 @@ def production(tmp_path: Path) -> Iterator[App]:
 
 
 def test_an_isolated_app_does_not_touch_its_store(production: App, tmp_path: Path) -> None:
-    real = production.clock
+    real = production._runtime.clock
     with isolated(production) as clock, worker_for(production) as w:
-        assert production.clock is clock
+        assert production._runtime.clock is clock
         handle = production.tasks["work"].submit(eta=60)
         w.advance(60)
         assert handle.get(timeout=0) == "done"
-    assert production.clock is real
+    assert production._runtime.clock is real
     assert list(tmp_path.iterdir()) == []
     assert handle.state == "UNKNOWN"  # in the store of its own
 

@@ -77,7 +77,7 @@ def drain(app):
 def seconds_until_due(app):
     """How long a worker of this app would sleep."""
     probe = Reservation(queues={"default": 1}, worker="probe", lease=30.0, limit=0)
-    return app.transport.exchange((), probe).next_due_at - app.clock.now()
+    return app.transport.exchange((), probe).next_due_at - app._runtime.clock.now()
 
 
 def about(seconds):
@@ -87,7 +87,7 @@ def about(seconds):
 def test_a_delay_is_as_long_for_the_store_the_worker_and_a_reader(hosts):
     producer, worker = hosts
     plain = producer.tasks["plain"]
-    moment = datetime.fromtimestamp(producer.clock.now() + 120, timezone.utc)
+    moment = datetime.fromtimestamp(producer._runtime.clock.now() + 120, timezone.utc)
     jobs = [
         plain.submit(eta=120),
         plain.submit(eta=moment),
@@ -100,7 +100,7 @@ def test_a_delay_is_as_long_for_the_store_the_worker_and_a_reader(hosts):
     drain(worker)
     assert seconds_until_due(worker) == about(100)
     for app in hosts:
-        waits = [app.result(job.id).record.visible_at - app.clock.now() for job in jobs]
+        waits = [app.result(job.id).record.visible_at - app._runtime.clock.now() for job in jobs]
         assert waits == [about(120)] * 6 + [about(100)] * 2
         assert len(list(app.jobs(state="delayed"))) == 7
 
@@ -111,7 +111,7 @@ def test_a_job_runs_until_it_expires_and_not_after(hosts):
     in_time, due, late = (
         plain.submit(**each) for each in ({"expires": 120}, {"eta": 0.01}, {"expires": 0.01})
     )
-    wait_for(lambda: producer.clock.now() > late.record.expires_at + 0.1)
+    wait_for(lambda: producer._runtime.clock.now() > late.record.expires_at + 0.1)
     drain(worker)
     assert (in_time.get(0), due.get(0), late.state) == ("ran", "ran", JobState.EXPIRED)
 
@@ -122,7 +122,7 @@ def test_a_job_that_a_job_adds_keeps_its_delay(hosts):
     chain(producer.call("plain"), producer.tasks["plain"].partial().options(eta=120)).submit()
     drain(worker)
     delayed = [job.record.visible_at for job in worker.jobs(task="plain", state="delayed")]
-    assert [each - worker.clock.now() for each in delayed] == [about(120)] * 2
+    assert [each - worker._runtime.clock.now() for each in delayed] == [about(120)] * 2
 
 
 @pytest.mark.pairs("url", "hosts")

@@ -36,7 +36,7 @@ def growth(url, way, work_of):
         for rule, options in RULES.items():
             app.task(name=rule, **options)(lambda shop, side: None)
         if way == "sql":
-            app.transport.declare_tasks(lambda: declarations_of(app))
+            app.transport.declare_tasks(lambda: declarations_of(app._runtime))
         for rule in RULES:
             counts = []
             for size in (2, *SIZES):  # the first one warms up

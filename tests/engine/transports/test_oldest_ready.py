@@ -6,10 +6,10 @@ from taskmq.testing import FakeClock, worker_for
 
 def test_a_job_that_is_moved_ahead_of_fair_turns_does_not_hide_them(each_store):
     with App(Config(transport=each_store), clock=FakeClock()) as app:
-        task, oldest = app.task(name="fail")(lambda: 1 / 0), app.clock.now()
+        task, oldest = app.task(name="fail")(lambda: 1 / 0), app._runtime.clock.now()
         app.pause("fair")
         task.call().options(queue="fair", fair_key="tenant").submit()
-        app.clock.advance(1)
+        app._runtime.clock.advance(1)
         moved = task.delay()
         with worker_for(app) as worker:
             worker.run_until_idle()

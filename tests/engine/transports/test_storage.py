@@ -344,7 +344,7 @@ def test_one_worker_reads_the_plans_and_an_idle_one_does_not(clock, monkeypatch)
     sweeps = []
     monkeypatch.setattr(workflow_plans, "prune", lambda store, now: sweeps.append(now))
     with App(Config(transport="memory://"), clock=clock) as app:
-        fleet = [OrphanedDocuments(app) for _ in range(3)]
+        fleet = [OrphanedDocuments(app._runtime) for _ in range(3)]
         for activity, expected in ((0, 1), (0, 1), (7, 2), (7, 2)):
             for each in fleet:
                 each.prune(activity, 100.0)

@@ -81,7 +81,7 @@ def test_a_model_for_a_dict_parameter_has_all_its_fields():
 def test_a_model_is_plain_json():
     echo = echo_task(list[Address])
     sent = [Address(country="DE"), Address(town="Lyon")]
-    envelope = echo.app.seal(echo.call(sent), 0).envelope
+    envelope = echo.app._runtime.seal(echo.call(sent), 0).envelope
     assert envelope.codec == "json"
     assert json.loads(bytes(envelope.args)) == [
         [{"country": "DE"}, {"town": "Lyon", "country": "FR", "__unset__": ["country"]}]

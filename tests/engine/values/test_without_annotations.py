@@ -231,7 +231,7 @@ def test_an_idempotency_key_matches_the_call_that_was_stored_without_tags(app):
 
 def test_a_secret_is_masked_beside_keys_that_need_a_tag(app):
     job = task_of(app).delay({7: DAY, "$type": "User", "password": "plum-7731"})
-    shown = Redaction(app, None, app.transport.get([job.id])[0]).record().envelope
+    shown = Redaction(app._runtime, None, app.transport.get([job.id])[0]).record().envelope
     assert b"plum" not in shown
     assert b"2030-01-31" in shown
 

@@ -81,7 +81,7 @@ def test_users_sign_in_below_a_prefix():
 def test_ping_succeeds_only_with_a_live_worker(tmp_path, capsys, host, age, codes):
     url = f"sqlite:///{tmp_path}/jobs.db"
     with App(Config(transport=url)) as app:
-        at = app.clock.now() - age
+        at = app._runtime.clock.now() - age
         record = WorkerRecord(
             id="w1",
             queues=("default",),

@@ -195,7 +195,7 @@ def test_a_failed_write_is_repeated_without_duplicates(
 ):
     app = make_app("memory://")
     (delivery,), store = reserved(app, 1), app.transport
-    writer, write = writing.JobLogWriter(store, app.clock, 1000), store.write
+    writer, write = writing.JobLogWriter(store, app._runtime.clock, 1000), store.write
 
     def fail(changes):
         if is_applied:
@@ -214,7 +214,10 @@ def test_a_failed_write_is_repeated_without_duplicates(
 
 def test_a_job_that_reuses_an_id_adds_its_arguments(make_app):
     app = make_app("memory://")
-    (first, other), writer = reserved(app, 2), writing.JobLogWriter(app.transport, app.clock, 1000)
+    (first, other), writer = (
+        reserved(app, 2),
+        writing.JobLogWriter(app.transport, app._runtime.clock, 1000),
+    )
     again = replace(first, envelope=other.envelope, lease_until=first.lease_until + 1)
     for delivery in (first, again):
         writer.add(delivery, LogLine(1.0, 1, "INFO", "text"))
@@ -226,7 +229,7 @@ def test_without_a_job_store_a_retry_logs_under_its_task_id(make_app, monkeypatc
     monkeypatch.setattr(writing, "keeps_jobs", lambda store: False)
     app = make_app("memory://")
     app.task(name="retried")(lambda: None).call().options(headers={"id": "task"}).submit()
-    writer = writing.JobLogWriter(app.transport, app.clock, 1000)
+    writer = writing.JobLogWriter(app.transport, app._runtime.clock, 1000)
     writer.add(reserved(app, 1)[0], LogLine(1.0, 1, "INFO", "text"))
     writer.flush()
     assert [each.name for each in app.transport.documents(job_logs.KIND)] == ["task"]
@@ -235,7 +238,10 @@ def test_without_a_job_store_a_retry_logs_under_its_task_id(make_app, monkeypatc
 def test_the_buffer_is_bounded(make_app, monkeypatch):
     monkeypatch.setattr(writing, "MAX_BUFFERED_BYTES", 5000)
     app = make_app("memory://")
-    writer, deliveries = writing.JobLogWriter(app.transport, app.clock, 1000), reserved(app, 50)
+    writer, deliveries = (
+        writing.JobLogWriter(app.transport, app._runtime.clock, 1000),
+        reserved(app, 50),
+    )
     for delivery in deliveries:
         writer.add(delivery, LogLine(1.0, 1, "INFO", "x" * 400))
     writer.flush()

@@ -19,7 +19,7 @@ from taskmq.web.sampler import Sampler
 @pytest.fixture
 def context(stack):
     app = App(Config(transport="memory://"), clock=FakeClock())
-    monitor = Monitor(SimpleNamespace(can_broadcast=False), app.clock, enable_events=False)
+    monitor = Monitor(SimpleNamespace(can_broadcast=False), app._runtime.clock, enable_events=False)
     sampler = Sampler(app, monitor)
     stack.callback(app.close)
     stack.callback(sampler.stop)
@@ -35,7 +35,9 @@ def listed(context, **fields):
 
 
 def report(context, job_id, kind):
-    event = JobEvent(kind=kind, job_id=job_id, at=context.app.clock.now(), task="t", worker="w")
+    event = JobEvent(
+        kind=kind, job_id=job_id, at=context.app._runtime.clock.now(), task="t", worker="w"
+    )
     context.sampler.monitor.state.add_job_event(event)
 
 
@@ -43,7 +45,7 @@ def report(context, job_id, kind):
 def test_every_job_is_listed_once_and_newest_first(context, stored_share):
     draw, ids = random.Random(1), []  # a repeatable mix
     for number in range(83):
-        context.app.clock.advance(1)
+        context.app._runtime.clock.advance(1)
         is_stored = draw.random() < stored_share
         ids.append(context.app.call("t").submit().id if is_stored else str(number))
         if not is_stored or number % 2:

@@ -60,7 +60,7 @@ def fill(app):
 
 
 def listed(app, state, store=None):
-    wanted = JobScan(queue="q", limit=2).in_state(state, app.clock.now())
+    wanted = JobScan(queue="q", limit=2).in_state(state, app._runtime.clock.now())
     found, cursor = [], ""
     while cursor is not None:
         page = search(store or app.transport, wanted, cursor)

@@ -99,7 +99,7 @@ def test_a_message_in_a_broker_is_refused(request, broker, reason):
 def test_the_demos_charts_are_full_at_once(make_app, stack):
     app = make_app("memory://")
     site = create_app(app)
-    site.state.sampler.add_history(sample_points(app.clock.now()))
+    site.state.sampler.add_history(sample_points(app._runtime.clock.now()))
     client = stack.enter_context(TestClient(site, "http://localhost", client=("127.0.0.1", 1)))
     lines = re.findall(r'<polyline points="([^"]*)"', client.get("/").text)
     assert [len(line.split()) >= 60 for line in lines] == [True] * 4

@@ -43,8 +43,10 @@ def test_a_worker_lists_running_jobs_but_not_prefetched_ones(url, make_app, dash
 def test_the_list_is_bounded_and_written_only_when_it_changes(make_app, monkeypatch):
     monkeypatch.setattr(heartbeat, "JOBS_INTERVAL", 0)
     app, running, written = make_app("memory://"), [], []
-    record = heartbeat.describe_worker(app, app.config, name="w", queues=("q",), slots=500)
-    beat = heartbeat.Heartbeat(app, record, lambda: (len(running), 0), running=lambda: running)
+    record = heartbeat.describe_worker(app._runtime, app.config, name="w", queues=("q",), slots=500)
+    beat = heartbeat.Heartbeat(
+        app._runtime, record, lambda: (len(running), 0), running=lambda: running
+    )
     monkeypatch.setattr(app.transport, "register", written.append)
     for jobs in ([job(600)], [], [job(601)], []):
         running[:] = jobs
@@ -60,8 +62,10 @@ def test_the_list_is_bounded_and_written_only_when_it_changes(make_app, monkeypa
 def test_a_worker_that_stays_busy_with_short_jobs_lists_them(make_app, monkeypatch):
     monkeypatch.setattr(heartbeat, "JOBS_INTERVAL", 0)
     app, numbers, written = make_app("memory://"), count(), []
-    record = heartbeat.describe_worker(app, app.config, name="w", queues=("q",), slots=1)
-    beat = heartbeat.Heartbeat(app, record, lambda: (1, 0), running=lambda: [job(next(numbers))])
+    record = heartbeat.describe_worker(app._runtime, app.config, name="w", queues=("q",), slots=1)
+    beat = heartbeat.Heartbeat(
+        app._runtime, record, lambda: (1, 0), running=lambda: [job(next(numbers))]
+    )
     monkeypatch.setattr(app.transport, "register", written.append)
     for _ in range(3):
         beat.report_jobs()
@@ -71,8 +75,8 @@ def test_a_worker_that_stays_busy_with_short_jobs_lists_them(make_app, monkeypat
 def test_an_outage_postpones_the_next_report(make_app, monkeypatch):
     monkeypatch.setattr(heartbeat, "JOBS_INTERVAL", 0)
     app, calls = make_app("memory://"), []
-    record = heartbeat.describe_worker(app, app.config, name="w", queues=("q",), slots=1)
-    beat = heartbeat.Heartbeat(app, record, lambda: (1, 0), running=lambda: [job(1)])
+    record = heartbeat.describe_worker(app._runtime, app.config, name="w", queues=("q",), slots=1)
+    beat = heartbeat.Heartbeat(app._runtime, record, lambda: (1, 0), running=lambda: [job(1)])
 
     def register(record):
         calls.append(record)

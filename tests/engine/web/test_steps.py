@@ -248,7 +248,7 @@ def test_a_job_resumes_early_if_nothing_could_release_its_dedup_key(monkeypatch)
         job = waiting_with_a_dedup_key(app).delay()
         monkeypatch.setattr(app, "submit_many", refuse)
         worker.run_until_idle()
-        assert 0 < job.record.visible_at - app.clock.now() < 60
+        assert 0 < job.record.visible_at - app._runtime.clock.now() < 60
 
 
 def test_statistics_count_one_job_and_no_time_suspended(sqlite):

@@ -27,7 +27,7 @@ def define(app, body=lambda upload, size=0: None, **policy):
 
 def lose(app, queue="default"):
     assert app.transport.reserve(Reservation(queues={queue: 1}, worker="gone", lease=5, limit=9))
-    app.clock.advance(6)
+    app._runtime.clock.advance(6)
 
 
 @pytest.fixture
@@ -56,7 +56,9 @@ def test_a_worker_without_the_task_notices_the_loss(app):
     task, seen = define(app, queue="uploads")
     job, replayed = task.delay(1), task.delay(2)
     lose(app, "uploads")
-    Worker(App(Config(), transport=app.transport, clock=app.clock)).run_until_idle(PATIENCE)
+    Worker(App(Config(), transport=app.transport, clock=app._runtime.clock)).run_until_idle(
+        PATIENCE
+    )
     assert job.failed()
     app.dead_letters.replay(replayed.id)
     Worker(app).run_until_idle(PATIENCE)

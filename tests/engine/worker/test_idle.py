@@ -30,8 +30,8 @@ def test_a_call_passes_after_activity_or_the_interval():
 def test_an_entry_never_goes_stale_before_the_next_heartbeat():
     world = SimpleNamespace(activity=0, now=1, processed=0)
     app = App(Config(transport="memory://"))
-    record = describe_worker(app, app.config, name="w", queues=("default",), slots=1)
-    heartbeat = Heartbeat(app, record, lambda: (0, world.processed), gate_of(world))
+    record = describe_worker(app._runtime, app.config, name="w", queues=("default",), slots=1)
+    heartbeat = Heartbeat(app._runtime, record, lambda: (0, world.processed), gate_of(world))
 
     def entry_after_a_beat():
         heartbeat.beat()

@@ -37,7 +37,7 @@ class PauseOnce(WorkerHook):
 
     def on_deliveries(self, worker, deliveries):
         if self.meanwhile is not None:
-            worker.app.clock.advance(LEASE)
+            worker.app._runtime.clock.advance(LEASE)
             self.meanwhile(worker.app.transport)
             self.meanwhile = None
 
@@ -80,7 +80,7 @@ def test_a_lease_counts_from_before_the_request(make_app, monkeypatch):
     def answer_late(*arguments):
         answer = exchange(*arguments)
         monkeypatch.undo()
-        app.clock.advance(LEASE)
+        app._runtime.clock.advance(LEASE)
         finish_elsewhere(app.transport)
         return answer
 
@@ -98,7 +98,7 @@ def test_a_task_that_returns_early_has_not_succeeded(make_app, ack, state, runs)
     @app.task(name="export", ack=ack)
     def export():
         if not seen:
-            app.clock.advance(LEASE)
+            app._runtime.clock.advance(LEASE)
         seen.append(current_task().lease_lost)
 
     job = export.delay()

@@ -26,8 +26,10 @@ class Bench:
         self.app = App(Config(transport=f"sqlite:///{folder}/jobs.db"))
         self.store = self.app.transport
         self.app.task(name="noop")(lambda: None).delay()
-        self.me = describe_worker(self.app, Config(), name="me", queues=("default",), slots=1)
-        self.heartbeat = Heartbeat(self.app, self.me, lambda: (0, 0))
+        self.me = describe_worker(
+            self.app._runtime, Config(), name="me", queues=("default",), slots=1
+        )
+        self.heartbeat = Heartbeat(self.app._runtime, self.me, lambda: (0, 0))
         self.noticed: list[None] = []
         self.neighbours = LocalWorkers(
             self.store, self.heartbeat, lambda: self.noticed.append(None)
@@ -119,7 +121,7 @@ def test_workers_that_share_a_name_lose_their_process_mark_and_are_warned(
 ) -> None:
     bench.neighbours.check_at_startup()
     bench.heartbeat.register()
-    later = bench.app.clock.now()
+    later = bench.app._runtime.clock.now()
     # This process, so it is alive.
     namesake = msgspec.structs.replace(bench.me, started_at=1.0, heartbeat_at=later)
     bench.store.register(namesake)

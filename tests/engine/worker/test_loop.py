@@ -88,7 +88,12 @@ class Bench:
         )
         timing = Timing(monotonic=lambda: self.time)
         self.fetcher = Fetcher(
-            self.app, worker="w", queues={"default": 1}, lease=LEASE, keeper=keeper, timing=timing
+            self.app._runtime,
+            worker="w",
+            queues={"default": 1},
+            lease=LEASE,
+            keeper=keeper,
+            timing=timing,
         )
         parts = Parts(
             pool=self.pool,
@@ -101,7 +106,7 @@ class Bench:
             throttle=Throttle(self.app.tasks, {}, self.clock),
             timing=timing,
         )
-        self.loop = Loop(self.app, parts, worker="w", shutdown_timeout=5.0)
+        self.loop = Loop(self.app._runtime, parts, worker="w", shutdown_timeout=5.0)
 
     def add(self, *priorities: int) -> list[Any]:
         """Jobs with these priorities; the worker is told of them."""

@@ -50,6 +50,8 @@ def test_jobs_that_have_lost_two_workers_start_apart(monkeypatch, pool, losses, 
         records = [job.record for job in jobs]
         assert sum(each.state is JobState.SUCCEEDED for each in records) == started
         waiting = [each for each in records if each.state is not JobState.SUCCEEDED]
-        hours = sorted(round((each.visible_at - app.clock.now()) / 3600) for each in waiting)
+        hours = sorted(
+            round((each.visible_at - app._runtime.clock.now()) / 3600) for each in waiting
+        )
         assert hours == list(range(1, 5 - started))
         assert {each.reclaims for each in records} == {losses}

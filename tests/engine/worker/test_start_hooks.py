@@ -54,9 +54,9 @@ def test_one_broken_child_is_enough(make_app, tmp_path, caplog):
     app = make_app("processes")
 
     def is_second():
-        if app.child_index == 0:
+        if app._runtime.child_index == 0:
             (tmp_path / "first").touch()
-        return wait_for((tmp_path / "first").exists) and app.child_index == 1
+        return wait_for((tmp_path / "first").exists) and app._runtime.child_index == 1
 
     assert_does_not_start(app, failing("on_child_start", is_second), "on_child_start", caplog)
 

@@ -272,7 +272,7 @@ class Slow(TransportWrapper):
 def test_hand_over_does_not_lose_a_settlement_in_flight(run_worker: Start) -> None:
     """The process ends before it has left."""
     bench = Bench(concurrency=1)
-    slow = bench.app._transport = Slow(bench.app.transport)
+    slow = bench.app._runtime.opened_store = Slow(bench.app.transport)
     running = run_worker(bench.app)
     job = bench.hold.delay(7)
     bench.wait_until_running(1)
@@ -312,7 +312,7 @@ def test_a_pool_that_can_kill_its_jobs_releases_them(run_worker: Start) -> None:
 
 def test_hand_over_counts_a_job_once_that_the_loop_interrupts_meanwhile(run_worker: Start) -> None:
     bench = Bench(concurrency=1, shutdown_timeout=0.05)
-    store = bench.app._transport = TransportWrapper(bench.app.transport)
+    store = bench.app._runtime.opened_store = TransportWrapper(bench.app.transport)
     running = run_worker(bench.app)
     bench.hold.delay(1)
     bench.wait_until_running(1)

@@ -269,7 +269,7 @@ class Simple(TransportWrapper):
 @pytest.mark.parametrize("name", ["instead", "grow"])
 def test_replace_and_extend_fail_on_a_store_without_dynamic_workflows(name: str) -> None:
     app = make_app("memory://")
-    app._transport = Simple(app.transport)
+    app._runtime.opened_store = Simple(app.transport)
     job = app.tasks[name].delay(1 if name == "grow" else "ab")
     work(app)
     with pytest.raises(RemoteError, match="replaces or extends itself, which the store"):

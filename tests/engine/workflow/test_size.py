@@ -105,7 +105,7 @@ def _pages(file: Path) -> int:
 
 def test_1000_nodes_are_published_at_once(app: App) -> None:
     flow = nested(app, 10, 100)
-    app._transport = counting = Counting(app.transport)
+    app._runtime.opened_store = counting = Counting(app.transport)
     began = time.monotonic()
     run = flow.submit()
     took = time.monotonic() - began

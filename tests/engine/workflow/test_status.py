@@ -148,7 +148,7 @@ def test_a_status_of_many_nodes_takes_few_round_trips(app: App) -> None:
     flow = Workflow()
     flow.map(app.tasks["take"], [0.0] * 2_000)
     run = flow.submit()
-    app._transport = counting = Counting(app.transport)
+    app._runtime.opened_store = counting = Counting(app.transport)
     assert run.status().total == 2_001
     assert counting.calls <= 4
     counting.calls = 0

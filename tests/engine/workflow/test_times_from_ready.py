@@ -36,7 +36,7 @@ class Bench:
 
     def run_one(self):
         for delivery in (found := self.reserve()):
-            self.app.transport.settle([Executor(self.app).execute(delivery).settlement])
+            self.app.transport.settle([Executor(self.app._runtime).execute(delivery).settlement])
         return bool(found)
 
     def run_for(self, seconds):
@@ -86,7 +86,7 @@ def test_a_step_is_deferred_while_its_record_cannot_be_read(monkeypatch):
     bench.run_one()
     (delivery,) = bench.reserve()
     monkeypatch.setattr(bench.app.transport, "get", unavailable)
-    settlement = Executor(bench.app).execute(delivery).settlement
+    settlement = Executor(bench.app._runtime).execute(delivery).settlement
     assert isinstance(settlement, Defer)
     assert not settlement.suspends
 
@@ -96,8 +96,8 @@ def test_each_store_holds_a_step_back_once(store, request, tmp_path, run_worker)
     is_file = store == "sqlite"
     url = f"sqlite:///{tmp_path}/jobs.db" if is_file else request.getfixturevalue(f"{store}_url")
     with App(Config(transport=url, times_from_ready=True)) as app:
-        ended = app.task(name="ended")(lambda: app.clock.now())
-        since = app.task(name="since")(lambda at: app.clock.now() - at)
+        ended = app.task(name="ended")(lambda: app._runtime.clock.now())
+        since = app.task(name="since")(lambda at: app._runtime.clock.now() - at)
         first = ended.call().options(eta=0.3)
         worker = run_worker(app)
         waited = chain(first, since.partial().options(eta=0.3, expires=PATIENCE)).submit()

@@ -73,7 +73,7 @@ def test_a_chain_is_stored_in_one_step(app: Any, add: Any, stored: Any) -> None:
             return super().enqueue(sealed)
 
     engine = engine_for(app)
-    engine._transport = Counting(engine.transport)
+    engine._runtime.opened_store = Counting(engine.transport)
     result = chain(add.s(1, 1), add.si(2, 2), add.s(3)).apply_async()
     assert batches == [3]
     first, second, third = (

@@ -116,7 +116,7 @@ def test_a_store_that_cannot_be_reached_is_an_operational_error(app: Any) -> Non
             raise TransportUnavailable("database is locked")
 
     engine = engine_for(app)
-    engine._transport = Broken(engine.transport)
+    engine._runtime.opened_store = Broken(engine.transport)
 
     @app.task
     def f() -> None: ...

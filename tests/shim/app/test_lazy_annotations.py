@@ -28,7 +28,11 @@ def test_a_task_is_declared_checked_and_retried(app, work):
     work(app)
     assert result.get(0.1) == 5
     assert list(charge.__annotations__) == ["amount", "rows", "count", "return"]
-    assert parameters_of(engine_for(app), charge.name).positional == ("amount", "rows", "count")
+    assert parameters_of(engine_for(app)._runtime, charge.name).positional == (
+        "amount",
+        "rows",
+        "count",
+    )
 
 
 def test_a_signal_handler_and_an_error_callback_are_called(app, work):

@@ -66,7 +66,7 @@ def test_call_options_are_stored_with_the_job(app: Any, add: Any) -> None:
         time_limit=9,
         MessageGroupId="g",
     )
-    stored, now = envelope(app, result), engine_for(app).clock.now()
+    stored, now = envelope(app, result), engine_for(app)._runtime.clock.now()
     assert (result.id, stored.id, stored.queue, stored.priority) == ("mine", "mine", "fast", 3)
     assert stored.eta == pytest.approx(now + 60, abs=5)
     assert stored.expires_at == pytest.approx(now + 3600, abs=5)

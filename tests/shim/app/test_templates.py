@@ -72,7 +72,7 @@ def test_list_and_tuple_arguments_are_distinguished(program: Any) -> None:
 
 def test_delays_count_from_each_call(make_app: Callable[..., Any]) -> None:
     app = make_app()
-    clock = engine_for(app).clock = SimpleNamespace(now=lambda: 1000.0)
+    clock = engine_for(app)._runtime.clock = SimpleNamespace(now=lambda: 1000.0)
     first = app.send_task(TASK, countdown=5, expires=9)
     clock.now = lambda: 2000.0
     second = app.send_task(TASK, countdown=5, expires=9)

@@ -242,7 +242,7 @@ def batches(app: Any) -> list[Any]:
             return super().enqueue(sealed)
 
     engine = engine_for(app)
-    engine._transport = Watching(engine.transport)
+    engine._runtime.opened_store = Watching(engine.transport)
     return found
 
 

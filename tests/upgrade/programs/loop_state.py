@@ -40,7 +40,9 @@ def write():
 def drain():
     with App(Config(transport=URL), clock=FakeClock(time.time() - 600)) as earlier:
         call = earlier.task(**DEBOUNCED)(lambda text: text).call("older, but committed late")
-        assert [each.job_id for each in PreparedSubmit(earlier, [call]).store()] == ["save"]
+        assert [each.job_id for each in PreparedSubmit(earlier._runtime, [call]).store()] == [
+            "save"
+        ]
     app.result("save").run_now()
     app.dead_letters.replay("error")
     app.result("wait").signal("go")

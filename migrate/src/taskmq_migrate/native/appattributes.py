@@ -20,14 +20,11 @@ OF_CELERY_APP = frozenset(
 )
 OF_APPS = OF_CELERY_APP | frozenset(
     """
-    _app _base _conf _configure _front_end _masked _open _set_up _setup add_codec add_hook
-    add_middleware add_sink arguments_of asubmit asubmit_many before_submit call capabilities
-    celery_messages check_connection check_needs child_index codecs config current dead_letters
-    default_worker_queues deny_transport detect_sentry discover display_timezone
-    emitter fetch foreign hooks host_loop include is_atomic is_eager job_store keep_outcome load
-    load_plugins middleware new_id offload outbox pause paused plugins prepared purge queue_length
-    queues register register_codec result result_watcher resume revoke revoke_jobs revoked routing
-    run_eagerly save_progress schedule schedule_sources schedules seal seal_envelope seal_many
-    send_to_worker spool store_name submit submit_many transport workers wrap_transport write_events
+    _app _base _conf _runtime _set_up _setup add_codec add_hook add_middleware add_sink arguments_of
+    asubmit asubmit_many call capabilities celery_messages check_connection codecs config current
+    dead_letters default_worker_queues discover include is_atomic load load_plugins outbox pause
+    paused plugins purge queue_length queues register register_codec result resume revoke
+    revoke_jobs revoked routing schedule schedules send_to_worker spool submit submit_many transport
+    workers wrap_transport
     """.split()  # noqa: SIM905  # one name a line would be hard to scan
 )

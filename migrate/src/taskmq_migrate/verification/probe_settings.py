@@ -44,8 +44,8 @@ def config_values(config: Any) -> Fields:
 def values_in_effect(app: Any) -> Fields:
     """The config's values, with the start method that a converted app takes from billiard."""
     values = config_values(app.config)
-    if values["start_method"] is None and app._front_end.default_start_method is not None:
-        values["start_method"] = app._front_end.default_start_method()
+    if values["start_method"] is None and app._runtime.front_end.default_start_method is not None:
+        values["start_method"] = app._runtime.front_end.default_start_method()
     return values
 
 

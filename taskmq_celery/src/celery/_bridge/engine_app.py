@@ -15,10 +15,11 @@ from msgspec.structs import replace
 
 import taskmq
 from _taskmq_first_use import cached_property, driver_imports
-from celery._bridge.app.operator_ports import OperatorPorts
+from celery._bridge.app.operator_ports import CeleryOperatorPorts
 from celery._bridge.app.task_decorators import check_decorators
 from celery.local import Proxy
 from taskmq import errors
+from taskmq.client.runtime import Runtime
 from taskmq.codec import Payload
 from taskmq.model.key_scopes import undeclared_headers
 from taskmq.steps.methods import STEP_TASKS
@@ -46,9 +47,32 @@ if TYPE_CHECKING:
 __all__ = ["CeleryEngine", "build_engine"]
 
 
-class CeleryEngine(AppWithCeleryJobs, OperatorPorts):
+class _CeleryRuntime(Runtime):
+    app: CeleryEngine
+
+    @property
+    def job_store(self) -> taskmq.Transport:
+        """Without an outbox a Celery app has no aliases, so an unknown id costs no further read."""
+        return self.transport if self.config.outbox is None else super().job_store
+
+    def before_submit(self, calls: Sequence[taskmq.Call[Any]]) -> Sequence[taskmq.Call[Any]]:
+        if calls and calls[-1].task.name in STEP_TASKS:  # with the children of `ctx.run`
+            from .steps.children import expanded
+
+            # Workers would refuse the unsigned jobs, and the parent would hang.
+            if is_signed(self.app._celery_app.conf):
+                raise errors.ConfigError(
+                    "ctx.run and signal(connection=) need built-in jobs, which cannot be signed. "
+                    "Send the task with delay(), and let it answer with signal()"
+                )
+            calls = list(expanded(self.app._celery_app, self.app, calls))
+        return super().before_submit(calls)
+
+
+class CeleryEngine(AppWithCeleryJobs):
     """The engine's side of one Celery app."""
 
+    _runtime_class = _CeleryRuntime
     _front_end_class = CeleryFrontEnd
 
     def __init__(
@@ -59,6 +83,7 @@ class CeleryEngine(AppWithCeleryJobs, OperatorPorts):
         result_writer: Any = None,
     ) -> None:
         super().__init__(app, config, transport)
+        self._runtime.operator_ports = CeleryOperatorPorts(app)
         self.result_writer = result_writer
         """The `wire.redis.result_writer.ResultWriter` inside the transport, if there is one."""
         self.celery_conf = conf = app.conf
@@ -68,7 +93,8 @@ class CeleryEngine(AppWithCeleryJobs, OperatorPorts):
         )
         """The codec of ``result_serializer``, if that is set."""
         if (native := vars(app).get("engine")) is not None:
-            self.hooks, self.emitter = list(native.hooks), native.emitter
+            self._runtime.hooks = list(native._runtime.hooks)
+            self._runtime.emitter = native._runtime.emitter
         for codec in kombu_codecs(conf, conf.accept_content).values():
             self.add_codec(codec)
         self._result_codecs = kombu_codecs(conf, conf.result_accept_content or conf.accept_content)
@@ -83,7 +109,7 @@ class CeleryEngine(AppWithCeleryJobs, OperatorPorts):
         self._register_all()
         for task in filter(has_options, self._celery_app._tasks.values()):
             check_store(self._celery_app, task)
-        if self.child_index is None:
+        if self._runtime.child_index is None:
             for name, each in list(self._celery_app._tasks.items()):
                 check_decorators(name, each.run)
 
@@ -98,20 +124,15 @@ class CeleryEngine(AppWithCeleryJobs, OperatorPorts):
         transport = WorkerPolicy.around(app, self.transport)
         return CeleryEngine(app, self.config.replace(**changes), transport, self.result_writer)
 
-    @property
-    def job_store(self) -> taskmq.Transport:
-        """Without an outbox a Celery app has no aliases, so an unknown id costs no further read."""
-        return self.transport if self.config.outbox is None else super().job_store
-
     def scoped(self, call: taskmq.Call[Any]) -> taskmq.Call[Any]:
         """A Celery task's call with the ``scope_headers`` of ``app.engine``'s middleware. If it
         can be merged, sealing it refuses a custom header that no middleware has named."""
         native: taskmq.App = vars(self._celery_app).get("engine") or self
-        call = native.middleware.scoped(call)
+        call = native._runtime.middleware.scoped(call)
         if call.with_.unique is False:
             return call
         custom = custom_headers(call.with_.headers or {})
-        unscoped = undeclared_headers(custom, native.middleware.trace_headers)
+        unscoped = undeclared_headers(custom, native._runtime.middleware.trace_headers)
         return replace(call, unscoped_headers=unscoped)
 
     def stored_result(self, payload: Payload) -> StoredResult:
@@ -123,19 +144,6 @@ class CeleryEngine(AppWithCeleryJobs, OperatorPorts):
             return codec.decode_with_children(payload.data)
         except Exception as error:
             raise errors.DecodeError(f"{payload.codec} cannot read a result: {error}") from error
-
-    def before_submit(self, calls: Sequence[taskmq.Call[Any]]) -> Sequence[taskmq.Call[Any]]:
-        if calls and calls[-1].task.name in STEP_TASKS:  # with the children of `ctx.run`
-            from .steps.children import expanded
-
-            # Workers would refuse the unsigned jobs, and the parent would hang.
-            if is_signed(self._celery_app.conf):
-                raise errors.ConfigError(
-                    "ctx.run and signal(connection=) need built-in jobs, which cannot be signed. "
-                    "Send the task with delay(), and let it answer with signal()"
-                )
-            calls = list(expanded(self._celery_app, self, calls))
-        return super().before_submit(calls)
 
 
 def build_engine(app: Celery, before: Built | None, memory_stores: MemoryStores) -> Built:

@@ -185,4 +185,8 @@ def _masked_jobs(task: Any) -> list[MaskedJob]:
     with suppress(TypeError, ValueError):  # the native app does not know this task's signature
         named |= signature_of(task.run).bind_partial(*args).arguments
     call = MaskedCall(task.app.engine, task.name, args, named)
-    return [call] if job is None else [call, MaskedEnvelope(job.app, job.envelope, job.delivery)]
+    return (
+        [call]
+        if job is None
+        else [call, MaskedEnvelope(job.app._runtime, job.envelope, job.delivery)]
+    )

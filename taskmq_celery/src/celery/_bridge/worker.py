@@ -165,8 +165,8 @@ class EngineWorker:
             **plan.settings,
         )
         kills = is_on(celery_app.conf, "taskmq_kill_after_terminate")
-        self.engine._front_end.kills_after_sigterm = kills
-        self.engine._front_end.at_most_once_tasks = at_most_once
+        self.engine._runtime.front_end.kills_after_sigterm = kills
+        self.engine._runtime.front_end.at_most_once_tasks = at_most_once
         self.has_stopped = False
         self._is_solo = pool == "solo"
         cannot_kill = pool in ("solo", "threads")
@@ -314,10 +314,10 @@ class ChildHook(WorkerHook):
         return worker_lifespan(self._celery_app, app.config)
 
     def on_child_start(self, app: App) -> None:
-        if app.child_index is not None:
-            self._children.on_child_start(app.child_index, app.send_to_worker)
+        if app._runtime.child_index is not None:
+            self._children.on_child_start(app._runtime.child_index, app._runtime.send_to_worker)
             app.load()  # tasks that the child has just imported
 
     def on_child_stop(self, app: App) -> None:
-        if app.child_index is not None:
+        if app._runtime.child_index is not None:
             self._children.on_child_stop()

@@ -306,7 +306,7 @@ class WorkController(EngineControl):
         self.limit_times()
 
     def _configure(self, engine: EngineWorker) -> None:
-        front_end, conf = engine.engine._front_end, self.app.conf
+        front_end, conf = engine.engine._runtime.front_end, self.app.conf
         front_end.child_factory = self.children.factory
         front_end.default_start_method = self._choose_start_method
         front_end.kills_jobs_without_lease = bool(

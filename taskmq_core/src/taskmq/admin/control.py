@@ -8,7 +8,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
 from itertools import compress
-from typing import Protocol, runtime_checkable
 
 import msgspec
 
@@ -19,8 +18,9 @@ from taskmq.support.slices import pages_of
 from taskmq.support.text import storable
 from taskmq.transport import MAX_TEXT, Transport
 
+from .operator_ports import OperatorPorts
+
 __all__ = [
-    "ReportsRevocations",
     "author",
     "note",
     "paused_workflows",
@@ -35,14 +35,6 @@ BATCH = 500
 MAX_RUNNING = 1_000_000
 OPEN = tuple(state for state in JobState if state not in TERMINAL | {JobState.UNKNOWN})
 SELECTION = ("task", "queue", "key", "workflow")
-
-
-@runtime_checkable
-class ReportsRevocations(Protocol):
-    """An app whose callers read outcomes outside the store."""
-
-    def report_revoked(self, job_ids: list[str], *, terminate: bool) -> None:
-        """These jobs were just revoked in the store. Raises `TransportError`."""
 
 
 def whoami() -> str:
@@ -85,14 +77,14 @@ def revoke_ids(
     *,
     terminate: bool = False,
     by: str = "",
-    app: object = None,
+    ports: OperatorPorts | None = None,
 ) -> list[bool]:
     """`JobStore.revoke`, which also revokes awaited children and releases dedup keys. If ``app``
     is a Celery app, it writes the jobs' results and fails their chords."""
     answers = store.revoke(job_ids, terminate=terminate, by=by)
     revoked = [job_id for job_id, done in zip(job_ids, answers, strict=True) if done]
-    if revoked and isinstance(app, ReportsRevocations):
-        app.report_revoked(revoked, terminate=terminate)
+    if revoked and ports is not None:
+        ports.report_revoked(revoked, terminate=terminate)
     if revoked and store.capabilities.steps:
         from .revoked_jobs import release_revoked  # most processes never revoke
 
@@ -108,13 +100,13 @@ def revoke_handles(
     *,
     terminate: bool = False,
     by: str = "",
-    app: object = None,
+    ports: OperatorPorts | None = None,
 ) -> list[bool]:
     """`revoke_ids` for the ids of handles. The id of a chain, a group, a workflow or a job that was
     replaced stands for all their jobs."""
     from .revoked_jobs import jobs_behind  # most processes never revoke
 
-    revoke = partial(revoke_ids, store, terminate=terminate, by=by, app=app)
+    revoke = partial(revoke_ids, store, terminate=terminate, by=by, ports=ports)
     # These go first, or the last step of a chain would be skipped with an earlier one.
     answers = dict.fromkeys(ids, False) | dict.fromkeys(compress(ids, revoke(ids)), True)
     for handle_id, others in jobs_behind(store, ids):
@@ -129,7 +121,7 @@ def revoke_where(
     *,
     terminate: bool = False,
     by: str = "",
-    app: object = None,
+    ports: OperatorPorts | None = None,
 ) -> int:
     """Revoke every unfinished job that matches, in batches. Return the count (see
     `JobStore.revoke`).
@@ -141,7 +133,7 @@ def revoke_where(
     if all(getattr(wanted, name) is None for name in SELECTION):
         raise ConfigError(f"no jobs selected: pass at least one of {', '.join(SELECTION)}")
     wanted = msgspec.structs.replace(wanted, with_envelopes=False)
-    count, revoke = 0, partial(revoke_ids, store, terminate=terminate, by=by, app=app)
+    count, revoke = 0, partial(revoke_ids, store, terminate=terminate, by=by, ports=ports)
     if terminate:  # include jobs that were already revoked without terminate
         ids = [job.id for job in running_jobs(store, wanted)]
         count += sum(revoke(ids))

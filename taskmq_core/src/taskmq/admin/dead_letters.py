@@ -78,9 +78,9 @@ class DeadLetterBox:
     """
 
     def __init__(
-        self, app: JobAccess, with_current_limits: Callable[[Envelope, Envelope], Envelope]
+        self, runtime: JobAccess, with_current_limits: Callable[[Envelope, Envelope], Envelope]
     ) -> None:
-        self._app = app
+        self._runtime = runtime
         self._with_current_limits = with_current_limits
 
     def list(
@@ -89,7 +89,7 @@ class DeadLetterBox:
         """Yield the dead letters, oldest first. They are read a page at a time."""
         after, left = None, limit
         while left is None or left > 0:
-            page = self._app.job_store.find(
+            page = self._runtime.job_store.find(
                 JobFilter(
                     dead=True,
                     queue=queue,
@@ -106,7 +106,7 @@ class DeadLetterBox:
 
     def get(self, job_id: str) -> JobRecord:
         """Return one dead letter. Raises `UnknownJob` if that job is not a dead letter."""
-        transport = self._app.job_store
+        transport = self._runtime.job_store
         record = transport.get([job_id])[0]
         if record is None:  # a broker has to search its dead-letter queue
             record = next(iter(transport.find(JobFilter(dead=True, ids=(job_id,)))), None)
@@ -145,7 +145,7 @@ class DeadLetterBox:
         if from_step is not None:
             from .steps import drop_steps
 
-            drop_steps(self._app.job_store, job_id, from_step)
+            drop_steps(self._runtime.job_store, job_id, from_step)
         if not self._replay([letter], edited, others):
             raise UnknownJob(f"no dead letter {job_id}")
 
@@ -178,14 +178,14 @@ class DeadLetterBox:
     def purge(self, *, queue: str | None = None, task: str | None = None) -> int:
         """Delete dead letters permanently. Return the count."""
         letters = self.list(queue=queue, task=task)
-        return bury_with_logs(self._app.job_store, [letter.id for letter in letters])
+        return bury_with_logs(self._runtime.job_store, [letter.id for letter in letters])
 
     def prune(self, *, ttl: Duration | None = None, keep: int | None = None) -> int:
         """Delete dead letters that failed more than ``ttl`` ago, and all but the newest ``keep``.
         Return the count. One call deletes at most 1,000, so that it stays short."""
-        transport = self._app.job_store
+        transport = self._runtime.job_store
         excess = 0 if keep is None else sum(each.dead for each in transport.stats()) - keep
-        cutoff = -math.inf if ttl is None else self._app.clock.now() - to_seconds("ttl", ttl)
+        cutoff = -math.inf if ttl is None else self._runtime.clock.now() - to_seconds("ttl", ttl)
         expired = []
         for number, letter in enumerate(self.list()):
             if number < excess or (letter.finished_at or math.inf) <= cutoff:
@@ -199,13 +199,15 @@ class DeadLetterBox:
     def _retry(self, revival: Revival) -> int:
         """Carry out a workflow's retry. Returns the number of failed and expired jobs."""
         ids = [letter.id for letter in revival.letters]
-        letters = [job for job in states_of(self._app.job_store, ids, with_envelopes=True) if job]
+        letters = [
+            job for job in states_of(self._runtime.job_store, ids, with_envelopes=True) if job
+        ]
         expired = sum(job.state is JobState.EXPIRED for job in revival.jobs)
         return self._replay(letters, self._envelopes(letters, NO_EDIT), revival.jobs) + expired
 
     def _ended_by(self, workflow: str | None, ids: set[str]) -> Sequence[JobRecord]:
         """The jobs to revive with these dead letters of a workflow. Raises `ConfigError`."""
-        store = self._app.job_store
+        store = self._runtime.job_store
         if workflow is None or has_other_dead_letters(store, workflow, ids):
             return ()
         return plan_revival(store, workflow, lambda job: job.id in ids).jobs
@@ -217,7 +219,7 @@ class DeadLetterBox:
         others: Sequence[JobRecord],
     ) -> int:
         """The dead letters come last, so that a call that was cut short can be repeated."""
-        store, count = self._app.job_store, 0
+        store, count = self._runtime.job_store, 0
         stale = with_stale_losses(store, letters, others)
         self._revive(others)
         for page in pages_of([job.id for job in reversed(letters) if job.id in stale], PAGE):
@@ -232,7 +234,7 @@ class DeadLetterBox:
 
     def _revive(self, jobs: Sequence[JobRecord]) -> None:
         """Dependents come first, so that no call to the store has many jobs to restore."""
-        store, now = self._app.job_store, self._app.clock.now()
+        store, now = self._runtime.job_store, self._runtime.clock.now()
         late = [job.id for job in jobs if _has_expired(job, now)]
         found = filter(None, states_of(store, late, with_envelopes=True))
         edited = {job.id: self._edited(job, NO_EDIT, now) for job in found}
@@ -240,7 +242,7 @@ class DeadLetterBox:
             revive(store, page, _among(edited, page))
 
     def _envelopes(self, letters: Sequence[JobRecord], edit: _Edit) -> dict[str, Sealed]:
-        now = self._app.clock.now()
+        now = self._runtime.clock.now()
         for letter in letters:
             _warn_if_unique(letter)
         return {
@@ -256,9 +258,9 @@ class DeadLetterBox:
             changes["expires_at"] = None
         if edit.args is not None or edit.kwargs is not None:
             stored = envelope
-            envelope, args, kwargs = _arguments(self._app, envelope, edit)
+            envelope, args, kwargs = _arguments(self._runtime, envelope, edit)
             codec, (a, k) = self._encoded(envelope, args, kwargs)
-            is_json = self._app.codecs.is_json(codec)
+            is_json = self._runtime.codecs.is_json(codec)
             changes |= {
                 "codec": codec,
                 "args": embed(a, is_json=is_json),
@@ -271,15 +273,15 @@ class DeadLetterBox:
         edited = msgspec.structs.replace(envelope, **changes)
         if edit != NO_EDIT:
             edited = self._with_current_limits(envelope, edited)
-        return self._app.seal_envelope(edited)
+        return self._runtime.seal_envelope(edited)
 
     def _encoded(
         self, envelope: Envelope, args: Sequence[Any], kwargs: Mapping[str, Any]
     ) -> tuple[str, Sequence[bytes]]:
-        codecs = self._app.codecs
+        codecs = self._runtime.codecs
         if not is_built_in(envelope.codec):  # other codecs may not know an `ExactNumber`
             return codecs.encode_many(tuple(with_decimal_text([args, kwargs], ())), envelope.codec)
-        task = self._app.tasks.find(envelope.task)
+        task = self._runtime.tasks.find(envelope.task)
         check = UNKNOWN_PARAMETERS if task is None else task._taskmq_spec.type_check
         return codecs.dump(
             (check or UNANNOTATED_ARGUMENTS).write(args, kwargs, codecs, envelope.after)
@@ -340,14 +342,14 @@ def _has_expired(letter: JobRecord, now: float) -> bool:
 
 
 def _arguments(
-    app: JobAccess, envelope: Envelope, edit: _Edit
+    runtime: JobAccess, envelope: Envelope, edit: _Edit
 ) -> tuple[Envelope, list[Any], dict[str, Any]]:
     """The envelope and the edited arguments. The old ones are not decoded if both are replaced."""
     if envelope.codec == ENCRYPTED:
         raise DecryptionError
     if edit.args is not None and edit.kwargs is not None:
         return envelope, list(edit.args), dict(edit.kwargs)
-    envelope = app.fetch(envelope)
-    args, kwargs = decode_arguments(envelope, app.codecs.exact)
+    envelope = runtime.fetch(envelope)
+    args, kwargs = decode_arguments(envelope, runtime.codecs.exact)
     args = args if edit.args is None else list(edit.args)
     return envelope, args, kwargs if edit.kwargs is None else dict(edit.kwargs)

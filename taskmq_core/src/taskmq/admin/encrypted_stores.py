@@ -9,19 +9,19 @@ from taskmq.model.documents import HASH_SECRET_KIND
 from taskmq.transport import keeps_jobs
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from taskmq.client.runtime import Runtime
 
 __all__ = ["refuse_plaintext"]
 
 
-def refuse_plaintext(app: App) -> None:
+def refuse_plaintext(runtime: Runtime) -> None:
     """Raises `ConfigError` if the app has no keys and its store was used with some."""
-    if app.config.encryption_keys or not keeps_jobs(app.transport):
+    if runtime.config.encryption_keys or not keeps_jobs(runtime.transport):
         return
     try:
-        is_encrypted = bool(app.transport.documents(HASH_SECRET_KIND))
+        is_encrypted = bool(runtime.transport.documents(HASH_SECRET_KIND))
     except TransportUnavailable:
-        if app.spool is None:
+        if runtime.spool is None:
             raise
         return  # a submit must still reach the spool
     if is_encrypted:

@@ -28,18 +28,18 @@ class ShownLog:
         return {"lines": [asdict(line) for line in self.lines], "note": self.note}
 
 
-def log_of(app: PayloadSource, hook: Redact | None, job: JobRecord) -> ShownLog | None:
+def log_of(runtime: PayloadSource, hook: Redact | None, job: JobRecord) -> ShownLog | None:
     """The job's log; ``None`` if none is stored. Raises `TransportError`."""
-    if not job_logs.can_keep(app.transport):
+    if not job_logs.can_keep(runtime.transport):
         return None
-    log = job_logs.load(app.transport, job.id)
+    log = job_logs.load(runtime.transport, job.id)
     if log.is_encrypted:
         return ShownLog([], "The log is encrypted with a key that this process lacks.")
     if not log.lines:
         return None
     note = f"Older lines dropped to fit job_log_bytes: {log.dropped:,}." if log.dropped else ""
     envelopes = [*log.envelopes, job.envelope] if log.lacks_arguments else log.envelopes
-    runs = [Redaction(app, hook, replace(job, envelope=each)) for each in envelopes or [b""]]
+    runs = [Redaction(runtime, hook, replace(job, envelope=each)) for each in envelopes or [b""]]
     if any(run.lacks_secrets for run in runs):
         return ShownLog([], HIDDEN)
 

@@ -63,11 +63,11 @@ def _short_arguments(args: Any, kwargs: Any, names: Sequence[str] = ()) -> str:
 class JobRows:
     """``hook`` is the result of `taskmq.masking.redaction.load_hook`."""
 
-    def __init__(self, app: RowSource, hook: Redact | None) -> None:
-        self._app, self._hook = app, hook
+    def __init__(self, runtime: RowSource, hook: Redact | None) -> None:
+        self._runtime, self._hook = runtime, hook
 
     def redaction(self, job: JobRecord) -> Redaction:
-        return Redaction(self._app, self._hook, job)
+        return Redaction(self._runtime, self._hook, job)
 
     def row(self, job: JobRecord) -> dict[str, Any]:
         """The fields of a job in a list. ``arguments`` is empty if the job has none, or if they
@@ -76,7 +76,7 @@ class JobRows:
         message = "" if job.failure is None else redaction.text("error", job.failure.message)
         names = ("id", "task", "queue", "state", "priority", "attempt", "worker", "workflow")
         fields = {name: getattr(job, name) for name in names}
-        now = self._app.clock.now()
+        now = self._runtime.clock.now()
         status = queue_status_of(job, now)
         is_timed = status == "delayed" or (job.state is JobState.WAITING and job.visible_at > now)
         arguments, named_arguments = _arguments_in_row(job, redaction)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Mapping, Sequence
-from typing import Any, Protocol, runtime_checkable
+from typing import Any
 
 import msgspec
 
@@ -14,7 +14,9 @@ from taskmq.model.progress import Report
 from taskmq.records import JobRecord
 from taskmq.transport import Transport
 
-__all__ = ["UNDECODED", "ResultBackend", "native_reports", "report_of"]
+from .operator_ports import OperatorPorts
+
+__all__ = ["UNDECODED", "native_reports", "report_of"]
 
 CELERY_STATES = "celery.state"
 """The documents in which a Celery app without a result backend of its own keeps custom states."""
@@ -23,39 +25,25 @@ UNDECODED = "a serializer other than JSON"
 """The codec of a report that was not decoded."""
 
 
-class StoreOwner(Protocol):
-    @property
-    def transport(self) -> Transport: ...
-
-
-@runtime_checkable
-class ResultBackend(Protocol):
-    """An app whose tasks may report to a result backend outside the store."""
-
-    def backend_state(self, job: JobRecord) -> Mapping[str, Any] | None:
-        """The backend's ``status`` and ``result`` for a job; empty if reading them would need a
-        serializer other than JSON. Raises `TransportUnavailable`."""
-
-
 def native_reports(store: Transport, job_ids: Sequence[str]) -> list[Report]:
     """The last reports of those jobs that have one, in one round trip."""
     found = store.documents(progress.KIND, job_ids) if job_ids else ()
     return [msgspec.json.decode(each.data, type=Report) for each in found]
 
 
-def report_of(app: StoreOwner, job: JobRecord) -> Report | None:
+def report_of(store: Transport, ports: OperatorPorts | None, job: JobRecord) -> Report | None:
     """``at`` is 0 if the time of the report is unknown. Raises `TransportError`."""
-    if reports := native_reports(app.transport, [job.id]):
+    if reports := native_reports(store, [job.id]):
         return reports[0]
     # A custom state outlives a success, but the arguments that would mask its secrets do not.
-    if job.envelope and (found := app.transport.documents(CELERY_STATES, [job.id])):
+    if job.envelope and (found := store.documents(CELERY_STATES, [job.id])):
         at, _, payload = msgspec.msgpack.decode(found[0].data, type=tuple[float, bool, bytes])
         try:
             return _custom_state(job, json.loads(payload), at)
         except (ValueError, RecursionError):
             return _custom_state(job, {}, at)
-    if isinstance(app, ResultBackend) and job.started_at and job.finished_at is None:
-        state = app.backend_state(job)
+    if ports is not None and job.started_at and job.finished_at is None:
+        state = ports.backend_state(job)
         return None if state is None else _custom_state(job, state, 0.0)
     return None
 

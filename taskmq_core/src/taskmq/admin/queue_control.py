@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from taskmq.clock import Clock
 from taskmq.errors import ConfigError
@@ -15,42 +15,45 @@ from taskmq.support.warn_once import warn_once
 from taskmq.transport import Transport
 
 from .control import BATCH, author, note, revoke_handles, revoke_where, whoami
+from .operator_ports import OperatorPorts
 
-if TYPE_CHECKING:
-    from taskmq.middleware import MiddlewareChain
+__all__ = ["QueueOperations", "live_workers"]
 
-__all__ = ["QueueOperations"]
+
+class StoreOwner(Protocol):
+    @property
+    def clock(self) -> Clock: ...
+    @property
+    def transport(self) -> Transport: ...
+    @property
+    def job_store(self) -> Transport: ...
+    @property
+    def operator_ports(self) -> OperatorPorts | None: ...
+    @property
+    def scope_headers(self) -> tuple[str, ...]: ...
+
+
+def live_workers(store: Transport, now: float) -> list[WorkerRecord]:
+    return [each for each in store.workers() if not each.is_stale(now)]
 
 
 class QueueOperations:
     """Base class of `taskmq.App`: the operations that need only its store."""
 
-    clock: Clock
-    middleware: MiddlewareChain
-
-    @property
-    def transport(self) -> Transport:
-        """The store to operate on."""
-        raise NotImplementedError
-
-    @property
-    def job_store(self) -> Transport:
-        """The store, including jobs that are still in the outbox."""
-        return self.transport
+    _runtime: StoreOwner
 
     def check_connection(self) -> None:
         """Make one request to the store. Raises `TransportError` if it fails."""
-        self.transport.paused()
+        self._runtime.transport.paused()
 
     def workers(self) -> list[WorkerRecord]:
         """List the live workers by name. One that was killed is listed until it has missed three
         heartbeats, and for at least 30 seconds."""
-        now = self.clock.now()
-        return [each for each in self.job_store.workers() if not each.is_stale(now)]
+        return live_workers(self._runtime.job_store, self._runtime.clock.now())
 
     def queue_length(self, queue: str) -> int:
         """Count the jobs of a queue that are due and have not started."""
-        return sum(each.ready + each.held for each in self.job_store.stats([queue]))
+        return sum(each.ready + each.held for each in self._runtime.job_store.stats([queue]))
 
     def purge(self, *queues: str) -> int:
         """Delete the due, delayed and suspended jobs of these queues, and return the count. Running
@@ -60,7 +63,7 @@ class QueueOperations:
         """
         if not queues:
             raise ConfigError("no queue given: to purge all, call app.purge(*app.queues())")
-        return sum(self.job_store.purge(queue) for queue in queues)
+        return sum(self._runtime.job_store.purge(queue) for queue in queues)
 
     def pause(self, queue: str, *, reason: str = "") -> bool:
         """Stop workers from reserving jobs from a queue. Return false if it is already paused.
@@ -73,15 +76,15 @@ class QueueOperations:
         """
         if not queue:
             raise ConfigError("the queue name is empty: pass the name of the queue to pause")
-        return self.job_store.pause(queue, by=whoami(), reason=note("reason", reason))
+        return self._runtime.job_store.pause(queue, by=whoami(), reason=note("reason", reason))
 
     def resume(self, queue: str) -> bool:
         """Resume a queue and wake idle workers. Return false if it was not paused."""
-        return self.job_store.resume(queue)
+        return self._runtime.job_store.resume(queue)
 
     def paused(self) -> list[PausedQueue]:
         """List the paused queues by name, with who paused each, when and why."""
-        return self.job_store.paused()
+        return self._runtime.job_store.paused()
 
     def revoke(
         self,
@@ -110,7 +113,13 @@ class QueueOperations:
                 raise ConfigError("headers= needs key=, and takes only middleware's scope_headers")
             key = scoped_key(key, headers, names)
         wanted = JobFilter(task=task, queue=queue, key=key, workflow=workflow)
-        count = revoke_where(self.job_store, wanted, terminate=terminate, by=author(by), app=self)
+        count = revoke_where(
+            self._runtime.job_store,
+            wanted,
+            terminate=terminate,
+            by=author(by),
+            ports=self._runtime.operator_ports,
+        )
         if not count and key and headers is None and (names := self._scope_headers()):
             warn_once(
                 "unscoped key",
@@ -122,8 +131,8 @@ class QueueOperations:
 
     def _scope_headers(self) -> list[str]:
         """Those of this app's middleware, and those that a call by name gets from workers."""
-        declared = scope_headers_of(each.data for each in self.transport.documents(KIND))
-        return sorted({*self.middleware.scope_headers, *declared})
+        declared = scope_headers_of(each.data for each in self._runtime.transport.documents(KIND))
+        return sorted({*self._runtime.scope_headers, *declared})
 
     def revoke_jobs(self, ids: object, *, terminate: bool = False, by: str | None = None) -> int:
         """Like `revoke`, for one job id or an iterable of them. An id is a string or a UUID.
@@ -137,7 +146,15 @@ class QueueOperations:
         wanted, name = list(dict.fromkeys(wanted)), author(by)
         batches = pages_of(wanted, BATCH)
         return sum(
-            sum(revoke_handles(self.job_store, ids, terminate=terminate, by=name, app=self))
+            sum(
+                revoke_handles(
+                    self._runtime.job_store,
+                    ids,
+                    terminate=terminate,
+                    by=name,
+                    ports=self._runtime.operator_ports,
+                )
+            )
             for ids in batches
         )
 
@@ -158,4 +175,4 @@ class QueueOperations:
         wanted = JobFilter(
             task=task, queue=queue, key=key, workflow=workflow, revoked=True, limit=limit
         )
-        return self.job_store.find(wanted)
+        return self._runtime.job_store.find(wanted)

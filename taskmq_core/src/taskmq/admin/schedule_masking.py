@@ -21,15 +21,15 @@ __all__ = ["masked_schedules"]
 
 
 def masked_schedules(
-    app: PayloadSource, hook: Redact | None, schedules: Iterable[ExternalSchedule]
+    runtime: PayloadSource, hook: Redact | None, schedules: Iterable[ExternalSchedule]
 ) -> dict[str, ExternalSchedule]:
     """The schedules as they may be shown, by their real names. Masked names that would be equal
     get a number, so that each still selects one schedule."""
-    names, seen, shown = SecretNames(app.config.secret_names), Counter[str](), {}
+    names, seen, shown = SecretNames(runtime.config.secret_names), Counter[str](), {}
     for each in schedules:
         name, call = each.name, each.name.removeprefix(each.task)
         if call != name and call.startswith("(") and call != "()":
-            printed = mask_printed(call, names, parameters_for_display(app, each.task))
+            printed = mask_printed(call, names, parameters_for_display(runtime, each.task))
             # The hook filters JSON, so with one the whole text is masked.
             text = (
                 Secrets(printed.values, names).mask(printed.text) if hook is None else f"({MASK})"

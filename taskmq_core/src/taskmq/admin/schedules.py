@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol, runtime_checkable
 
-__all__ = ["ExternalSchedule", "ExternalSchedules", "external_schedules"]
+__all__ = ["ExternalSchedule", "ExternalSchedules"]
 
 
 @dataclass(frozen=True)
@@ -31,22 +30,3 @@ class ExternalSchedules(Protocol):
 
     def run(self, name: str) -> str:
         """Submit an extra run and return its job id. Raises `UnknownSchedule`."""
-
-
-@runtime_checkable
-class HasExternalSchedules(Protocol):
-    def external_schedules(self) -> ExternalSchedules: ...
-
-
-class SourceOwner(Protocol):
-    @property
-    def schedule_sources(self) -> Sequence[object]: ...
-
-    def load(self) -> None: ...
-
-
-def external_schedules(app: SourceOwner) -> list[ExternalSchedules]:
-    """Those of the app's front end, and its schedule sources that can be listed."""
-    app.load()  # a framework's integration adds its sources then
-    own = [app.external_schedules()] if isinstance(app, HasExternalSchedules) else []
-    return [*own, *(each for each in app.schedule_sources if isinstance(each, ExternalSchedules))]

@@ -7,12 +7,12 @@ import math
 import sys
 
 from taskmq import App, UnknownJob
-from taskmq.admin.backend_results import ONLY_IN_BACKEND, backend_record_of
 from taskmq.admin.blockers import blocked_by_letters
 from taskmq.admin.diagnosis import Finding, blocking, diagnose
 from taskmq.admin.finished_jobs import purge_finished
 from taskmq.admin.job_logs import log_of
 from taskmq.admin.jobs import look_up, situation_of
+from taskmq.admin.operator_ports import ONLY_IN_BACKEND, backend_record_of
 from taskmq.admin.step_display import shown_steps
 from taskmq.masking.redaction import load_hook
 from taskmq.model import aliases, progress, workflow_plans
@@ -36,13 +36,13 @@ def inspect(arguments: argparse.Namespace) -> int:
     app = open_store(arguments)
     job = look_up(app.transport, arguments.job)
     readable = job and redaction_of(app, job).with_errors()
-    situation = situation_of(app.transport, job, app.clock.now())
+    situation = situation_of(app.transport, job, app._runtime.clock.now())
     findings = diagnose(readable, situation)
     blocked = blocked_by_letters(app.transport, [job] if job else [], situation.now)
     findings += map(blocking, blocked.values())
     if job is None:
         job, findings = _alias_or_in_outbox(app, arguments.job) or (job, findings)
-    if job is None and (job := backend_record_of(app, arguments.job)):
+    if job is None and (job := backend_record_of(app._runtime.operator_ports, arguments.job)):
         findings = [Finding("backend", ONLY_IN_BACKEND)]
     if job is None:
         why = advice("inspection", arguments.job) or f": {findings[0].text}"
@@ -50,7 +50,7 @@ def inspect(arguments: argparse.Namespace) -> int:
     printer = Printer(timezone=app.config.timezone)
     redaction = redaction_of(app, job)
     findings = [Finding(each.code, redaction.without_secrets(each.text)) for each in findings]
-    log = log_of(app, load_hook(app.config), job)
+    log = log_of(app._runtime, load_hook(app.config), job)
     steps = shown_steps(job, situation.steps, redaction, arguments.steps)
     if arguments.json:
         shown = [{"code": each.code, "text": each.text} for each in findings]
@@ -75,7 +75,7 @@ def inspect(arguments: argparse.Namespace) -> int:
 
 
 def _alias_or_in_outbox(app: App, job_id: str) -> tuple[JobRecord, list[Finding]] | None:
-    (job,) = app.job_store.get([job_id])
+    (job,) = app._runtime.job_store.get([job_id])
     if job is None:
         return None
     if job.id != job_id:
@@ -109,7 +109,7 @@ def _purge_finished(arguments: argparse.Namespace) -> int:
     names = " and ".join(state.name.lower() for state in states)
     where = "every queue" if arguments.queue is None else f"queue {arguments.queue!r}"
     confirm(arguments, f"Delete the {names} jobs of {where}, with their results?")
-    now = app.clock.now()
+    now = app._runtime.clock.now()
     before = now - arguments.older_than if arguments.older_than else math.inf
     count = purge_finished(app.transport, before, states, arguments.queue)
     workflow_plans.prune(app.transport, now)

@@ -60,7 +60,8 @@ def _serve(
         wait_for_store(app)
     if not app.transport.capabilities.shared:
         sys.stderr.write(
-            f"taskmq: warning: {app.store_name} is local to this process: no worker gets these "
+            f"taskmq: warning: {app._runtime.store_name} is local to this process: "
+            "no worker gets these "
             "jobs\n"
         )
     with app:
@@ -83,7 +84,7 @@ def _run(scheduler: Scheduler) -> int:
     with _signals(scheduler):
         scheduler.step()
         ready = counted(scheduler.schedules, "schedule")
-        logger.info("%s ready: %s on %s", name, ready, scheduler.app.store_name)
+        logger.info("%s ready: %s on %s", name, ready, scheduler.app._runtime.store_name)
         manager.ready(ready)
         scheduler.run()
         manager.stopping("stops", CLEANUP_TIMEOUT)

@@ -35,8 +35,10 @@ def call(arguments: argparse.Namespace) -> int:
     request = _request(app, arguments)
     redaction = _redaction(app, request)
     if arguments.local:
-        return _run_locally(app, redaction, app.seal(request, app.clock.now()).envelope)
-    refuse_plaintext(app)
+        return _run_locally(
+            app, redaction, app._runtime.seal(request, app._runtime.clock.now()).envelope
+        )
+    refuse_plaintext(app._runtime)
     result = request.submit()
     if not result.created:
         sys.stderr.write(f"taskmq: {result.id} already has that key; no new job was stored\n")
@@ -93,7 +95,7 @@ def _wait_for(app: App, redaction: Redaction, result: Result[Any], timeout: floa
 def _redaction(app: App, request: Call[Any]) -> Redaction:
     """Redacts with the arguments of the command, because a success deletes the stored ones."""
     hook = load_hook(app.config)
-    return Redaction.of_call(app, hook, request.task.name, request.args, request.kwargs)
+    return Redaction.of_call(app._runtime, hook, request.task.name, request.args, request.kwargs)
 
 
 def _result_text(app: App, redaction: Redaction, result: Payload) -> str:
@@ -112,9 +114,9 @@ def _run_locally(app: App, redaction: Redaction, envelope: Envelope) -> int:
         deliveries=1,
         reclaims=0,
         yields=0,
-        lease_until=app.clock.now() + app.config.lease,
+        lease_until=app._runtime.clock.now() + app.config.lease,
     )
-    settlement = Executor(app, worker="taskmq call --local").execute(delivery).settlement
+    settlement = Executor(app._runtime, worker="taskmq call --local").execute(delivery).settlement
     if isinstance(settlement, Ack):
         kept = settlement.result
         Printer().line(_result_text(app, redaction, kept) if kept else "null")

@@ -30,7 +30,7 @@ def pause(arguments: argparse.Namespace) -> int:
         return Exit.OK
     for known in app.paused():
         if known.queue == queue:
-            ago = format_duration(app.clock.now() - known.paused_at)
+            ago = format_duration(app._runtime.clock.now() - known.paused_at)
             Printer().line(f"queue {queue!r} was paused by {known.by} {ago} ago")
     return Exit.OK
 
@@ -66,7 +66,11 @@ def revoke(arguments: argparse.Namespace) -> int:
     terminate: bool = arguments.terminate
     if arguments.jobs:
         answers = revoke_handles(
-            app.job_store, arguments.jobs, terminate=terminate, by=whoami(), app=app
+            app._runtime.job_store,
+            arguments.jobs,
+            terminate=terminate,
+            by=whoami(),
+            ports=app._runtime.operator_ports,
         )
         for job_id, done in zip(arguments.jobs, answers, strict=True):
             printer.line(f"{job_id} {'revoked' if done else 'is finished or unknown'}")
@@ -81,7 +85,7 @@ def revoke(arguments: argparse.Namespace) -> int:
 def revoked(arguments: argparse.Namespace) -> int:
     """List revoked jobs, with who revoked them and when."""
     app = open_store(arguments)
-    printer, now = Printer(timezone=app.config.timezone), app.clock.now()
+    printer, now = Printer(timezone=app.config.timezone), app._runtime.clock.now()
     wanted = {name: getattr(arguments, name) for name in ("task", "queue", "key", "workflow")}
     limit: int = arguments.limit
     jobs = app.revoked(**wanted, limit=limit + 1)

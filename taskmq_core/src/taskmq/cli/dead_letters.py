@@ -36,7 +36,7 @@ def list_letters(arguments: argparse.Namespace) -> int:
     if arguments.json:
         printer.json([as_document(letter) for letter in letters[:limit]])
         return Exit.OK
-    now = app.clock.now()
+    now = app._runtime.clock.now()
     rows = [_row(letter, now) for letter in letters[:limit]]
     printer.table(("ID", "TASK", "QUEUE", "REASON", "DIED", "ERROR"), rows)
     if len(letters) > limit:
@@ -66,7 +66,7 @@ def show(arguments: argparse.Namespace) -> int:
     printer = Printer(timezone=app.config.timezone)
     redaction = redaction_of(app, letter)
     shown = redaction.record()
-    recorded = steps_of(app.transport, letter.id, app.clock.now())
+    recorded = steps_of(app.transport, letter.id, app._runtime.clock.now())
     steps = shown_steps(letter, recorded, redaction, arguments.steps)
     if arguments.json:
         printer.json({**as_document(shown), "steps": steps})
@@ -114,7 +114,9 @@ def _unmasked(app: App, letter: JobRecord, field: str, edited: Any) -> Any:
     restored = None if edited is None else redaction_of(app, letter).unmasked(field, edited)
     if restored == edited:
         return edited
-    codec = app.fetch(load(letter.envelope)).codec  # it restores tagged values, such as datetimes
+    codec = app._runtime.fetch(
+        load(letter.envelope)
+    ).codec  # it restores tagged values, such as datetimes
     return app.codecs.exact.decode(Payload(codec, dump_exact(restored).encode()))
 
 

@@ -33,13 +33,13 @@ SHORTENED_NOTE = "shortened to fit keep_arguments"
 
 def redaction_of(app: App, job: JobRecord) -> Redaction:
     """Masks the secrets of a job. Raises `ConfigError`."""
-    return Redaction(app, load_hook(app.config), job)
+    return Redaction(app._runtime, load_hook(app.config), job)
 
 
 def show_facts(stored: JobRecord, printer: Printer, app: App) -> None:
     """State, counters, arguments and instants, redacted."""
     job = redaction_of(app, stored).record()
-    now = app.clock.now()
+    now = app._runtime.clock.now()
 
     def instant(at: float | None) -> str:
         if at is None:
@@ -139,7 +139,7 @@ def as_document(job: JobRecord) -> dict[str, Any]:
 def progress_of(app: App, job: JobRecord) -> Progress | None:
     """The job's last report. ``None`` also if this process cannot read or decode it."""
     try:
-        report = report_of(app, job)
+        report = report_of(app.transport, app._runtime.operator_ports, job)
         if report is None:
             return None
         shown = redaction_of(app, job).progress(report)

@@ -9,10 +9,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from taskmq import App
-from taskmq.admin.backend_results import backend_record_of
 from taskmq.admin.diagnosis import format_duration
 from taskmq.admin.job_rows import ArgumentFilter, JobRows
 from taskmq.admin.jobs import SearchPage, is_task_name, listed_jobs, look_up, search_pages
+from taskmq.admin.operator_ports import backend_record_of
 from taskmq.masking.redaction import load_hook
 from taskmq.model.scans import JobScan, queue_status_of
 from taskmq.records import JobRecord
@@ -39,9 +39,11 @@ WITHOUT_STORE = (
 def jobs(arguments: argparse.Namespace) -> int:
     """One line for each matching job, newest first."""
     app = open_store(arguments)
-    rows, now = JobRows(app, load_hook(app.config)), app.clock.now()
+    rows, now = JobRows(app._runtime, load_hook(app.config)), app._runtime.clock.now()
     if arguments.id:
-        found = look_up(app.transport, arguments.id) or backend_record_of(app, arguments.id)
+        found = look_up(app.transport, arguments.id) or backend_record_of(
+            app._runtime.operator_ports, arguments.id
+        )
         page = SearchPage([] if found is None else [found])
     else:
         page = _search(app, rows, _scan_of(app, arguments, now), arguments)
@@ -50,7 +52,9 @@ def jobs(arguments: argparse.Namespace) -> int:
     if arguments.json:
         printer.json([rows.row(job) for job in shown])
         return Exit.OK
-    now = app.clock.now()  # a message without a send time is due from the moment it was read
+    now = (
+        app._runtime.clock.now()
+    )  # a message without a send time is due from the moment it was read
     printer.table(COLUMNS, [_line(job, rows.row(job), now) for job in shown])
     if len(page.jobs) > len(shown):
         order = "newest" if page.newest_first else "oldest"

@@ -29,7 +29,9 @@ def set_up_logging(app: App, arguments: argparse.Namespace) -> None:
     color = log_format == "pretty" and wants_color(sys.stderr)
     file = None
     if arguments.logfile:
-        file = logs.LogFile(path_template(arguments.logfile, arguments), lambda: app.child_index)
+        file = logs.LogFile(
+            path_template(arguments.logfile, arguments), lambda: app._runtime.child_index
+        )
     applies = logs.configure(
         arguments.log_level,
         format=log_format,
@@ -44,4 +46,4 @@ def set_up_logging(app: App, arguments: argparse.Namespace) -> None:
             f"configures logging itself: give its handler taskmq.logs.{log_format.title()}Formatter"
             "\n"
         )
-    logs.log_jobs(app.emitter)
+    logs.log_jobs(app._runtime.emitter)

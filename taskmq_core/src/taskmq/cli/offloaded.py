@@ -17,16 +17,16 @@ def shown_envelope(app: App, envelope: Envelope) -> tuple[Envelope, str]:
         return envelope, ""
     where = bytes(envelope.args).decode(errors="backslashreplace")
     try:
-        return app.fetch(envelope), f"in the payload store: {where}"
+        return app._runtime.fetch(envelope), f"in the payload store: {where}"
     except (MessageError, TransportError, ConfigError) as error:
         return envelope, f"in the payload store: {where}; {error}"
 
 
 def shown_result(app: App, payload: Payload) -> Payload:
     """The result, loaded from the payload store if offloaded; its reference if that fails."""
-    if payload.codec != OFFLOADED or app.offload is None:
+    if payload.codec != OFFLOADED or app._runtime.offload is None:
         return payload
     try:
-        return app.offload.fetch_result(payload)
+        return app._runtime.offload.fetch_result(payload)
     except (MessageError, TransportError, ConfigError):
         return payload

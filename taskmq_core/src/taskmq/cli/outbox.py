@@ -90,7 +90,7 @@ class OutboxReading:
 
 
 def _outboxes(app: App) -> list[Outbox]:
-    if not (outboxes := app._outboxes):
+    if not (outboxes := app._runtime.outboxes):
         raise ConfigError("no outbox is in use: set outbox, or TASKMQ_OUTBOX")
     return outboxes
 

@@ -21,22 +21,23 @@ __all__ = ["collect"]
 def collect(arguments: argparse.Namespace) -> int:
     """Delete payloads of jobs that the store does not know."""
     app = open_store(arguments)
-    if app.offload is None:
+    if app._runtime.offload is None:
         raise ConfigError(
             "no payload store is configured: set payload_store, or TASKMQ_PAYLOAD_STORE"
         )
-    store = app.job_store
+    store = app._runtime.job_store
     if not store.capabilities.shared:
         raise ConfigError(
-            f"{app.store_name} is local to this process: it would know none of the jobs"
+            f"{app._runtime.store_name} is local to this process: it would know none of the jobs"
         )
     if not arguments.dry_run:
-        question = f"Delete the payloads in {app.offload.store!r} of jobs that {app.store_name} "
-        confirm(arguments, f"{question}does not know?", "this permanently deletes payloads")
+        payloads, store = app._runtime.offload.store, app._runtime.store_name
+        question = f"Delete the payloads in {payloads!r} of jobs that {store} does not know?"
+        confirm(arguments, question, "this permanently deletes payloads")
     report = sweep(
         store,
-        app.offload.store,
-        now=app.clock.now(),
+        app._runtime.offload.store,
+        now=app._runtime.clock.now(),
         older_than=arguments.older_than,
         limit=arguments.limit,
         dry_run=arguments.dry_run,

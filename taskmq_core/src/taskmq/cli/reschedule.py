@@ -19,7 +19,7 @@ def reschedule(arguments: argparse.Namespace) -> int:
     """Print the new time, or fail with the reason why the job stays."""
     eta = parse_instant("--eta", arguments.eta) or 0.0
     app = open_store(arguments)
-    job, now = app.result(arguments.job), app.clock.now()
+    job, now = app.result(arguments.job), app._runtime.clock.now()
     due_at = max(now, instant("--eta", eta, now))
     if not job.reschedule(eta):
         reason = why_not_moved(job.id, job.record, due_at)

@@ -78,10 +78,10 @@ def _supervise() -> int | None:
 
 def _run(app: App, arguments: argparse.Namespace, queues: Sequence[str] | None) -> int:
     if arguments.events is not None:
-        app.write_events(app.config.replace(events=arguments.events).events)
+        app._runtime.write_events(app.config.replace(events=arguments.events).events)
     config = app.config.replace(**_settings(app, arguments), plugins=tuple(app.plugins.loaded))
     if arguments.exclude_queues:
-        served = queues or app.default_worker_queues()
+        served = queues or app._runtime.front_end.default_worker_queues()
         if not (queues := [each for each in served if each not in arguments.exclude_queues]):
             raise ConfigError("--exclude-queues leaves no queue: name others with -Q")
     if arguments.task_timeout or arguments.task_hard_timeout:
@@ -90,14 +90,16 @@ def _run(app: App, arguments: argparse.Namespace, queues: Sequence[str] | None) 
             task_timeout=config.task_timeout or arguments.task_timeout or None,
             task_hard_timeout=config.task_hard_timeout or arguments.task_hard_timeout or None,
         )
-    _check_dependencies(app, queues or app.default_worker_queues())
+    _check_dependencies(app, queues or app._runtime.front_end.default_worker_queues())
     worker_process = WorkerProcess(
         ServiceManager.from_env(),
         grace=config.shutdown_timeout,
         stuck_after=arguments.stuck_after,
         ignore_repeated_sigterm=config.ignore_repeated_sigterm,
     )
-    node = arguments.node or (None if app._front_end.celery_settings() is None else "celery")
+    node = arguments.node or (
+        None if app._runtime.front_end.celery_settings() is None else "celery"
+    )
     made = Worker(
         app,
         queues=queues,

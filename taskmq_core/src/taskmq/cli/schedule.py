@@ -43,7 +43,7 @@ FORMAT = "%Y-%m-%d %H:%M:%S %Z"
 def list_schedules(arguments: argparse.Namespace) -> int:
     """One line for each schedule."""
     app = open_store(arguments)
-    printer, now = Printer(timezone=app.config.timezone), app.clock.now()
+    printer, now = Printer(timezone=app.config.timezone), app._runtime.clock.now()
     infos = [_with_masked_errors(app, info) for info in Schedules(app).all()]
     if arguments.json:
         printer.json([_document(app, info) for info in infos])
@@ -86,7 +86,7 @@ def show_schedule(arguments: argparse.Namespace) -> int:
     """Show the details of one schedule."""
     app = open_store(arguments)
     info = _with_masked_errors(app, Schedules(app).get(arguments.name))
-    printer, now = Printer(timezone=app.config.timezone), app.clock.now()
+    printer, now = Printer(timezone=app.config.timezone), app._runtime.clock.now()
     if arguments.json:
         printer.json(_document(app, info))
         return Exit.OK
@@ -128,7 +128,7 @@ def add_schedule(arguments: argparse.Namespace) -> int:
     """Store a schedule for one of the app's tasks."""
     app = open_app(arguments)
     made = _schedule(arguments, app)
-    refuse_plaintext(app)
+    refuse_plaintext(app._runtime)
     Schedules(app).add(made, replace=arguments.replace)
     info, printer = Schedules(app).get(made.name), Printer()
     if info.next_run is not None:
@@ -158,7 +158,7 @@ def pause_schedules(arguments: argparse.Namespace) -> int:
             continue
         entry = schedules.get(name).entry
         if entry is not None and entry.paused_at is not None:
-            ago = format_duration(app.clock.now() - entry.paused_at)
+            ago = format_duration(app._runtime.clock.now() - entry.paused_at)
             printer.line(f"schedule {name!r} was paused by {entry.paused_by} {ago} ago")
     return Exit.OK
 
@@ -198,7 +198,7 @@ def _schedule(arguments: argparse.Namespace, app: App) -> Schedule:
     if (task := app.tasks.find(arguments.task)) is not None:
         args, kwargs = task._taskmq_spec.from_exact_json(args, kwargs)
     args, kwargs, options = with_decimal_text([args, kwargs, options], ())
-    now = app.clock.now()
+    now = app._runtime.clock.now()
     return Schedule(
         name=arguments.name,
         task=arguments.task,
@@ -248,7 +248,9 @@ def _instants(rule: Rule, count: int) -> list[datetime.datetime]:
 def _redaction(app: App, entry: Entry) -> Redaction:
     schedule = entry.schedule
     task = schedule.task if entry.template is None else entry.template.envelope.task
-    return Redaction.of_call(app, load_hook(app.config), task, schedule.args, schedule.kwargs)
+    return Redaction.of_call(
+        app._runtime, load_hook(app.config), task, schedule.args, schedule.kwargs
+    )
 
 
 def _masked_call(app: App, entry: Entry) -> dict[str, Any]:

@@ -61,7 +61,7 @@ def _with_masked_reasons(app: App, refused: list[Refused]) -> list[Refused]:
     """The jobs of a batch share one reason, which may quote the key of any of them."""
     hook, masked = load_hook(app.config), dict[str, str]()
     for job in refused:
-        redaction = Redaction.of_envelope(app, hook, job.task, job.envelope)
+        redaction = Redaction.of_envelope(app._runtime, hook, job.task, job.envelope)
         masked[job.reason] = redaction.without_secrets(masked.get(job.reason, job.reason))
     return [replace(job, reason=masked[job.reason]) for job in refused]
 

@@ -28,7 +28,7 @@ def stats(arguments: argparse.Namespace) -> int:
             "this broker has no job store, so workers keep no history. Add one with "
             "?state=redis://... in the broker's URL, or watch Celery's events with `taskmq web`"
         )
-    window = Window.of(arguments.range, app.clock.now())
+    window = Window.of(arguments.range, app._runtime.clock.now())
     report = report_of(
         app.transport, window, task=arguments.task, queue=arguments.queue, sort=arguments.sort
     )

@@ -86,8 +86,8 @@ class Snapshot:
         store = app.transport
         self.has_store = keeps_jobs(store)
         self.storage = storage
-        self.outbox = OutboxReading(app._outboxes) if app._outboxes else None
-        self.now = app.clock.now()
+        self.outbox = OutboxReading(app._runtime.outboxes) if app._runtime.outboxes else None
+        self.now = app._runtime.clock.now()
         self.url = without_passwords(app.config.transport)
         self.capabilities = store.capabilities
         self.workers = store.workers()

@@ -23,7 +23,7 @@ def signal(arguments: argparse.Namespace) -> int:
     """Send a signal to a job."""
     value = parse_value("--value", arguments.value)
     app = open_store(arguments)
-    refuse_plaintext(app)
+    refuse_plaintext(app._runtime)
     app.result(arguments.job).signal(arguments.name, value, key=arguments.key)
     Printer().line(f"signal {arguments.name!r} sent to {arguments.job}")
     return Exit.OK
@@ -32,7 +32,7 @@ def signal(arguments: argparse.Namespace) -> int:
 def run_now(arguments: argparse.Namespace) -> int:
     """End a job's delay or sleep."""
     app = open_store(arguments)
-    if reason := run_delayed(app.transport, arguments.job, app.clock.now()):
+    if reason := run_delayed(app.transport, arguments.job, app._runtime.clock.now()):
         raise CommandFailed(f"job {arguments.job} {reason}; nothing was changed")
     Printer().line(f"{arguments.job} is ready to run")
     return Exit.OK

@@ -59,7 +59,7 @@ def serve(arguments: argparse.Namespace) -> int:
             redact=_function(arguments.redact) if arguments.redact else None,
         )
         if arguments.demo:
-            dashboard.state.sampler.add_history(sample_points(app.clock.now()))
+            dashboard.state.sampler.add_history(sample_points(app._runtime.clock.now()))
         logs.configure("info", stream=sys.stderr)
         host = f"[{settings.host}]" if ":" in settings.host else settings.host
         address = f"{host}:{listener.getsockname()[1]}{settings.url_prefix}"

@@ -62,7 +62,7 @@ LEGS_AT_EACH_END = 4
 def list_workflows(arguments: argparse.Namespace) -> int:
     """List workflows, newest first."""
     app = open_store(arguments)
-    printer, now = Printer(timezone=app.config.timezone), app.clock.now()
+    printer, now = Printer(timezone=app.config.timezone), app._runtime.clock.now()
     limit: int = arguments.limit
     found = Workflows(app).all(limit + 1, name=arguments.name)
     if arguments.json:
@@ -127,7 +127,7 @@ def submit_workflow(arguments: argparse.Namespace) -> int:
             sys.stderr.write(f"{arguments.file}: {mistake}\n")
         many = counted(len(error.mistakes), "mistake")
         raise CommandFailed(f"{arguments.file} has {many}", Exit.USAGE) from None
-    refuse_plaintext(app)
+    refuse_plaintext(app._runtime)
     Printer().line(flow.submit(app).id)
     return Exit.OK
 
@@ -157,7 +157,7 @@ def pause_workflow(arguments: argparse.Namespace) -> int:
     pause = run.status().paused
     if pause is None:
         raise CommandFailed(f"workflow {run.id} has ended")
-    ago = format_duration(app.clock.now() - pause.paused_at)
+    ago = format_duration(app._runtime.clock.now() - pause.paused_at)
     printer.line(f"workflow {run.id} was paused by {pause.by} {ago} ago")
     return Exit.OK
 
@@ -229,7 +229,7 @@ def _print(
     if arguments.json:
         printer.json(status)
         return
-    now, limit = app.clock.now(), arguments.limit
+    now, limit = app._runtime.clock.now(), arguments.limit
     printer.heading(f"{status.id}  {status.name}")
     ended = status.finished_at
     printer.facts(

@@ -21,7 +21,7 @@ from taskmq.records import JobRecord
 from taskmq.support.validation import nearest
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from .runtime import Runtime
 
 __all__ = ["ArgumentMatch"]
 
@@ -29,15 +29,15 @@ __all__ = ["ArgumentMatch"]
 class ArgumentMatch:
     """Tests the jobs of one task."""
 
-    def __init__(self, app: App, task: str, wanted: Mapping[str, object]) -> None:
-        self._app, self._task = app, task
-        self._parameters, signature = parameters_of(app, task), signature_of_task(app, task)
+    def __init__(self, runtime: Runtime, task: str, wanted: Mapping[str, object]) -> None:
+        self._runtime, self._task = runtime, task
+        self._parameters, signature = parameters_of(runtime, task), signature_of_task(runtime, task)
         self._is_known = signature is not None
         declared = [] if signature is None else list(signature.parameters.values())
         self._defaults = {p.name: p.default for p in declared if p.default is not Parameter.empty}
         takes_any = signature is None or any(p.kind is Parameter.VAR_KEYWORD for p in declared)
         self._missing = [] if takes_any else [n for n in wanted if n not in self._parameters.names]
-        own = app.tasks.find(task)
+        own = runtime.tasks.find(task)
         self._convert = None if own is None else own._taskmq_spec.converter
         self._wanted = {name: list(self._forms(name, value)) for name, value in wanted.items()}
 
@@ -59,7 +59,7 @@ class ArgumentMatch:
             raise DecodeError("its arguments were not kept (see keep_arguments)")
         if ENCODED_BODY in envelope.headers:
             raise DecodeError("it is a Celery message whose arguments are not JSON")
-        args, kwargs = self._app.arguments_of(envelope)
+        args, kwargs = self._runtime.arguments_of(envelope)
         # The results of dependencies are not part of the call, but they replace the defaults.
         inputs = {each.into for each in envelope.after}
         positions = {each for each in inputs if isinstance(each, int)}
@@ -86,7 +86,7 @@ class ArgumentMatch:
         """A value as it is, as JSON, and as the task receives it. Each form tells equal values that
         another misses: objects without ``__eq__``, or one instant in two time zones."""
         yield value
-        codecs = self._app.codecs
+        codecs = self._runtime.codecs
         with suppress(MessageError):  # it needs a custom codec, or does not fit its annotation
             codec, (data,) = codecs.encode_untagged((value,))
             payload = Payload(codec, data)

@@ -12,6 +12,8 @@ if TYPE_CHECKING:
     from taskmq.app import App
     from taskmq.tasks import Task
 
+    from .runtime import Runtime
+
 __all__ = ["bind", "find_injected", "is_free_for", "unbind"]
 
 
@@ -20,12 +22,12 @@ def bind(task: Task[..., Any], app: App) -> None:
     if not is_free_for(task, app):
         raise ConfigError(f"task {task.name!r} belongs to another app already")
     task._taskmq_before_bind()
-    if not app._front_end.runs_celery_bases:
+    if not app._runtime.front_end.runs_celery_bases:
         _refuse_celery_parts(task, app)
-    find_injected(task, app)
+    find_injected(task, app._runtime)
     if task.policy.router is not None:
         app.routing.active = True
-    app._front_end.on_bind(task)
+    app._runtime.front_end.on_bind(task)
     task._app = app  # last, because other threads submit as soon as it is set
 
 
@@ -36,7 +38,7 @@ def _refuse_celery_parts(task: Task[..., Any], app: App) -> None:
             f"task {task.name!r}: base={spec.celery_base.__name__} is a Celery class, which "
             "needs a Celery app. Derive it from taskmq.Task"
         )
-    if refused := spec.celery_options.keys() - app._front_end.celery_task_options:
+    if refused := spec.celery_options.keys() - app._runtime.front_end.celery_task_options:
         name = min(refused)
         raise ConfigError(
             f"task {task.name!r}: celery={{{name!r}: ...}} needs a Celery app"
@@ -47,7 +49,7 @@ def _refuse_celery_parts(task: Task[..., Any], app: App) -> None:
 def unbind(task: Task[..., Any]) -> None:
     """Let another app register the task."""
     if task._app is not None:
-        task._app._front_end.on_unbind(task)
+        task._app._runtime.front_end.on_unbind(task)
     task._app = None
 
 
@@ -56,8 +58,8 @@ def is_free_for(task: Task[..., Any], app: App) -> bool:
     return task._app is None or task._app is app
 
 
-def find_injected(task: Task[..., Any], app: App) -> None:
+def find_injected(task: Task[..., Any], runtime: Runtime) -> None:
     """Ask the app's middleware which parameters it injects, and read the task's annotations again.
     Raises `ConfigError`."""
-    task._taskmq_change(injection=injection_of(task, list(app.middleware)))
+    task._taskmq_change(injection=injection_of(task, list(runtime.middleware)))
     _ = task._taskmq_spec.rules  # raises if the rules do not fit the signature

@@ -41,7 +41,6 @@ from .backpressure import enqueue_or_wait
 from .capability_checks import check_jobs
 
 if TYPE_CHECKING:
-    from taskmq.middleware import MiddlewareChain
     from taskmq.outbox import Outbox
     from taskmq.payloads import Offload
     from taskmq.spool import Spool
@@ -58,16 +57,17 @@ class Destination(Protocol):
 
     config: Config
     emitter: Emitter
-    middleware: MiddlewareChain
     offload: Offload | None
     spool: Spool | None
 
     @property
-    def _front_end(self) -> _IdRules: ...
+    def front_end(self) -> _IdRules: ...
+    @property
+    def scope_headers(self) -> tuple[str, ...]: ...
     @property
     def outbox(self) -> Outbox | None: ...
     @property
-    def _outboxes(self) -> list[Outbox]: ...
+    def outboxes(self) -> list[Outbox]: ...
     @property
     def transport(self) -> Transport: ...
     @property
@@ -76,7 +76,7 @@ class Destination(Protocol):
     def store_name(self) -> str: ...
     @property
     def is_eager(self) -> bool: ...
-    def _masked(self, text: str, envelope: Envelope) -> str: ...
+    def masked(self, text: str, envelope: Envelope) -> str: ...
 
 
 class WithDocuments(NamedTuple):
@@ -122,8 +122,8 @@ def store_jobs(
             raise
         stored = enqueue(sealed := resolved)
     for answer in stored:
-        if not answer.created and to._front_end.reuses_revoked_ids and not has_new_ids:
-            scope = to.middleware.scope_headers
+        if not answer.created and to.front_end.reuses_revoked_ids and not has_new_ids:
+            scope = to.scope_headers
             stored = reuse_ids(to.job_store, enqueue, sealed, stored, scope_headers=scope)
             break
     if to.offload is not None:
@@ -145,7 +145,7 @@ def submitted_event(
         task=job.envelope.task,
         queue=job.envelope.queue,
         trace=job.envelope.trace,
-        key=to._masked(key, job.envelope) if key and to is not None else key,
+        key=to.masked(key, job.envelope) if key and to is not None else key,
         created=stored.created,
     )
 
@@ -156,7 +156,7 @@ def _with_stored_dependencies(to: Destination, sealed: Sequence[Sealed]) -> list
     ids = outside_ids(sealed)
     if not ids or not all(to.job_store.get(ids)):
         return None
-    for outbox in to._outboxes:
+    for outbox in to.outboxes:
         outbox.flush(lambda: all(to.transport.get(ids)))
     jobs = zip(ids, to.job_store.get(ids), strict=True)
     return with_stored_ids(sealed, {one: job.id for one, job in jobs if job and job.id != one})

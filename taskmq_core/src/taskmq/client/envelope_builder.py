@@ -213,7 +213,7 @@ class EnvelopeBuilder:
         return fingerprint(_bare_envelope(call, codec or name, first, second)).hex()
 
     def prepared(self, call: Call[Any], now: float) -> Call[Any]:
-        """See `taskmq.App.prepared`."""
+        """See `Runtime.prepared`."""
         if type(call.task) is NamedTask:
             return call
         pattern = self.pattern_of(call, now)
@@ -377,7 +377,7 @@ def _check_of(call: Call[Any]) -> ArgumentCheck:
 
 
 def _converts_plain(call: Call[Any]) -> bool:
-    return call.task._app is None or call.task._app._front_end.converts_plain_arguments
+    return call.task._app is None or call.task._app._runtime.front_end.converts_plain_arguments
 
 
 def _bare_envelope(call: Call[Any], codec: str, args: bytes, kwargs: bytes) -> Envelope:

@@ -3,31 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from taskmq.codec import CodecRegistry
 from taskmq.errors import ResultError
 from taskmq.model import workflow_plans
 from taskmq.model.added_jobs import extension_of
 from taskmq.model.job_states import PAGE, states_of
 from taskmq.records import JobRecord
 from taskmq.support.slices import pages_of
-
-if TYPE_CHECKING:
-    from taskmq.app import App
+from taskmq.transport import Transport
 
 __all__ = ["final_results"]
 
 
-def final_results(app: App, last: JobRecord) -> list[Any]:
+def final_results(store: Transport, codecs: CodecRegistry, last: JobRecord) -> list[Any]:
     """The results of the nodes that ``last`` has waited for, and then of the jobs that they added.
     Raises `ResultError` if one is no longer stored."""
-    store = app.job_store
     plan = workflow_plans.load(store, last.workflow or "")
     node = plan and next((node for node in plan.nodes if node.id == last.id), None)
     if not plan or not node:
         raise ResultError(f"job {last.id} succeeded; its result was not stored (see store_result)")
     ids = [plan.nodes[place].id for place in node.after]
-    jobs = _read(app, ids)
+    jobs = _read(store, ids)
     level, added = list(filter(None, jobs)), list[str]()
     while level:
         more = [job_id for job in level for job_id in extension_of(job)]
@@ -36,12 +34,12 @@ def final_results(app: App, last: JobRecord) -> list[Any]:
         level = list(filter(None, states_of(store, more + replacements, with_envelopes=True)))
     added.sort()
     values = []
-    for job_id, job in zip(ids + added, jobs + _read(app, added), strict=True):
+    for job_id, job in zip(ids + added, jobs + _read(store, added), strict=True):
         if job is None or job.result is None:
             raise ResultError(f"workflow {plan.id} succeeded; the result of job {job_id} is gone")
-        values.append(app.codecs.decode(job.result))
+        values.append(codecs.decode(job.result))
     return values
 
 
-def _read(app: App, job_ids: Sequence[str]) -> list[JobRecord | None]:
-    return [job for page in pages_of(job_ids, PAGE) for job in app.job_store.get(page)]
+def _read(store: Transport, job_ids: Sequence[str]) -> list[JobRecord | None]:
+    return [job for page in pages_of(job_ids, PAGE) for job in store.get(page)]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, Protocol
 
 from _taskmq_releases import Conf
 from taskmq.batching import batch_policy_of
@@ -17,7 +17,7 @@ from taskmq.model.failures import describe
 from taskmq.model.ordered_children import as_children
 from taskmq.records import Dropped, Failure, JobRecord, Loss
 from taskmq.result import Result
-from taskmq.states import TERMINAL
+from taskmq.states import TERMINAL, JobState
 from taskmq.tasks import Task
 from taskmq.transport import Delivery, Settlement
 
@@ -26,7 +26,6 @@ from .prepared_submit import PreparedSubmit
 
 if TYPE_CHECKING:
     from taskmq.app import App
-    from taskmq.execution.outcome_publisher import OutcomePublisher
     from taskmq.steps.journal import Journal
 
 __all__ = ["AfterCommit", "FrontEnd", "front_end_class_of"]
@@ -35,10 +34,22 @@ AfterCommit = Callable[[Callable[[], object]], None]
 """Has its argument called once the caller's transaction has committed."""
 
 
+class EarlyOutcomes(Protocol):
+    """See `taskmq.execution.outcome_publisher.OutcomePublisher`."""
+
+    observers: list[Callable[[Task[..., Any], JobState], bool]]
+    recorders: list[Callable[[Run, JobState], None]]
+
+    def has_observers(self, task: Task[..., Any]) -> bool: ...
+    def applies_to(self, task: Task[..., Any], envelope: Envelope) -> bool: ...
+    def publish(self, run: Run, settlement: Settlement) -> None: ...
+    def read(self, job_ids: Sequence[str]) -> list[JobRecord | None]: ...
+
+
 class FrontEnd:
     """The behaviour of the native API. Celery's API and the integrations supply subclasses.
 
-    An app names its subclass in ``_front_end_class``, and the engine reads ``app._front_end``.
+    An app names its subclass in ``_front_end_class``, and the engine reads ``runtime.front_end``.
     Assign there to change a switch of one app.
 
     >>> class Quiet(FrontEnd):
@@ -96,6 +107,13 @@ class FrontEnd:
     def on_unbind(self, task: Task[..., Any]) -> None:
         """Called when a task leaves this app."""
 
+    def before_opening_store(self) -> None:
+        """Called when the app is about to open its store. It may raise `ConfigError`."""
+
+    def default_worker_queues(self) -> tuple[str, ...]:
+        """The queues of a worker that is given none."""
+        return self.app.queues()
+
     def foreign_jobs(self) -> ForeignJobs[Task[..., Any]] | None:
         """The runner of leftover Celery jobs. `App.load` asks if ``config.drain_celery`` is on."""
         return celery_jobs(self.app)
@@ -135,11 +153,11 @@ class FrontEnd:
     eager_result_codec: str | None = None
     """In eager mode, the codec of every result, in place of the job's own."""
 
-    outcome_publisher: OutcomePublisher | None = None
+    outcome_publisher: EarlyOutcomes | None = None
     """If it is set, handles show a job's outcome before the hooks that follow its run."""
 
     awaits_sentry = True
-    """Whether `App.detect_sentry` still looks for Sentry. It is off if Sentry sees the jobs in
+    """Whether `Runtime.detect_sentry` still looks for Sentry. It is off if Sentry sees the jobs in
     another way."""
 
     report_endings: Callable[[Sequence[Settlement | Dropped]], None] | None = None
@@ -261,7 +279,7 @@ class FrontEnd:
         self, calls: Sequence[Call[Any]], parent: TaskContext | None = None
     ) -> Callable[[], object]:
         """Encode the jobs of `TaskContext.run`, and return the function that stores them."""
-        submit = PreparedSubmit(self.app, calls)
+        submit = PreparedSubmit(self.app._runtime, calls)
         if parent is not None:
             submit.sealed = as_children(parent.envelope, submit.sealed, is_awaited=True)
         return submit.store
@@ -270,7 +288,7 @@ class FrontEnd:
         """Store an encoded signal and wake its job. False if the job is finished or unknown."""
         from taskmq.steps.continuations import wake_continuation
 
-        return wake_continuation(self.app.job_store, job_id, {document: data})
+        return wake_continuation(self.app._runtime.job_store, job_id, {document: data})
 
     def has_finished(self, job_id: str, job: JobRecord | None) -> bool:
         """Whether it is too late for a signal. ``job`` is the record, if the store has one."""

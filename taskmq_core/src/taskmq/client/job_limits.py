@@ -23,9 +23,10 @@ from taskmq.model.limits import (
 )
 
 if TYPE_CHECKING:
-    from taskmq.app import App
     from taskmq.envelope import Envelope
     from taskmq.tasks import Task
+
+    from .runtime import Runtime
 
 __all__ = [
     "dedup_of",
@@ -106,54 +107,54 @@ def key_of(option: str, call: Call[Any], template: str | None) -> str | None:
     return render(name, template, arguments, is_merging=option in MERGING_KEYS)
 
 
-def with_current_limits(app: App, before: Envelope, after: Envelope) -> Envelope:
+def with_current_limits(runtime: Runtime, before: Envelope, after: Envelope) -> Envelope:
     """``after``, as a retry or a replay has changed it, with the limits and the dedup key that a
     new call would get.
 
     The job keeps them if the task is unknown here, or if they do not come from the task's
     templates, as with a literal key. Raises `ConfigError` if a template does not fit the arguments.
     """
-    task = app.tasks.find(after.task)
+    task = runtime.tasks.find(after.task)
     if task is None or after.codec == ENCRYPTED:  # so are its real keys
         return after
     if (before.args, before.kwargs) != (after.args, after.kwargs):
-        after = _with_current_dedup(app, task, before, after)
+        after = _with_current_dedup(runtime, task, before, after)
     if task._taskmq_spec.rules is None and before.queue == after.queue:
         return after
     try:
-        is_derived = _stored_limits(app, task, before) == tuple(before.limits)
+        is_derived = _stored_limits(runtime, task, before) == tuple(before.limits)
     except (ConfigError, DecodeError):  # the old arguments may be the reason for the change
         is_derived = True
-    return replace(after, limits=_stored_limits(app, task, after)) if is_derived else after
+    return replace(after, limits=_stored_limits(runtime, task, after)) if is_derived else after
 
 
 def _with_current_dedup(
-    app: App, task: Task[..., Any], before: Envelope, after: Envelope
+    runtime: Runtime, task: Task[..., Any], before: Envelope, after: Envelope
 ) -> Envelope:
     if before.dedup is None or task.policy.dedup is None:
         return after
     scope, key = split_scope(before.dedup)
     try:
-        if dedup_of(_stored_call(app, task, before)) != key:
+        if dedup_of(_stored_call(runtime, task, before)) != key:
             return after
     except ConfigError:  # the template cannot have given the key
         return after
     except DecodeError:  # the old arguments may be the reason for the change
         pass
-    return replace(after, dedup=f"{scope}{dedup_of(_stored_call(app, task, after))}")
+    return replace(after, dedup=f"{scope}{dedup_of(_stored_call(runtime, task, after))}")
 
 
-def _stored_call(app: App, task: Task[..., Any], envelope: Envelope) -> Call[Any]:
+def _stored_call(runtime: Runtime, task: Task[..., Any], envelope: Envelope) -> Call[Any]:
     args: Sequence[Any]
-    args, kwargs = app.arguments_of(app.fetch(envelope))
+    args, kwargs = runtime.arguments_of(runtime.fetch(envelope))
     if (convert := task._taskmq_spec.converter) is not None and not envelope.after:
         args, kwargs = convert(args, kwargs)  # a template may name an attribute
     return Call(task, tuple(args), kwargs, after=envelope.after)
 
 
-def _stored_limits(app: App, task: Task[..., Any], envelope: Envelope) -> tuple[Limit, ...]:
-    call = Call(task) if task._taskmq_spec.rules is None else _stored_call(app, task, envelope)
-    limits = limits_of_call(call, envelope.queue, app.config.queues.get(envelope.queue))[0]
+def _stored_limits(runtime: Runtime, task: Task[..., Any], envelope: Envelope) -> tuple[Limit, ...]:
+    call = Call(task) if task._taskmq_spec.rules is None else _stored_call(runtime, task, envelope)
+    limits = limits_of_call(call, envelope.queue, runtime.config.queues.get(envelope.queue))[0]
     old, new = ordered_limit(envelope.limits), ordered_limit(limits)
     if old is None or new is None:
         return limits

@@ -23,7 +23,7 @@ from taskmq.transport import keeps_jobs
 from .argument_match import ArgumentMatch
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from .runtime import Runtime
 
 __all__ = ["JobQuery"]
 
@@ -37,7 +37,7 @@ class JobQuery:
 
     def __init__(
         self,
-        app: App,
+        runtime: Runtime,
         task: str | Task[..., Any] | None,
         queue: str | None,
         state: str | JobState | None,
@@ -48,12 +48,12 @@ class JobQuery:
         for option, value in (("task", name), ("queue", queue), ("state", state)):
             if value is not None:
                 text(option, value)
-        self._app, self._state, self._arguments = app, state or "", _checked(arguments)
+        self._runtime, self._state, self._arguments = runtime, state or "", _checked(arguments)
         self._scan = JobScan(task=name, queue=queue, limit=PAGE).in_state(self._state, 0.0)
-        self._match_of = lru_cache(partial(ArgumentMatch, app, wanted=self._arguments))
+        self._match_of = lru_cache(partial(ArgumentMatch, runtime, wanted=self._arguments))
         self._undecided, self._reason, self._is_incomplete = 0, "", False
-        if self._arguments and name not in app.tasks:
-            app.load()
+        if self._arguments and name not in runtime.tasks:
+            runtime.app.load()
         if self._arguments and name is not None:
             self._match_of(name).check_names()
 
@@ -68,13 +68,13 @@ class JobQuery:
                 yield job
 
     def _pages(self) -> Iterator[list[Result[Any]]]:
-        app, store = self._app, self._app.job_store
+        runtime, store = self._runtime, self._runtime.job_store
         if not keeps_jobs(store):
             raise ConfigError("a broker's messages cannot be listed: name a job store with state=")
-        wanted = self._scan.in_state(self._state, app.clock.now())
+        wanted = self._scan.in_state(self._state, runtime.clock.now())
         for page in search_pages(store, wanted):
             jobs = filter(self._matches, listed_jobs(page.jobs, wanted, STEP_TASKS))
-            yield [app.result(job.id) for job in jobs]
+            yield [runtime.app.result(job.id) for job in jobs]
         if self._undecided:
             count = counted(self._undecided, "job")
             message = f"app.jobs() left out {count} that may match, such as {self._reason}"

@@ -12,7 +12,7 @@ from taskmq.errors import ConfigError
 from taskmq.model import aliases
 from taskmq.model.late_calls import enqueue_late
 from taskmq.plugins import Plugins
-from taskmq.support.active_job import AppWithStore
+from taskmq.support.active_job import HasConfig
 from taskmq.support.deadlines import within
 from taskmq.support.urls import normalized
 from taskmq.transport import Transport
@@ -69,7 +69,7 @@ def make_offload(
     plugins: Plugins,
     given: PayloadStore | None,
     cipher: Cipher | None,
-    app: AppWithStore,
+    runtime: HasConfig,
 ) -> Offload | None:
     """The offloader for ``given`` or ``config.payload_store``; ``None`` if there is neither."""
     url, above = config.payload_store, config.offload_above
@@ -79,7 +79,7 @@ def make_offload(
         return None
     from taskmq.payloads import Offload, open_payload_store
 
-    return Offload(lambda: given or open_payload_store(str(url), plugins), above, cipher, app)
+    return Offload(lambda: given or open_payload_store(str(url), plugins), above, cipher, runtime)
 
 
 def make_spool(config: Config, store: Callable[[], Transport]) -> Spool | None:
@@ -107,7 +107,7 @@ def make_outbox(config: Config, store: Callable[[], Transport], channel: str = "
     return open_outbox(config, store, channel, backlog_cipher(config))
 
 
-def view_for_handles(store: Transport, outboxes: Sequence[Outbox], app: AppWithStore) -> Transport:
+def view_for_handles(store: Transport, outboxes: Sequence[Outbox], runtime: HasConfig) -> Transport:
     """A view of the store that accepts aliases, has the jobs in ``outboxes`` too, and waits out an
     outage inside a job."""
     from .alias_view import StoreWithAliases  # most workers read no results
@@ -117,4 +117,4 @@ def view_for_handles(store: Transport, outboxes: Sequence[Outbox], app: AppWithS
         from taskmq.outbox import StoreWithOutbox
 
         store = StoreWithOutbox(store, outbox)
-    return StoreWithRetries(StoreWithAliases(store), app)
+    return StoreWithRetries(StoreWithAliases(store), runtime)

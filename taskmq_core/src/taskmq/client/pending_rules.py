@@ -39,7 +39,7 @@ from .named_calls import StandIn
 from .task_declarations import DEFAULT_POLICY
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from .runtime import Runtime
 
 __all__ = ["hand_over", "hand_over_waiting_jobs", "with_arguments", "with_rules"]
 
@@ -61,21 +61,23 @@ ORDER_WAIT = 0.5
 
 
 def with_rules(
-    app: App, envelope: Envelope, args: Sequence[Any], kwargs: Mapping[str, Any]
+    runtime: Runtime, envelope: Envelope, args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> Envelope | None:
     """The envelope with its task's rules, or ``None`` if it lacks none that still matters. Raises
     `ConfigError` if a key does not fit the arguments."""
     pending = envelope.pending_rules or PendingRules()
     own = pending.own_options
-    task = app.call(envelope.task).task
+    task = runtime.app.call(envelope.task).task
     options = Options(headers=envelope.headers, **_own_options(envelope, own))
     call: Call[Any] = Call(task, tuple(args), kwargs, options, is_from_json=True)
     queue = envelope.queue
-    if envelope.task in app.tasks:
-        call = app.routing.apply(call)
-        queue = queue if app.config.default_queue == DEFAULT_QUEUE else app.config.default_queue
-    scope = tuple(sorted({*pending.scope_headers, *app.middleware.scope_headers}))
-    policy, _, ruled, _ = app._envelope_builder.pattern_of(
+    if envelope.task in runtime.tasks:
+        call = runtime.routing.apply(call)
+        queue = (
+            queue if runtime.config.default_queue == DEFAULT_QUEUE else runtime.config.default_queue
+        )
+    scope = tuple(sorted({*pending.scope_headers, *runtime.middleware.scope_headers}))
+    policy, _, ruled, _ = runtime.envelope_builder.pattern_of(
         replace(call, scope_headers=scope), envelope.enqueued_at
     )
     fields = {
@@ -124,31 +126,33 @@ def _own_options(envelope: Envelope, own: Sequence[str]) -> dict[str, Any]:
 
 
 def with_arguments(
-    app: App, envelope: Envelope, args: Sequence[Any], kwargs: Mapping[str, Any]
+    runtime: Runtime, envelope: Envelope, args: Sequence[Any], kwargs: Mapping[str, Any]
 ) -> Envelope:
     """The envelope with the results of its dependencies among its arguments, for a copy that has no
     dependencies. Raises `EncodeError`."""
     codec = None if envelope.codec in BUILT_IN else envelope.codec
     task = StandIn(envelope.task, DEFAULT_POLICY, {})
-    sealed = app.seal(Call(task, tuple(args), kwargs, Options(codec=codec)), envelope.enqueued_at)
-    own = app.fetch(sealed.envelope)
+    sealed = runtime.seal(
+        Call(task, tuple(args), kwargs, Options(codec=codec)), envelope.enqueued_at
+    )
+    own = runtime.fetch(sealed.envelope)
     return replace(envelope, args=own.args, kwargs=own.kwargs, codec=own.codec)
 
 
-def hand_over(app: App, delivery: Delivery, ruled: Envelope) -> Delegate | Defer:
+def hand_over(runtime: Runtime, delivery: Delivery, ruled: Envelope) -> Delegate | Defer:
     """Store the copy of a delivery, behind those of earlier calls if its task is ordered. ``ruled``
     is from `with_rules`. Raises `ConfigError` and `TransportError`."""
-    copy = _copy_of(app, ruled)
-    if app.capabilities is None:  # a child process that cannot reach the store
+    copy = _copy_of(runtime, ruled)
+    if runtime.capabilities is None:  # a child process that cannot reach the store
         return Delegate(delivery, [copy], copy.envelope.id)
     key = _ordered_key(copy)
-    if key is not None and key in hand_over_waiting_jobs(app, ruled.task, before=ruled.id):
+    if key is not None and key in hand_over_waiting_jobs(runtime, ruled.task, before=ruled.id):
         return Defer(delivery, ORDER_WAIT)
-    (stored,) = app.transport.enqueue([copy])
+    (stored,) = runtime.transport.enqueue([copy])
     return Delegate(delivery, (), stored.job_id)
 
 
-def hand_over_waiting_jobs(app: App, task: str, before: str | None = None) -> set[str]:
+def hand_over_waiting_jobs(runtime: Runtime, task: str, before: str | None = None) -> set[str]:
     """Store the copies of a task's jobs that lack rules, in order and from any queue, up to the job
     ``before`` that this worker holds. Raises `TransportError`.
 
@@ -156,34 +160,35 @@ def hand_over_waiting_jobs(app: App, task: str, before: str | None = None) -> se
     later jobs of its ordered key get none either. The result has those keys. A job in a paused
     queue is linked to its copy when it is delivered.
     """
-    store, waiting, holder = app.transport, [], None
+    store, waiting, holder = runtime.transport, [], None
     for job, envelope in jobs_with_pending_rules(store, task):
         if job.id == before:
             holder = job.worker
             break
-        if copy := _copy_if_needed(app, job, envelope):
+        if copy := _copy_if_needed(runtime, job, envelope):
             waiting.append((job, copy))
     blocked: set[str] = set()
     for page in pages_of(waiting, BATCH):
         known = set(blocked)
-        batch = [(job, copy) for job, copy in page if _may_copy(app, holder, known, job, copy)]
-        taken = _take(app, [job for job, _ in batch])
+        batch = [(job, copy) for job, copy in page if _may_copy(runtime, holder, known, job, copy)]
+        taken = _take(runtime, [job for job, _ in batch])
         # Another worker may have taken a job since it was listed.
         records = store.get([job.id for job, _ in page])
         copies = {
             job.id: copy
             for (job, copy), record in zip(page, records, strict=True)
-            if record and _may_copy(app, holder, blocked, job if job.id in taken else record, copy)
+            if record
+            and _may_copy(runtime, holder, blocked, job if job.id in taken else record, copy)
         }
-        _delegate(app, taken, copies)
+        _delegate(runtime, taken, copies)
         for job, _ in batch:  # `_take` has removed the delay of those that are now released
-            if job.id in taken and job.id not in copies and job.visible_at > app.clock.now():
+            if job.id in taken and job.id not in copies and job.visible_at > runtime.clock.now():
                 reschedule(store, job.id, job.visible_at)
     return blocked
 
 
 def _may_copy(
-    app: App, holder: str | None, blocked: set[str], job: JobRecord, copy: Sealed
+    runtime: Runtime, holder: str | None, blocked: set[str], job: JobRecord, copy: Sealed
 ) -> bool:
     """Whether no worker runs the job without its rules, and its key is not in ``blocked``. If it
     may not be copied, its key is added there."""
@@ -191,7 +196,7 @@ def _may_copy(
     if key in blocked:
         return False
     is_own = job.state is JobState.RUNNING and job.worker == holder
-    if job.state is JobState.QUEUED or is_own or app.transport.get([copy.envelope.id])[0]:
+    if job.state is JobState.QUEUED or is_own or runtime.transport.get([copy.envelope.id])[0]:
         return True
     if key is not None:
         blocked.add(key)
@@ -203,9 +208,9 @@ def _ordered_key(job: Sealed) -> str | None:
     return None if limit is None else limit.key
 
 
-def _take(app: App, jobs: Sequence[JobRecord]) -> dict[str, Delivery]:
+def _take(runtime: Runtime, jobs: Sequence[JobRecord]) -> dict[str, Delivery]:
     """Reserve the queued ones among the jobs, also if they are delayed."""
-    store, now = app.transport, app.clock.now()
+    store, now = runtime.transport, runtime.clock.now()
     if not (queued := [job for job in jobs if job.state is JobState.QUEUED]):
         return {}
     for job in queued:
@@ -214,26 +219,28 @@ def _take(app: App, jobs: Sequence[JobRecord]) -> dict[str, Delivery]:
     wanted = Reservation(
         queues={job.queue: 1 for job in queued},
         worker="taskmq",
-        lease=app.config.lease,
+        lease=runtime.config.lease,
         limit=len(queued),
         jobs=[job.id for job in queued],
     )
     return {delivery.job_id: delivery for delivery in store.reserve(wanted)}
 
 
-def _delegate(app: App, taken: Mapping[str, Delivery], copies: Mapping[str, Sealed]) -> None:
+def _delegate(
+    runtime: Runtime, taken: Mapping[str, Delivery], copies: Mapping[str, Sealed]
+) -> None:
     """Store the copies and link the taken jobs to them. Those without a copy are released."""
-    answers = app.transport.enqueue(list(copies.values())) if copies else ()
+    answers = runtime.transport.enqueue(list(copies.values())) if copies else ()
     targets = {job_id: answer.job_id for job_id, answer in zip(copies, answers, strict=True)}
     settlements: list[Settlement] = [
         Delegate(delivery, (), targets[job_id]) if job_id in targets else Release(delivery)
         for job_id, delivery in taken.items()
     ]
     if settlements:
-        app.transport.settle(settlements)
+        runtime.transport.settle(settlements)
 
 
-def _copy_if_needed(app: App, job: JobRecord, envelope: Envelope) -> Sealed | None:
+def _copy_if_needed(runtime: Runtime, job: JobRecord, envelope: Envelope) -> Sealed | None:
     """A job that is left out here is handled when it is delivered: with its inputs, or as an
     error."""
     if job.attempt > 1 or job.deliveries > 1 or job.reclaims or job.has_suspended:
@@ -241,15 +248,15 @@ def _copy_if_needed(app: App, job: JobRecord, envelope: Envelope) -> Sealed | No
     if any(dependency.into is not None for dependency in envelope.after):
         return None
     try:
-        envelope = app.fetch(envelope)
-        args, kwargs = app.arguments_of(envelope)
-        ruled = with_rules(app, envelope, args, kwargs)
-        return None if ruled is None else _copy_of(app, ruled)
+        envelope = runtime.fetch(envelope)
+        args, kwargs = runtime.arguments_of(envelope)
+        ruled = with_rules(runtime, envelope, args, kwargs)
+        return None if ruled is None else _copy_of(runtime, ruled)
     except (ConfigError, DecodeError):
         return None
 
 
-def _copy_of(app: App, ruled: Envelope) -> Sealed:
+def _copy_of(runtime: Runtime, ruled: Envelope) -> Sealed:
     """The store has accepted the job, so no limit of size or capacity refuses its copy."""
     own_id = copy_id(ruled.id)
     copy = replace(
@@ -264,7 +271,7 @@ def _copy_of(app: App, ruled: Envelope) -> Sealed:
         store_result=ruled.store_result or ruled.feeds,
         result_ttl=max(ruled.result_ttl, MIN_RESULT_TTL),
     )
-    sealed = seal(app.offload.send(copy) if app.offload else copy, sys.maxsize)
-    if app.capabilities is not None:
-        check_jobs([sealed], app.store_name, app.capabilities)
+    sealed = seal(runtime.offload.send(copy) if runtime.offload else copy, sys.maxsize)
+    if runtime.capabilities is not None:
+        check_jobs([sealed], runtime.store_name, runtime.capabilities)
     return sealed

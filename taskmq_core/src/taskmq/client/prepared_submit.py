@@ -19,7 +19,7 @@ from .capability_checks import check_jobs
 from .enqueue import store_jobs
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from .runtime import Runtime
 
 __all__ = ["PreparedSubmit"]
 
@@ -31,33 +31,33 @@ class PreparedSubmit:
     """A bad call fails here, inside the transaction, and later changes to its arguments have no
     effect. Middleware sees the submit here too, in its caller's context."""
 
-    def __init__(self, app: App, calls: Sequence[Call[Any]]) -> None:
-        self._app = app
-        self.calls = calls = app.before_submit(calls)
+    def __init__(self, runtime: Runtime, calls: Sequence[Call[Any]]) -> None:
+        self._runtime = runtime
+        self.calls = calls = runtime.before_submit(calls)
         try:
-            self.sealed = app.seal_many(calls, app.clock.now())
-            check_jobs(self.sealed, app.store_name, known_capabilities(app.transport))
+            self.sealed = runtime.envelope_builder.seal_many(calls, runtime.clock.now())
+            check_jobs(self.sealed, runtime.store_name, known_capabilities(runtime.transport))
             if any(call.with_.after for call in calls):
-                with suppress(TransportUnavailable), within(app.config.publish_timeout):
-                    check_known(self.sealed, self._pending, app.job_store)
+                with suppress(TransportUnavailable), within(runtime.config.publish_timeout):
+                    check_known(self.sealed, self._pending, runtime.job_store)
         except BaseException as error:
-            app.middleware.on_submit_error(calls, error)
+            runtime.middleware.on_submit_error(calls, error)
             raise
         ids = [job.envelope.id for job in self.sealed]
         _prepared.update(dict.fromkeys(ids, self))
-        app.middleware.after_submit(calls, ids)
+        runtime.middleware.after_submit(calls, ids)
 
     def _pending(self, ids: Sequence[str]) -> list[str]:
-        spool = self._app.spool
+        spool = self._runtime.spool
         return [one for one in ids if one in _prepared or (spool and spool.file.holds_any([one]))]
 
     def store(self) -> Sequence[Enqueued]:
         """Store the jobs, outside of any transaction."""
-        app = self._app
+        runtime = self._runtime
         sealed: Sequence[Sealed] = self.sealed
         with (
             suppress(TransportUnavailable),
-            within(app.config.publish_timeout),
+            within(runtime.config.publish_timeout),
         ):  # it may be spooled
-            sealed = with_newest_arguments(app.transport, sealed)
-        return store_jobs(app, sealed, app.clock.now(), None)
+            sealed = with_newest_arguments(runtime.transport, sealed)
+        return store_jobs(runtime, sealed, runtime.clock.now(), None)

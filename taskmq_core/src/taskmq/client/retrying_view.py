@@ -7,7 +7,7 @@ from functools import partial, wraps
 from typing import Concatenate, ParamSpec, TypeVar
 
 from taskmq.model.forwarding import ForwardingTransport
-from taskmq.support.active_job import AppWithStore, call_in_job
+from taskmq.support.active_job import HasConfig, call_in_job
 from taskmq.transport import Transport
 
 __all__ = ["StoreWithRetries"]
@@ -21,7 +21,7 @@ def _retried(
 ) -> Callable[Concatenate[StoreWithRetries, P], R]:
     @wraps(method)
     def call(self: StoreWithRetries, /, *args: P.args, **kwargs: P.kwargs) -> R:
-        return call_in_job(partial(method, self, *args, **kwargs), self._app)
+        return call_in_job(partial(method, self, *args, **kwargs), self._runtime)
 
     return call
 
@@ -29,9 +29,9 @@ def _retried(
 class StoreWithRetries(ForwardingTransport):
     """Covers the calls behind handles, workflows, dead letters and queue operations."""
 
-    def __init__(self, inner: Transport, app: AppWithStore) -> None:
+    def __init__(self, inner: Transport, runtime: HasConfig) -> None:
         super().__init__(inner)
-        self._app = app
+        self._runtime = runtime
 
     get = _retried(ForwardingTransport.get)
     find = _retried(ForwardingTransport.find)

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Protocol
 
 from _taskmq_first_use import SetupLock, cached_property
-from taskmq.admin.queue_control import QueueOperations
+from taskmq.clock import Clock
 from taskmq.config import Config
 from taskmq.errors import ConfigError, TransportError
 from taskmq.model import progress
@@ -22,6 +22,7 @@ from .capability_checks import check_required
 from .optional_stores import make_outbox, view_for_handles, with_encryption
 
 if TYPE_CHECKING:
+    from taskmq.admin.operator_ports import OperatorPorts
     from taskmq.execution.foreign_jobs import ForeignJobs
     from taskmq.outbox import Outbox
     from taskmq.spool import Spool
@@ -41,46 +42,57 @@ class EagerMode(Protocol):
     def finish(self, transport: Transport, job_id: str) -> None: ...
 
 
-class StoreAccess(QueueOperations):
-    """Base class of `taskmq.App`: the life of its store, which is opened on first use."""
+class StoreAccess:
+    """Base class of `Runtime`: the life of an app's store, which is opened on first use. It knows
+    nothing of tasks, so code that only reads and changes stored jobs takes this type."""
 
     config: Config
-    plugins: Plugins
+    clock: Clock
     spool: Spool | None
+    """Holds jobs on this host during a store outage, if configured."""
     foreign: ForeignJobs[object] | None
-    _eager: EagerMode | None
-    _taskmq_close_count = 0
+    eager: EagerMode | None
+    operator_ports: OperatorPorts | None = None
+    close_count = 0
     """Tells a thread that polls the store to stop: its next call would reopen the store."""
-    _test_workers = 0
+    test_workers = 0
     """The number of open `taskmq.testing.worker_for` blocks."""
 
-    def _init_store(self, given: Transport | None) -> None:
-        self._transport = given
-        self._given = given is not None
+    def __init__(self, given: Transport | None) -> None:
+        self.plugins = Plugins()
+        self.opened_store = given
+        """`transport`, or ``None`` until it is opened."""
+        self.is_store_given = given is not None
         self._wrappers: list[Callable[[Transport], Transport]] = []
         self._opening = SetupLock()
         self._no_transport = ""
         self.save_progress: Callable[[progress.Report], None] = self._save_progress
         """Stores a progress report. A child process without a store replaces it."""
 
+    def use_given_store(self, given: Transport) -> None:
+        """Check and wrap the store that was passed in. This needs the config."""
+        self.store_name = type(given).__name__
+        self._check_required(given)
+        self.opened_store = self._wrapped(given)
+
     @property
     def transport(self) -> Transport:
         """The store, opened on first use. Raises `ConfigError` or `TransportError`."""
         if self._no_transport:
             raise TransportError(self._no_transport)
-        if self._transport is None:
+        if self.opened_store is None:
             with self._opening:  # two threads must not end up with two stores
-                if self._transport is None:
-                    self._transport = self._wrapped(self._open())
-        return self._transport
+                if self.opened_store is None:
+                    self.opened_store = self._wrapped(self._open())
+        return self.opened_store
 
-    def _follow_test_run(self) -> None:
+    def follow_test_run(self) -> None:
         """Switch to the store for tests, if the app's framework has begun a test run."""
 
-    def _loop_session(self) -> LoopSession | None:
+    def loop_session(self) -> LoopSession | None:
         """The running event loop's access to the store, if that is open and provides it."""
-        store = self._transport
-        if not isinstance(store, HasLoopIO) or self._no_transport or self._eager is not None:
+        store = self.opened_store
+        if not isinstance(store, HasLoopIO) or self._no_transport or self.eager is not None:
             return None
         if not store.is_unchanged():
             return None
@@ -93,10 +105,10 @@ class StoreAccess(QueueOperations):
         return LoopSessions()
 
     def wrap_transport(self, wrapper: Callable[[Transport], Transport]) -> None:
-        """Use ``wrapper(store)`` in place of the store, to give workers another source of jobs."""
+        """See `App.wrap_transport`."""
         with self._opening:
-            if self._transport is not None and not self.is_eager:
-                self._transport = checked(wrapper(self._transport))
+            if self.opened_store is not None and not self.is_eager:
+                self.opened_store = checked(wrapper(self.opened_store))
             self._wrappers.append(wrapper)
 
     def _wrapped(self, store: Transport) -> Transport:
@@ -106,8 +118,8 @@ class StoreAccess(QueueOperations):
         return store
 
     def _open(self) -> Transport:
-        if self._eager is not None:
-            return self._eager.open()
+        if self.eager is not None:
+            return self.eager.open()
         if isinstance(self.config.transport, GivenTransport):
             given: Transport = self.config.transport.instance
             self._check_required(given)
@@ -138,14 +150,14 @@ class StoreAccess(QueueOperations):
         return make_outbox(self.config, lambda: self.transport)
 
     @property
-    def _outboxes(self) -> list[Outbox]:
+    def outboxes(self) -> list[Outbox]:
         """Every outbox whose jobs are relayed to this store. An integration may add its own."""
         return [] if self.is_eager or self.outbox is None else [self.outbox]
 
     @property
     def job_store(self) -> Transport:
         """`transport` for the program's own calls; see `view_for_handles`."""
-        return view_for_handles(self.transport, self._outboxes, self)
+        return view_for_handles(self.transport, self.outboxes, self)
 
     @property
     def capabilities(self) -> Capabilities | None:
@@ -156,7 +168,7 @@ class StoreAccess(QueueOperations):
     def store_name(self) -> str:
         """The store's name for messages: its URL scheme (a full URL may contain a password), or the
         class name of a transport that was passed in."""
-        if self._eager is not None:
+        if self.eager is not None:
             return "memory:// (eager)"
         scheme = self.config.transport.partition("://")[0]
         return f"{scheme or 'memory'}://"  # only an isolated app has a store and no URL
@@ -176,25 +188,25 @@ class StoreAccess(QueueOperations):
     @property
     def is_eager(self) -> bool:
         """Whether jobs run in the thread that submits them or waits for them."""
-        return self._eager is not None
+        return self.eager is not None
 
     def run_eagerly(self, job_id: str) -> bool:
         """In eager mode, run jobs until ``job_id`` has finished or none is left. Return whether the
         app is eager."""
-        if self._eager is None:
+        if self.eager is None:
             return False
-        self._eager.finish(self.transport, job_id)
+        self.eager.finish(self.transport, job_id)
         return True
 
     def close(self) -> None:
-        """Close the store. The next use reopens it; an in-memory store loses its jobs."""
-        self._taskmq_close_count += 1
+        """See `App.close`."""
+        self.close_count += 1
         if self.spool is not None:
             self.spool.close()
         if (outbox := vars(self).pop("outbox", None)) is not None:
             outbox.close()
         if "_loop_sessions" in vars(self):
             self._loop_sessions.close()
-        transport, self._transport = self._transport, None
+        transport, self.opened_store = self.opened_store, None
         if transport is not None and not isinstance(self.config.transport, GivenTransport):
             transport.close()

@@ -34,7 +34,7 @@ from taskmq.tasks import Task
 from .job_limits import limits_of_queue
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from .runtime import Runtime
 
 __all__ = ["declarations_of", "tasks_with_rules"]
 
@@ -47,35 +47,35 @@ WITHOUT_RULES = "taskmq.queue_without_rules"
 DEFAULT_POLICY = TaskPolicy()
 
 
-def declarations_of(app: App, with_rules: Container[str] = ()) -> dict[str, bytes]:
+def declarations_of(runtime: Runtime, with_rules: Container[str] = ()) -> dict[str, bytes]:
     """The encoded `Declaration` of each task, by name. Those in ``with_rules`` get `TaskRules`."""
-    queues = _queue_rules(app)
+    queues = _queue_rules(runtime)
     found = {}
-    for task in app.tasks:
+    for task in runtime.tasks:
         try:
-            declaration = _declaration_of(app, task, queues)
+            declaration = _declaration_of(runtime, task, queues)
         except TaskmqError as error:
             declaration = Declaration(refusal=str(error), queues=queues)
         if task.name in with_rules:
-            declaration = msgspec.structs.replace(declaration, rules=_task_rules(app, task))
+            declaration = msgspec.structs.replace(declaration, rules=_task_rules(runtime, task))
         found[task.name] = msgspec.json.encode(declaration)
     return found
 
 
-def tasks_with_rules(app: App) -> list[str]:
+def tasks_with_rules(runtime: Runtime) -> list[str]:
     """The tasks whose declarations change a call by name."""
-    affects_all = bool(_queue_rules(app) or app.middleware.scope_headers)
+    affects_all = bool(_queue_rules(runtime) or runtime.middleware.scope_headers)
     return [
         task.name
-        for task in app.tasks
+        for task in runtime.tasks
         if affects_all
         or _declared_options(task)
-        or _usual_queue(app, task) not in (None, DEFAULT_QUEUE)
+        or _usual_queue(runtime, task) not in (None, DEFAULT_QUEUE)
     ]
 
 
-def _usual_queue(app: App, task: Task[..., Any]) -> str | None:
-    return app.routing.usual_queue(task, app.config.default_queue)
+def _usual_queue(runtime: Runtime, task: Task[..., Any]) -> str | None:
+    return runtime.routing.usual_queue(task, runtime.config.default_queue)
 
 
 def _declared_options(task: Task[..., Any]) -> dict[str, object]:
@@ -92,23 +92,23 @@ def _declared_options(task: Task[..., Any]) -> dict[str, object]:
     return options
 
 
-def _task_rules(app: App, task: Task[..., Any]) -> TaskRules:
+def _task_rules(runtime: Runtime, task: Task[..., Any]) -> TaskRules:
     options = _declared_options(task)
     if "dedup" in options:
-        options.setdefault("dedup_ttl", app.config.dedup_ttl)
+        options.setdefault("dedup_ttl", runtime.config.dedup_ttl)
     templates = [str(options[option]) for option in TEMPLATES if option in options]
     names = dict.fromkeys(name for template in templates for name in template_names(template))
     parameters = tuple(_argument(task, name) for name in names)
-    queue = _usual_queue(app, task)
-    return TaskRules(options, parameters, app.middleware.scope_headers, queue)
+    queue = _usual_queue(runtime, task)
+    return TaskRules(options, parameters, runtime.middleware.scope_headers, queue)
 
 
 def _computes_unique_key(task: Task[..., Any]) -> bool:
     return type(task)._unique_key is not Task._unique_key
 
 
-def _queue_rules(app: App) -> dict[str, QueueRules]:
-    queues = {name: _rules_of(name, declared) for name, declared in app.config.queues.items()}
+def _queue_rules(runtime: Runtime) -> dict[str, QueueRules]:
+    queues = {name: _rules_of(name, declared) for name, declared in runtime.config.queues.items()}
     return {name: rules for name, rules in queues.items() if rules != QueueRules()}
 
 
@@ -117,13 +117,15 @@ def _rules_of(queue: str, declared: QueueConfig) -> QueueRules:
     return QueueRules(limits_of_queue(queue, declared), capacity, dict(declared.fair_weights))
 
 
-def _declaration_of(app: App, task: Task[..., Any], queues: dict[str, QueueRules]) -> Declaration:
+def _declaration_of(
+    runtime: Runtime, task: Task[..., Any], queues: dict[str, QueueRules]
+) -> Declaration:
     """Raises `ConfigError` with the reason if SQL cannot build the task's jobs."""
-    if not app._front_end.has_native_tasks:
+    if not runtime.front_end.has_native_tasks:
         raise ConfigError("it is a Celery task")
     if _computes_unique_key(task):
         raise ConfigError("Python code computes its unique key")
-    routed = app.routing.apply_mappings(Call(task))
+    routed = runtime.routing.apply_mappings(Call(task))
     call, policy = routed or Call(task), task.policy
     route = call.with_
     if route.eta or route.key or route.id or route.after:
@@ -131,19 +133,19 @@ def _declaration_of(app: App, task: Task[..., Any], queues: dict[str, QueueRules
     if (codec := route.codec or policy.codec) and codec not in BUILT_IN:
         raise ConfigError(f"its arguments need the codec {codec}")
     keys = {name: template for name in TEMPLATES if (template := getattr(policy, name))}
-    if app.config.encryption_keys and (keys or any(getattr(route, name) for name in TEMPLATES)):
+    if runtime.config.encryption_keys and (keys or any(getattr(route, name) for name in TEMPLATES)):
         raise ConfigError("its keys have to be hashed with encryption_keys")
-    envelope = app.seal(call.options(queue=WITHOUT_RULES, **keys), 0.0).envelope
-    queue = route.queue or policy.queue or (routed and app.config.default_queue)
+    envelope = runtime.seal(call.options(queue=WITHOUT_RULES, **keys), 0.0).envelope
+    queue = route.queue or policy.queue or (routed and runtime.config.default_queue)
     unique = envelope.unique and msgspec.structs.replace(envelope.unique, key="")
     return Declaration(
         fields={**_fields_of(envelope), "queue": queue},
         templates={template: list(_parts_of(task, template)) for template in keys.values()},
         unique_prefix=entry_name(task.name, unique) if unique else "",
         queues=queues,
-        hashes_keys=bool(app.config.encryption_keys),
-        max_bytes=app.config.max_message_bytes,
-        id_format=app.config.id_format,
+        hashes_keys=bool(runtime.config.encryption_keys),
+        max_bytes=runtime.config.max_message_bytes,
+        id_format=runtime.config.id_format,
     )
 
 

@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import pkgutil
-from collections.abc import Callable, Coroutine, Mapping
+from collections.abc import Callable, Coroutine
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, cast, overload
 
 from taskmq.errors import ConfigError
-from taskmq.retry import Retry
 from taskmq.support.imports import import_task_module
 from taskmq.tasks import CoroutineTask, FunctionTask, Task
 
@@ -37,7 +36,6 @@ class TaskRegistration:
     tasks: Registry[Task[..., Any]]
     _adopts: bool
     _base: TaskBase | None
-    _retry_policies: Mapping[str, Retry]
 
     @property
     def _app(self) -> App:
@@ -126,8 +124,8 @@ class TaskRegistration:
             made._taskmq_before_bind()
             apply_own_options(made)
             check_methods(made)
-            has_settings = not self._app._front_end.reads_settings_later
-            resolve_retry(made, self._retry_policies, must_exist=has_settings)
+            has_settings = not self._app._runtime.front_end.reads_settings_later
+            resolve_retry(made, self._app._runtime.retry_policies, must_exist=has_settings)
             self.tasks.add(made)
             if self._adopts:
                 apply_default_base(made, self._base)

@@ -33,7 +33,7 @@ def unique_of(
     if call.with_.unique is False:
         return None, eta
     if call.workflow is not None or call.after or call.feeds:
-        if call.task._app is None or call.task._app._front_end.explains_mistakes:
+        if call.task._app is None or call.task._app._runtime.front_end.explains_mistakes:
             warn_once("unique in workflow", name, IN_WORKFLOW.format(name))
         return None, eta
     computed = call.task._unique_key(call) if call.with_.unique is None else None

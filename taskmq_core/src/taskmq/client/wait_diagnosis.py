@@ -61,16 +61,18 @@ class _Snapshot:
 _snapshots: WeakKeyDictionary[StoreAccess, _Snapshot] = WeakKeyDictionary()
 
 
-def why_unfinished(app: StoreAccess, job: JobRecord, timeout: float) -> str:
+def why_unfinished(runtime: StoreAccess, job: JobRecord, timeout: float) -> str:
     """The reasons as one line, or an empty string if the store cannot be read in time."""
-    found = _inspect(app, job, MAX_AGE if timeout < POLLING_TIMEOUT else timeout)
+    found = _inspect(runtime, job, MAX_AGE if timeout < POLLING_TIMEOUT else timeout)
     if found is None:
         return ""
     blocker, situation = found
     if blocker.failure is not None:  # The message may hold secrets, and this text is logged.
         failure = msgspec.structs.replace(blocker.failure, message="")
         blocker = msgspec.structs.replace(blocker, failure=failure)
-    reasons = "; ".join(_text(app, each) for each in diagnose(blocker, situation)[:MAX_FINDINGS])
+    reasons = "; ".join(
+        _text(runtime, each) for each in diagnose(blocker, situation)[:MAX_FINDINGS]
+    )
     if blocker.id == job.id:
         return reasons
     return f"job {blocker.id} ({blocker.task}) comes before it and is {blocker.state}: {reasons}"
@@ -80,8 +82,8 @@ class WaitCheck:
     """Checks one wait at intervals. A wait without a timeout ends with `ResultTimeout` if no worker
     can run its job."""
 
-    def __init__(self, app: StoreAccess, *, has_timeout: bool) -> None:
-        self._app = app
+    def __init__(self, runtime: StoreAccess, *, has_timeout: bool) -> None:
+        self._runtime = runtime
         self._has_timeout = has_timeout
         self._context = active_context.get()
         self._slot_wait: SlotWait | None = None
@@ -89,18 +91,20 @@ class WaitCheck:
     @without_retries()
     def check(self, job: JobRecord) -> None:
         """``job`` is the awaited job, which has not finished."""
-        app, context = self._app, self._context
-        if (found := _inspect(app, job, MAX_AGE)) is None:
+        runtime, context = self._runtime, self._context
+        if (found := _inspect(runtime, job, MAX_AGE)) is None:
             return
         blocker, situation = found
         if context is None:
             # A running worker looks stale for a while after a test has moved the clock.
-            workers = situation.live() if app._test_workers else situation.workers
+            workers = situation.live() if runtime.test_workers else situation.workers
             if not workers and not self._has_timeout:
                 raise ResultTimeout(f"job {job.id} cannot finish: {NO_WORKER}")
             return
         if not self._has_timeout:
-            self._slot_wait = self._slot_wait or SlotWait(app.transport, context.id, context.worker)
+            self._slot_wait = self._slot_wait or SlotWait(
+                runtime.transport, context.id, context.worker
+            )
             self._slot_wait.check(blocker, situation)
         if blocker.state is JobState.RUNNING or situation.now - blocker.visible_at < STUCK_AFTER:
             return
@@ -123,40 +127,42 @@ class WaitCheck:
 
 @without_retries()
 def _inspect(
-    app: StoreAccess, job: JobRecord, max_age: float
+    runtime: StoreAccess, job: JobRecord, max_age: float
 ) -> tuple[JobRecord, Situation] | None:
     """The job that has to move first, and the state of the store around it."""
     if not job.queue:  # the record was made up from a Celery result backend
         return None
-    snapshot = _snapshots.get(app)
+    snapshot = _snapshots.get(runtime)
     try:
         with anew(READ_TIMEOUT):
             if snapshot is None or time.monotonic() - snapshot.at > max_age:
                 snapshot = _Snapshot(time.monotonic())
-                store = app.transport
+                store = runtime.transport
                 snapshot.situation = Situation(
                     0.0,
                     store.workers(),
                     paused=store.paused(),
                     paused_workflows=paused_workflows(store),
                 )
-                _snapshots[app] = snapshot
+                _snapshots[runtime] = snapshot
             if snapshot.situation is None:
                 return None
             situation = snapshot.situation
             if job.state is JobState.WAITING or job.has_suspended:
                 if job.id not in snapshot.details:
-                    snapshot.details[job.id] = _details(app, job, situation)
+                    snapshot.details[job.id] = _details(runtime, job, situation)
                 job, situation = snapshot.details[job.id]
     except Exception as error:  # Nothing may replace the caller's timeout, or end its wait.
         logger.debug("cannot tell why job %s has not finished: %s", job.id, error)
-        _snapshots[app] = _Snapshot(time.monotonic())
+        _snapshots[runtime] = _Snapshot(time.monotonic())
         return None
-    return job, replace(situation, now=app.clock.now())
+    return job, replace(situation, now=runtime.clock.now())
 
 
-def _details(app: StoreAccess, job: JobRecord, situation: Situation) -> tuple[JobRecord, Situation]:
-    store = app.transport
+def _details(
+    runtime: StoreAccess, job: JobRecord, situation: Situation
+) -> tuple[JobRecord, Situation]:
+    store = runtime.transport
     if job.state is JobState.WAITING:
         needed = states_of(store, dependencies_of(job)[:MAX_DEPENDENCIES], with_envelopes=True)
         active = [each for each in needed if each is not None and each.state in UNFINISHED]
@@ -166,20 +172,20 @@ def _details(app: StoreAccess, job: JobRecord, situation: Situation) -> tuple[Jo
             )
         job = active[0] if active else job
     if job.has_suspended and job.state not in TERMINAL:
-        situation = replace(situation, steps=steps_of(store, job.id, app.clock.now()))
+        situation = replace(situation, steps=steps_of(store, job.id, runtime.clock.now()))
     return job, situation
 
 
-def _text(app: StoreAccess, finding: Finding) -> str:
+def _text(runtime: StoreAccess, finding: Finding) -> str:
     if finding.code != "no_worker":
         return finding.text
-    url = app.config.transport
-    if url and not url.startswith(app.store_name):  # an open transport was passed in
+    url = runtime.config.transport
+    if url and not url.startswith(runtime.store_name):  # an open transport was passed in
         return finding.text
-    if not app.transport.capabilities.shared:
-        if url != "memory://" or app._test_workers:  # `isolated` has replaced the store
+    if not runtime.transport.capabilities.shared:
+        if url != "memory://" or runtime.test_workers:  # `isolated` has replaced the store
             return f"{finding.text}; in a test, call the worker's run_until_idle() before get()"
-        return f"{finding.text} in this process, and no other can reach {app.store_name}"
+        return f"{finding.text} in this process, and no other can reach {runtime.store_name}"
     return f"{finding.text} on {_location(url)}; if you have started one, it uses another store"
 
 

@@ -28,7 +28,7 @@ from taskmq.schedule import Schedule
 from taskmq.support.start_method import start_method_of_billiard
 from taskmq.tasks import FunctionTask
 from taskmq.tasks import Task as NativeTask
-from taskmq.transport import Delivery, Transport
+from taskmq.transport import Delivery
 
 from . import all_apps
 from .app_signals import AppSignal
@@ -84,6 +84,18 @@ class _ConvertedFrontEnd(RunningFrontEnd):
             task.policy = dataclasses.replace(task.policy, **native_options(app.conf, name, given))
             app._unranked.pop(name, None)
 
+    def before_opening_store(self) -> None:
+        app = self.app
+        if app._runtime.is_eager:
+            if self.eager_result_codec is None:
+                app.add_codec(ObjectCodec())
+                self.eager_result_codec = ObjectCodec.name
+        elif not app.config.transport:
+            raise ConfigError("no broker is set: set broker_url, or the variable CELERY_BROKER_URL")
+
+    def default_worker_queues(self) -> tuple[str, ...]:
+        return self.app.default_worker_queues()
+
     def celery_settings(self) -> CelerySettings:
         return self.app.conf
 
@@ -129,7 +141,7 @@ class _ConvertedFrontEnd(RunningFrontEnd):
 
     def foreign_task(self, name: str) -> NativeTask[..., Any] | None:
         app = self.app
-        if app.foreign is None or app.tasks.find(name) or app.celery_messages is None:
+        if app._runtime.foreign is None or app.tasks.find(name) or app.celery_messages is None:
             return None
         return ForeignTask(app, name, app.celery_messages.send_call)
 
@@ -190,8 +202,8 @@ class ConvertedApp(LazyApp):
             schedules=self._all_schedules,
             base=task_cls,
         )
-        self._front_end.default_start_method = start_method_of_billiard
-        self._front_end.outcome_publisher = publisher = OutcomePublisher(self)
+        self._runtime.front_end.default_start_method = start_method_of_billiard
+        self._runtime.front_end.outcome_publisher = publisher = OutcomePublisher(self._runtime)
         self.add_hook(publisher)
         all_apps.register(self)
         given = {"broker_url": broker, "result_backend": backend, **settings}
@@ -237,14 +249,6 @@ class ConvertedApp(LazyApp):
             self._on_change()
             self._watched_values = self.conf.watched_values()
 
-    def _open(self) -> Transport:
-        if self.is_eager and self._front_end.eager_result_codec is None:
-            self.add_codec(ObjectCodec())
-            self._front_end.eager_result_codec = ObjectCodec.name
-        if not self.config.transport and not self.is_eager:
-            raise ConfigError("no broker is set: set broker_url, or the variable CELERY_BROKER_URL")
-        return super()._open()
-
     def default_worker_queues(self) -> tuple[str, ...]:
         """The queues of ``task_queues``, or else the default queue alone, as in Celery."""
         self.load()
@@ -266,7 +270,7 @@ class ConvertedApp(LazyApp):
         for each in self.tasks:
             remove_celery_methods(each)
             apply_default_base(each, base)
-            self._front_end.on_bind(each)
+            self._runtime.front_end.on_bind(each)
 
     def gen_task_name(self, name: str, module: str) -> str:
         """The name of a function's task that has no ``name=``. A subclass can override this."""
@@ -345,14 +349,14 @@ class ConvertedApp(LazyApp):
 
     def submit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
         """In eager mode, the value of a task that ignores its result can be read too."""
-        self._front_end.refresh_settings()
-        call = call.options(store_result=True) if self.is_eager else call
+        self._runtime.front_end.refresh_settings()
+        call = call.options(store_result=True) if self._runtime.is_eager else call
         return super().submit(call, connection=connection)
 
     def submit_many(
         self, calls: Sequence[Call[R]], *, connection: object | None = None
     ) -> list[Result[R]]:
-        self._front_end.refresh_settings()
+        self._runtime.front_end.refresh_settings()
         return super().submit_many(calls, connection=connection)
 
     # -- schedules ---------------------------------------------------------------------------
@@ -459,7 +463,7 @@ class ConvertedApp(LazyApp):
 
     def result(self, job_id: str) -> Result[Any]:
         """The handle of a job, or of a task that was sent before the app was converted."""
-        if self.is_eager:
+        if self._runtime.is_eager:
             return super().result(job_id)
         return HandoverResult(self, job_id, self._drained, self._stored_outcome)
 

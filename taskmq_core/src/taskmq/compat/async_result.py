@@ -54,7 +54,7 @@ def view_of(handle: Result[Any]) -> AsyncResult:
     """The view of a handle. A job that eager mode has finished gets an `EagerResult`."""
     view = AsyncResult(handle.id, app=handle.app)
     view._handle = handle
-    if handle.app.is_eager and handle.ready():
+    if handle.app._runtime.is_eager and handle.ready():
         view = EagerResult(handle.id, view.result, view.state, view.traceback, app=handle.app)
         view._handle = handle
     return view

@@ -57,7 +57,9 @@ def _follows_5_6(work: Composition, choice: Choice) -> bool:
     """Ask the app of the first task. Only an app with Celery's settings names a release."""
     call = next(_calls(work), None)
     try:
-        settings = None if call is None else call.task._taskmq_app()._front_end.celery_settings()
+        settings = (
+            None if call is None else call.task._taskmq_app()._runtime.front_end.celery_settings()
+        )
     except TaskNotBound:  # The workflow may be submitted to a named app.
         return False
     return settings is not None and follows_5_6(settings, choice)

@@ -34,7 +34,7 @@ def request_signal(app: App, ids: list[str], given: object) -> None:
     signum = next((each[1] for each in SIGNALS.items() if (name or "TERM") in each), None)
     if signum is None:
         raise ConfigError(f"revoke(signal={given!r}): use SIGTERM, SIGKILL or SIGUSR1")
-    termination_signals.write(app.job_store, ids, signum)
+    termination_signals.write(app._runtime.job_store, ids, signum)
 
 
 class CeleryControl:
@@ -129,7 +129,7 @@ class CeleryInspect:
     def stats(self) -> Replies:
         """Each worker's ``pid``, ``uptime``, ``pool`` and ``total``. Workers do not count jobs by
         task, so ``total`` has one entry, ``"*"``."""
-        now = self._app.clock.now()
+        now = self._app._runtime.clock.now()
         return {
             node_of(each.id): {
                 "pid": each.pid,
@@ -154,7 +154,7 @@ class CeleryInspect:
         workers = {each.id: each for each in self._workers()}
         held: dict[str, list[JobRecord]] = {name: [] for name in workers}
         running = JobFilter(states=(JobState.RUNNING,), limit=MAX_JOBS)
-        for job in self._app.job_store.find(running) if workers else ():
+        for job in self._app._runtime.job_store.find(running) if workers else ():
             if job.worker is not None and job.worker in held:
                 held[job.worker].append(job)
         found = {}
@@ -168,13 +168,13 @@ class CeleryInspect:
 
     def scheduled(self) -> Replies:
         """The delayed jobs, each under the first worker of its queue."""
-        workers, now = self._workers(), self._app.clock.now()
+        workers, now = self._workers(), self._app._runtime.clock.now()
         found: dict[str, list[dict[str, Any]]] = {node_of(x.id): [] for x in workers}
         owners = {queue: node_of(x.id) for x in reversed(workers) for queue in x.queues}
-        for stats in self._app.job_store.stats(list(owners)):
+        for stats in self._app._runtime.job_store.stats(list(owners)):
             states = (JobState.QUEUED, JobState.RETRYING)
             wanted = JobFilter(states=states, queue=stats.queue, limit=MAX_JOBS)
-            for job in self._app.job_store.find(wanted) if stats.delayed else ():
+            for job in self._app._runtime.job_store.find(wanted) if stats.delayed else ():
                 if job.visible_at > now and not (
                     job.has_suspended and is_indefinite(job.visible_at, now)
                 ):

@@ -136,7 +136,7 @@ class _EmptyRequest(TaskContext):
         job_id = fields.get("id")
         envelope = Envelope(v=VERSION, id=job_id or "", task=task.name, queue="")
         delivery = delivery_of(job_id, fields.get("retries", 0) + 1)
-        super().__init__(task.app, delivery, envelope, clock=task.app.clock)
+        super().__init__(task.app, delivery, envelope, clock=task.app._runtime.clock)
         vars(self).update({"headers": {}, **fields})
 
     @property

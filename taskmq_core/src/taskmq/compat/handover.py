@@ -98,12 +98,12 @@ class HandoverResult(Result[Any]):
         return self.record or super().wait_for_record(0)
 
     async def _afinished(self, timeout: float | None) -> JobRecord:
-        if self._is_native(await in_thread(lambda: self.app.job_store.get([self.id])[0])):
+        if self._is_native(await in_thread(lambda: self.app._runtime.job_store.get([self.id])[0])):
             return await super()._afinished(timeout)
         return await in_thread(self.wait_for_record, timeout)
 
     def _is_workflow(self) -> bool:
-        store = self.app.job_store
+        store = self.app._runtime.job_store
         return keeps_jobs(store) and bool(workflow_plans.heads(store, [self.id]))
 
     def _is_native(self, record: JobRecord | None) -> bool:

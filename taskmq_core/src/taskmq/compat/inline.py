@@ -81,16 +81,20 @@ def celery_apply(call: Call[Any], *, throw: bool | None = None) -> InlineResult:
 def apply_inline(call: Call[Any], throw: bool | None, retries: int) -> InlineResult:
     """`celery_apply` for a job that has been retried this often."""
     app, last = call.task._taskmq_app(), _LastRun()
-    app._front_end.refresh_settings()
+    app._runtime.front_end.refresh_settings()
     config = Config(eager=True, default_queue=app.config.default_queue, id_format="uuid")
-    with _InlineApp(config, middleware=(last, *app.middleware), clock=app.clock) as private:
+    with _InlineApp(
+        config, middleware=(last, *app._runtime.middleware), clock=app._runtime.clock
+    ) as private:
         private.tasks.add(call.task)
         private.add_codec(_References())
         local = call.options(codec=_References.name, store_result=False)
-        (job,) = private.transport.enqueue([private.seal(local, private.clock.now())])
+        (job,) = private.transport.enqueue(
+            [private._runtime.seal(local, private._runtime.clock.now())]
+        )
         for _ in range(retries):
             _skip_attempt(private.transport)
-        private.run_eagerly(job.job_id)
+        private._runtime.run_eagerly(job.job_id)
         (record,) = private.transport.get([job.job_id])
     if record is not None and record.state is JobState.SUCCEEDED:
         return InlineResult(job.job_id, SUCCESS, last.result)
@@ -110,7 +114,7 @@ def _skip_attempt(store: Transport) -> None:
 def is_eager_result(handle: object) -> bool:
     """Whether a handle is that of a job that ran in this process, like Celery's ``EagerResult``."""
     return isinstance(handle, InlineResult | EagerResult) or (
-        isinstance(handle, Result) and handle.app.is_eager
+        isinstance(handle, Result) and handle.app._runtime.is_eager
     )
 
 
@@ -123,7 +127,7 @@ class RunningFrontEnd(FrontEnd):
         return request_field(context, name)
 
     def announce_run(self, run: Run) -> None:
-        for each in self.app.middleware:
+        for each in self.app._runtime.middleware:
             if isinstance(each, SignalMiddleware):
                 each.send_prerun(run)
 

@@ -35,14 +35,16 @@ def send_known_task(
     **options: Any,
 ) -> AsyncResult:
     """Submit a native job. As in Celery, eager mode does not run it: it goes to the broker."""
-    app._front_end.refresh_settings()
+    app._runtime.front_end.refresh_settings()
     native = native_options(app.conf, task.name, {"countdown": countdown, "eta": eta, **options})
     call = _without_task_options(
         app, Call(task, tuple(args or ()), dict(kwargs or {}), Options.of(native))
     )
-    if not app.is_eager:
+    if not app._runtime.is_eager:
         return view_of(celery_submit(call, task_id=task_id))
-    with App(dataclasses.replace(app.config, eager=False), middleware=app.middleware) as sender:
+    with App(
+        dataclasses.replace(app.config, eager=False), middleware=app._runtime.middleware
+    ) as sender:
         sent = sender.submit(app.routing.apply(call.options(id=task_id and str(task_id))))
     return AsyncResult(sent.id, app=app)
 

@@ -79,7 +79,9 @@ def on_signal(
 
 
 def _connect(app: App, signal: str, handler: Callable[..., Any], sender: object) -> None:
-    middleware = next((each for each in app.middleware if isinstance(each, SignalMiddleware)), None)
+    middleware = next(
+        (each for each in app._runtime.middleware if isinstance(each, SignalMiddleware)), None
+    )
     if middleware is None:
         middleware = SignalMiddleware(app)
         app.add_middleware(middleware)
@@ -97,8 +99,8 @@ class SignalMiddleware(Middleware):
         self.handlers: dict[str, list[tuple[Callable[..., Any], object]]] = {
             signal: [] for signal in UNAVAILABLE
         }
-        if app._front_end.outcome_publisher is not None:
-            app._front_end.outcome_publisher.observers.append(self._observes)
+        if app._runtime.front_end.outcome_publisher is not None:
+            app._runtime.front_end.outcome_publisher.observers.append(self._observes)
 
     def _observes(self, task: Task[..., Any], state: JobState) -> bool:
         connected = (*self.handlers[SIGNAL_OF[state]], *self.handlers["task_postrun"])
@@ -107,7 +109,7 @@ class SignalMiddleware(Middleware):
     def before_submit(self, call: Call[Any]) -> Call[Any] | None:
         if not self.handlers["before_task_publish"]:
             return None
-        job_id = call.id or call.with_.id or self._app.new_id()
+        job_id = call.id or call.with_.id or self._app._runtime.new_id()
         added = self._publish("before_task_publish", call, job_id)
         return call.options(id=job_id, headers=added or None)
 
@@ -141,7 +143,7 @@ class SignalMiddleware(Middleware):
             details = {"request": context, "reason": error, "einfo": ErrorInfo(error)}
             call_handling(error, partial(self._send, "task_retry", run, **details))
         if not run.killed:
-            if self._app._front_end.outcome_publisher is not None:  # Celery's order
+            if self._app._runtime.front_end.outcome_publisher is not None:  # Celery's order
                 call_hook(run.task, "after_return", context, state)
             retval = run.result if error is None else error
             outcome = {"state": NAMES.get(state, "IGNORED"), "retval": retval}

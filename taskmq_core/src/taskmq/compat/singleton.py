@@ -62,7 +62,7 @@ class Singleton(Task[..., Any]):
         if record is None:
             return False
         seconds = expiry.total_seconds() if isinstance(expiry, timedelta) else float(expiry)
-        return self.app.clock.now() >= record.enqueued_at + seconds
+        return self.app._runtime.clock.now() >= record.enqueued_at + seconds
 
     def _option(self, name: str, own: Any) -> Any:
         if own is None and isinstance(self.app, ConvertedApp):

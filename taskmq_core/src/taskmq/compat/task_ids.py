@@ -28,7 +28,9 @@ def celery_submit(call: Call[R], *, task_id: str | None) -> Result[R]:
         return call.submit()
     named = call.options(id=str(task_id))
     app = call.task._taskmq_app()
-    if app._front_end.signal_transaction() is not None:  # the store answers only after the commit
+    if (
+        app._runtime.front_end.signal_transaction() is not None
+    ):  # the store answers only after the commit
         earlier = app.result(str(task_id))
         return (named if earlier.record is None or delete_finished(earlier) else call).submit()
     result = _new_job(named)
@@ -51,7 +53,7 @@ def _new_job(call: Call[R]) -> Result[R] | None:
 def delete_finished(result: Result[R]) -> bool:
     """Like `Result.forget`, but it also deletes a dead letter: to Celery, a failure is a result."""
     forgotten = result.forget()  # A converted app's handle also says true for a dead letter.
-    record, store = result.record, result.app.job_store
+    record, store = result.record, result.app._runtime.job_store
     if record is None or record.dead_reason is None or not bury_with_logs(store, [result.id]):
         return forgotten
     progress.delete(store, result.id)

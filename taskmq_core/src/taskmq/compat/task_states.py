@@ -41,8 +41,8 @@ def report_start(task: Task[..., Any], **_: object) -> None:
 
 def _keeps_success(context: TaskContext) -> bool:
     """Whether Celery's result backend would ignore all writes after SUCCESS."""
-    settings = context.app._front_end.celery_settings()
-    if settings is None or context.app.is_eager or is_empty(context):
+    settings = context._runtime.front_end.celery_settings()
+    if settings is None or context._runtime.is_eager or is_empty(context):
         return False
     backend = str(settings.get("result_backend"))
     if backend.startswith(("db+", "database")):
@@ -54,11 +54,11 @@ def _context_of(task: Task[..., Any], job_id: str) -> TaskContext:
     running, app = active_context.get(), task.app
     if running is not None and running.id == job_id:
         return running
-    (job,) = app.job_store.get([job_id])
+    (job,) = app._runtime.job_store.get([job_id])
     if job is None or job.state not in (JobState.RUNNING, JobState.WAITING):
         raise ConfigError(
             f"{task.name}: update_state(task_id={job_id!r}) needs a running job, and this one is "
             f"{job.state if job else 'unknown'}. Keep such a state in your own database"
         )
     delivery = delivery_of(job.id, job.attempt, job.deliveries)
-    return TaskContext(app, delivery, load(job.envelope), clock=app.clock)
+    return TaskContext(app, delivery, load(job.envelope), clock=app._runtime.clock)

@@ -209,7 +209,7 @@ def _key(receiver: object, dispatch_uid: Hashable) -> Hashable:
 
 
 def _is_child(app: App) -> bool:
-    return app.send_to_worker is not None
+    return app._runtime.send_to_worker is not None
 
 
 def _log_settings(level: int, log_format: str) -> dict[str, Any]:

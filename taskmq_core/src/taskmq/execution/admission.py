@@ -29,7 +29,7 @@ from taskmq.errors import (
 from taskmq.events import (
     JobDeferred,
 )
-from taskmq.model.deliveries import UNDECRYPTABLE, Outcome
+from taskmq.model.deliveries import OUTAGE_DELAY, UNDECRYPTABLE, Outcome
 from taskmq.model.dependency_inputs import inject, require_decrypted
 from taskmq.model.documents import job_kind
 from taskmq.model.earlier_jobs import has_earlier_jobs, unmet_added_jobs
@@ -52,14 +52,13 @@ from taskmq.transport import (
 from .attempts import Attempt
 from .dedup import Dedup, skipped
 from .job_events import JobEvents
-from .outcomes import OUTAGE_DELAY
 from .parking import ParkDelays
 from .ready_times import before_first_run
 from .stored_expiry import with_stored_expiry
 from .unsuitable_tasks import NEEDS_ASYNCIO, NEEDS_PROCESSES, NEEDS_STORE, Refusal
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from taskmq.client.runtime import Runtime
 
 __all__ = ["UNRUNNABLE", "Admission", "never_ran"]
 
@@ -88,25 +87,25 @@ DEADLOCK = (
 class Admission:
     """Checks the deliveries of one app for one worker. Thread-safe."""
 
-    def __init__(self, app: App, events: JobEvents, dedup: Dedup) -> None:
+    def __init__(self, runtime: Runtime, events: JobEvents, dedup: Dedup) -> None:
         self.refusals: Mapping[str, Refusal] = {}
         """The tasks that the worker's pool cannot run, by name. Their jobs are parked."""
-        self._app = app
+        self._runtime = runtime
         self._events = events
         self._dedup = dedup
         self._park_delays = ParkDelays()
         self._warnings = FirstWarnings()
-        self._clock = app.clock
-        self._find = app.tasks.find
-        self._codecs = app.codecs
-        self._emitter = app.emitter
-        self._middleware = app.middleware
-        self._park_ttl = app.config.park_ttl
+        self._clock = runtime.clock
+        self._find = runtime.tasks.find
+        self._codecs = runtime.codecs
+        self._emitter = runtime.emitter
+        self._middleware = runtime.middleware
+        self._park_ttl = runtime.config.park_ttl
 
     def admit(self, delivery: Delivery) -> Attempt | Outcome:
         """Decode and check a delivery. Return an `Attempt`, or the `Outcome` if it cannot run."""
         if "sentry_sdk" in sys.modules:
-            self._app.detect_sentry()
+            self._runtime.detect_sentry()
         try:
             envelope = load(delivery.envelope)
         except MalformedEnvelope as error:
@@ -115,7 +114,7 @@ class Admission:
         except UnsupportedVersion:
             return self.park(delivery, "unsupported_version")
         if envelope.expires_at is not None:
-            envelope = with_stored_expiry(self._app, envelope)
+            envelope = with_stored_expiry(self._runtime, envelope)
         if envelope.expires_at is not None and self._has_expired(delivery, envelope.expires_at):
             self._events.dropped(delivery, "expired", envelope)
             return Outcome(Expire(delivery))
@@ -129,7 +128,9 @@ class Admission:
             return outcome
         if envelope.pending_rules and (outcome := self._apply_pending_rules(delivery, envelope)):
             return outcome
-        task = self._find(envelope.task) if self._app.foreign is None else self.task_of(envelope)
+        task = (
+            self._find(envelope.task) if self._runtime.foreign is None else self.task_of(envelope)
+        )
         if task is None:
             return self.park(delivery, "unknown_task", envelope)
         refusal = self.refusals.get(task.name) if self.refusals else None
@@ -140,12 +141,12 @@ class Admission:
         spec = task._taskmq_spec
         try:
             if envelope.codec == OFFLOADED:
-                envelope = self._app.fetch(envelope)
+                envelope = self._runtime.fetch(envelope)
             args: Sequence[Any]
             if spec.takes_decimals:
-                args, kwargs = spec.from_exact_json(*self._app._exact_arguments_of(envelope))
+                args, kwargs = spec.from_exact_json(*self._runtime.exact_arguments_of(envelope))
             else:
-                args, kwargs = self._app.arguments_of(envelope)
+                args, kwargs = self._runtime.arguments_of(envelope)
             if envelope.after:
                 require_decrypted(delivery)
                 args, kwargs = inject(delivery, envelope, self._codecs.decode, args, kwargs)
@@ -174,7 +175,7 @@ class Admission:
         if logger.isEnabledFor(level):
             text = str(error)
             if reason != UNDECRYPTABLE:
-                text = self._app._masked(text, envelope, delivery, "error")
+                text = self._runtime.masked(text, envelope, delivery, "error")
             logger.log(level, "job %s of %s cannot run: %s", envelope.id, envelope.task, text)
         return self.park(delivery, reason, envelope)
 
@@ -183,28 +184,28 @@ class Admission:
 
     def _apply_pending_rules(self, delivery: Delivery, envelope: Envelope) -> Outcome | None:
         """The outcome of a call by name that lacks rules of its task."""
-        app = self._app
-        if delivery.attempt > 1 or not app._front_end.has_native_tasks:
+        runtime = self._runtime
+        if delivery.attempt > 1 or not runtime.front_end.has_native_tasks:
             return None
         try:
-            fetched = app.fetch(envelope)
+            fetched = runtime.fetch(envelope)
             args: Sequence[Any]
-            args, kwargs = app.arguments_of(fetched)
+            args, kwargs = runtime.arguments_of(fetched)
             if envelope.after:
                 require_decrypted(delivery)
                 args, kwargs = inject(delivery, fetched, self._codecs.decode, args, kwargs)
-            ruled = with_rules(app, fetched, args, kwargs)
+            ruled = with_rules(runtime, fetched, args, kwargs)
             if ruled is None or (delivery.deliveries > 1 and self._has_steps(delivery)):
                 return None
             if any(dependency.into is not None for dependency in envelope.after):
-                ruled = with_arguments(app, ruled, args, kwargs)
-            return Outcome(hand_over(app, delivery, ruled))
+                ruled = with_arguments(runtime, ruled, args, kwargs)
+            return Outcome(hand_over(runtime, delivery, ruled))
         except (PayloadUnavailable, StoreFull, TransportUnavailable) as error:
             return self._defer_for_outage(delivery, envelope, error)
         except DecodeError:  # `admit` reports it
             return None
         except (ConfigError, EncodeError, TransportError) as error:
-            text = app._masked(str(error), envelope, delivery, "error")
+            text = runtime.masked(str(error), envelope, delivery, "error")
             logger.error("job %s of %s cannot run: %s", envelope.id, envelope.task, text)
             self._events.dropped(delivery, "invalid_call", envelope)
             return Outcome(DeadLetter(delivery, "invalid_call", describe(ConfigError(text))))
@@ -214,7 +215,7 @@ class Admission:
         if envelope.headers.keys().isdisjoint(FROM_READY.values()):
             return None
         try:
-            store = None if self._app.capabilities is None else self._app.transport
+            store = None if self._runtime.capabilities is None else self._runtime.transport
             settlement = before_first_run(delivery, envelope, store, self._clock.now())
         except TransportError as error:
             return self._defer_for_outage(delivery, envelope, error)
@@ -227,9 +228,9 @@ class Admission:
         if delivery.deliveries > 1 or not has_earlier_jobs(envelope):
             return None
         try:
-            if self._app.capabilities is None:
+            if self._runtime.capabilities is None:
                 return None
-            unmet = unmet_added_jobs(self._app.transport, envelope)
+            unmet = unmet_added_jobs(self._runtime.transport, envelope)
         except TransportError as error:
             return self._defer_for_outage(delivery, envelope, error)
         if any(job.state in TERMINAL for job in unmet):
@@ -254,13 +255,13 @@ class Admission:
 
     def _has_steps(self, delivery: Delivery) -> bool:
         """Raises `TransportError`."""
-        capabilities = self._app.capabilities
+        capabilities = self._runtime.capabilities
         if capabilities is None or not capabilities.steps:
             return False
-        return bool(self._app.transport.documents(job_kind(delivery.job_id)))
+        return bool(self._runtime.transport.documents(job_kind(delivery.job_id)))
 
     def task_of(self, envelope: Envelope) -> Task[..., Any] | None:
-        foreign = self._app.foreign
+        foreign = self._runtime.foreign
         return (foreign and foreign.task_for(envelope)) or self._find(envelope.task)
 
     def claim(self, delivery: Delivery, envelope: Envelope) -> Outcome | None:
@@ -273,7 +274,7 @@ class Admission:
         except TransportError as error:
             self._events.dropped(delivery, "dedup_unavailable", envelope)
             return Outcome(DeadLetter(delivery, "dedup_unavailable", describe(error)))
-        key = self._app._masked(str(envelope.dedup), envelope, delivery)
+        key = self._runtime.masked(str(envelope.dedup), envelope, delivery)
         logger.info("job %s skipped: dedup key %r is taken", delivery.job_id, key)
         self._events.dropped(delivery, "duplicate", envelope)
         return Outcome(Ack(delivery, skipped(envelope)))

@@ -34,7 +34,7 @@ from .endings import resolve_ending, signal_in
 from .executor import Executor
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from taskmq.client.runtime import Runtime
 
 __all__ = ["BatchExecutor", "BatchOutcome", "executor_class"]
 
@@ -49,9 +49,9 @@ class BatchOutcome(Outcome, frozen=True, gc=False):
     jobs: Sequence[Outcome] = ()
 
 
-def executor_class(app: App) -> type[Executor]:
+def executor_class(runtime: Runtime) -> type[Executor]:
     """`BatchExecutor` if the app has a batch task. Other apps do not pay for its checks."""
-    return BatchExecutor if any(map(batch_policy_of, app.tasks)) else Executor
+    return BatchExecutor if any(map(batch_policy_of, runtime.tasks)) else Executor
 
 
 class _Job(NamedTuple):
@@ -93,19 +93,19 @@ class BatchExecutor(Executor):
             envelope = load(delivery.envelope)
         except MessageError:
             return Outcome(Release(delivery))
-        return Attempt(delivery, envelope, self._app.tasks[envelope.task], (), {})
+        return Attempt(delivery, envelope, self._runtime.tasks[envelope.task], (), {})
 
     def conclude(
         self,
         delivery: Delivery,
         cause: Interrupted | JobCancelled,
-        runtime: float,
+        elapsed: float,
         kept: Settlement | None = None,
     ) -> Outcome:
         if type(delivery) is not BatchDelivery:
-            return super().conclude(delivery, cause, runtime, kept)
+            return super().conclude(delivery, cause, elapsed, kept)
         _log_split(load(delivery.envelope).task, len(delivery.jobs), cause)
-        return Outcome(Release(delivery), runtime)
+        return Outcome(Release(delivery), elapsed)
 
     async def _perform(self, attempt: Attempt, caller: Caller) -> Outcome:
         batch = attempt.delivery
@@ -134,13 +134,13 @@ class BatchExecutor(Executor):
             raise
         except BaseException as raised:
             error = signal_in(caller.explain(raised))
-        runtime = self._clock.monotonic() - started
+        elapsed = self._clock.monotonic() - started
         if not caller.awaits:
-            self.check_time_limits(context, runtime)
+            self.check_time_limits(context, elapsed)
         settlements = await self._settle_jobs(jobs, call, error, caller)
         for job, settlement in zip(jobs, settlements, strict=True):
-            ended.append(await self._end(job.started, settlement, runtime, caller))
-        return _outcome_of(batch, ended, runtime)
+            ended.append(await self._end(job.started, settlement, elapsed, caller))
+        return _outcome_of(batch, ended, elapsed)
 
     # -- before the call ---------------------------------------------------------------------
 
@@ -298,9 +298,9 @@ def _active(call: BatchCall) -> Iterator[None]:
         active_context.reset(context_token)
 
 
-def _outcome_of(batch: BatchDelivery, ended: Sequence[Outcome], runtime: float) -> BatchOutcome:
+def _outcome_of(batch: BatchDelivery, ended: Sequence[Outcome], elapsed: float) -> BatchOutcome:
     by_delivery = {id(outcome.settlement.delivery): outcome for outcome in ended}
-    return BatchOutcome(Release(batch), runtime, None, [by_delivery[id(job)] for job in batch.jobs])
+    return BatchOutcome(Release(batch), elapsed, None, [by_delivery[id(job)] for job in batch.jobs])
 
 
 def _log_split(task: str, size: int, error: BaseException | None) -> None:

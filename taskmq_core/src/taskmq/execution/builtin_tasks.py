@@ -19,7 +19,7 @@ from taskmq.steps.methods import STEP_TASKS
 from taskmq.tasks import FunctionTask
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from taskmq.client.runtime import Runtime
 
 __all__ = ["BUILTIN_TASKS", "COLLECT", "MAP", "builtin_tasks"]
 
@@ -29,8 +29,8 @@ MAX_DELIVERIES = 20
 """High, because they run no user code: a crash of their worker is usually caused by another job."""
 
 
-def builtin_tasks(app: App) -> list[FunctionTask[..., Any]]:
-    """Create the built-in tasks and bind them to ``app``."""
+def builtin_tasks(runtime: Runtime) -> list[FunctionTask[..., Any]]:
+    """Create the built-in tasks and bind them to the app."""
     policy = TaskPolicy(max_deliveries=MAX_DELIVERIES)
     tasks: list[FunctionTask[..., Any]] = [
         FunctionTask(map_items, name=MAP, policy=policy),
@@ -39,7 +39,7 @@ def builtin_tasks(app: App) -> list[FunctionTask[..., Any]]:
     ]
     for task in tasks:
         task._taskmq_change(applies_middleware=task.name == CALL_ON_FAILURE)
-        bind(task, app)
+        bind(task, runtime.app)
     return tasks
 
 
@@ -66,8 +66,8 @@ def map_items(
 ) -> Any:
     """Replace this job with one ``task`` job per item; its result is the list of their results."""
     context = current_task()
-    app, workflow = context.app, context.envelope.workflow or context.id
-    mapped = app.tasks[task]
+    runtime, workflow = context._runtime, context.envelope.workflow or context.id
+    mapped = runtime.tasks[task]
     if not isinstance(items, (list, tuple)):
         raise TypeError(
             f"cannot map {task} over {type(items).__name__}: the node must return a list"
@@ -82,7 +82,7 @@ def map_items(
     if not calls:
         return []
     after = tuple(Dependency(str(call.id), 0, collect=True) for call in calls)
-    gather: Call[Any] = Call(app.tasks[COLLECT], after=after, workflow=workflow, feeds=True)
+    gather: Call[Any] = Call(runtime.tasks[COLLECT], after=after, workflow=workflow, feeds=True)
     last = replace(gather.options(queue=context.queue), id=child_id(context.id, new_id()))
     pending = context.begin_submit((*calls, last))
     return Replacement(pending.calls, str(last.id), pending=pending)

@@ -98,7 +98,7 @@ class ThreadCaller:
         return (chain.around if is_batch else chain.run)(run, self.body(spec, context))
 
     async def finish(self, returned: Any, context: TaskContext, *, is_bare: bool = False) -> Any:
-        return run_to_completion(returned, context.app)
+        return run_to_completion(returned, context._runtime)
 
     def explain(self, error: BaseException) -> BaseException:
         return error
@@ -116,7 +116,7 @@ class ThreadCaller:
 def _async_body(spec: TaskSpec, context: TaskContext) -> Callable[..., Any]:
     """The body of an ``async def`` task that no pool cancels, as in eager mode."""
     timeout = context.envelope.timeout
-    if timeout is None or not context.app._front_end.interrupts_coroutines:
+    if timeout is None or not context._runtime.front_end.interrupts_coroutines:
         return partial(await_injected, spec.injection, None, None) if spec.injection else spec.body
     from .async_timeouts import await_within_timeout  # loads asyncio
 

@@ -33,4 +33,4 @@ def changed_envelope(
         if (list(args), kwargs) == stored:
             return None
     call = Call(task, tuple(args), kwargs, NO_OPTIONS)
-    return context.app._envelope_builder.with_arguments(context.envelope, call)
+    return context._runtime.envelope_builder.with_arguments(context.envelope, call)

@@ -82,11 +82,11 @@ class Dedup:
     ``hold`` is how long a claim lasts without being renewed, in seconds.
     """
 
-    def __init__(self, app: LeaseOwner, *, lease: float, closes: bool = True) -> None:
+    def __init__(self, runtime: LeaseOwner, *, lease: float, closes: bool = True) -> None:
         """``lease`` is the worker's lease. ``closes`` is false in a child process: the parent both
         renews and closes claims, so that the two cannot race."""
         self.hold = 2 * lease
-        self._owner = app
+        self._owner = runtime
         self._closes = closes
         self._lock = threading.Lock()
         self._renewing: str | None = None

@@ -24,7 +24,7 @@ from .executor import Executor
 from .frameworks import framework_of
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from taskmq.client.runtime import Runtime
 
 __all__ = ["EagerRunner", "SkippingClock"]
 
@@ -67,17 +67,17 @@ class EagerRunner:
     Every thread that submits runs jobs, its own and those of others.
     """
 
-    def __init__(self, app: App, clock: SkippingClock) -> None:
-        self._app = app
+    def __init__(self, runtime: Runtime, clock: SkippingClock) -> None:
+        self._runtime = runtime
         self._clock = clock
-        self._executor = Executor(app, worker=WORKER)
+        self._executor = Executor(runtime, worker=WORKER)
         self._thread = threading.local()
         self._failures: _Failures | None = None
-        if app.config.eager_propagates:
-            self._failures = next((m for m in app.middleware if isinstance(m, _Failures)), None)
+        if runtime.config.eager_propagates:
+            self._failures = next((m for m in runtime.middleware if isinstance(m, _Failures)), None)
             if self._failures is None:
                 self._failures = _Failures()
-                app.add_middleware(self._failures)
+                runtime.app.add_middleware(self._failures)
 
     def open(self) -> Transport:
         """A private memory transport on the skipping clock."""
@@ -90,13 +90,13 @@ class EagerRunner:
             steps.append(partial(self._arun, transport))
             return
         is_nested = getattr(self._thread, "busy", False)
-        if (is_nested or self._is_on_loop_of_job()) and not self._app.config.eager_nested:
+        if (is_nested or self._is_on_loop_of_job()) and not self._runtime.config.eager_nested:
             return
         self._thread.busy = True
         failures = self._failures or _Failures()
         outer, failures.first = failures.first, None
         try:
-            self._app.load()
+            self._runtime.app.load()
             with long_wait():
                 while self._step(transport):
                     pass
@@ -108,13 +108,13 @@ class EagerRunner:
 
     async def _arun(self, transport: Transport) -> None:
         """Run the jobs of an async submit in the thread that has the caller's connections."""
-        await in_thread(self._app.load)  # It adds the framework.
-        await framework_of(self._app).call(partial(self.run, transport))
+        await in_thread(self._runtime.app.load)  # It adds the framework.
+        await framework_of(self._runtime).call(partial(self.run, transport))
 
     def _is_on_loop_of_job(self) -> bool:
         """A framework may run an async job's loop beside the thread that has submitted it."""
         context = active_context.get()
-        if context is None or context.app is not self._app or context.worker != WORKER:
+        if context is None or context._runtime is not self._runtime or context.worker != WORKER:
             return False
         from taskmq.support.event_loops import running_loop  # loads asyncio
 

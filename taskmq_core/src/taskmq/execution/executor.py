@@ -61,7 +61,7 @@ from .task_hooks import call_hook, has_async_hooks
 from .unsuitable_tasks import Refusal
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from taskmq.client.runtime import Runtime
 
 __all__ = [
     "UNRUNNABLE",
@@ -80,7 +80,7 @@ class Executor:
     """Runs deliveries of one app on behalf of one worker. Safe to use from several threads.
 
     `execute` is `admit` followed by `run`. Inside an event loop, use `run_async` for an ``async
-    def`` task. `run` executes such a task on `App.host_loop`, or in a new event loop.
+    def`` task. `run` executes such a task on `Runtime.host_loop`, or in a new event loop.
 
     ``extend`` renews one lease at a task's request. ``running`` maps job ids to the contexts of
     running jobs, so that the worker can cancel them. ``interrupt`` wraps the body of a task that
@@ -89,7 +89,7 @@ class Executor:
 
     def __init__(
         self,
-        app: App,
+        runtime: Runtime,
         *,
         worker: str = "",
         extend: Callable[[Delivery], bool] | None = None,
@@ -103,23 +103,23 @@ class Executor:
         """The seconds for which a lease is certain to last. Without any, its job does not start."""
         self.on_start: Callable[[str], None] | None = None
         """Called with the task's name when an attempt begins."""
-        self.check_time_limits: Callable[[TaskContext, float], None] = lambda context, runtime: None
+        self.check_time_limits: Callable[[TaskContext, float], None] = lambda context, elapsed: None
         """Called with the runtime of a run in a thread that may have exceeded a time limit."""
-        self._app = app
+        self._runtime = runtime
         self._worker = worker
         self._extend = extend
         self._in_thread = ThreadCaller(interrupt)
-        self._clock = app.clock
-        self._outcomes = OutcomeResolver(app)
-        self._emitter = app.emitter
-        self._events = JobEvents(app, worker)
-        self._middleware = app.middleware
-        self._offload = app.offload
-        self._publisher = app._front_end.outcome_publisher
-        self._keeps_arguments = app._front_end.keeps_changed_arguments
-        self._dedup = dedup or Dedup(app, lease=app.config.lease)
-        self._admission = Admission(app, self._events, self._dedup)
-        if app._front_end.masks_logs:
+        self._clock = runtime.clock
+        self._outcomes = OutcomeResolver(runtime)
+        self._emitter = runtime.emitter
+        self._events = JobEvents(runtime, worker)
+        self._middleware = runtime.middleware
+        self._offload = runtime.offload
+        self._publisher = runtime.front_end.outcome_publisher
+        self._keeps_arguments = runtime.front_end.keeps_changed_arguments
+        self._dedup = dedup or Dedup(runtime, lease=runtime.config.lease)
+        self._admission = Admission(runtime, self._events, self._dedup)
+        if runtime.front_end.masks_logs:
             intercept_records()
 
     def refuse(self, refusals: Mapping[str, Refusal]) -> None:
@@ -153,7 +153,7 @@ class Executor:
         """Run the task in this thread. Raises as `execute` does."""
         if attempt.task._taskmq_spec.is_async and has_async_hooks(attempt.task):
             # The hooks and the body may share what belongs to one loop.
-            return run_to_completion(self._perform(attempt, LoopCaller(None)), self._app)
+            return run_to_completion(self._perform(attempt, LoopCaller(None)), self._runtime)
         return run_now(self._perform(attempt, self._in_thread))
 
     def run_async(self, attempt: Attempt, interrupter: Interrupter) -> Coroutine[Any, Any, Outcome]:
@@ -183,7 +183,7 @@ class Executor:
         started = self._clock.monotonic()
         try:
             if job.run is not None and "before_start" in spec.hooks:
-                self._app._front_end.announce_run(job.run)
+                self._runtime.front_end.announce_run(job.run)
                 await caller.before_start(job)
             if job.run is not None and job.has_middleware:
                 result = caller.around(self._middleware, job.run, context)
@@ -202,12 +202,12 @@ class Executor:
                 return self._admission.park(delivery, "arguments_do_not_fit", envelope)
             settlement = await self._raised(job, caller.explain(error), caller)
         finally:
-            runtime = self._clock.monotonic() - started
+            elapsed = self._clock.monotonic() - started
             active_context.reset(token)
             self.running.pop(delivery.job_id, None)
-        if not caller.awaits and runtime > (envelope.timeout or envelope.hard_timeout or runtime):
-            self.check_time_limits(context, runtime)
-        return await self._end(job, settlement, runtime, caller)
+        if not caller.awaits and elapsed > (envelope.timeout or envelope.hard_timeout or elapsed):
+            self.check_time_limits(context, elapsed)
+        return await self._end(job, settlement, elapsed, caller)
 
     def _begin(self, attempt: Attempt, caller: Caller) -> Started:
         """Create the attempt's context, emit its start event and register it for cancellation."""
@@ -233,7 +233,7 @@ class Executor:
 
     def _context(self, kind: type[TaskContext], attempt: Attempt) -> TaskContext:
         return kind(
-            self._app,
+            self._runtime.app,
             attempt.delivery,
             attempt.envelope,
             worker=self._worker,
@@ -248,7 +248,7 @@ class Executor:
         attempt, context = job.attempt, job.context
         if context.has_seen_lease_end or context.is_interrupted:
             raise _unfinished(attempt.envelope)
-        if context.endings and self._app._front_end.resolves_endings:
+        if context.endings and self._runtime.front_end.resolves_endings:
             result = resolve_ending(context, result)
         if context.journal is not None:
             context.journal.finish()
@@ -271,7 +271,7 @@ class Executor:
         error = _unfinished(attempt.envelope) if context.has_seen_lease_end else signal_in(error)
         if is_interrupted := context.is_interrupted:
             error = ReleaseInPlace("interrupted")
-        elif _is_terminated(error, context) and self._app._front_end.hides_termination(task):
+        elif _is_terminated(error, context) and self._runtime.front_end.hides_termination(task):
             error, context.has_called_after_return = JobCancelled("terminated"), True
         elif isinstance(error, Exception):
             error = caught_retry(context) or error
@@ -298,7 +298,7 @@ class Executor:
             await caller.hook(job, name, value)
 
     async def _end(
-        self, job: Started, settlement: Settlement, runtime: float, caller: Caller
+        self, job: Started, settlement: Settlement, elapsed: float, caller: Caller
     ) -> Outcome:
         """Close the dedup claim, and tell the middleware, ``after_return`` and the event sinks."""
         delivery, envelope, context = job.attempt.delivery, job.attempt.envelope, job.context
@@ -318,8 +318,8 @@ class Executor:
         emitter = self._emitter
         if emitter.active and (type(reported) is not Ack or emitter.wants_successes()):
             reason = "lease_lost" if context.is_reclaimed else "revoked"
-            self._events.settled(reported, delivery, envelope, runtime, reason=reason)
-        return Outcome(settlement, runtime, envelope)
+            self._events.settled(reported, delivery, envelope, elapsed, reason=reason)
+        return Outcome(settlement, elapsed, envelope)
 
     def _offload_result(self, settlement: Settlement, envelope: Envelope) -> Settlement:
         """Move a large result to the payload store, if one is configured."""
@@ -334,7 +334,7 @@ class Executor:
     def settlement_for(self, context: TaskContext, ending: object) -> Settlement:
         """The settlement of a job that returns ``ending``, or raises it if it is an exception."""
         delivery, envelope = context.delivery, context.envelope
-        task = self._admission.task_of(envelope) or self._app.tasks[envelope.task]
+        task = self._admission.task_of(envelope) or self._runtime.tasks[envelope.task]
         # The hooks cannot wait for the end of the run, which may never come.
         delayed, context.delayed_hooks = context.delayed_hooks, None
         try:
@@ -353,30 +353,34 @@ class Executor:
             return None
         if self._admission.task_of(envelope) is None:
             return None
-        context = TaskContext(self._app, delivery, envelope, worker=self._worker, clock=self._clock)
-        ending = self._app._front_end.recover_outcome(context, cause, since)
+        context = TaskContext(
+            self._runtime.app, delivery, envelope, worker=self._worker, clock=self._clock
+        )
+        ending = self._runtime.front_end.recover_outcome(context, cause, since)
         return None if ending is None else self.settlement_for(context, ending)
 
     def conclude(
         self,
         delivery: Delivery,
         cause: Interrupted | JobCancelled,
-        runtime: float,
+        elapsed: float,
         kept: Settlement | None = None,
     ) -> Outcome:
         """The outcome of a run whose process ended. The task's hooks are called here instead.
-        ``kept`` is its settlement, if that is known from ``App.keep_outcome`` or `recover`."""
+        ``kept`` is its settlement, if that is known from ``Runtime.keep_outcome`` or `recover`."""
         try:
             envelope = load(delivery.envelope)
         except (MalformedEnvelope, UnsupportedVersion):
-            return Outcome(Nack(delivery, detail=str(cause)), runtime)
+            return Outcome(Nack(delivery, detail=str(cause)), elapsed)
         task = self._admission.task_of(envelope)
         if task is None:
-            return Outcome(Nack(delivery, detail=str(cause)), runtime)
+            return Outcome(Nack(delivery, detail=str(cause)), elapsed)
         if isinstance(cause, WorkerLost) and 0 < delivery.reclaims >= envelope.max_deliveries - 1:
             delivery = self._with_current_reclaims(delivery)
-        context = TaskContext(self._app, delivery, envelope, worker=self._worker, clock=self._clock)
-        self._app.detect_sentry()
+        context = TaskContext(
+            self._runtime.app, delivery, envelope, worker=self._worker, clock=self._clock
+        )
+        self._runtime.detect_sentry()
         run = None
         publisher = self._publisher
         if publisher is not None and publisher.applies_to(task, envelope):
@@ -398,32 +402,32 @@ class Executor:
             job = Started(Attempt(delivery, envelope, task, (), {}), task._taskmq_spec, context)
             job.is_published = True
             run_now(self._announce(job, run, settlement, self._in_thread))
-        if isinstance(cause, JobCancelled) and self._app._front_end.hides_termination(task):
+        if isinstance(cause, JobCancelled) and self._runtime.front_end.hides_termination(task):
             context.has_called_after_return = True
         call_hook(task, "after_return", context, state or state_after(settlement))
         if run is not None:
             self._outcomes.after_run(run, settlement, state)
         if self._emitter.active:
-            self._events.settled(settlement, delivery, envelope, runtime, reason="revoked")
+            self._events.settled(settlement, delivery, envelope, elapsed, reason="revoked")
             if state is not None:  # the process was lost, so `settled` emitted no failure
                 self._events.emit(
                     JobFailed,
                     delivery,
                     envelope,
                     attempt=delivery.attempt,
-                    runtime=runtime,
+                    runtime=elapsed,
                     error_type=f"{type(cause).__module__}.{type(cause).__qualname__}",
                     error=str(cause),
                     will_retry=state is JobState.QUEUED,
                 )
-        return Outcome(settlement, runtime)
+        return Outcome(settlement, elapsed)
 
     def _with_current_reclaims(self, delivery: Delivery) -> Delivery:
         """A recorded step has reset the count in the store, which decides whether the job fails."""
-        capabilities = self._app.capabilities
+        capabilities = self._runtime.capabilities
         if capabilities is not None and capabilities.steps:
             with suppress(TransportError):
-                (job,) = self._app.transport.get([delivery.job_id])
+                (job,) = self._runtime.transport.get([delivery.job_id])
                 if job is not None and job.reclaims < delivery.reclaims:
                     return msgspec.structs.replace(delivery, reclaims=job.reclaims)
         return delivery

@@ -16,17 +16,17 @@ from taskmq.context import TaskContext
 from taskmq.envelope import Envelope, Sealed, try_load
 from taskmq.errors import ReleaseJob, RemoteError, TaskmqError, TransportUnavailable, WorkerLost
 from taskmq.middleware import Run
-from taskmq.model.deliveries import delivery_of
+from taskmq.model.deliveries import OUTAGE_DELAY, delivery_of
 from taskmq.records import Dropped, JobRecord
 from taskmq.states import JobState
 from taskmq.steps.definitions import CALL_ON_FAILURE
 from taskmq.steps.internal_jobs import internal_call
 from taskmq.transport import Delivery, Transport
 
-from .outcomes import OUTAGE_DELAY, call_hook
+from .task_hooks import call_hook
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from taskmq.client.runtime import Runtime
 
 __all__ = ["call_on_failure", "hook_job"]
 
@@ -36,40 +36,42 @@ WITHOUT_HOOK = ("expired", "revoked", "malformed", "unknown_task", "unsupported_
 """The reasons of jobs that have not failed, or for which no worker has a task."""
 
 
-def hook_job(app: App, job: Dropped) -> Sealed | None:
+def hook_job(runtime: Runtime, job: Dropped) -> Sealed | None:
     """The built-in job for a job that has ended, unless there is no hook to call."""
-    task = app.tasks.find(job.task)
+    task = runtime.tasks.find(job.task)
     if job.reason in WITHOUT_HOOK or (
         task is not None and "on_failure" not in task._taskmq_spec.hooks
     ):
         return None
-    sealed = app.seal(internal_call(app, CALL_ON_FAILURE, job.queue, job.job_id), app.clock.now())
+    sealed = runtime.seal(
+        internal_call(runtime, CALL_ON_FAILURE, job.queue, job.job_id), runtime.clock.now()
+    )
     return Sealed(sealed.envelope, sealed.data)  # a full queue must not refuse it
 
 
 def call_on_failure(own: TaskContext, job_id: str) -> None:
     """The body of the built-in job. A dead letter that was replayed or deleted needs no hook."""
-    app = own.app
-    if not app._front_end.has_native_tasks:
+    runtime = own._runtime
+    if not runtime.front_end.has_native_tasks:
         return
     try:
-        (job,) = app.transport.get([job_id])
+        (job,) = runtime.transport.get([job_id])
         envelope = try_load(job.envelope) if job and job.state is JobState.FAILED else None
         if job is None or envelope is None:
             return
-        delivery = _last_delivery(app.transport, job, envelope)
+        delivery = _last_delivery(runtime.transport, job, envelope)
     except TransportUnavailable as outage:
         raise ReleaseJob(str(outage), delay=OUTAGE_DELAY) from outage
-    task = app.tasks.find(job.task)
+    task = runtime.tasks.find(job.task)
     if task is None:
         logger.warning("on_failure of job %s is not called: no task %s here", job.id, job.task)
     elif "on_failure" in task._taskmq_spec.hooks:
         error = _error_of(job)
-        context = TaskContext(app, delivery, envelope, worker=own.worker, clock=own.clock)
+        context = TaskContext(runtime.app, delivery, envelope, worker=own.worker, clock=own.clock)
         run = Run(context, task, [], {}, error=error, killed=True)
         with suppress(TaskmqError):
             run.args, run.kwargs = context.arguments
-        context.call_with_variables(app.middleware.recover_variables, run, error)
+        context.call_with_variables(runtime.middleware.recover_variables, run, error)
         call_hook(task, "on_failure", context, error)
 
 

@@ -13,7 +13,7 @@ from taskmq.support.to_thread import in_thread
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
 
-    from taskmq.app import App
+    from taskmq.client.runtime import Runtime
 
 __all__ = [
     "DEFAULT",
@@ -28,7 +28,7 @@ T = TypeVar("T")
 
 caller_loop: ContextVar[AbstractEventLoop | None] = ContextVar("taskmq_caller_loop", default=None)
 """The event loop of the coroutine that awaits this plain code, such as an async test."""
-worker_loops: list[tuple[App, Callable[[], AbstractEventLoop]]] = []
+worker_loops: list[tuple[Runtime, Callable[[], AbstractEventLoop]]] = []
 """For each worker in this process: the loop of its pool and its lifespans, started on demand."""
 
 
@@ -42,7 +42,7 @@ class Framework(WorkerHook):
 
         return run_coroutine(coroutine, loop)
 
-    def around_plain_hook(self, app: App) -> AbstractContextManager[object]:
+    def around_plain_hook(self, runtime: Runtime) -> AbstractContextManager[object]:
         """Encloses a plain hook that is called on an event loop."""
         return nullcontext()
 
@@ -50,7 +50,7 @@ class Framework(WorkerHook):
         """Encloses `around_plain_hook`, once no other thread uses the hook's connections."""
         return nullcontext()
 
-    def around_async_hook(self, app: App) -> AbstractAsyncContextManager[object]:
+    def around_async_hook(self, runtime: Runtime) -> AbstractAsyncContextManager[object]:
         """Encloses an ``async def`` hook."""
         return nullcontext()
 
@@ -71,14 +71,14 @@ class Framework(WorkerHook):
 DEFAULT = Framework()
 
 
-def framework_of(app: App) -> Framework:
-    return next((hook for hook in app.hooks if isinstance(hook, Framework)), DEFAULT)
+def framework_of(runtime: Runtime) -> Framework:
+    return next((hook for hook in runtime.hooks if isinstance(hook, Framework)), DEFAULT)
 
 
-def run_to_completion(coroutine: Coroutine[Any, Any, T], app: App) -> T:
+def run_to_completion(coroutine: Coroutine[Any, Any, T], runtime: Runtime) -> T:
     """Run a coroutine from plain code. Clients and connections belong to one loop, so it uses that
     of the web application, the caller or the worker. Without those it gets a new one."""
-    loop = app.host_loop or caller_loop.get()
-    if loop is None and not app.is_eager:
-        loop = next((find() for each, find in worker_loops[::-1] if each is app), None)
-    return framework_of(app).run(coroutine, loop)
+    loop = runtime.host_loop or caller_loop.get()
+    if loop is None and not runtime.is_eager:
+        loop = next((find() for each, find in worker_loops[::-1] if each is runtime), None)
+    return framework_of(runtime).run(coroutine, loop)

@@ -27,7 +27,7 @@ from taskmq.transport import (
 )
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from taskmq.client.runtime import Runtime
 
 __all__ = ["JobEvents"]
 
@@ -35,23 +35,23 @@ __all__ = ["JobEvents"]
 class JobEvents:
     """Callers of `settled` and `emit` check first that the app's emitter is active."""
 
-    def __init__(self, app: App, worker: str) -> None:
-        self._app, self._worker = app, worker
-        self._clock, self._emitter = app.clock, app.emitter
+    def __init__(self, runtime: Runtime, worker: str) -> None:
+        self._runtime, self._worker = runtime, worker
+        self._clock, self._emitter = runtime.clock, runtime.emitter
 
     def settled(
         self,
         settlement: Settlement,
         delivery: Delivery,
         envelope: Envelope,
-        runtime: float,
+        elapsed: float,
         *,
         reason: str,
     ) -> None:
         """Emit a settlement's events. ``reason`` is reported if the job was cancelled."""
         attempt = delivery.attempt
         if isinstance(settlement, Ack):
-            self.emit(JobSucceeded, delivery, envelope, attempt=attempt, runtime=runtime)
+            self.emit(JobSucceeded, delivery, envelope, attempt=attempt, runtime=elapsed)
         elif isinstance(settlement, Delegate):
             self.emit(JobDelegated, delivery, envelope, attempt=attempt, to=settlement.to)
         elif isinstance(settlement, (RetryLater, DeadLetter)):
@@ -60,11 +60,11 @@ class JobEvents:
                 delivery,
                 envelope,
                 attempt=attempt,
-                runtime=runtime,
+                runtime=elapsed,
                 error_type=settlement.failure.type,
-                error=self._app._masked(settlement.failure.message, envelope, delivery, "error"),
+                error=self._runtime.masked(settlement.failure.message, envelope, delivery, "error"),
                 will_retry=isinstance(settlement, RetryLater),
-                traceback=self._app._masked(
+                traceback=self._runtime.masked(
                     settlement.failure.traceback, envelope, delivery, "traceback"
                 ),
                 expected=settlement.failure.expected,

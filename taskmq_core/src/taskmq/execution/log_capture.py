@@ -61,7 +61,7 @@ def _text_of(record: logging.LogRecord, context: TaskContext) -> str:
         text = record.getMessage() + "".join(each for each in _details(fields) if each not in own)
         trace = record.exc_text or (record.exc_info and _formatter.formatException(record.exc_info))
     except Exception as error:  # an argument's ``__str__`` can raise anything
-        if isinstance(error, type(context.app._front_end.soft_limit_error(""))):
+        if isinstance(error, type(context._runtime.front_end.soft_limit_error(""))):
             raise
         return f"(this record cannot be formatted: {type(error).__name__})"
     return f"{text}\n{trace}" if trace else text

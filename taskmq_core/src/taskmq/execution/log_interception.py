@@ -38,7 +38,7 @@ def intercept_records() -> None:
         if not owners or record.name in OUTCOME_LOGGERS or _is_busy.get():
             original(self, record)
             return
-        if owners[0].app._front_end.masks_logs:
+        if owners[0]._runtime.front_end.masks_logs:
             _call(_mask, owners[0], record)
         original(self, record)
         if context is None:

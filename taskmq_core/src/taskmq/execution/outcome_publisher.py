@@ -20,7 +20,7 @@ from taskmq.transport import Ack, DeadLetter, RetryLater, Settlement
 from .outcomes import reported_error, state_after
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from taskmq.client.runtime import Runtime
     from taskmq.tasks import Task
 
 __all__ = ["OutcomePublisher"]
@@ -37,8 +37,8 @@ HOOK_OF = {
 class OutcomePublisher(WorkerHook):
     """Writes an outcome only if the job stores results and a hook follows that outcome."""
 
-    def __init__(self, app: App) -> None:
-        self._app = app
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
         self._is_used = False
         self.observers: list[Callable[[Task[..., Any], JobState], bool]] = []
         """Each tells whether its middleware calls the program after a task ends in a state."""
@@ -47,12 +47,12 @@ class OutcomePublisher(WorkerHook):
 
     def applies_to(self, task: Task[..., Any], envelope: Envelope) -> bool:
         """Whether any outcome of this job would be published."""
-        return envelope.store_result and self.has_observers(task) and not self._app.is_eager
+        return envelope.store_result and self.has_observers(task) and not self._runtime.is_eager
 
     def has_observers(self, task: Task[..., Any]) -> bool:
         if (
             not (task._taskmq_spec.hooks or self.observers)
-            or self._app.tasks.find(task.name) is not task
+            or self._runtime.tasks.find(task.name) is not task
         ):
             return False  # The task of a Celery message has its result in Celery's backend.
         return any(self._is_observed(task, state) for state in HOOK_OF)
@@ -76,28 +76,32 @@ class OutcomePublisher(WorkerHook):
         try:
             for record in self.recorders:
                 record(dataclasses.replace(run, error=reported_error(run, settlement)), state)
-            if self._app.capabilities is not None:
-                early_outcomes.save(self._app.transport, settlement, state, self._app.clock.now())
+            if self._runtime.capabilities is not None:
+                early_outcomes.save(
+                    self._runtime.transport, settlement, state, self._runtime.clock.now()
+                )
         except Exception as error:
             logger.warning("the hooks of job %s cannot read its outcome: %s", run.context.id, error)
 
     def read(self, job_ids: Sequence[str]) -> list[JobRecord | None]:
         """The jobs, with the outcomes that any process has published."""
-        return early_outcomes.read(self._app.job_store, job_ids)
+        return early_outcomes.read(self._runtime.job_store, job_ids)
 
     def on_ready(self, worker: Worker) -> None:
-        self._is_used = any(map(self.has_observers, self._app.tasks))
+        self._is_used = any(map(self.has_observers, self._runtime.tasks))
 
     def on_settled(self, worker: Worker, settlements: Sequence[Settlement]) -> None:
         if not self._is_used:
             return
         if published := [each.delivery for each in settlements if self._was_published(each)]:
             try:
-                early_outcomes.delete(self._app.transport, published)
+                early_outcomes.delete(self._runtime.transport, published)
             except TransportError as error:
                 logger.debug("maintenance will delete the early outcomes: %s", error)
 
     def _was_published(self, settlement: Settlement) -> bool:
         envelope = try_load(settlement.delivery.envelope)
-        task = self._app.tasks.find(envelope.task) if envelope and envelope.store_result else None
+        task = (
+            self._runtime.tasks.find(envelope.task) if envelope and envelope.store_result else None
+        )
         return task is not None and self._is_observed(task, state_after(settlement))

@@ -31,7 +31,7 @@ from taskmq.errors import (
     WorkerLost,
 )
 from taskmq.model.added_jobs import ADDED, with_added_ids
-from taskmq.model.deliveries import UNDECRYPTABLE, ParkWithoutKey, ReleaseInPlace
+from taskmq.model.deliveries import OUTAGE_DELAY, UNDECRYPTABLE, ParkWithoutKey, ReleaseInPlace
 from taskmq.model.failures import describe, forget_frames, text_of
 from taskmq.model.ordered_children import as_children
 from taskmq.model.unstarted_results import LAZY_TYPES, refuse_unstarted
@@ -59,17 +59,15 @@ from .changed_arguments import changed_envelope
 from .task_hooks import call_hook
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from taskmq.client.runtime import Runtime
     from taskmq.context import TaskContext
     from taskmq.middleware import Run
     from taskmq.tasks import Task
 
 __all__ = [
     "NULL",
-    "OUTAGE_DELAY",
     "Killed",
     "OutcomeResolver",
-    "call_hook",
     "reported_error",
     "state_after",
 ]
@@ -78,8 +76,6 @@ logger = logging.getLogger("taskmq.executor")
 
 NULL = Payload("json", b"null")
 
-OUTAGE_DELAY = 5.0
-"""Seconds for which a job is deferred when a server that it needs is unavailable."""
 MAX_LIST_BYTES = 400 << 20
 """The limit for a list of results that were each within theirs. Redis stops at 512 MB."""
 
@@ -95,13 +91,13 @@ class Killed(BaseException):
 class OutcomeResolver:
     """Chooses the settlements of one app's jobs. Thread-safe."""
 
-    def __init__(self, app: App) -> None:
-        self._app = app
-        self._clock = app.clock
-        self._codecs = app.codecs
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
+        self._clock = runtime.clock
+        self._codecs = runtime.codecs
         self._warnings = FirstWarnings()
-        is_offloaded = app.offload is not None and app.config.offload_above is not None
-        self._max_result_bytes = math.inf if is_offloaded else app.config.max_result_bytes
+        is_offloaded = runtime.offload is not None and runtime.config.offload_above is not None
+        self._max_result_bytes = math.inf if is_offloaded else runtime.config.max_result_bytes
 
     def on_result(
         self,
@@ -153,7 +149,7 @@ class OutcomeResolver:
             call_hook(task, "on_success", context, result)
         ack = Ack(delivery, payload, spawn)
         if is_extended or ADDED in envelope.headers:
-            return with_added_ids(ack, envelope, self._app.config.keep_arguments)
+            return with_added_ids(ack, envelope, self._runtime.config.keep_arguments)
         return ack
 
     def on_raise(
@@ -201,7 +197,7 @@ class OutcomeResolver:
         """Tell the middleware how an attempt ended, then release the frames of its error."""
         raised = run.error
         run.error = reported_error(run, settlement)
-        self._app.middleware.after_run(run, state or state_after(settlement))
+        self._runtime.middleware.after_run(run, state or state_after(settlement))
         for error in (raised, run.error):
             if error is not None:
                 forget_frames(error)
@@ -221,7 +217,7 @@ class OutcomeResolver:
         if isinstance(signal, JobCancelled):
             return Revoke(delivery)
         if isinstance(signal, ParkWithoutKey):
-            park_ttl = self._app.config.park_ttl
+            park_ttl = self._runtime.config.park_ttl
             return Defer(delivery, signal.delay, UNDECRYPTABLE, park_ttl, behind=True)
         if isinstance(signal, ReleaseJob):
             return Defer(delivery, signal.delay, behind=not isinstance(signal, ReleaseInPlace))
@@ -262,10 +258,10 @@ class OutcomeResolver:
         context: TaskContext,
     ) -> Settlement:
         policy = _retry_of(task, envelope)
-        if isinstance(error, HardTimeLimit) and not self._app.config.retry_hard_timeouts:
+        if isinstance(error, HardTimeLimit) and not self._runtime.config.retry_hard_timeouts:
             policy = None
         failure = self._failure_of(error, context)
-        if type(error) is TypeError and self._app._front_end.explains_mistakes:
+        if type(error) is TypeError and self._runtime.front_end.explains_mistakes:
             failure = replace(failure, message=failure.message + advice_for_retry_call(error))
         if isinstance(error, task.policy.throws):
             failure = replace(failure, expected=True)
@@ -290,7 +286,7 @@ class OutcomeResolver:
         will give the job."""
         call_hook(task, "on_lost", context, error)
         redelivers = task.policy.redeliver_on_crash
-        if not (self._app.config.redeliver_on_crash if redelivers is None else redelivers):
+        if not (self._runtime.config.redeliver_on_crash if redelivers is None else redelivers):
             call_hook(task, "on_failure", context, error)
             return DeadLetter(delivery, "worker_lost", self._failure_of(error, context)), None
         settlement = Nack(delivery, detail=str(error))
@@ -300,7 +296,7 @@ class OutcomeResolver:
         return replace(settlement, has_called_hook=True), JobState.FAILED
 
     def _failure_of(self, error: BaseException, context: TaskContext) -> Failure:
-        failure = self._app._front_end.failure_of(error, context.envelope)
+        failure = self._runtime.front_end.failure_of(error, context.envelope)
         if not (context.failures_read or context.delivery.losses):
             return failure
         from .run_secrets import without_other_secrets  # most jobs never need it
@@ -311,8 +307,8 @@ class OutcomeResolver:
         """Seal the jobs that a task adds to its workflow. Raises `EncodeError` and
         `PayloadUnavailable`. Queue capacity is ignored: a worker that waited for room could
         deadlock."""
-        app = self._app
-        pending = added.pending or app.middleware.pending(app.before_submit(added.calls))
+        runtime = self._runtime
+        pending = added.pending or runtime.middleware.pending(runtime.before_submit(added.calls))
         try:
             sealed = self._seal_accepted(pending.calls)
         except BaseException as error:
@@ -323,14 +319,14 @@ class OutcomeResolver:
 
     @without_retries()
     def _seal_accepted(self, calls: Sequence[Call[Any]]) -> list[Sealed]:
-        now, app = self._clock.now(), self._app
+        now, runtime = self._clock.now(), self._runtime
         try:
-            capabilities = app.capabilities
+            capabilities = runtime.capabilities
             if capabilities is not None:
-                check_dynamic_workflows(app.store_name, capabilities)
-            sealed = [app.seal(call, now) for call in calls]
+                check_dynamic_workflows(runtime.store_name, capabilities)
+            sealed = [runtime.seal(call, now) for call in calls]
             if capabilities is not None:
-                check_jobs(sealed, app.store_name, capabilities)
+                check_jobs(sealed, runtime.store_name, capabilities)
             return [Sealed(each.envelope, each.data) for each in sealed]
         except PayloadUnavailable:
             raise
@@ -344,13 +340,13 @@ class OutcomeResolver:
             if type(result.data) is not bytes or not _is_codec_name(result.codec):
                 raise EncodeError("a Payload needs the name of a codec, and bytes")
             return result
-        if self._app._front_end.eager_result_codec is not None and self._app.is_eager:
-            return self._codecs.encode(result, self._app._front_end.eager_result_codec)
+        if self._runtime.front_end.eager_result_codec is not None and self._runtime.is_eager:
+            return self._codecs.encode(result, self._runtime.front_end.eager_result_codec)
         check = task._taskmq_spec.result_check or UNANNOTATED_RESULT
         try:
             return check.encode(result, self._codecs, envelope.codec, is_input=envelope.feeds)
         except EncodeError as error:
-            if (plain := self._app._front_end.plain_result(result)) is None:
+            if (plain := self._runtime.front_end.plain_result(result)) is None:
                 raise EncodeError(f"the result of {task.name}: {error}") from error.__cause__
             return self._codecs.encode(plain, envelope.codec)
 

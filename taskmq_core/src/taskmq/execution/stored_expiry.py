@@ -14,7 +14,7 @@ from taskmq.envelope import Envelope
 from taskmq.errors import TransportError
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from taskmq.client.runtime import Runtime
 
 __all__ = ["with_stored_expiry"]
 
@@ -22,13 +22,13 @@ MAX_AHEAD = 0.05
 """Seconds by which a job may seem to come from the future, between synchronized hosts."""
 
 
-def with_stored_expiry(app: App, envelope: Envelope) -> Envelope:
+def with_stored_expiry(runtime: Runtime, envelope: Envelope) -> Envelope:
     """The envelope with the store's expiry, by this host's clock. If that cannot be read, a unique
     job has none, because the store has just delivered it."""
-    if envelope.unique is None and _is_trusted(envelope, app.clock.now()):
+    if envelope.unique is None and _is_trusted(envelope, runtime.clock.now()):
         return envelope
     try:
-        record = None if app.capabilities is None else app.transport.get([envelope.id])[0]
+        record = None if runtime.capabilities is None else runtime.transport.get([envelope.id])[0]
     except TransportError:
         record = None
     if record is None:

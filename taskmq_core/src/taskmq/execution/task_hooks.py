@@ -87,12 +87,12 @@ async def await_hook(task: Task[..., Any], hook: str, context: TaskContext, valu
 def call_in_thread(hook: Callable[..., object], context: TaskContext, *values: object) -> None:
     """Call a hook, and block until its coroutine, if it has one, has ended."""
     if isinstance(context, CoroutineContext):
-        with framework_of(context.app).around_plain_hook(context.app):
+        with framework_of(context._runtime).around_plain_hook(context._runtime):
             returned = hook(context, *values)
     else:
         returned = hook(context, *values)
     if iscoroutine(returned):  # not an asyncio.Task that a plain hook has started
-        changes = run_to_completion(_for_thread(returned, context), context.app)
+        changes = run_to_completion(_for_thread(returned, context), context._runtime)
         if not context.has_ended:  # The body gets what `before_start` has set.
             for variable, value in changes:
                 variable.set(value)
@@ -102,17 +102,17 @@ async def start_on_loop(
     hook: Callable[..., object], context: TaskContext, *values: object
 ) -> Coroutine[Any, Any, None] | None:
     """Call a hook in the event loop's thread. Returns what remains to be awaited."""
-    framework = framework_of(context.app)
+    framework = framework_of(context._runtime)
     if iscoroutinefunction(hook):
         return _within_framework(hook(context, *values), context)
     async with framework.awaiting_connections():
-        with framework.around_plain_hook(context.app):
+        with framework.around_plain_hook(context._runtime):
             returned = hook(context, *values)
     return _within_framework(returned, context) if iscoroutine(returned) else None
 
 
 async def _within_framework(coroutine: Coroutine[Any, Any, Any], context: TaskContext) -> None:
-    async with framework_of(context.app).around_async_hook(context.app):
+    async with framework_of(context._runtime).around_async_hook(context._runtime):
         await coroutine
 
 
@@ -126,7 +126,7 @@ async def _for_thread(
     if context._hook_variables is None:
         context._hook_variables = Context()
     own = context._hook_variables
-    async with framework_of(context.app).around_async_hook(context.app):
+    async with framework_of(context._runtime).around_async_hook(context._runtime):
         for variable, value in copy_context().items():
             own.run(variable.set, value)
         before = own.copy()

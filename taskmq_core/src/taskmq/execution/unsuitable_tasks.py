@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, NamedTuple
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from taskmq.client.runtime import Runtime
 
 __all__ = ["NEEDS_ASYNCIO", "NEEDS_PROCESSES", "NEEDS_STORE", "Refusal", "unsuitable_tasks"]
 
@@ -22,11 +22,16 @@ class Refusal(NamedTuple):
 
 
 def unsuitable_tasks(
-    app: App, pool: str, *, runs_coroutines: bool, reaches_store: bool, refuses_hard_limits: bool
+    runtime: Runtime,
+    pool: str,
+    *,
+    runs_coroutines: bool,
+    reaches_store: bool,
+    refuses_hard_limits: bool,
 ) -> dict[str, Refusal]:
     """The refusal of each such task, by its name."""
     found = {}
-    for task in app.tasks:
+    for task in runtime.tasks:
         if task._taskmq_spec.is_async and not runs_coroutines:
             found[task.name] = Refusal(
                 NEEDS_ASYNCIO,
@@ -36,7 +41,7 @@ def unsuitable_tasks(
         elif task.policy.dedup is not None and not reaches_store:
             found[task.name] = Refusal(
                 NEEDS_STORE,
-                f"task {task.name!r} has a dedup key, and the store {app.store_name} "
+                f"task {task.name!r} has a dedup key, and the store {runtime.store_name} "
                 f"is local to one process: children of the {pool} pool cannot reach it"
                 " (use another store, e.g. sqlite:///jobs.db, or pool='threads')",
             )

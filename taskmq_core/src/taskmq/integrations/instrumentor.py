@@ -49,7 +49,7 @@ class TaskmqInstrumentor:
 
     @classmethod
     def _trace(cls, app: App) -> None:
-        if not any(isinstance(each, RunTracing) for each in app.middleware):
+        if not any(isinstance(each, RunTracing) for each in app._runtime.middleware):
             sink = cls._sinks[app] = OtelEventSink(cls._tracer)
             sink.is_fallback = True
             app.add_sink(sink)

@@ -38,36 +38,40 @@ class StoreOwner(TaskOwner, Protocol):
 _cache: WeakKeyDictionary[StoreOwner, tuple[float, Mapping[str, Parameters]]] = WeakKeyDictionary()
 
 
-def declare_parameters(app: StoreOwner) -> None:
+def declare_parameters(runtime: StoreOwner) -> None:
     """Store the parameters of a worker's tasks. Raises `TransportError`.
 
     A task that takes only ``*args`` may be a stub, so it does not replace another's names.
     """
-    inspectable = (name for name in task_names(app) if signature_of_task(app, name) is not None)
-    found = {name: parameters_of(app, name) for name in inspectable}
+    inspectable = (
+        name for name in task_names(runtime) if signature_of_task(runtime, name) is not None
+    )
+    found = {name: parameters_of(runtime, name) for name in inspectable}
     own = {
-        name: msgspec.json.encode(replace(each, secret_names=tuple(app.config.secret_names)))
+        name: msgspec.json.encode(replace(each, secret_names=tuple(runtime.config.secret_names)))
         for name, each in found.items()
         if each.positional or not each.rest
     }
-    stored = {each.name: each for each in app.transport.documents(KIND, list(own))} if own else {}
+    stored = (
+        {each.name: each for each in runtime.transport.documents(KIND, list(own))} if own else {}
+    )
     if changes := changes_for(KIND, own, stored):
-        app.transport.write(changes)
+        runtime.transport.write(changes)
 
 
-def parameters_for_display(app: StoreOwner, task: str) -> Parameters:
+def parameters_for_display(runtime: StoreOwner, task: str) -> Parameters:
     """Those of the app's task, or else those that a worker has declared. Without either, every
     positional argument counts as secret."""
-    if signature_of_task(app, task) is not None:
-        return parameters_of(app, task)
-    return _declared(app).get(task) or Parameters(rest=UNNAMED)
+    if signature_of_task(runtime, task) is not None:
+        return parameters_of(runtime, task)
+    return _declared(runtime).get(task) or Parameters(rest=UNNAMED)
 
 
-def _declared(app: StoreOwner) -> Mapping[str, Parameters]:
-    read_at, known = _cache.get(app, (None, {}))
+def _declared(runtime: StoreOwner) -> Mapping[str, Parameters]:
+    read_at, known = _cache.get(runtime, (None, {}))
     if read_at is None or time.monotonic() > read_at + MAX_AGE:
         with suppress(TaskmqError, msgspec.DecodeError), without_retries(), within(READ_TIMEOUT):
-            found = app.transport.documents(KIND)
+            found = runtime.transport.documents(KIND)
             known = {each.name: msgspec.json.decode(each.data, type=Parameters) for each in found}
-        _cache[app] = time.monotonic(), known
+        _cache[runtime] = time.monotonic(), known
     return known

@@ -83,15 +83,15 @@ class JobSecrets:
 
     def __init__(
         self,
-        app: PayloadSource,
+        runtime: PayloadSource,
         hook: Redact | None,
         job: JobRecord,
         given: Mapping[str, Any] | None = None,
         parameters: ParameterLookup = parameters_for_display,
     ) -> None:
         """``given`` has ``args`` and ``kwargs`` as JSON values, in place of the job's own."""
-        self._app, self._hook, self._job, self._given = app, hook, job, given
-        self._lookup, self._parameters_of = parameters, partial(parameters, app)
+        self._runtime, self._hook, self._job, self._given = runtime, hook, job, given
+        self._lookup, self._parameters_of = parameters, partial(parameters, runtime)
 
     @cached_property
     def names(self) -> SecretNames:
@@ -99,7 +99,7 @@ class JobSecrets:
 
     @property
     def _extra_names(self) -> tuple[str, ...]:
-        return (*self._app.config.secret_names, *self._declared.secret_names)
+        return (*self._runtime.config.secret_names, *self._declared.secret_names)
 
     @cached_property
     def envelope(self) -> Envelope | None:
@@ -108,7 +108,7 @@ class JobSecrets:
             envelope = load(self._job.envelope)
             if has_only_added_ids(envelope):
                 return None
-            return self._app.fetch(envelope) if envelope.codec == OFFLOADED else envelope
+            return self._runtime.fetch(envelope) if envelope.codec == OFFLOADED else envelope
         except TaskmqError:  # deleted after a success, damaged, or out of reach
             return None
 
@@ -199,9 +199,9 @@ class JobSecrets:
 
     def loaded(self, result: Payload) -> Payload:
         """A result, from the payload store if it is offloaded and within reach."""
-        if result.codec == OFFLOADED and self._app.offload is not None:
+        if result.codec == OFFLOADED and self._runtime.offload is not None:
             with suppress(TaskmqError):
-                return self._app.offload.fetch_result(result)
+                return self._runtime.offload.fetch_result(result)
         return result
 
     @cached_property
@@ -218,7 +218,7 @@ class JobSecrets:
     def _secret_parameters(self) -> set[str]:
         """A job whose task is unknown may belong to any task, and a map may call any."""
         is_unknown = self._job.task in (UNKNOWN, *MAPPING_TASKS)
-        of_any = all_parameter_names(self._app) if is_unknown else ()
+        of_any = all_parameter_names(self._runtime) if is_unknown else ()
         names = of_any or (*self._declared.names, self._declared.rest)
         return {name for name in names if name in self.names}
 
@@ -276,7 +276,7 @@ class JobSecrets:
 
     def _hook_for_args_of(self, task: str) -> Callable[[Any], Any]:
         job = replace(self._job, task=task, envelope=b"")
-        call = JobSecrets(self._app, self._hook, job, {}, self._lookup)
+        call = JobSecrets(self._runtime, self._hook, job, {}, self._lookup)
         return partial(call._hooked, "args")
 
     def _filtered(self, field: str, value: Any, task: str | None = None) -> Any:
@@ -302,7 +302,7 @@ class JobSecrets:
     def _in_inputs(self) -> Iterator[str]:
         after = () if self.envelope is None else self.envelope.after
         inputs = [each for each in after if each.into is not None]
-        sources = self._app.transport.get([each.job for each in inputs]) if inputs else []
+        sources = self._runtime.transport.get([each.job for each in inputs]) if inputs else []
         masking = NameMasking(self._parameters_of, self.names)
         for dependency, source in zip(inputs, sources, strict=True):
             if source is None or source.result is None:

@@ -93,13 +93,15 @@ class MaskedCall:
     """A call whose arguments are Python objects."""
 
     def __init__(
-        self, app: PayloadSource, task: str, args: Sequence[Any], kwargs: Mapping[str, Any]
+        self, runtime: PayloadSource, task: str, args: Sequence[Any], kwargs: Mapping[str, Any]
     ) -> None:
-        self._app, self._call = app, (task, args, kwargs)
+        self._runtime, self._call = runtime, (task, args, kwargs)
 
     @cached_property
     def redaction(self) -> Redaction:
-        return Redaction.of_call(self._app, load_hook(self._app.config), *self._call, parameters_of)
+        return Redaction.of_call(
+            self._runtime, load_hook(self._runtime.config), *self._call, parameters_of
+        )
 
 
 class MaskedEnvelope:
@@ -107,24 +109,24 @@ class MaskedEnvelope:
     is never read."""
 
     def __init__(
-        self, app: ArgumentSource, envelope: Envelope | bytes, delivery: Delivery | None = None
+        self, runtime: ArgumentSource, envelope: Envelope | bytes, delivery: Delivery | None = None
     ) -> None:
-        self._app, self._envelope, self._delivery = app, envelope, delivery
+        self._runtime, self._envelope, self._delivery = runtime, envelope, delivery
 
     @cached_property
     def redaction(self) -> Redaction:
-        app, task, data = self._app, "", b""
+        runtime, task, data = self._runtime, "", b""
         with suppress(MessageError, PayloadUnavailable):  # then the task has not seen them either
             envelope = load(self._envelope) if isinstance(self._envelope, bytes) else self._envelope
             task = envelope.task
             data = msgspec.json.encode(msgspec.structs.replace(envelope, after=()))
             if self._delivery and any(each.into is not None for each in envelope.after):
-                given = app.arguments_of(envelope)
-                call = inject(self._delivery, envelope, app.codecs.decode, *given)
-                return MaskedCall(app, task, *call).redaction
+                given = runtime.arguments_of(envelope)
+                call = inject(self._delivery, envelope, runtime.codecs.decode, *given)
+                return MaskedCall(runtime, task, *call).redaction
             if envelope.codec not in JSON_CODECS:
-                return MaskedCall(app, task, *app.arguments_of(envelope)).redaction
-        return Redaction.of_envelope(app, load_hook(app.config), task, data, parameters_of)
+                return MaskedCall(runtime, task, *runtime.arguments_of(envelope)).redaction
+        return Redaction.of_envelope(runtime, load_hook(runtime.config), task, data, parameters_of)
 
 
 class MaskedGroup(Generic[M]):
@@ -132,12 +134,12 @@ class MaskedGroup(Generic[M]):
 
     def __init__(
         self,
-        app: PayloadSource,
+        runtime: PayloadSource,
         members: Callable[[], Iterable[M]],
         find: Callable[[set[M]], Iterable[str]],
     ) -> None:
         self._members, self._find = members, find
-        self._redaction = Redaction.of_call(app, None, "", (), {}, parameters_of)
+        self._redaction = Redaction.of_call(runtime, None, "", (), {}, parameters_of)
         self._secrets = self._redaction.secrets
         self.seen: set[M] = set()
 

@@ -5,13 +5,12 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Protocol, runtime_checkable
+from typing import Any, Protocol
 
 from _taskmq_signatures import signature_of
 
 __all__ = [
     "UNNAMED",
-    "DeclaredFunctions",
     "Parameters",
     "TaskOwner",
     "all_parameter_names",
@@ -42,19 +41,18 @@ class TaskLookup(Protocol):
     def names(self) -> Sequence[str]: ...
 
 
+class DeclaredFunctions(Protocol):
+    """For tasks that wrap the functions that users declared; see `OperatorPorts`."""
+
+    def declared_function(self, task: str) -> Callable[..., Any] | None: ...
+    def task_names(self) -> list[str]: ...
+
+
 class TaskOwner(Protocol):
     @property
     def tasks(self) -> TaskLookup: ...
-
-
-@runtime_checkable
-class DeclaredFunctions(Protocol):
-    """An app whose tasks wrap the functions that users declared, as a Celery app's do."""
-
-    def declared_function(self, task: str) -> Callable[..., Any] | None:
-        """The function that receives a job's arguments; ``None`` if the task is unknown."""
-
-    def task_names(self) -> list[str]: ...
+    @property
+    def operator_ports(self) -> DeclaredFunctions | None: ...
 
 
 @dataclass(frozen=True)
@@ -76,8 +74,8 @@ class Parameters:
         return replace(self, positional=left)
 
 
-def parameters_of(app: TaskOwner, task: str) -> Parameters:
-    signature = signature_of_task(app, task)
+def parameters_of(runtime: TaskOwner, task: str) -> Parameters:
+    signature = signature_of_task(runtime, task)
     found = [] if signature is None else list(signature.parameters.values())
     return Parameters(
         tuple(each.name for each in found if each.kind in POSITIONAL),
@@ -86,24 +84,27 @@ def parameters_of(app: TaskOwner, task: str) -> Parameters:
     )
 
 
-def task_names(app: TaskOwner) -> Sequence[str]:
-    return app.task_names() if isinstance(app, DeclaredFunctions) else app.tasks.names()
+def task_names(runtime: TaskOwner) -> Sequence[str]:
+    ports = runtime.operator_ports
+    return runtime.tasks.names() if ports is None else ports.task_names()
 
 
-def all_parameter_names(app: TaskOwner) -> set[str]:
-    return {name for task in task_names(app) for name in parameters_of(app, task).names}
+def all_parameter_names(runtime: TaskOwner) -> set[str]:
+    return {name for task in task_names(runtime) for name in parameters_of(runtime, task).names}
 
 
-def signature_of_task(app: TaskOwner, name: str) -> inspect.Signature | None:
+def signature_of_task(runtime: TaskOwner, name: str) -> inspect.Signature | None:
     """``None`` if the task is unknown, or its function cannot be inspected."""
     try:
-        return _signature(app, name)
+        return _signature(runtime, name)
     except (TypeError, ValueError):
         return None
 
 
-def _signature(app: TaskOwner, name: str) -> inspect.Signature | None:
-    if isinstance(app, DeclaredFunctions) and (function := app.declared_function(name)):
+def _signature(runtime: TaskOwner, name: str) -> inspect.Signature | None:
+    if (ports := runtime.operator_ports) is not None and (
+        function := ports.declared_function(name)
+    ):
         return signature_of(function)
-    task = app.tasks.find(name)
+    task = runtime.tasks.find(name)
     return None if task is None else task._taskmq_spec.named_signature

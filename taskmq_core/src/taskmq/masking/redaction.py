@@ -80,7 +80,7 @@ class Redaction:
 
     def __init__(
         self,
-        app: PayloadSource,
+        runtime: PayloadSource,
         hook: Redact | None,
         job: JobRecord,
         *,
@@ -88,14 +88,14 @@ class Redaction:
         parameters: ParameterLookup = parameters_for_display,
     ) -> None:
         """``arguments`` has ``args`` and ``kwargs`` as JSON values, in place of the job's own."""
-        self._app, self._hook, self._job = app, hook, job
+        self._runtime, self._hook, self._job = runtime, hook, job
         given = None if arguments is None else json.loads(json.dumps(arguments))
-        self._secrets = JobSecrets(app, hook, job, given, parameters)
+        self._secrets = JobSecrets(runtime, hook, job, given, parameters)
 
     @classmethod
     def of_call(
         cls,
-        app: PayloadSource,
+        runtime: PayloadSource,
         hook: Redact | None,
         task: str,
         args: Sequence[Any],
@@ -105,19 +105,19 @@ class Redaction:
         """For a call that is not a stored job, such as a schedule's. Its values may be any
         objects."""
         arguments = json_arguments(args, kwargs)
-        return cls(app, hook, _unstored(task, b""), arguments=arguments, parameters=parameters)
+        return cls(runtime, hook, _unstored(task, b""), arguments=arguments, parameters=parameters)
 
     @classmethod
     def of_envelope(
         cls,
-        app: PayloadSource,
+        runtime: PayloadSource,
         hook: Redact | None,
         task: str,
         envelope: bytes,
         parameters: ParameterLookup = parameters_for_display,
     ) -> Redaction:
         """For a job that is not in the store, such as one in the spool."""
-        return cls(app, hook, _unstored(task, envelope), parameters=parameters)
+        return cls(runtime, hook, _unstored(task, envelope), parameters=parameters)
 
     @property
     def has_arguments(self) -> bool:
@@ -223,7 +223,7 @@ class Redaction:
         """A progress report. Its ``meta`` is JSON if it was changed."""
         if report.envelope and not self.has_arguments:
             job = replace(self._job, envelope=report.envelope)
-            return Redaction(self._app, self._hook, job).progress(replace(report, envelope=b""))
+            return Redaction(self._runtime, self._hook, job).progress(replace(report, envelope=b""))
         if self.lacks_secrets:
             state = report.state if report.state.replace("_", "").isalpha() else MASK
             return replace(report, state=state, meta=_as_json(NO_ARGUMENTS), envelope=b"")

@@ -23,6 +23,7 @@ __all__ = [
     "MAX_YIELDS",
     "MOST_READIED",
     "ON_HOLD",
+    "OUTAGE_DELAY",
     "UNDECRYPTABLE",
     "Ack",
     "BatchDelivery",
@@ -68,6 +69,8 @@ DEDUP_PREFIX = "dedup:"
 
 UNDECRYPTABLE = "undecryptable"
 """The reason for parking a job that has a value which the worker cannot decrypt."""
+OUTAGE_DELAY = 5.0
+"""Seconds for which a job is deferred when a server that it needs is unavailable."""
 INDEFINITELY = 100 * 365 * 86_400.0
 """The delay of a suspension without a deadline."""
 

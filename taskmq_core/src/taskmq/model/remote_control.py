@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Protocol, runtime_checkable
+from typing import Protocol
 
-__all__ = ["HasRemoteControl", "RemoteControl"]
+__all__ = ["RemoteControl"]
 
 
 class RemoteControl(Protocol):
@@ -19,10 +19,3 @@ class RemoteControl(Protocol):
 
     def resize_worker(self, name: str, slots: int) -> None:
         """Raises `ConfigError` if the worker refuses or does not answer."""
-
-
-@runtime_checkable
-class HasRemoteControl(Protocol):
-    """An app whose workers have their own remote control, and read no commands from the store."""
-
-    def remote_control(self) -> RemoteControl: ...

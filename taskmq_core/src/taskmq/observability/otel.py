@@ -38,7 +38,7 @@ class OtelEventSink(AttachedSink["App"]):
         self._hook = FlushSpans()
 
     def attach(self, app: App) -> None:
-        for other in tuple(app.emitter.sinks):
+        for other in tuple(app._runtime.emitter.sinks):
             if isinstance(other, OtelEventSink) and other.is_fallback and other is not self:
                 other.remove_from(app)
         for middleware in self._middleware:
@@ -47,13 +47,13 @@ class OtelEventSink(AttachedSink["App"]):
 
     def detach(self, app: App) -> None:
         for middleware in self._middleware:
-            app.middleware.remove(middleware)
-        app.hooks[:] = [hook for hook in app.hooks if hook is not self._hook]
+            app._runtime.middleware.remove(middleware)
+        app._runtime.hooks[:] = [hook for hook in app._runtime.hooks if hook is not self._hook]
 
     def remove_from(self, app: App) -> None:
         """Undo ``app.add_sink(self)``."""
-        if self in app.emitter.sinks:
-            app.emitter.remove(self)
+        if self in app._runtime.emitter.sinks:
+            app._runtime.emitter.remove(self)
         self.detach(app)
 
     @loop_safe  # it ignores submits

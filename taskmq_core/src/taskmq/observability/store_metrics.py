@@ -72,7 +72,7 @@ class StoreCollector:
             labels=("queue",),
         )
         groups = self._stats_by_label()
-        now = self._app.clock.now()
+        now = self._app._runtime.clock.now()
         for queue, group in groups.items():
             counts = [stats.counts() | {"delayed": stats.delayed} for stats in group]
             for state in counts[0]:
@@ -113,7 +113,7 @@ class StoreCollector:
 
     def _optional_metrics(self) -> Iterator[Metric]:
         """The gauges that a broker without a store cannot provide."""
-        now = self._app.clock.now()
+        now = self._app._runtime.clock.now()
         try:
             live = sum(not worker.is_stale(now) for worker in self._app.transport.workers())
             yield GaugeMetricFamily("taskmq_workers", "Workers with a recent heartbeat.", live)

@@ -91,7 +91,9 @@ class SubmitTracing(Middleware):
 
     def on_submit_error(self, call: Call[Any], error: BaseException) -> None:
         with self._ending(call) as span:
-            job = MaskedCall(call.task._taskmq_app(), call.task.name, call.args, call.kwargs)
+            job = MaskedCall(
+                call.task._taskmq_app()._runtime, call.task.name, call.args, call.kwargs
+            )
             record_error(span, error, [job])
 
     @contextmanager

@@ -99,7 +99,7 @@ class WorkerMetrics(WorkerHook):
     def on_outcomes(self, worker: Worker, outcomes: Sequence[Outcome]) -> None:
         settlements = [outcome.settlement for outcome in outcomes]
         times: Times = {}
-        others = add_times(times, outcomes, worker.app.clock.now())
+        others = add_times(times, outcomes, worker.app._runtime.clock.now())
         counts: Counts = {(*key, "succeeded"): len(runs) for key, (runs, _) in times.items()}
         if not others:
             self._successes = settlements, counts

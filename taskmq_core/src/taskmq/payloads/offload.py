@@ -18,7 +18,7 @@ from taskmq.codec import CIPHERTEXT, Payload
 from taskmq.envelope import Envelope, fingerprint, is_debounced
 from taskmq.errors import DecodeError, DecryptionError, EncodeError, PayloadLost, PayloadUnavailable
 from taskmq.model.payload_references import OFFLOADED, Reference, dump_reference, load_reference
-from taskmq.support.active_job import AppWithStore, call_in_job
+from taskmq.support.active_job import HasConfig, call_in_job
 from taskmq.support.bounded_waits import long_wait
 
 from .names import DEBOUNCED, Kind, is_name, name_of
@@ -61,13 +61,13 @@ class Offload:
         open_store: Callable[[], PayloadStore],
         above: int | None,
         cipher: Cipher | None = None,
-        app: AppWithStore | None = None,
+        runtime: HasConfig | None = None,
     ) -> None:
         """Payloads larger than ``above`` bytes are offloaded; with ``None`` they are only read.
         ``open_store`` is called on first use."""
         self.above = above
         self._cipher = cipher
-        self._app = app
+        self._runtime = runtime
         self._open_store = open_store
         self._store: PayloadStore | None = None
         self._opening = SetupLock()
@@ -124,7 +124,7 @@ class Offload:
         name = name_of(
             envelope.id, Kind.ARGUMENTS, digest, DEBOUNCED if is_debounced(envelope) else None
         )
-        start(partial(call_in_job, partial(self.store.put, name, data), self._app))
+        start(partial(call_in_job, partial(self.store.put, name, data), self._runtime))
         reference = Reference(
             name=name, size=len(data), sha256=digest, codec=envelope.codec, fingerprint=mark
         )
@@ -195,7 +195,7 @@ class Offload:
     def _get(self, reference: Reference) -> bytes:
         if not is_name(reference.name):
             raise DecodeError(f"{reference.name!r} is not a valid payload name")
-        data = call_in_job(partial(self.store.get, reference.name), self._app)
+        data = call_in_job(partial(self.store.get, reference.name), self._runtime)
         if data is None:
             raise PayloadLost(
                 f"payload {reference.name} ({reference.size:,} bytes) is not in the payload store",

@@ -54,7 +54,7 @@ def make_pool(kind: str, concurrency: int, setting: Setting | None = None) -> Po
         from .aio import AsyncioPool  # imports asyncio, which other pools do not need
 
         factory = _event_loop_factory(setting.config.event_loop)
-        return AsyncioPool(concurrency, setting.executor, factory, setting.app.host_loop, limit)
+        return AsyncioPool(concurrency, setting.executor, factory, setting.runtime.host_loop, limit)
     try:
         return POOLS[kind](concurrency)
     except KeyError:
@@ -84,7 +84,7 @@ def _event_loop_factory(kind: str) -> Callable[[], asyncio.AbstractEventLoop]:
 
 
 def _plugin_pool(kind: str, concurrency: int, setting: Setting) -> Pool:
-    make = setting.app.plugins.pool_factory(kind)
+    make = setting.runtime.plugins.pool_factory(kind)
     try:
         pool: Pool = make(concurrency, setting)
     except ConfigError:

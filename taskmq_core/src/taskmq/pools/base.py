@@ -15,7 +15,7 @@ from taskmq.transport import Delivery
 from .thread_budget import ThreadBudget
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from taskmq.client.runtime import Runtime
     from taskmq.config import Config
     from taskmq.hooks import WorkerHook
     from taskmq.model.job_logs import LogLine
@@ -53,7 +53,7 @@ class Setting:
     ``executor`` runs them in this process.
     """
 
-    app: App
+    runtime: Runtime
     config: Config
     worker: str
     hooks: Sequence[WorkerHook] = ()

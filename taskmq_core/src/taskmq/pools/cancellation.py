@@ -89,13 +89,13 @@ class CoroutineCanceller:
         """Called in the thread that has cancelled the job's context."""
         context = self._context
         if context is not None and (
-            context.app._front_end.interrupts_coroutines or context.is_reclaimed
+            context._runtime.front_end.interrupts_coroutines or context.is_reclaimed
         ):
             call_soon(self._loop, partial(self.terminate, context.id))
 
     def _arm(self, task: asyncio.Task[None], context: CoroutineContext) -> None:
-        if not context.app._front_end.interrupts_coroutines:
-            if context.app._front_end.kills_jobs_without_lease:
+        if not context._runtime.front_end.interrupts_coroutines:
+            if context._runtime.front_end.kills_jobs_without_lease:
                 context.on_cancel = self._on_cancel
             if self._cause is not None:
                 task.cancel(self._cause)
@@ -117,7 +117,7 @@ class CoroutineCanceller:
         self._cause = cause
         if self._context is None or self.task is None:
             return
-        if self._context.app._front_end.interrupts_coroutines:
+        if self._context._runtime.front_end.interrupts_coroutines:
             self.task.cancel()
         else:
             self.task.cancel(cause)

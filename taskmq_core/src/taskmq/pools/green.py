@@ -80,7 +80,7 @@ class GreenPool(InProcess):
     def turn(self) -> None:
         """Stop the jobs that have lost their leases, if the app asks for that. Greenlets run
         whenever the worker's loop waits."""
-        if not self._setting.app._front_end.kills_jobs_without_lease:
+        if not self._setting.runtime.front_end.kills_jobs_without_lease:
             return
         for delivery, _ in self._greenlets.values():
             is_lost = any(context.is_reclaimed for context in self._contexts(delivery))
@@ -138,7 +138,7 @@ class GreenPool(InProcess):
         soft, hard = limits_of(delivery.envelope)[1]
         errors: dict[float, BaseException] = {}
         if soft:
-            errors[soft] = self._setting.app._front_end.soft_limit_error(
+            errors[soft] = self._setting.runtime.front_end.soft_limit_error(
                 f"timeout of {soft:g} s is over"
             )
         if hard:

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
     from concurrent.futures import Future
 
-    from taskmq.app import App
+    from taskmq.client.runtime import Runtime
     from taskmq.hooks import WorkerHook
     from taskmq.support.event_loops import ContextOnLoop, LoopThread
 
@@ -31,8 +31,8 @@ class Lifespans:
     """Enters each `WorkerHook.lifespan` in order, and exits them in reverse. Their event loop also
     runs the async hooks of plain tasks."""
 
-    def __init__(self, app: App, hooks: Sequence[WorkerHook]) -> None:
-        self._app = app
+    def __init__(self, runtime: Runtime, hooks: Sequence[WorkerHook]) -> None:
+        self._runtime = runtime
         self._hooks = hooks
         self._open: list[ContextOnLoop[object]] = []
         self._loop: AbstractEventLoop | None = None
@@ -44,9 +44,9 @@ class Lifespans:
     ) -> None:
         """Enter the lifespans on ``loop``, or on a loop in a new thread. Raises `ConfigError`."""
         self._loop = loop
-        worker_loops.append((self._app, self._find_loop))
+        worker_loops.append((self._runtime, self._find_loop))
         for hook in self._hooks:
-            if (manager := hook.lifespan(self._app)) is None:
+            if (manager := hook.lifespan(self._runtime.app)) is None:
                 continue
             from taskmq.support.event_loops import ContextOnLoop  # loads asyncio
 
@@ -76,7 +76,7 @@ class Lifespans:
             elif (error := exited.exception()) is not None:
                 logger.error("the application's shutdown failed", exc_info=error)
         with suppress(ValueError):
-            worker_loops.remove((self._app, self._find_loop))
+            worker_loops.remove((self._runtime, self._find_loop))
         if self._thread is not None:
             self._thread.close()
         self._loop = self._thread = None

@@ -54,12 +54,12 @@ class Schedules:
 
     def __init__(self, app: App) -> None:
         self._app = app
-        self._schedules = ScheduleStore(app.job_store)
+        self._schedules = ScheduleStore(app._runtime.job_store)
 
     def all(self, names: Sequence[str] | None = None) -> list[ScheduleInfo]:
         """Return every schedule, or those in ``names``, sorted by name."""
         journals = self._schedules.journals(names)
-        now = self._app.clock.now()
+        now = self._app._runtime.clock.now()
         return [
             _info(record, journals.get(record.name, (None, ""))[0], now)
             for record in self._schedules.records(names)
@@ -76,7 +76,7 @@ class Schedules:
         """The next ``count`` due times at most, even if the schedule is paused."""
         entry = self._readable(self._record(name))
         journal, _ = self._schedules.journals([name]).get(name, (None, None))
-        now = self._app.clock.now()
+        now = self._app._runtime.clock.now()
         schedule = current_schedule(entry, journal, now)
         instant: datetime.datetime | None = datetime.datetime.fromtimestamp(now, UTC)
         found: list[datetime.datetime] = []
@@ -96,7 +96,7 @@ class Schedules:
         self._app.load()
         schedule = schedule.with_default_tz(self._app.config.timezone)
         schedule, template = with_submitters_scope(self._app, schedule)
-        now, who = self._app.clock.now(), author(by)
+        now, who = self._app._runtime.clock.now(), author(by)
         for _ in range(MAX_ATTEMPTS):
             records = self._schedules.records([schedule.name])
             old = records[0].entry if records else None
@@ -138,7 +138,7 @@ class Schedules:
     def pause(self, name: str, *, by: str | None = None) -> bool:
         """Pause a schedule; return false if it is already paused. Runs due during the pause count
         as misfires on resume."""
-        now, who = self._app.clock.now(), author(by)
+        now, who = self._app._runtime.clock.now(), author(by)
         return self._change(
             name,
             lambda entry: (
@@ -167,7 +167,7 @@ class Schedules:
         """
         journal, _ = self._schedules.journals([name]).get(name, (None, None))
         has_run = journal is not None and not journal.is_unused
-        now = self._app.clock.now()
+        now = self._app._runtime.clock.now()
 
         def change(entry: Entry) -> Entry | None:
             if entry.inherited_run is not None and at <= entry.inherited_run:
@@ -184,7 +184,7 @@ class Schedules:
         entry = self._readable(self._record(name))
         if entry.template is None:
             raise ConfigError(f"schedule {name!r} is disabled: {entry.disabled}")
-        now = self._app.clock.now()
+        now = self._app._runtime.clock.now()
         (job_id,) = enqueue(
             self._app, [extra_job_of(self._app, entry.schedule, entry.template, now)]
         )

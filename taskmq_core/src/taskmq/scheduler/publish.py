@@ -78,7 +78,7 @@ def restore(
 def _write(
     app: App, store: ScheduleStore, program: str, schedule: Schedule, record: ScheduleRecord | None
 ) -> None:
-    now, schedule = app.clock.now(), schedule.with_default_tz(app.config.timezone)
+    now, schedule = app._runtime.clock.now(), schedule.with_default_tz(app.config.timezone)
     template, disabled = _template(app, schedule)
     if disabled:
         logger.error("schedule %r is disabled: %s", schedule.name, disabled)

@@ -73,7 +73,7 @@ class Scheduler:
         self._poll = to_seconds("poll", poll)
         self._beat_file = celery_beat_file or app.config.celery_beat_file
         self._reloaded_at = 0.0
-        self._lead = Leadership(app.transport, app.clock)
+        self._lead = Leadership(app.transport, app._runtime.clock)
         self._schedules = ScheduleStore(app.transport)
         self._tick = Tick(app)
         self._listener: Listener | None = None
@@ -162,9 +162,9 @@ class Scheduler:
 
     def _pollers(self) -> list[SourcePoller]:
         self.app.load()
-        if not self.app.schedule_sources:
+        if not self.app._runtime.schedule_sources:
             return []
-        return [SourcePoller(self.app, source) for source in self.app.schedule_sources]
+        return [SourcePoller(self.app, source) for source in self.app._runtime.schedule_sources]
 
     def _wait(self, seconds: float) -> None:
         if self._stopping:
@@ -215,7 +215,7 @@ class Scheduler:
     def _step(self) -> float:
         self._publish()
         led = self._lead.is_trusted
-        if self._poll and self.app.clock.monotonic() - self._reloaded_at >= self._poll:
+        if self._poll and self.app._runtime.clock.monotonic() - self._reloaded_at >= self._poll:
             self._stale = True
         if self._stale and (led or not self._records):
             self._reload()
@@ -226,7 +226,7 @@ class Scheduler:
             return RENEW
         if not led:
             self._reload()
-        now = self.app.clock.now()
+        now = self.app._runtime.clock.now()
         if not led or now < self._ticked_at:  # another leader has run, or the clock was set back
             self._next = None
             self._tick.reset()
@@ -238,7 +238,7 @@ class Scheduler:
             if self._lacks_key:
                 self._lead.release()  # for a scheduler that has the key
                 return 2 * RENEW
-        return min(RENEW, max(0.0, self._next - self.app.clock.now()))
+        return min(RENEW, max(0.0, self._next - self.app._runtime.clock.now()))
 
     def _publish(self) -> None:
         if self._published != len(self.app.schedules):
@@ -256,9 +256,9 @@ class Scheduler:
 
     def _inherit_runs(self) -> None:
         """Continue where Celery's beat has stopped."""
-        if self.app.foreign is None or not self.app.schedules:
+        if self.app._runtime.foreign is None or not self.app.schedules:
             return
-        for name, at in self.app.foreign.last_runs(self._beat_file).items():
+        for name, at in self.app._runtime.foreign.last_runs(self._beat_file).items():
             with suppress(ConfigError, UnknownSchedule):  # another process has changed it
                 Schedules(self.app).inherit_run(name, at)
 
@@ -270,7 +270,7 @@ class Scheduler:
 
     def _reload(self) -> None:
         self._stale = False
-        self._reloaded_at = self.app.clock.monotonic()
+        self._reloaded_at = self.app._runtime.clock.monotonic()
         began = time.monotonic()
         records = self._schedules.changed(self._records)
         self._reload_seconds = time.monotonic() - began

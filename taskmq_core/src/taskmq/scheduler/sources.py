@@ -28,7 +28,7 @@ class SourcePoller:
     def __init__(self, app: App, source: ScheduleSource) -> None:
         self._app = app
         self._source = source
-        self._lead = Leadership(app.transport, app.clock, f"scheduler:{source.name}")
+        self._lead = Leadership(app.transport, app._runtime.clock, f"scheduler:{source.name}")
         self._stopping = threading.Event()
         self._thread = SupervisedThread(self._run, f"taskmq-source-{source.name}")
         self._poll_at = 0.0
@@ -71,7 +71,7 @@ class SourcePoller:
         return wait
 
     def _poll(self) -> float:
-        clock = self._app.clock
+        clock = self._app._runtime.clock
         if not self._lead.hold():
             return RENEW
         if clock.monotonic() >= self._poll_at:

@@ -68,7 +68,7 @@ def with_submitters_scope(app: App, schedule: Schedule) -> tuple[Schedule, Templ
     """A schedule with the changes of middleware that knows its submitter, such as a tenant, and its
     template. Raises as `template_of` does, and what that middleware raises."""
     before = _call_of(app, schedule)
-    call, names = app.middleware.apply_scope(before)
+    call, names = app._runtime.middleware.apply_scope(before)
     if not names:
         return schedule, template_of(app, schedule)
     options = {
@@ -80,7 +80,7 @@ def with_submitters_scope(app: App, schedule: Schedule) -> tuple[Schedule, Templ
         schedule, args=call.args, kwargs=dict(call.kwargs), options={**schedule.options, **options}
     )
     template = template_of(app, schedule)
-    check_scope(template.envelope, call.unscoped_headers, app.middleware.scope_headers)
+    check_scope(template.envelope, call.unscoped_headers, app._runtime.middleware.scope_headers)
     return schedule, msgspec.structs.replace(template, applied_middleware=names)
 
 
@@ -94,11 +94,11 @@ def template_of(app: App, schedule: Schedule) -> Template:
         raise
     except Exception as error:
         raise ConfigError(f"its router raised {error!r}") from error
-    sealed = app.seal(app.middleware.scoped(call), 0.0)
-    check_jobs([sealed], app.store_name, app.transport.capabilities)
-    envelope = app.fetch(sealed.envelope)
-    if app.offload is not None and sealed.envelope.codec == OFFLOADED:
-        app.offload.discard(sealed.envelope)  # each run has a payload of its own
+    sealed = app._runtime.seal(app._runtime.middleware.scoped(call), 0.0)
+    check_jobs([sealed], app._runtime.store_name, app.transport.capabilities)
+    envelope = app._runtime.fetch(sealed.envelope)
+    if app._runtime.offload is not None and sealed.envelope.codec == OFFLOADED:
+        app._runtime.offload.discard(sealed.envelope)  # each run has a payload of its own
     return Template(
         envelope=msgspec.structs.replace(envelope, id="", key_ttl=KEY_TTL),
         capacity=sealed.capacity,
@@ -109,7 +109,7 @@ def _call_of(app: App, schedule: Schedule) -> Call[Any]:
     try:
         task = app.tasks.resolve(schedule.task)
     except UnknownTask:
-        if (foreign := app._front_end.foreign_task(schedule.task)) is None:
+        if (foreign := app._runtime.front_end.foreign_task(schedule.task)) is None:
             raise
         task = foreign
     try:
@@ -152,7 +152,7 @@ def _job(
     **fields: Any,
 ) -> ScheduledJob:
     """Middleware needs a call, so it sees only the runs of tasks that this process has."""
-    if not app.middleware.wraps_submits or template.envelope.task not in app.tasks:
+    if not app._runtime.middleware.wraps_submits or template.envelope.task not in app.tasks:
         return ScheduledJob(
             _sealed(app, template, now, **_debounced(schedule, template, now, fields))
         )
@@ -167,11 +167,11 @@ def _job(
     call = _call_of(app, schedule).options(**options)
     try:
         if template.applied_middleware:
-            (call,) = app.middleware.before_submit(
+            (call,) = app._runtime.middleware.before_submit(
                 [app.routing.apply(call)], template.applied_middleware
             )
         else:
-            (call,) = app.before_submit([call])
+            (call,) = app._runtime.before_submit([call])
     except TransportError:
         raise
     except Exception as error:
@@ -179,9 +179,9 @@ def _job(
     call = call.options(key=fields.get("key", call.with_.key), key_ttl=KEY_TTL)
     call = msgspec.structs.replace(call, unscoped_headers={})  # A scheduler serves no tenant.
     try:
-        return ScheduledJob(app.seal(call, now), (call,))
+        return ScheduledJob(app._runtime.seal(call, now), (call,))
     except BaseException as error:
-        app.middleware.on_submit_error([call], error)
+        app._runtime.middleware.on_submit_error([call], error)
         raise
 
 
@@ -224,7 +224,7 @@ def _sealed(app: App, template: Template, now: float, **fields: object) -> Seale
     relative = template.envelope
     expires_at = None if relative.expires_at is None else now + relative.expires_at
     envelope = msgspec.structs.replace(
-        relative, id=app.new_id(now), enqueued_at=now, expires_at=expires_at, **fields
+        relative, id=app._runtime.new_id(now), enqueued_at=now, expires_at=expires_at, **fields
     )
-    sealed = app.seal_envelope(envelope)
+    sealed = app._runtime.seal_envelope(envelope)
     return Sealed(sealed.envelope, sealed.data, template.capacity)

@@ -201,7 +201,9 @@ class Tick:
     ) -> list[str | None]:
         jobs = [job for *_, job in batch]
         # A Celery message has no key, so it must not be sent again with the rest of a batch.
-        if not any(self._app._front_end.foreign_task(job.sealed.envelope.task) for job in jobs):
+        if not any(
+            self._app._runtime.front_end.foreign_task(job.sealed.envelope.task) for job in jobs
+        ):
             with suppress(*REJECTIONS):
                 return list(enqueue(self._app, jobs, retried=REJECTIONS))
         return [self._store_one(one, job) for one, _, job in batch]
@@ -272,21 +274,25 @@ def enqueue(
     Middleware is not told of the errors in ``retried``, which the caller retries."""
     sealed = [job.sealed for job in jobs]
     try:
-        if len(sealed) == 1 and (foreign := app._front_end.foreign_task(sealed[0].envelope.task)):
+        if len(sealed) == 1 and (
+            foreign := app._runtime.front_end.foreign_task(sealed[0].envelope.task)
+        ):
             stored: Sequence[Enqueued] = [_send(app, foreign, sealed[0].envelope)]
         else:
             stored = call_in_job(lambda: app.transport.enqueue(sealed), app)
     except retried:
         raise
     except BaseException as error:
-        app.middleware.on_submit_error([call for job in jobs for call in job.calls], error)
+        app._runtime.middleware.on_submit_error([call for job in jobs for call in job.calls], error)
         raise
     for job, known in zip(jobs, stored, strict=True):
         if job.calls:
-            app.middleware.after_submit(job.calls, [known.job_id])
-    if app.emitter.active:
+            app._runtime.middleware.after_submit(job.calls, [known.job_id])
+    if app._runtime.emitter.active:
         pairs = zip(sealed, stored, strict=True)
-        app.emitter.emit(*(submitted_event(s, known, s.envelope.enqueued_at) for s, known in pairs))
+        app._runtime.emitter.emit(
+            *(submitted_event(s, known, s.envelope.enqueued_at) for s, known in pairs)
+        )
     lost = Counter(known.created for known in stored)[False]
     if lost:
         logger.debug("%d runs were already enqueued", lost)
@@ -294,7 +300,7 @@ def enqueue(
 
 
 def _send(app: App, task: Task[..., Any], envelope: Envelope) -> Enqueued:
-    args, kwargs = app.arguments_of(app.fetch(envelope))
+    args, kwargs = app.arguments_of(app._runtime.fetch(envelope))
     expires_at = envelope.expires_at
     call = task.call(*args, **kwargs).options(
         id=envelope.id,

@@ -53,7 +53,7 @@ class Children:
     def __init__(self, journal: Journal, name: str, given: Sequence[object]) -> None:
         self._journal, self._name, self._given = journal, name, given
         self._context = cast("TaskContext", journal.context)  # a journal names only a part of it
-        self._front_end = self._context.app._front_end
+        self._front_end = self._context._runtime.front_end
         self._only = self._front_end.child_call(given[0]) if len(given) == 1 else None
         self.inputs = b""
         """A hash of a single call's arguments."""
@@ -104,7 +104,7 @@ class Children:
         journal = self._journal
         if journal.records.outcome_of(step) is not None:
             return False
-        store = journal.app.transport
+        store = journal.runtime.transport
         (courier,) = journal.through_outage(lambda: store.get([str(step.outcome)]))
         if courier is not None and courier.state not in TERMINAL:
             return False
@@ -128,7 +128,7 @@ class Children:
         ids = step.children
         if len(ids) != len(calls):
             now = self._context.clock.now()
-            ids = tuple(call.with_.id or self._context.app.new_id(now) for call in calls)
+            ids = tuple(call.with_.id or self._context._runtime.new_id(now) for call in calls)
         tasks = tuple(call.task.name for call in calls)
         tasks = tasks[:1] if len(set(tasks)) == 1 else tasks
         step = replace(step, children=ids, tasks=tasks, outcome=new_id())
@@ -156,7 +156,7 @@ class Children:
             for call, child_id in zip(calls, step.children, strict=True)
         ]
         deliver = replace(
-            internal_call(context.app, DELIVER_OUTCOME, context.queue, context.id),
+            internal_call(context._runtime, DELIVER_OUTCOME, context.queue, context.id),
             id=step.outcome,
             after=tuple(Dependency(child_id) for child_id in step.children),
             run_if="finished",

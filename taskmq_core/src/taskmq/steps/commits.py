@@ -46,7 +46,7 @@ class Commits:
         self.held: deque[Held] = deque()
         self.rolled_back: str | None = None
         """The key of the last step that a rollback has discarded."""
-        self._app = context.app
+        self._runtime = context._runtime
         self._job_id = context.id
         self._on_commit = on_commit
         self._other_databases: WeakSet[object] = WeakSet()
@@ -91,7 +91,7 @@ class Commits:
             self.release()
 
     def _end_open(self, held: Held) -> None:
-        is_in_memory = not known_capabilities(self._app.transport).durable
+        is_in_memory = not known_capabilities(self._runtime.transport).durable
         still_open = [each for each in held.commits if each.state is not CommitState.COMMITTED]
         if not held.is_in_transaction and all(is_in_memory or c.outlasts_run for c in still_open):
             held.action()
@@ -113,14 +113,14 @@ class Commits:
 
     def _may_join(self, transaction: Transaction) -> bool:
         is_other = transaction.database in self._other_databases
-        return not is_other and known_capabilities(self._app.transport).transactional
+        return not is_other and known_capabilities(self._runtime.transport).transactional
 
     def write_within(
         self, transaction: Transaction, connection: object, key: str, data: bytes
     ) -> bool | None:
         """Add a record to the transaction. False if another run has recorded the step, and ``None``
         if the store is not in this database. Raises `TransportError`."""
-        store = self._app.transport
+        store = self._runtime.transport
         if self._may_join(transaction) and isinstance(store, TransactionalCheckpoints):
             with suppress(ConfigError):
                 return store.checkpoint_within(self._job_id, key, data, connection)
@@ -130,7 +130,7 @@ class Commits:
     def store_locks(self) -> list[Transaction]:
         """The task's open transactions on the store's own SQLite file, where no other connection
         can write meanwhile."""
-        url = self._app.config.transport
+        url = self._runtime.config.transport
         found = self.watch.open_transactions() if url.startswith("sqlite:") else []
         return [each for each in found if (file := each.locked_file) and _is_file_of(url, file)]
 

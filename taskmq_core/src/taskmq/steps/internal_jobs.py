@@ -20,7 +20,7 @@ from taskmq.errors import (
     TransportUnavailable,
 )
 from taskmq.model import step_records as records
-from taskmq.model.deliveries import DEDUP_PREFIX, ParkWithoutKey
+from taskmq.model.deliveries import DEDUP_PREFIX, OUTAGE_DELAY, ParkWithoutKey
 from taskmq.model.failures import describe
 from taskmq.model.key_scopes import dedup_claim
 from taskmq.model.payload_references import OFFLOADED
@@ -32,7 +32,7 @@ from .continuations import latest_job
 from .definitions import DELIVER_OUTCOME, DELIVER_SIGNAL, REVOKE_CHILDREN
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from taskmq.client.runtime import Runtime
     from taskmq.context import TaskContext
 
 __all__ = [
@@ -46,25 +46,24 @@ __all__ = [
 ]
 
 TOP_PRIORITY = 9
-OUTAGE_DELAY = 5.0
 RELAY_DELAY = 0.5
 
 
-def internal_call(app: App, task: str, queue: str, *args: str) -> Call[Any]:
+def internal_call(runtime: Runtime, task: str, queue: str, *args: str) -> Call[Any]:
     """A built-in job that goes ahead of the queue's other jobs, and leaves no record."""
     options = Options(
         queue=queue, priority=TOP_PRIORITY, store_result=False, result_ttl=0.0, codec=JSON
     )
-    return Call(app.tasks[task], args, {}, options)
+    return Call(runtime.tasks[task], args, {}, options)
 
 
 def cleanup_call(context: TaskContext) -> Call[Any]:
     """The built-in job that revokes a job's awaited children and releases its dedup key, if the job
     is revoked or deleted. Its id is fixed, so it is stored once."""
-    envelope, scope = context.envelope, context.app.middleware.scope_headers
+    envelope, scope = context.envelope, context._runtime.middleware.scope_headers
     keys = () if envelope.dedup is None else (dedup_claim(envelope, scope),)
     return replace(
-        internal_call(context.app, REVOKE_CHILDREN, context.queue, context.id, *keys),
+        internal_call(context._runtime, REVOKE_CHILDREN, context.queue, context.id, *keys),
         id=f"{context.id}.children",
         after=(Dependency(context.id),),
         run_if="failed",
@@ -77,44 +76,50 @@ def run_internal_job(context: TaskContext, job_id: str, *args: str) -> None:
         if context.task == DELIVER_OUTCOME:
             _deliver_outcome(context, job_id)
         elif context.task == DELIVER_SIGNAL:
-            _deliver_signal(context.app, job_id, *args)
+            _deliver_signal(context._runtime, job_id, *args)
         elif (context.delivery.losses or {})[job_id].state != JobState.FAILED:
-            revoke_children(context.app, job_id)  # a dead letter may be replayed, and need them
+            revoke_children(
+                context._runtime, job_id
+            )  # a dead letter may be replayed, and need them
             for key in args:
-                context.app.transport.surrender(DEDUP_PREFIX + key, job_id)
+                context._runtime.transport.surrender(DEDUP_PREFIX + key, job_id)
     except DecryptionError as error:
         raise ParkWithoutKey(str(error), delay=OUTAGE_DELAY) from error
     except (PayloadUnavailable, StoreFull, TransportUnavailable) as error:
         raise ReleaseJob(str(error), delay=OUTAGE_DELAY) from error
 
 
-def revoke_children(app: App, job_id: str, *, terminate: bool = False) -> None:
+def revoke_children(runtime: Runtime, job_id: str, *, terminate: bool = False) -> None:
     """Revoke the children that a job waits for. Raises `TransportError`."""
-    children = records.read(app.transport, job_id).awaited_children()
+    children = records.read(runtime.transport, job_id).awaited_children()
     if children:
-        app.transport.revoke(children, terminate=terminate, by=f"job {job_id}")
+        runtime.transport.revoke(children, terminate=terminate, by=f"job {job_id}")
 
 
-def _deliver_signal(app: App, job_id: str, document: str, data: str) -> None:
-    if not app._front_end.add_signal(job_id, document, base64.b64decode(data)):
-        job = latest_job(app.job_store, job_id)
-        if job is not None and not app._front_end.has_finished(job_id, job):
+def _deliver_signal(runtime: Runtime, job_id: str, document: str, data: str) -> None:
+    if not runtime.front_end.add_signal(job_id, document, base64.b64decode(data)):
+        job = latest_job(runtime.job_store, job_id)
+        if job is not None and not runtime.front_end.has_finished(job_id, job):
             raise ReleaseJob("its job is still in the outbox", delay=RELAY_DELAY)
 
 
 def _deliver_outcome(context: TaskContext, parent: str) -> None:
-    app, inputs, losses = context.app, context.delivery.inputs or {}, context.delivery.losses or {}
+    runtime, inputs, losses = (
+        context._runtime,
+        context.delivery.inputs or {},
+        context.delivery.losses or {},
+    )
     outcomes = []
     for child in context.envelope.after:
         result, loss = inputs.get(child.job), losses.get(child.job)
-        if result is not None and result.codec == OFFLOADED and app.offload is not None:
+        if result is not None and result.codec == OFFLOADED and runtime.offload is not None:
             # The child's payload is deleted with the child, so the parent needs its own.
             try:
-                result = app.offload.send_result(parent, app.offload.fetch_result(result))
+                result = runtime.offload.send_result(parent, runtime.offload.fetch_result(result))
             except DecryptionError:
                 raise
             except DecodeError as error:
                 result, loss = None, Loss(state=JobState.FAILED, failure=describe(error))
         outcomes.append(records.ChildOutcome(result, loss))
     document = {records.outcome_name(context.id): records.encode(outcomes)}
-    checkpoints_of(app.transport).wake(parent, document)
+    checkpoints_of(runtime.transport).wake(parent, document)

@@ -28,7 +28,7 @@ from taskmq.errors import (
     TransportUnavailable,
 )
 from taskmq.model import step_records as records
-from taskmq.model.deliveries import INDEFINITELY, ParkWithoutKey, ReleaseInPlace
+from taskmq.model.deliveries import INDEFINITELY, OUTAGE_DELAY, ParkWithoutKey, ReleaseInPlace
 from taskmq.model.step_records import ChildOutcome, Kind, Records, SentSignal, Step
 from taskmq.model.value_checks import ValueCheck, result_check
 from taskmq.states import JobState
@@ -61,7 +61,6 @@ VERIFY_AFTER = 0.25
 """Seconds without a reply from the store after which the lease is checked before a step runs. A
 worker that was frozen must not repeat what its successor has recorded."""
 FIRST_PAUSE, MAX_PAUSE = 0.05, 1.0
-OUTAGE_DELAY = 5.0
 SHORT_DELAY = 0.001
 ROLLED_BACK = (
     "job %s is suspended, and the writes of its step %r were rolled back. The step runs again when "
@@ -77,7 +76,7 @@ class Journal:
         self.context = context
         self.is_stored = context.delivery.token != 0
         """False for a run without a job, as by ``taskmq call --local``. Nothing is then written."""
-        self.app = context.app
+        self.runtime = context._runtime
         self.suspension: JobSuspended | None = None
         """Set once a wait has left the function, which may have caught it."""
         self.keys = Keys()
@@ -88,7 +87,7 @@ class Journal:
         self._cursors: dict[str, Callable[[], None]] = {}
         """By key, for each iteration that has advanced: puts its cursor."""
         self._is_save_due = False
-        self._store = checkpoints_of(context.app.transport) if self.is_stored else None
+        self._store = checkpoints_of(context._runtime.transport) if self.is_stored else None
         self._records = None if self.is_stored else Records()
         self._exit: ControlSignal | None = None
         """Why the run cannot go on, apart from a suspension."""
@@ -185,7 +184,7 @@ class Journal:
 
     def _inherit_signals(self, known: Records) -> None:
         found = self.through_outage(
-            lambda: inherited_signals(self.app.transport, self.context.envelope)
+            lambda: inherited_signals(self.runtime.transport, self.context.envelope)
         )
         if added := {key: each for key, each in found.items() if key not in known.signals}:
             self._changes |= {key: records.encode(each) for key, each in added.items()}
@@ -197,13 +196,13 @@ class Journal:
         """A stream entry is not in the job store. A release with a delay moves it there."""
         context = self.context
         if context.id.startswith(f"{context.task}@"):
-            (job,) = self.through_outage(lambda: self.app.transport.get([context.id]))
+            (job,) = self.through_outage(lambda: self.runtime.transport.get([context.id]))
             if job is None or job.state != JobState.RUNNING:
                 self._exit = ReleaseInPlace("needs_store", delay=SHORT_DELAY)
                 raise self._exit
 
     def _read(self) -> Records:
-        return self.through_outage(lambda: records.read(self.app.transport, self.context.id))
+        return self.through_outage(lambda: records.read(self.runtime.transport, self.context.id))
 
     # -- writing -----------------------------------------------------------------------------
 
@@ -239,7 +238,7 @@ class Journal:
     def _verify_lease(self) -> None:
         context = self.context
         if self.is_stored and context.clock.monotonic() - self._verified_at > VERIFY_AFTER:
-            check = self.app.transport.check
+            check = self.runtime.transport.check
             self._note(self.through_outage(lambda: check([context.delivery])[0]))
         if context.is_reclaimed:
             self.check_cancelled()
@@ -250,7 +249,7 @@ class Journal:
         if known is None:
             hint = None
             with suppress(TypeError, ValueError):  # a callable without annotations
-                hint = result_check(function, self.app.codecs.adapters)
+                hint = result_check(function, self.runtime.codecs.adapters)
             if len(self._result_types) >= MAX_RESULT_TYPES:
                 self._result_types.clear()
             known = self._result_types[id(function)] = function, hint
@@ -258,14 +257,16 @@ class Journal:
 
     def encode(self, what: str, value: object, hint: object = None) -> Payload:
         """A value as it is stored. Raises `EncodeError` and `MessageTooLarge`."""
-        payload = encode_value(self.app, what, value, hint=hint, codec=self.context.envelope.codec)
-        return within_limit(self.app, self.context.id, what, payload)
+        payload = encode_value(
+            self.runtime, what, value, hint=hint, codec=self.context.envelope.codec
+        )
+        return within_limit(self.runtime, self.context.id, what, payload)
 
     def decode(self, payload: Payload | None, hint: object = None) -> Any:
         """A stored value. Raises `DecodeError`."""
         if _is_inline(payload):  # each resumption decodes every step's value
-            return decode_value(self.app, payload, hint)
-        return self.through_outage(lambda: decode_value(self.app, payload, hint))
+            return decode_value(self.runtime, payload, hint)
+        return self.through_outage(lambda: decode_value(self.runtime, payload, hint))
 
     def put(self, key: str, step: Step) -> None:
         """Add a record to the next write."""
@@ -404,7 +405,7 @@ class Journal:
 
     def through_outage(self, call: Callable[[], T]) -> T:
         """Retry a call for as long as a lease lasts, then give the job back uncounted."""
-        deadline, pause = time.monotonic() + self.app.config.lease, FIRST_PAUSE
+        deadline, pause = time.monotonic() + self.runtime.config.lease, FIRST_PAUSE
         while True:
             try:
                 with without_retries():
@@ -458,7 +459,7 @@ class Journal:
     @property
     def restarts_now(self) -> bool:
         """Whether ``restart_after_steps`` applies. It would roll back what is held."""
-        return self.app.config.restart_after_steps and not self.commits.held
+        return self.runtime.config.restart_after_steps and not self.commits.held
 
     def resume_by(self, deadline: float | None) -> None:
         """Note an unfinished wait. The job resumes at the earliest of their deadlines."""

@@ -128,7 +128,7 @@ def _end_of(journal: Journal, step: Step) -> float | None:
 
 
 def _offset(journal: Journal) -> float:
-    return clock_offset(journal.app.transport) if journal.is_stored else 0.0
+    return clock_offset(journal.runtime.transport) if journal.is_stored else 0.0
 
 
 def _deadline(journal: Journal, what: str, duration: object) -> float:

@@ -283,7 +283,7 @@ class Position:
         return self._label_of([marks[0], marks[-1]] if self._options.chunks else marks[0])
 
     def _label_of(self, value: object) -> str:
-        encode = self._journal.app.codecs.encode_untagged
+        encode = self._journal.runtime.codecs.encode_untagged
         try:
             _, (data,) = encode([value])
         except EncodeError:
@@ -376,7 +376,11 @@ class Position:
         if not self._has_advanced:
             return False
         context = self._journal.context
-        if context.is_stopping or context.app.config.restart_after_steps or self._options.chunks:
+        if (
+            context.is_stopping
+            or context._runtime.config.restart_after_steps
+            or self._options.chunks
+        ):
             return True
         return context.clock.monotonic() - self._saved_at >= SAVE_INTERVAL
 

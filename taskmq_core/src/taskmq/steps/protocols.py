@@ -1,4 +1,4 @@
-"""The parts of the app and of the task's context that a journal uses."""
+"""The parts of the runtime and of the task's context that a journal uses."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from taskmq.transport import Delivery, Transport
 if TYPE_CHECKING:
     from taskmq.payloads import Offload
 
-__all__ = ["HandleCodec", "StepApp", "StepContext"]
+__all__ = ["HandleCodec", "StepContext", "StepRuntime"]
 
 
 class HandleCodec(Protocol):
@@ -24,8 +24,8 @@ class HandleCodec(Protocol):
     def handle_from(self, state: list[Any]) -> object: ...
 
 
-class StepApp(Protocol):
-    """See `taskmq.App`."""
+class StepRuntime(Protocol):
+    """See `taskmq.client.runtime.Runtime`."""
 
     config: Config
     codecs: CodecRegistry
@@ -34,7 +34,7 @@ class StepApp(Protocol):
     @property
     def transport(self) -> Transport: ...
     @property
-    def _front_end(self) -> HandleCodec: ...
+    def front_end(self) -> HandleCodec: ...
 
 
 class StepContext(JobWithTransactions, Protocol):
@@ -47,7 +47,7 @@ class StepContext(JobWithTransactions, Protocol):
     is_reclaimed: bool
 
     @property
-    def app(self) -> StepApp: ...
+    def _runtime(self) -> StepRuntime: ...
     @property
     def id(self) -> str: ...
     @property

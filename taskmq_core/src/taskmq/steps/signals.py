@@ -22,7 +22,7 @@ from .internal_jobs import DELIVER_SIGNAL, internal_call
 from .values import encode_value, within_limit
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from taskmq.client.runtime import Runtime
 
 __all__ = ["send_signal"]
 
@@ -45,7 +45,7 @@ _order = _Order()
 
 
 def send_signal(
-    app: App,
+    runtime: Runtime,
     job_id: str,
     name: str,
     value: object = None,
@@ -58,45 +58,49 @@ def send_signal(
     if key is not None:
         check_name("a signal's key", key)
     what = f"signal {name!r}"
-    payload = within_limit(app, job_id, what, encode_value(app, what, value))
+    payload = within_limit(runtime, job_id, what, encode_value(runtime, what, value))
     document = records.SIGNAL + (new_id() if key is None else f"key:{key}")
     data = records.encode(records.SentSignal(name, _order.next(), payload))
-    checkpoints_of(app.job_store)  # refuses a store without steps
-    after_commit = app._front_end.signal_transaction() if connection is None else None
+    checkpoints_of(runtime.job_store)  # refuses a store without steps
+    after_commit = runtime.front_end.signal_transaction() if connection is None else None
     is_transactional = connection is not None or after_commit is not None
-    if not is_transactional and app._front_end.add_signal(job_id, document, data):
-        app.run_eagerly(job_id)
+    if not is_transactional and runtime.front_end.add_signal(job_id, document, data):
+        runtime.run_eagerly(job_id)
         return
-    job = latest_job(app.job_store, job_id)
+    job = latest_job(runtime.job_store, job_id)
     # An unknown job may have been submitted in the same transaction.
-    if app._front_end.has_finished(job_id, job) or (job is None and not is_transactional):
-        if key is None or not app.job_store.documents(job_kind(job_id), [document]):
+    if runtime.front_end.has_finished(job_id, job) or (job is None and not is_transactional):
+        if key is None or not runtime.job_store.documents(job_kind(job_id), [document]):
             raise _refusal(job_id, name, job)
         return
-    connection = app._front_end.implicit_connection() if connection is None else connection
+    connection = runtime.front_end.implicit_connection() if connection is None else connection
     if connection is not None or after_commit is None:  # the latter: the job is in the outbox
-        queue = app.config.default_queue if job is None else job.queue
-        _submit_delivery(app, queue, job_id, document, data, connection)
+        queue = runtime.config.default_queue if job is None else job.queue
+        _submit_delivery(runtime, queue, job_id, document, data, connection)
     if after_commit is not None:
-        after_commit(partial(_deliver, app, job_id, name, document, data, connection is not None))
+        after_commit(
+            partial(_deliver, runtime, job_id, name, document, data, connection is not None)
+        )
 
 
 def _submit_delivery(
-    app: App, queue: str, job_id: str, document: str, data: bytes, connection: object | None
+    runtime: Runtime, queue: str, job_id: str, document: str, data: bytes, connection: object | None
 ) -> None:
     """A job delivers the signal: a lock on the target's row would stall its worker."""
     arguments = job_id, document, base64.b64encode(data).decode()
-    call = internal_call(app, DELIVER_SIGNAL, queue, *arguments)
-    if known_capabilities(app.job_store).limits:  # one at a time keeps them in order
+    call = internal_call(runtime, DELIVER_SIGNAL, queue, *arguments)
+    if known_capabilities(runtime.job_store).limits:  # one at a time keeps them in order
         call = call.options(concurrency_key=f"{DELIVER_SIGNAL}:{job_id}")
-    app.submit_many([call], connection=connection)
+    runtime.app.submit_many([call], connection=connection)
 
 
-def _deliver(app: App, job_id: str, name: str, document: str, data: bytes, has_job: bool) -> None:
+def _deliver(
+    runtime: Runtime, job_id: str, name: str, document: str, data: bytes, has_job: bool
+) -> None:
     """After the commit. With ``has_job``, a worker delivers the signal if this process cannot."""
     try:
-        if app._front_end.add_signal(job_id, document, data):
-            app.run_eagerly(job_id)
+        if runtime.front_end.add_signal(job_id, document, data):
+            runtime.run_eagerly(job_id)
         elif not has_job:
             logger.warning(
                 "signal %r was not sent: job %s has finished or is unknown", name, job_id

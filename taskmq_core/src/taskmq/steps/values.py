@@ -10,28 +10,28 @@ from taskmq.model.argument_conversion import convert
 from taskmq.model.value_checks import UNANNOTATED_RESULT, ValueCheck
 
 if TYPE_CHECKING:
-    from .protocols import StepApp
+    from .protocols import StepRuntime
 
 __all__ = ["decode_value", "encode_value", "within_limit"]
 
 
 def encode_value(
-    app: StepApp, what: str, value: object, *, hint: object = None, codec: str | None = None
+    runtime: StepRuntime, what: str, value: object, *, hint: object = None, codec: str | None = None
 ) -> Payload:
     """Encode a value that `decode_value` restores. ``hint`` is the `ValueCheck` of the function
     that returned it, if any. Raises `EncodeError`."""
     check = hint if isinstance(hint, ValueCheck) else UNANNOTATED_RESULT
     try:
-        return check.encode(value, app.codecs, codec)
+        return check.encode(value, runtime.codecs, codec)
     except EncodeError as error:
         raise EncodeError(f"cannot store {what}: {error}") from error
 
 
-def within_limit(app: StepApp, job_id: str, what: str, payload: Payload) -> Payload:
+def within_limit(runtime: StepRuntime, job_id: str, what: str, payload: Payload) -> Payload:
     """The payload, or a reference to it if it is offloaded. Raises `MessageTooLarge`."""
-    if app.offload is not None and app.offload.above is not None:
-        return app.offload.send_result(job_id, payload)
-    limit = app.config.max_message_bytes
+    if runtime.offload is not None and runtime.offload.above is not None:
+        return runtime.offload.send_result(job_id, payload)
+    limit = runtime.config.max_message_bytes
     if len(payload.data) > limit:
         raise MessageTooLarge(
             f"{what} is {len(payload.data):,} bytes, over the limit of {limit:,} "
@@ -41,12 +41,12 @@ def within_limit(app: StepApp, job_id: str, what: str, payload: Payload) -> Payl
     return payload
 
 
-def decode_value(app: StepApp, payload: Payload | None, hint: object = None) -> Any:
+def decode_value(runtime: StepRuntime, payload: Payload | None, hint: object = None) -> Any:
     """A stored value. ``hint`` is a type or a `ValueCheck`. Raises `DecodeError` and
     `PayloadUnavailable`."""
     if payload is None:
         return None
-    value = app.codecs.decode(payload)
+    value = runtime.codecs.decode(payload)
     if isinstance(hint, ValueCheck):
         return hint.restore(value)
-    return value if hint is None else convert(value, hint, app.codecs.adapters)
+    return value if hint is None else convert(value, hint, runtime.codecs.adapters)

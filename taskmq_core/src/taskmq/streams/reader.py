@@ -56,13 +56,13 @@ class Reader:
         self._builder = DeliveryBuilder(subscription, app.config)
         self.queue, self.priority = self._builder.pattern.queue, self._builder.pattern.priority
         self._siblings = siblings
-        self._clock = app.clock
+        self._clock = app._runtime.clock
         self._consumers: dict[str, bytes] = {}
         self._has_group = False
         self._start = subscription.start
         self._retry_at = 0.0
         self._reclaimer = Reclaimer(
-            subscription, self.group, self._builder, app.clock, self.unacked.append
+            subscription, self.group, self._builder, app._runtime.clock, self.unacked.append
         )
 
     @property

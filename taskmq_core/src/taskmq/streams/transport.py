@@ -106,7 +106,7 @@ class StreamTransport(ForwardingTransport):
             entries = (
                 [one for one in settlements if one.delivery.token < 0] if jobs else settlements
             )
-            now = self._app.clock.now()
+            now = self._app._runtime.clock.now()
             with self._lock:
                 for reader, own in self._by_reader(entries, lambda one: one.delivery.job_id):
                     statuses |= settle_entries(reader, own, self.inner, now)
@@ -132,7 +132,7 @@ class StreamTransport(ForwardingTransport):
         runnable = apply_outcomes(self.inner, answer.deliveries)
         if len(runnable) == len(answer.deliveries):
             return answer
-        return replace(answer, deliveries=runnable, next_due_at=self._app.clock.now())
+        return replace(answer, deliveries=runnable, next_due_at=self._app._runtime.clock.now())
 
     def _reserve(
         self, jobs: Sequence[Settlement], wanted: Reservation, readers: Sequence[Reader]
@@ -145,7 +145,7 @@ class StreamTransport(ForwardingTransport):
                 total = self._fill(total, source, wanted)
             if len(total.deliveries) < wanted.limit:
                 self._skip_store_until = 0.0
-                total = replace(total, next_due_at=self._app.clock.now())
+                total = replace(total, next_due_at=self._app._runtime.clock.now())
         if not total.deliveries and not total.dropped:
             total = self._from_all(jobs, wanted, readers, active)
             is_flooded = sum(each.token < 0 for each in total.deliveries) >= wanted.limit > 1
@@ -200,7 +200,7 @@ class StreamTransport(ForwardingTransport):
         deliveries = source.take(wanted, count, yields, self.inner)
         dropped = source.store_rejected(self.inner)
         source.flush()
-        due = self._app.clock.now() if dropped else None
+        due = self._app._runtime.clock.now() if dropped else None
         return combined(total, Exchange(deliveries=deliveries, dropped=dropped, next_due_at=due))
 
     def listen(

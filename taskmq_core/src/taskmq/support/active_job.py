@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from .job_threads import JobThreads
 
 __all__ = [
-    "AppWithStore",
+    "HasConfig",
     "RunningJob",
     "active_context",
     "call_in_job",
@@ -56,14 +56,14 @@ class _Config(Protocol):
     def transport(self) -> str: ...
 
 
-class AppWithStore(Protocol):
+class HasConfig(Protocol):
     @property
     def config(self) -> _Config: ...
 
 
-class _App(AppWithStore, Protocol):
+class _Runtime(HasConfig, Protocol):
     @property
-    def _front_end(self) -> _FrontEnd: ...
+    def front_end(self) -> _FrontEnd: ...
     @property
     def host_loop(self) -> object: ...
     @property
@@ -86,7 +86,7 @@ class RunningJob(Protocol):
     endings: list[tuple[object, str | None]]
 
     @property
-    def app(self) -> _App: ...
+    def _runtime(self) -> _Runtime: ...
     @property
     def id(self) -> str: ...
     @property
@@ -108,30 +108,30 @@ process_jobs: dict[object, Mapping[str, RunningJob]] = {}
 `active_context`, so its calls wait for as long as any of these jobs may."""
 
 
-def call_in_job(call: Callable[[], R], app: AppWithStore | None = None) -> R:
+def call_in_job(call: Callable[[], R], runtime: HasConfig | None = None) -> R:
     """Make a store call that is safe to repeat; see `retry_in_job`."""
     try:
         with without_retries():
             return call()
     except TransportUnavailable as error:
-        return retry_in_job(call, error, app)
+        return retry_in_job(call, error, runtime)
 
 
 def retry_in_job(
-    call: Callable[[], R], error: TransportUnavailable, app: AppWithStore | None = None
+    call: Callable[[], R], error: TransportUnavailable, runtime: HasConfig | None = None
 ) -> R:
     """Repeat a call that has raised ``error``, if it would otherwise fail a running job.
 
-    ``app`` makes the call. If its store is not the job's, an outage is not waited out: the worker
-    can go on with other jobs. Gives up at the job's deadline.
-    Raises `JobCancelled` once the job is revoked.
+    ``runtime`` is the caller's. If its store is not the job's, an outage is not waited out: the
+    worker can go on with other jobs. Gives up at the job's deadline. Raises `JobCancelled` once the
+    job is revoked.
     """
     context, may_retry = active_context.get(), _may_retry.get()
     jobs = _possible_owners() if context is None else [context]
     began, pause = time.monotonic(), FIRST_PAUSE
     while may_retry():
         waited = time.monotonic() - began
-        left = max((_time_left(job, error, waited, app) for job in jobs), default=0.0)
+        left = max((_time_left(job, error, waited, runtime) for job in jobs), default=0.0)
         if left <= 0:
             break
         # A job that Redis has forgotten has lost its lease, and must not end as revoked.
@@ -173,30 +173,34 @@ def note_failure(job_id: str, failure: Failure | None) -> None:
 
 
 def _time_left(
-    job: RunningJob, error: TransportUnavailable, waited: float, caller: AppWithStore | None
+    job: RunningJob, error: TransportUnavailable, waited: float, caller: HasConfig | None
 ) -> float:
-    app = job.app
+    runtime = job._runtime
     if isinstance(error, TransportBusy):
         limit = BUSY_TIMEOUT
-    elif app._front_end.waits_out_outages and not app.is_eager and _shares_store(app, caller):
+    elif (
+        runtime.front_end.waits_out_outages
+        and not runtime.is_eager
+        and _shares_store(runtime, caller)
+    ):
         limit = OUTAGE_TIMEOUT
     else:
         return 0.0
-    if app.host_loop is not None and _blocks_loop(app.host_loop):  # and so the web requests
-        limit = app.config.publish_timeout
+    if runtime.host_loop is not None and _blocks_loop(runtime.host_loop):  # and so the web requests
+        limit = runtime.config.publish_timeout
     remaining = None if job.has_ended else job.remaining()
     return limit - waited if remaining is None else min(limit - waited, remaining)
 
 
-def _shares_store(app: AppWithStore, other: AppWithStore | None) -> bool:
-    return other is None or other is app or _store_of(other) == _store_of(app)
+def _shares_store(runtime: HasConfig, other: HasConfig | None) -> bool:
+    return other is None or other is runtime or _store_of(other) == _store_of(runtime)
 
 
-def _store_of(app: AppWithStore) -> object:
+def _store_of(runtime: HasConfig) -> object:
     """Equal for the apps of one server and database, whatever the options in their URLs."""
-    url = app.config.transport
+    url = runtime.config.transport
     if url.startswith("memory:"):
-        return app
+        return runtime
     if type(url) is not str:  # it carries a transport, and compares by that
         return url
     address = normalized(url)

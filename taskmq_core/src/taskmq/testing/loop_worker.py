@@ -40,7 +40,7 @@ class LoopOfTest:
 
     @classmethod
     async def current(cls, app: App) -> LoopOfTest:
-        framework = framework_of(app)
+        framework = framework_of(app._runtime)
         await framework.share_connections()
         return cls(_waiting_thread.get() if framework is DEFAULT else framework.call)
 
@@ -50,7 +50,7 @@ class LoopOfTest:
 
         class WorkerOnLoop(Worker):
             def _make_pool(self, kind: str, slots: int, setting: Setting) -> Pool:
-                return _Pool(slots, setting.executor or Executor(setting.app), test)
+                return _Pool(slots, setting.executor or Executor(setting.runtime), test)
 
         return WorkerOnLoop
 
@@ -78,7 +78,7 @@ def wait_for(
     coroutine: Coroutine[Any, Any, T], app: App, find_loop: Callable[[], asyncio.AbstractEventLoop]
 ) -> T:
     """Run a coroutine beside this thread, and meanwhile the plain jobs of its worker in it."""
-    framework = framework_of(app)
+    framework = framework_of(app._runtime)
     if framework is not DEFAULT:  # It brings plain calls back to this thread itself.
         return framework.run(coroutine, None)
     calls: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
@@ -88,7 +88,7 @@ def wait_for(
         calls.put(partial(_complete, future, call))
         return asyncio.wrap_future(future)
 
-    host = app.host_loop
+    host = app._runtime.host_loop
     loop = host if host is not None and can_wait_for(host) else find_loop()
     variables = copy_context()
     variables.run(_waiting_thread.set, in_this_thread)

@@ -97,17 +97,17 @@ def worker_for(
     points = _crash_points(app, {**(fail_at or {}), **(crash_at or {})})
     if points:
         config = config.replace(prefetch=config.concurrency)  # so that a crash loses few other jobs
-    if tasks_with_rules(app):  # for calls by name that precede the first run
+    if tasks_with_rules(app._runtime):  # for calls by name that precede the first run
         with suppress(TransportUnavailable):
-            Declarer(app).declare(app.queues())
+            Declarer(app._runtime).declare(app.queues())
     driver = WorkerDriver(
         app, config, points, faults, chooses_pool=pool is None, scheduler=scheduler
     )
-    app._test_workers += 1
+    app._runtime.test_workers += 1
     try:
         yield driver
     finally:
-        app._test_workers -= 1
+        app._runtime.test_workers -= 1
         driver._close_loop()
 
 
@@ -174,12 +174,12 @@ class WorkerDriver:
         return await self._adrive(partial(self._advance, seconds))
 
     def _advance(self, seconds: Duration, loop: LoopOfTest | None) -> WorkerReport:
-        clock = fake_clock_of(self._app.clock)
+        clock = fake_clock_of(self._app._runtime.clock)
         if clock is None:
             raise TypeError(
                 f"advance() moves a FakeClock, and the clock of this app is a "
-                f"{type(self._app.clock).__name__}: make it App(..., clock=FakeClock()), or use "
-                "isolated(app) or freeze_time()"
+                f"{type(self._app._runtime.clock).__name__}: make it App(..., clock=FakeClock()), "
+                "or use isolated(app) or freeze_time()"
             )
         end = clock.now() + to_seconds("seconds", seconds)
         enqueue_due = Scheduler(self._app).enqueue_due if self._has_scheduler else lambda: None
@@ -209,7 +209,9 @@ class WorkerDriver:
 
     def _drive(self, work: Work) -> WorkerReport:
         # A framework such as Django cannot run plain jobs in the thread of an async test.
-        leaves_thread = running_loop() is not None and framework_of(self._app) is not DEFAULT
+        leaves_thread = (
+            running_loop() is not None and framework_of(self._app._runtime) is not DEFAULT
+        )
         if self._chooses_pool and (leaves_thread or self._has_async_tasks()):
             return wait_for(self._adrive(work), self._app, self._loop)
         return work(None)
@@ -276,7 +278,7 @@ class WorkerDriver:
 
     def _wait_until_due(self, deadline: float | None) -> bool:
         """Sleep until the next job is due, if that is before the deadline; return whether it is."""
-        clock, due = self._app.clock, self._next_due_at()
+        clock, due = self._app._runtime.clock, self._next_due_at()
         if deadline is None or due is None or fake_clock_of(clock):
             return False
         before = clock.now()
@@ -297,14 +299,14 @@ def isolated(app: App, *, clock: FakeClock | None = None) -> Iterator[FakeClock]
     ...     remind.submit("milk", eta=3600)
     ...     w.advance(3600)
     """
-    app._follow_test_run()
+    app._runtime.follow_test_run()
     clock = clock or FakeClock()
-    before, app.clock = app.clock, clock
+    before, app._runtime.clock = app._runtime.clock, clock
     try:
         with _transport_of(app, MemoryTransport(clock)), _private_outbox(app):
             yield clock
     finally:
-        app.clock = before
+        app._runtime.clock = before
 
 
 @contextmanager
@@ -314,15 +316,15 @@ def eager(app: App) -> Iterator[App]:
     Equivalent to ``Config(eager=True)``. The app's own store is not touched, and the jobs are
     discarded afterwards.
     """
-    app._follow_test_run()
-    clock, runner = app.clock, app._eager
-    app.clock = skipping = SkippingClock(clock)
-    app._eager = EagerRunner(app, skipping)
+    app._runtime.follow_test_run()
+    clock, runner = app._runtime.clock, app._runtime.eager
+    app._runtime.clock = skipping = SkippingClock(clock)
+    app._runtime.eager = EagerRunner(app._runtime, skipping)
     try:
         with _transport_of(app, None):
             yield app
     finally:
-        app.clock, app._eager = clock, runner
+        app._runtime.clock, app._runtime.eager = clock, runner
 
 
 def set_eager(app: App, enabled: bool | None = None, *, propagates: bool | None = None) -> None:
@@ -332,7 +334,7 @@ def set_eager(app: App, enabled: bool | None = None, *, propagates: bool | None 
 
     >>> set_eager(app, True, propagates=True)
     """
-    app._follow_test_run()
+    app._runtime.follow_test_run()
     config = app.config
     if enabled:
         config = config.replace(eager=True, eager_nested=True, store_results=True)
@@ -341,10 +343,9 @@ def set_eager(app: App, enabled: bool | None = None, *, propagates: bool | None 
     if propagates is not None:
         config = config.replace(eager_propagates=bool(propagates))
     if config != app.config:
-        given = app.offload.store if app.offload and not config.payload_store else None
-        app.close()
-        vars(app).pop("store_name", None)
-        app._configure(config, given)
+        offload = app._runtime.offload
+        given = offload.store if offload and not config.payload_store else None
+        app._runtime.reconfigure(config, given)
 
 
 @contextmanager
@@ -352,11 +353,13 @@ def _private_outbox(app: App) -> Iterator[None]:
     """Keep the test's jobs apart from the others in the outbox table, so neither is relayed to the
     wrong store."""
     before = app.outbox
-    app.outbox = private = make_outbox(app.config, lambda: app.transport, app.new_id())
+    app._runtime.outbox = private = make_outbox(
+        app.config, lambda: app.transport, app._runtime.new_id()
+    )
     try:
         yield
     finally:
-        app.outbox = before
+        app._runtime.outbox = before
         if private is not None:
             private.close()
 
@@ -364,11 +367,11 @@ def _private_outbox(app: App) -> Iterator[None]:
 @contextmanager
 def _transport_of(app: App, transport: Transport | None) -> Iterator[None]:
     """Swap an app's store. This bypasses `App.transport`, which would open the real one."""
-    before, app._transport = app._transport, transport
+    before, app._runtime.opened_store = app._runtime.opened_store, transport
     try:
         yield
     finally:
-        app._transport = before
+        app._runtime.opened_store = before
 
 
 def _crash_points(app: App, crash_at: CrashAt) -> CrashPoints:

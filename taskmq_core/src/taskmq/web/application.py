@@ -125,7 +125,9 @@ def context_of(
     if not isinstance(engine, App):
         raise errors.ConfigError(f"expected a taskmq.App or a Celery app, got {app!r}")
     sampler = Sampler(engine, _monitor_of(engine, read_only=read_only))
-    return Context(engine, sampler, JobData(engine, redact or load_hook(engine.config)), actions)
+    return Context(
+        engine, sampler, JobData(engine._runtime, redact or load_hook(engine.config)), actions
+    )
 
 
 class Endpoints:
@@ -218,7 +220,7 @@ class Endpoints:
     ) -> Response:
         app = self._context.app
         shared = {
-            "now": app.clock.now(),
+            "now": app._runtime.clock.now(),
             "store": without_passwords(app.config.transport),
             "actions": () if request.state.taskmq_user.read_only else self._context.actions,
         }
@@ -230,7 +232,7 @@ def _monitor_of(app: App, *, read_only: bool) -> Monitor | None:
     source, has_store = event_source_of(app.transport), keeps_jobs(app.transport)
     if source is None or (has_store and not source.can_broadcast):
         return None
-    monitor = Monitor(source, app.clock, enable_events=not read_only)
+    monitor = Monitor(source, app._runtime.clock, enable_events=not read_only)
     if has_store:  # a site that mounts the dashboard should not decode every event for ever
         monitor.idle_timeout = HISTORY
     return monitor

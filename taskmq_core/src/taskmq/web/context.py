@@ -11,7 +11,7 @@ from typing import Any
 from taskmq.app import App
 from taskmq.errors import ConfigError
 from taskmq.model.exact_numbers import load_input
-from taskmq.model.remote_control import HasRemoteControl, RemoteControl
+from taskmq.model.remote_control import RemoteControl
 from taskmq.records import WorkerRecord
 from taskmq.support.units import parse_past_instant, parse_when, refuse_unix_time
 from taskmq.transport import Documents, Transport, keeps_jobs
@@ -58,14 +58,14 @@ class Context:
     @property
     def remote_control(self) -> RemoteControl | None:
         """How Celery workers are commanded."""
-        if isinstance(self.app, HasRemoteControl):
-            return self.app.remote_control()
+        if (ports := self.app._runtime.operator_ports) is not None:
+            return ports.remote_control()
         monitor = self.sampler.monitor
         return None if monitor is None else monitor.source.remote_control()
 
     def live_workers(self) -> dict[str, WorkerRecord]:
         """By name, as of now: those in the store, and those that only events report."""
-        monitor, now = self.sampler.monitor, self.app.clock.now()
+        monitor, now = self.sampler.monitor, self.app._runtime.clock.now()
         observed = [] if monitor is None else monitor.state.workers()
         workers = [*(each.record() for each in observed), *self.app.transport.workers()]
         return {worker.id: worker for worker in workers if not worker.is_stale(now)}

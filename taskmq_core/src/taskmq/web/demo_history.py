@@ -39,7 +39,7 @@ OTHERS = (
 
 
 def write_sample_history(app: App) -> None:
-    now, writer = app.clock.now(), HistoryWriter(app.transport)
+    now, writer = app._runtime.clock.now(), HistoryWriter(app.transport)
     end = MINUTE.period(now).start
     for at in range(end - DAY.seconds, end, MINUTE.seconds):
         hours_ago = (end - at) / HOUR.seconds

@@ -12,7 +12,7 @@ from taskmq.admin.job_rows import JobRows, error_kind
 from taskmq.admin.progress import native_reports, report_of
 from taskmq.admin.schedule_masking import masked_schedules
 from taskmq.admin.schedules import ExternalSchedule, ExternalSchedules
-from taskmq.app import App
+from taskmq.client.runtime import Runtime
 from taskmq.codec import ENCRYPTED, SKIPPED, Payload
 from taskmq.envelope import SHORTENED, load
 from taskmq.errors import TaskmqError, TransportUnavailable
@@ -49,7 +49,7 @@ class Value:
 
 
 class JobData(JobRows):
-    _app: App
+    _runtime: Runtime
 
     def arguments(self, job: JobRecord) -> dict[str, Value]:
         """``args`` and ``kwargs``."""
@@ -61,7 +61,7 @@ class JobData(JobRows):
             if has_only_added_ids(envelope):
                 return dict.fromkeys(names, Value(note=NOT_KEPT))
             if envelope.codec == OFFLOADED:
-                envelope = self._app.fetch(envelope)
+                envelope = self._runtime.fetch(envelope)
         except TaskmqError as error:
             note = f"The arguments cannot be read: {self.redaction(job).text('error', str(error))}"
             return dict.fromkeys(names, Value(note=note))
@@ -94,7 +94,7 @@ class JobData(JobRows):
     def progress(self, job: JobRecord) -> dict[str, Any] | None:
         """The job's last report, with a ``fraction`` if it counts towards a total."""
         try:
-            report = report_of(self._app, job)
+            report = report_of(self._runtime.transport, self._runtime.operator_ports, job)
         except TransportUnavailable as error:
             note = Value(note=f"The progress is unknown: {error}.")
             return {"state": "UNKNOWN", "at": None, "meta": note, "fraction": None}
@@ -112,26 +112,26 @@ class JobData(JobRows):
         running = {job.id: job for job in jobs if job.state is JobState.RUNNING}
         return {
             job.id: _fraction(_unmasked_value(self.redaction(job).progress(report).meta))
-            for report in native_reports(self._app.transport, list(running))
+            for report in native_reports(self._runtime.transport, list(running))
             if report.attempt == (job := running[report.job_id]).attempt
         }
 
     def log(self, job: JobRecord) -> dict[str, Any] | None:
         """The job's ``lines`` and a ``note``; ``None`` if no log is stored."""
-        log = log_of(self._app, self._hook, job)
+        log = log_of(self._runtime, self._hook, job)
         return None if log is None else log.as_document()
 
     def schedules(self, source: ExternalSchedules) -> dict[str, ExternalSchedule]:
         """Masked, by their real names."""
-        return masked_schedules(self._app, self._hook, source.all())
+        return masked_schedules(self._runtime, self._hook, source.all())
 
     def schedule_error(self, schedule: Schedule, text: str) -> str:
         call = (schedule.task, schedule.args, schedule.kwargs)
-        return Redaction.of_call(self._app, self._hook, *call).text("error", text)
+        return Redaction.of_call(self._runtime, self._hook, *call).text("error", text)
 
     def _knows(self, json_codec: str) -> bool:
         try:
-            self._app.codecs.decode(Payload(json_codec, b"[]"))
+            self._runtime.codecs.decode(Payload(json_codec, b"[]"))
         except TaskmqError:
             return False
         return True

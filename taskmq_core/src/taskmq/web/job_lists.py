@@ -25,7 +25,7 @@ def rows_of(context: Context, jobs: Sequence[JobRecord]) -> list[dict[str, Any]]
         if row["workflow"] in paused:
             row["status"] = "held"
     stored = jobs if keeps_jobs(store) else ()
-    blocked = blocked_by_letters(store, stored, context.app.clock.now())
+    blocked = blocked_by_letters(store, stored, context.app._runtime.clock.now())
     fractions = context.data.fractions(stored)
     return [
         {**row, "blocks": blocked.get(row["id"]), "fraction": fractions.get(row["id"])}

@@ -9,9 +9,9 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from taskmq.admin.backend_results import backend_record_of
 from taskmq.admin.control import BATCH
 from taskmq.admin.jobs import look_up
+from taskmq.admin.operator_ports import backend_record_of
 from taskmq.errors import TransportError, TransportUnavailable, UnknownJob
 from taskmq.records import JobFilter, JobRecord
 from taskmq.states import TERMINAL, JobState
@@ -38,7 +38,7 @@ def find_job(context: Context, job_id: str) -> Found:
         return Found(_with_outcome(context, observed), "events")
     problem = ""
     try:
-        if recorded := backend_record_of(context.app, job_id):
+        if recorded := backend_record_of(context.app._runtime.operator_ports, job_id):
             return Found(recorded, "backend")
     except TransportUnavailable as error:
         problem = f"; {error}"
@@ -55,7 +55,11 @@ def _with_outcome(context: Context, observed: JobRecord) -> JobRecord:
     """The result backend has the end of a job whose last event was not sent, or was lost."""
     ended, monitor = None, context.sampler.monitor
     with suppress(TransportUnavailable):
-        ended = None if observed.state in TERMINAL else backend_record_of(context.app, observed.id)
+        ended = (
+            None
+            if observed.state in TERMINAL
+            else backend_record_of(context.app._runtime.operator_ports, observed.id)
+        )
     # An older outcome belongs to an earlier task with the same id.
     if monitor is None or ended is None or (ended.finished_at or 0.0) < observed.enqueued_at:
         return observed
@@ -96,7 +100,9 @@ def records_of(context: Context, job_ids: Sequence[str]) -> dict[str, JobRecord 
         for job_id in missing[:BATCH]:
             job = found[job_id]
             found[job_id] = (
-                _with_outcome(context, job) if job else backend_record_of(context.app, job_id)
+                _with_outcome(context, job)
+                if job
+                else backend_record_of(context.app._runtime.operator_ports, job_id)
             )
     unknown = tuple(job_id for job_id in missing if found[job_id] is None)
     if unknown and monitor is not None and context.job_monitor is None:  # messages in Redis

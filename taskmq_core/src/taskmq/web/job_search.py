@@ -11,7 +11,7 @@ from taskmq.admin import jobs as stored_jobs
 from taskmq.admin.job_rows import ArgumentFilter
 from taskmq.admin.jobs import SearchPage, listed_jobs, search
 from taskmq.errors import ConfigError
-from taskmq.model.job_sending import Sender
+from taskmq.masking.parameters import task_names
 from taskmq.model.scans import JobScan
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL
@@ -55,7 +55,7 @@ def known_tasks(context: Context) -> set[str]:
     """The tasks of the app and of the workers."""
     app = context.app
     app.load()
-    own = app.task_names() if isinstance(app, Sender) else app.tasks.names()
+    own = task_names(app._runtime)
     return {*own, *(task for worker in context.sampler.snapshot().workers for task in worker.tasks)}
 
 
@@ -117,7 +117,7 @@ class _Position:
 
 class _Search:
     def __init__(self, context: Context, fields: Fields, limit: int) -> None:
-        self._context, now = context, context.app.clock.now()
+        self._context, now = context, context.app._runtime.clock.now()
         task, argument = fields.text("task").strip() or None, fields.text("argument").strip()
         is_name = task is not None and is_task_name(context, task)
         self._wanted = JobScan(

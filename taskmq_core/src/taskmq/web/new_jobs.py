@@ -15,7 +15,7 @@ from taskmq.errors import ConfigError, MessageError
 from taskmq.masking.redaction import JSON_CODECS
 from taskmq.model.decimal_fields import with_decimal_text
 from taskmq.model.event_source import OBSERVED, event_source_of
-from taskmq.model.job_sending import NewJob, Sender
+from taskmq.model.job_sending import NewJob
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL
@@ -35,9 +35,9 @@ class Submitted:
 def submit(app: App, job: NewJob) -> Submitted:
     """Raises `ConfigError` if the arguments do not fit the task, and `TransportError`."""
     try:
-        if isinstance(app, Sender):
+        if (ports := app._runtime.operator_ports) is not None:
             args, kwargs = with_decimal_text([list(job.args), job.kwargs], ())
-            return Submitted(app.send_job(replace(job, args=args, kwargs=kwargs)))
+            return Submitted(ports.send_job(replace(job, args=args, kwargs=kwargs)))
         return _submit_native(app, job)
     except TypeError as error:
         raise ConfigError(f"the arguments do not fit {job.task}: {error}") from None
@@ -60,7 +60,7 @@ def _submit_native(app: App, job: NewJob) -> Submitted:
             hard_timeout=original.hard_timeout,
             headers=original.headers,
         )
-    refuse_plaintext(app)
+    refuse_plaintext(app._runtime)
     result = call.submit()
     return Submitted(result.id, result.created)
 
@@ -91,10 +91,10 @@ def copy_of(app: App, job: JobRecord) -> NewJob:
     `App.arguments_of`."""
     if reason := why_not_run_again(job):
         raise ConfigError(reason)
-    envelope = app.fetch(load(job.envelope))
+    envelope = app._runtime.fetch(load(job.envelope))
     if envelope.codec not in JSON_CODECS:
         raise ConfigError("the dashboard decodes only JSON arguments")
-    args, kwargs = app._exact_arguments_of(envelope)
+    args, kwargs = app._runtime.exact_arguments_of(envelope)
     if job.dead_reason == "submit_refused":  # it has never had its task's queue and options
         return NewJob(job.task, args, kwargs)
     return NewJob(job.task, args, kwargs, job.queue, envelope)

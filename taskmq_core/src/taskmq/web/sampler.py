@@ -91,11 +91,11 @@ class Sampler:
         except TransportError:
             if not self.broker_error:
                 raise
-        return self._snapshot or Snapshot(self._app.clock.now(), (), (), has_depths=False)
+        return self._snapshot or Snapshot(self._app._runtime.clock.now(), (), (), has_depths=False)
 
     def _fresh_snapshot(self) -> Snapshot:
         known = self._snapshot
-        if known is None or self._app.clock.now() - known.at > 2 * MAX_INTERVAL:
+        if known is None or self._app._runtime.clock.now() - known.at > 2 * MAX_INTERVAL:
             with self._sampling:
                 newer = self._snapshot
                 return self.sample() if newer is None or newer is known else newer
@@ -125,7 +125,7 @@ class Sampler:
                 self.broker_error = "" if keeps_jobs(store) else str(error)
                 raise
             self.broker_error, self._cost = "", time.monotonic() - started
-            snapshot = self._with_events(Snapshot(self._app.clock.now(), queues, workers))
+            snapshot = self._with_events(Snapshot(self._app._runtime.clock.now(), queues, workers))
             self._points.append(self._point(snapshot, self._snapshot, keeps_jobs(store)))
             self._snapshot = snapshot
             self._reported_failures = snapshot.failures or self._reported_failures
@@ -137,7 +137,7 @@ class Sampler:
             self.monitor.start()
         with self._starting:
             self._requested_at = time.monotonic()
-            self._close_count = self._app._taskmq_close_count
+            self._close_count = self._app._runtime.close_count
             if self._thread is None or not self._thread.is_alive():
                 self._stopped.clear()
                 self._thread = threading.Thread(target=self._run, name="taskmq-web", daemon=True)
@@ -159,7 +159,7 @@ class Sampler:
             self._woken.clear()
             if self._stopped.is_set():
                 return
-            if self._app._taskmq_close_count != self._close_count:
+            if self._app._runtime.close_count != self._close_count:
                 # A mounted dashboard gets no shutdown event. The next request starts it again.
                 self._is_outdated = True
                 if self.monitor is not None:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Sequence
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
-from taskmq.app import App
+from taskmq.client.runtime import Runtime
 from taskmq.envelope import load
 from taskmq.errors import MalformedEnvelope, UnsupportedVersion
 from taskmq.events import JobDeferred, JobReleased
@@ -93,13 +93,13 @@ class Dispatcher:
 
     def __init__(
         self,
-        app: App,
+        runtime: Runtime,
         parts: Parts,
         hook_deliveries: HookDeliveries,
         worker: str,
         send: Callable[[], None],
     ) -> None:
-        self._app = app
+        self._runtime = runtime
         self._worker = worker
         self._pool = parts.pool
         self._inbox = parts.inbox
@@ -228,7 +228,7 @@ class Dispatcher:
             return 0
         if self._stalled:
             return min(self._pool.slots, self.in_pool - self._pool.unstarted())
-        before = self._app.clock.now() - self._prefetch.long
+        before = self._runtime.clock.now() - self._prefetch.long
         # Copying the values is atomic, so other threads may change the mapping meanwhile.
         contexts = list(self._running.values())
         if self._batches is not None:
@@ -317,8 +317,10 @@ class Dispatcher:
         """Return rate-limited deliveries to the store, except at most ``max_held``."""
         deferred = self._throttle.defer_surplus(max_held)
         self._fetcher.unsent += [Defer(delivery, seconds) for delivery, seconds in deferred]
-        if deferred and self._app.emitter.active:
-            self._app.emitter.emit(*(self._deferred_event(delivery) for delivery, _ in deferred))
+        if deferred and self._runtime.emitter.active:
+            self._runtime.emitter.emit(
+                *(self._deferred_event(delivery) for delivery, _ in deferred)
+            )
 
     def interrupt(self, deliveries: list[Delivery]) -> None:
         """Return the jobs that the pool has aborted to their queues."""
@@ -348,8 +350,8 @@ class Dispatcher:
     # -- events ------------------------------------------------------------------------------
 
     def report_released(self, deliveries: list[Delivery], reason: str) -> None:
-        if deliveries and self._app.emitter.active:
-            self._app.emitter.emit(*(self._released_event(each, reason) for each in deliveries))
+        if deliveries and self._runtime.emitter.active:
+            self._runtime.emitter.emit(*(self._released_event(each, reason) for each in deliveries))
 
     def _released_event(self, delivery: Delivery, reason: str) -> JobReleased:
         return JobReleased(reason=reason, **self._event_fields(delivery))
@@ -365,7 +367,7 @@ class Dispatcher:
         except (MalformedEnvelope, UnsupportedVersion):
             pass  # released before its envelope was validated
         return {
-            "at": self._app.clock.now(),
+            "at": self._runtime.clock.now(),
             "job_id": delivery.job_id,
             "task": task,
             "queue": delivery.queue,

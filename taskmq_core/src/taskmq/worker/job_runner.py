@@ -7,8 +7,8 @@ import threading
 from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from taskmq.app import App
 from taskmq.batching import batch_policy_of
+from taskmq.client.runtime import Runtime
 from taskmq.config import Config
 from taskmq.errors import ConfigError
 from taskmq.execution.batches import BatchExecutor
@@ -46,7 +46,7 @@ class JobRunner:
 
     def __init__(
         self,
-        app: App,
+        runtime: Runtime,
         config: Config,
         *,
         name: str,
@@ -58,17 +58,17 @@ class JobRunner:
         pools: Callable[[str, int, Setting], Pool],
         enforces_limits: bool,
     ) -> None:
-        self._app = app
-        self.dedup = Dedup(app, lease=config.lease)
-        self.has_batches = any(map(batch_policy_of, app.tasks))
+        self._runtime = runtime
+        self.dedup = Dedup(runtime, lease=config.lease)
+        self.has_batches = any(map(batch_policy_of, runtime.tasks))
         executor = BatchExecutor if self.has_batches else Executor
-        self.executor = executor(app, worker=name, extend=extend, dedup=self.dedup)
+        self.executor = executor(runtime, worker=name, extend=extend, dedup=self.dedup)
         self.executor.is_stopping = lambda: inbox.stop
         self.executor.on_start = on_job_start
-        self._logs = _job_logs_of(app, config, self.executor)
+        self._logs = _job_logs_of(runtime, config, self.executor)
         keep_log = None if self._logs is None else self._logs[1].add
         setting = Setting(
-            app,
+            runtime,
             config,
             name,
             hooks,
@@ -86,9 +86,9 @@ class JobRunner:
                 f"autoscale requires the processes pool: {config.pool!r} has a fixed size"
             )
         for hook in hooks:
-            hook.validate(app)
+            hook.validate(runtime.app)
         self._check_tasks(config, queues)
-        self.lifespans = Lifespans(app, () if self.pool.has_children else hooks)
+        self.lifespans = Lifespans(runtime, () if self.pool.has_children else hooks)
         remote = self.pool.remote
         self.running: Mapping[str, RunningJob] = self.executor.running if remote is None else remote
 
@@ -101,7 +101,7 @@ class JobRunner:
     def terminates_jobs(self) -> bool:
         """Whether ``terminate`` does more in this pool than a plain revocation."""
         ends_coroutines = (
-            self.pool.runs_coroutines and not self._app._front_end.interrupts_coroutines
+            self.pool.runs_coroutines and not self._runtime.front_end.interrupts_coroutines
         )
         return self.controls_slots or ends_coroutines
 
@@ -124,24 +124,27 @@ class JobRunner:
     def _check_tasks(self, config: Config, queues: Collection[str]) -> None:
         """Raise `ConfigError` if the pool cannot run a task of these queues, or enforce its limit.
         Jobs of the other tasks that it cannot run are parked if they arrive."""
-        app, pool = self._app, self.pool
-        for task in app.tasks:
+        runtime, pool = self._runtime, self.pool
+        for task in runtime.tasks:
             if (injection := task._taskmq_spec.injection) is not None:
                 injection.check_supplied()
         refusals = unsuitable_tasks(
-            app,
+            runtime,
             config.pool,
             runs_coroutines=pool.runs_coroutines,
-            reaches_store=app.transport.capabilities.shared or not pool.has_children,
+            reaches_store=runtime.transport.capabilities.shared or not pool.has_children,
             refuses_hard_limits=not self.controls_slots and config.unsupported_limits == "refuse",
         )
         self.executor.refuse(refusals)
         for name, refusal in refusals.items():
-            if app.routing.usual_queue(app.tasks[name], app.config.default_queue) in queues:
+            if (
+                runtime.routing.usual_queue(runtime.tasks[name], runtime.config.default_queue)
+                in queues
+            ):
                 raise ConfigError(refusal.text)
         if self.controls_slots or config.unsupported_limits == "refuse":
             return
-        unlimited = [task for task in app.tasks if task.policy.hard_timeout is not None]
+        unlimited = [task for task in runtime.tasks if task.policy.hard_timeout is not None]
         if not unlimited:
             return
         names = ", ".join(repr(task.name) for task in unlimited)
@@ -154,7 +157,7 @@ class JobRunner:
 
 
 def _job_logs_of(
-    app: App, config: Config, executor: Executor
+    runtime: Runtime, config: Config, executor: Executor
 ) -> tuple[LogCapture, JobLogWriter] | None:
     if not config.job_logs:
         return None
@@ -163,8 +166,8 @@ def _job_logs_of(
 
     from .monitoring.job_logs import JobLogWriter
 
-    if not can_keep(app.transport):
+    if not can_keep(runtime.transport):
         logger.warning("job logs are not kept: this broker has no job store")
         return None
-    writer = JobLogWriter(app.transport, app.clock, config.job_log_bytes)
+    writer = JobLogWriter(runtime.transport, runtime.clock, config.job_log_bytes)
     return LogCapture(executor.running, writer.add, config.job_log_bytes), writer

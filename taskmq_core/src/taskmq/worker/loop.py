@@ -15,8 +15,8 @@ import logging
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 
-from taskmq.app import App
 from taskmq.client.optional_stores import make_cipher
+from taskmq.client.runtime import Runtime
 from taskmq.errors import TransportError
 from taskmq.execution.executor import Outcome
 from taskmq.execution.interruption import interrupted_settlement
@@ -53,7 +53,7 @@ class Loop:
 
     def __init__(
         self,
-        app: App,
+        runtime: Runtime,
         parts: Parts,
         *,
         worker: str,
@@ -64,7 +64,7 @@ class Loop:
         hook_deliveries: HookDeliveries | None = None,
         idle_interval: float | None = None,
     ) -> None:
-        self._app = app
+        self._runtime = runtime
         self._worker = worker
         self._parts = parts
         self._pool = parts.pool
@@ -78,15 +78,15 @@ class Loop:
         if hook_deliveries is None:
             hook_deliveries = HookDeliveries(parts.inbox)
         self._hook_deliveries = hook_deliveries
-        self._dispatcher = Dispatcher(app, parts, hook_deliveries, worker, self._send)
+        self._dispatcher = Dispatcher(runtime, parts, hook_deliveries, worker, self._send)
         self._look_ahead = self._dispatcher.look_ahead
         self._has_reclaimed = False
         """Whether the last reservation had a job that has lost a worker. Prefetch is then off."""
         self._prefetch = parts.prefetch
         self._at_most_once = parts.at_most_once
         self._on_deliveries = on_deliveries
-        self.journal = OutcomeJournal(app.transport, make_cipher(app.config))
-        self._reconnection = Reconnection(app.transport, parts.lease_grace)
+        self.journal = OutcomeJournal(runtime.transport, make_cipher(runtime.config))
+        self._reconnection = Reconnection(runtime.transport, parts.lease_grace)
         self._should_poll = True
         """Whether the store may have jobs that this worker has not seen."""
         self._due_at: float | None = None
@@ -96,7 +96,7 @@ class Loop:
         self._should_listen = True
         """False while the store keeps ready jobs from this worker; see `Exchange.is_throttled`."""
         self._maintenance = Maintenance(
-            app, parts.fetcher, self._reconnection, self._monotonic, idle_interval
+            runtime, parts.fetcher, self._reconnection, self._monotonic, idle_interval
         )
         self._maintain_at = 0.0
         self.activity = 0
@@ -212,7 +212,7 @@ class Loop:
         if self._inbox.take_change():
             self._should_poll = True
             self._record_activity()
-        if self._due_at is not None and self._app.clock.now() >= self._due_at:
+        if self._due_at is not None and self._runtime.clock.now() >= self._due_at:
             self._due_at = None
             self._should_poll = True
 
@@ -250,7 +250,7 @@ class Loop:
         has_room = self._throttle.is_in_use and self._free_capacity()
         self._throttled_until = self._throttle.next_at() if has_room else None
         if self._throttled_until is not None:
-            until.append(self._monotonic() + self._throttled_until - self._app.clock.now())
+            until.append(self._monotonic() + self._throttled_until - self._runtime.clock.now())
         if self._batches is not None:
             until.append(self._batches.due_at)
         if self._pool.unstarted():
@@ -266,7 +266,7 @@ class Loop:
                 if self._should_poll:
                     return
                 if self._due_at is not None:
-                    until.append(self._monotonic() + self._due_at - self._app.clock.now())
+                    until.append(self._monotonic() + self._due_at - self._runtime.clock.now())
                 should_watch = self._should_listen
         seconds = min(max(0.0, min(until) - self._monotonic()), MAX_WAIT)
         if should_watch:
@@ -349,7 +349,8 @@ class Loop:
             if started := started and list(self._filter_by_hooks(started)):
                 self._dispatcher.submit(started)
             elif (
-                self._throttled_until is not None and self._app.clock.now() >= self._throttled_until
+                self._throttled_until is not None
+                and self._runtime.clock.now() >= self._throttled_until
             ):
                 self._should_poll = True  # the next rate-limited job is still in the store
         may_hold = may_hold and not self._dispatcher.is_stopping
@@ -368,7 +369,7 @@ class Loop:
         self._parts.wakeups.prepare()
         self._should_poll = False
         wanted = limit + self._throttle.extra if limit else limit
-        requested_at = self._app.clock.now() if self._throttle.is_in_use else 0.0
+        requested_at = self._runtime.clock.now() if self._throttle.is_in_use else 0.0
         self._fetcher.rates = self._throttle.rates
         started_at = self._monotonic()
         free_slots = self._free_slots(wanted or 0)
@@ -412,7 +413,7 @@ class Loop:
             deliveries = self._apply_rate_limits(deliveries, limit, requested_at)
         self._due_at, self._should_listen = response.next_due_at, not response.is_throttled
         if self._due_at is not None:
-            self._due_at = max(self._due_at, self._app.clock.now() + OVERDUE_WAIT)
+            self._due_at = max(self._due_at, self._runtime.clock.now() + OVERDUE_WAIT)
         if deliveries:
             deliveries = self._filter_by_hooks(deliveries)
         # A stop was requested during the exchange, or by a hook.

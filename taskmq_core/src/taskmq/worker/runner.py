@@ -79,7 +79,9 @@ class Worker:
             raise ConfigError("a worker uses its app's encryption_keys: set them in App(Config())")
         self.name = name or unique_name(socket.gethostname())
         self.queues = tuple(
-            dict.fromkeys(app.default_worker_queues() if queues is None else queues)
+            dict.fromkeys(
+                app._runtime.front_end.default_worker_queues() if queues is None else queues
+            )
         )
         if not self.queues or not all(self.queues):
             raise ConfigError(
@@ -376,16 +378,18 @@ class Worker:
         if not self._chooses_pool:
             return False
         app = self.app
-        enforces_limits = owns_process and can_use_processes(app)
+        enforces_limits = owns_process and can_use_processes(app._runtime)
         pool = (
-            default_pool(app, self.config, self.queues) if enforces_limits else in_process_pool(app)
+            default_pool(app._runtime, self.config, self.queues)
+            if enforces_limits
+            else in_process_pool(app._runtime)
         )
         self.config = self.config.replace(pool=pool)
         return enforces_limits
 
     def _create_session(self, enforces_limits: bool) -> Session:
         return Session(
-            self.app,
+            self.app._runtime,
             self.config,
             name=self.name,
             queues=self.queues,
@@ -409,7 +413,7 @@ class Worker:
         self, session: Session, until_idle: bool, deadline: float | None
     ) -> Iterator[WorkerReport | None]:
         self._session = session
-        self.started_at, began = self.app.clock.now(), time.monotonic()
+        self.started_at, began = self.app._runtime.clock.now(), time.monotonic()
         try:
             call_start_hooks(self._hooks(), "on_start", self)
             session.start(self._start_retries)
@@ -448,7 +452,7 @@ class Worker:
     def _announce(self, session: Session) -> None:
         for queue in self.queues:
             if (
-                self.app._front_end.explains_mistakes
+                self.app._runtime.front_end.explains_mistakes
                 and "*" in queue
                 and queue not in self.app.queues()
             ):
@@ -464,8 +468,8 @@ class Worker:
             self.config.pool,
             session.pool.slots,
         )
-        if self.app.emitter.active:
-            self.app.emitter.emit(
+        if self.app._runtime.emitter.active:
+            self.app._runtime.emitter.emit(
                 WorkerStarted(
                     at=self.started_at,
                     worker=self.name,
@@ -475,16 +479,16 @@ class Worker:
                 )
             )
         self._call_hooks("on_ready")
-        self.app.detect_sentry()  # this process logs the failures that its children report
+        self.app._runtime.detect_sentry()  # this process logs the failures that its children report
 
     def _report_stop(self, report: WorkerReport) -> None:
         if report.abandoned:
             logger.warning("%s leaves %d jobs running", self.name, report.abandoned)
         logger.info("%s stopped: %s", self.name, report)
-        if self.app.emitter.active:
-            self.app.emitter.emit(
+        if self.app._runtime.emitter.active:
+            self.app._runtime.emitter.emit(
                 WorkerStopped(
-                    at=self.app.clock.now(),
+                    at=self.app._runtime.clock.now(),
                     worker=self.name,
                     processed=report.processed,
                     released=report.released,

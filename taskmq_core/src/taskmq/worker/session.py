@@ -8,8 +8,8 @@ from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, TypeVar
 
-from taskmq.app import App
 from taskmq.client.capability_checks import check_priority_aging
+from taskmq.client.runtime import Runtime
 from taskmq.clock import SystemClock
 from taskmq.config import Config
 from taskmq.errors import ConfigError, TransportUnavailable
@@ -82,7 +82,7 @@ class Session:
 
     def __init__(
         self,
-        app: App,
+        runtime: Runtime,
         config: Config,
         *,
         name: str,
@@ -104,10 +104,10 @@ class Session:
         enforces_limits: bool = False,
     ) -> None:
         """Raises `ConfigError` and `TransportError`, before anything has been started."""
-        self._app, self._config, self._inbox = app, config, inbox
+        self._runtime, self._config, self._inbox = runtime, config, inbox
         self._stuck_after, self._hooks = stuck_after, hooks
         self._runner = JobRunner(
-            app,
+            runtime,
             config,
             name=name,
             queues=tuple(queues),
@@ -118,8 +118,8 @@ class Session:
             pools=pools,
             enforces_limits=enforces_limits,
         )
-        app.check_needs()
-        self._transport = app.transport
+        runtime.check_needs()
+        self._transport = runtime.transport
         self._check_aging()
         self._start_retries: int | None = 0
         self.pool = self._runner.pool
@@ -128,12 +128,12 @@ class Session:
         self._lease_helper = LeaseHelper(self._transport, config.lease)
         self.keeper = self._lease_keeper()
         self._runner.executor.lease_left = self.keeper.time_left
-        self._history = _history_of(app, config)
+        self._history = _history_of(runtime, config)
         if self._history is not None:
             on_outcomes = _both(self._history.on_outcomes, on_outcomes)
             on_dropped = _both(self._history.on_dropped, on_dropped)
         self.fetcher = Fetcher(
-            app,
+            runtime,
             worker=name,
             queues=self._weights(queues),
             lease=config.lease,
@@ -149,11 +149,11 @@ class Session:
             self.pool, self._transport, self.keeper, inbox, long_job=prefetch.max_wait
         )
         record = describe_worker(
-            app, config, name=name, queues=tuple(queues), slots=self.pool.slots
+            runtime, config, name=name, queues=tuple(queues), slots=self.pool.slots
         )
         self._parts = self._loop_parts(record, prefetch, timing)
         self.loop = Loop(
-            app,
+            runtime,
             self._parts,
             worker=name,
             shutdown_timeout=config.shutdown_timeout,
@@ -165,20 +165,20 @@ class Session:
         )
         self.heartbeat, self._local_workers = self._registration(record)
         self._periodic = self._periodic_checks()
-        self._relay = _relay_of(app)
+        self._relay = _relay_of(runtime)
 
     # -- building ----------------------------------------------------------------------------
 
     def _check_aging(self) -> None:
         if self._config.priority_aging is not None:
-            check_priority_aging(self._app.store_name, self._transport.capabilities)
+            check_priority_aging(self._runtime.store_name, self._transport.capabilities)
 
     def _lease_keeper(self) -> LeaseKeeper:
         pool = self.pool
         return LeaseKeeper(
             self._transport,
             lease=self._config.lease,
-            clock=self._app.clock,
+            clock=self._runtime.clock,
             running=self._runner.running,
             recall=self._inbox.recall,
             terminate=self.pool.terminate if self._runner.terminates_jobs else None,
@@ -188,7 +188,7 @@ class Session:
 
     def _loop_parts(self, record: WorkerRecord, prefetch: Prefetch, timing: Timing) -> Parts:
         store, inbox, config = self._transport, self._inbox, self._config
-        once = self._app._front_end.at_most_once_tasks
+        once = self._runtime.front_end.at_most_once_tasks
         return Parts(
             pool=self.pool,
             inbox=inbox,
@@ -197,12 +197,12 @@ class Session:
             wakeups=WakeupWatcher(store, record.queues, inbox.signal_change, config.idle_poll),
             running=self._runner.running,
             throttle=Throttle(
-                self._app.tasks, config.queues, self._app.clock, config.priority_aging
+                self._runtime.tasks, config.queues, self._runtime.clock, config.priority_aging
             ),
             turn=self.watchdog.turn if self.pool.inline else self.pool.turn,
             timing=timing,
             batches=self._batch_collector(timing) if self._runner.has_batches else None,
-            at_most_once=AtMostOnce(self._app.tasks, once)
+            at_most_once=AtMostOnce(self._runtime.tasks, once)
             if once or config.prefetch is None
             else None,
             lease_grace=record.meta.get(lease_grace.META_KEY) if keeps_jobs(store) else None,
@@ -210,22 +210,28 @@ class Session:
 
     def _batch_collector(self, timing: Timing) -> BatchCollector:
         return BatchCollector(
-            self._app.tasks,
-            reads_headers=self._app.middleware.reads_headers,
-            scope_headers=self._app.middleware.scope_headers,
+            self._runtime.tasks,
+            reads_headers=self._runtime.middleware.reads_headers,
+            scope_headers=self._runtime.middleware.scope_headers,
             prefetch=self._config.prefetch,
             held=lambda: len(self.keeper) - len(self.fetcher.unsent),
             unless_recalled=self._outcome_if_recalled,
             monotonic=timing.monotonic,
-            now=self._app.clock.now,
+            now=self._runtime.clock.now,
         )
 
     def _registration(self, record: WorkerRecord) -> tuple[Heartbeat, LocalWorkers]:
         """This worker's entry in the registry, and its watch on the other workers of this host."""
         can_resize = self._runner.controls_slots and self._config.autoscale is None
-        commands = command_reader(self._app, self._inbox, self.resize if can_resize else None)
+        commands = command_reader(self._runtime, self._inbox, self.resize if can_resize else None)
         heartbeat = Heartbeat(
-            self._app, record, self._load, self._idle_gate(), self.running, commands, self._stall
+            self._runtime,
+            record,
+            self._load,
+            self._idle_gate(),
+            self.running,
+            commands,
+            self._stall,
         )
         return heartbeat, LocalWorkers(
             self._transport,
@@ -243,15 +249,15 @@ class Session:
         return IdleGate(interval, self._activity)
 
     def _periodic_checks(self) -> PeriodicRunner:
-        app, config, runner = self._app, self._config, self._runner
+        runtime, config, runner = self._runtime, self._config, self._runner
         periodic = PeriodicRunner()
         periodic.every(config.lease * RENEW_EVERY, self.keeper.renew)
         periodic.every(config.lease * RENEW_EVERY, self._lease_helper.beat)
         periodic.every(CHECK_INTERVAL, self.keeper.check)
         if isinstance(self.pool, CanBlock):
             periodic.every(CHECK_INTERVAL, self.pool.blocked_for)
-        if app._front_end.explains_mistakes and not runner.controls_slots:
-            overruns = OverrunWatch(app, config.pool, runner.executor.running)
+        if runtime.front_end.explains_mistakes and not runner.controls_slots:
+            overruns = OverrunWatch(runtime, config.pool, runner.executor.running)
             runner.executor.check_time_limits = overruns.check
             periodic.every(CHECK_INTERVAL, overruns.check_running)
         pauses = Pauses(self._transport, self.pool, self.keeper, self._parts.batches)
@@ -263,8 +269,8 @@ class Session:
             periodic.every(CHECK_INTERVAL, self.heartbeat.report_jobs)
         if self._history is not None:
             periodic.every(config.heartbeat_interval, self._history.flush)
-        if app.spool is not None:
-            periodic.every(SPOOL_INTERVAL, app.spool.look)
+        if runtime.spool is not None:
+            periodic.every(SPOOL_INTERVAL, runtime.spool.look)
         if config.autoscale is not None:
             periodic.every(INTERVAL, partial(self._scale, Autoscale(*config.autoscale)))
         return periodic
@@ -323,10 +329,10 @@ class Session:
         self.pool.prepare()
         self._retrying(self._parts.wakeups.start)
         if not self.pool.has_children:
-            if isinstance(self._app.clock, SystemClock):
+            if isinstance(self._runtime.clock, SystemClock):
                 self._lease_helper.start()
             reset_signals_in_forks(tasks_only=True)
-            call_start_hooks(self._hooks, "on_child_start", self._app)
+            call_start_hooks(self._hooks, "on_child_start", self._runtime.app)
         self._retrying(self.loop.journal.replay)
         self._retrying(self._local_workers.check_at_startup)
         self._runner.prepare()
@@ -399,7 +405,7 @@ class Session:
                     self._history.flush()
                 self.heartbeat.deregister()
         if not self.pool.has_children:
-            call_hooks(self._hooks, lambda hook: hook.on_child_stop(self._app))
+            call_hooks(self._hooks, lambda hook: hook.on_child_stop(self._runtime.app))
         return abandoned
 
     def hand_over(self) -> set[str]:
@@ -504,10 +510,10 @@ class Session:
         return len(self._runner.running), self.fetcher.counts.processed
 
 
-def _history_of(app: App, config: Config) -> HistoryRecorder | None:
-    if not config.history or not keeps_jobs(app.transport):
+def _history_of(runtime: Runtime, config: Config) -> HistoryRecorder | None:
+    if not config.history or not keeps_jobs(runtime.transport):
         return None
-    return HistoryRecorder(app.transport, app.clock, timeout=config.lease / 10)
+    return HistoryRecorder(runtime.transport, runtime.clock, timeout=config.lease / 10)
 
 
 def _both(first: Callable[[T], None], second: Callable[[T], None] | None) -> Callable[[T], None]:
@@ -521,9 +527,9 @@ def _both(first: Callable[[T], None], second: Callable[[T], None] | None) -> Cal
     return call
 
 
-def _relay_of(app: App) -> Relays | None:
-    if not (outboxes := app._outboxes):
+def _relay_of(runtime: Runtime) -> Relays | None:
+    if not (outboxes := runtime.outboxes):
         return None
     from taskmq.outbox import Relays  # imported only if configured
 
-    return Relays(outboxes, app.clock)
+    return Relays(outboxes, runtime.clock)

@@ -304,16 +304,16 @@ class Workflow:
 
 def _store(workflow: Workflow, app: App, connection: object | None) -> WorkflowRun:
     """Store the plan and then the jobs. In this order, a crash leaves only a harmless plan."""
-    app._front_end.refresh_settings()
-    id = app.new_id()
-    calls, result = workflow.expand(id, app.new_id)
+    app._runtime.front_end.refresh_settings()
+    id = app._runtime.new_id()
+    calls, result = workflow.expand(id, app._runtime.new_id)
     places = {node: place for place, node in enumerate(workflow.nodes)}
     last = workflow.result_node()
     calls[places[last]] = without_final_copy(calls[places[last]], last, workflow.nodes)
     plan = Plan(
         id=id,
         name=workflow.name,
-        created_at=app.clock.now(),
+        created_at=app._runtime.clock.now(),
         result=result,
         size=len(calls),
         other_ends=tuple(other_ends(calls, result)),
@@ -329,12 +329,12 @@ def _store(workflow: Workflow, app: App, connection: object | None) -> WorkflowR
         ),
     )
     if connection is None:
-        connection = app._front_end.implicit_connection()
-    if connection is not None and not app.is_eager:
+        connection = app._runtime.front_end.implicit_connection()
+    if connection is not None and not app._runtime.is_eager:
         documents = workflow_plans.documents_of(plan)
         app.submit_many(calls, connection=WithDocuments(connection, documents))
         return WorkflowRun(app, plan)
-    workflow_plans.save(app.job_store, plan)
+    workflow_plans.save(app._runtime.job_store, plan)
     try:
         app.submit_many(calls)
     except BaseException:

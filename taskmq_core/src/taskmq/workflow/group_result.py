@@ -137,14 +137,16 @@ class GroupResult(Generic[R]):
     def _states(self) -> list[JobState]:
         if self.run is None or not self.results:
             return []
-        records = records_of(self.run.app, [each.id for each in self.results], with_values=False)
+        records = records_of(
+            self.run.app._runtime, [each.id for each in self.results], with_values=False
+        )
         return [record.state if record else JobState.UNKNOWN for record in records]
 
 
 def _finished(app: App, job_ids: list[str]) -> dict[str, JobRecord]:
     """The jobs that have succeeded or failed. In an outage there are none: a wait outlasts it."""
     try:
-        jobs = records_of(app, job_ids, with_values=True)
+        jobs = records_of(app._runtime, job_ids, with_values=True)
     except TransportUnavailable:
         return {}
     pairs = zip(job_ids, jobs, strict=True)

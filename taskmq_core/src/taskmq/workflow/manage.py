@@ -31,13 +31,13 @@ class Workflows:
         self, limit: int = DEFAULT_LIMIT, *, name: str | None = None
     ) -> list[tuple[Head, WorkflowState]]:
         """The newest workflows and their states, newest first, optionally filtered by ``name``."""
-        store = self._app.job_store
+        store = self._app._runtime.job_store
         found: list[Head] = []
         known = [head for head in workflow_plans.heads(store) if name is None or head.name == name]
         while known and len(found) < limit:
             page = known[: limit - len(found)]
             known = known[len(page) :]
-            gone = workflow_plans.prune(store, self._app.clock.now(), page)
+            gone = workflow_plans.prune(store, self._app._runtime.clock.now(), page)
             found += [head for head in page if head.id not in gone]
         return list(zip(found, state_of(store, found), strict=True))
 
@@ -47,4 +47,6 @@ class Workflows:
 
     def prune(self) -> int:
         """Delete the plans of workflows that have no jobs left. Return the count."""
-        return len(workflow_plans.prune(self._app.job_store, self._app.clock.now()))
+        return len(
+            workflow_plans.prune(self._app._runtime.job_store, self._app._runtime.clock.now())
+        )

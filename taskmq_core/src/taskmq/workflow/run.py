@@ -40,7 +40,7 @@ class WorkflowRun:
     @classmethod
     def find(cls, app: App, workflow_id: str) -> WorkflowRun:
         """Raises `UnknownWorkflow` for an id that the store does not know."""
-        plan = workflow_plans.load(app.job_store, workflow_id)
+        plan = workflow_plans.load(app._runtime.job_store, workflow_id)
         if plan is None:
             raise UnknownWorkflow(
                 f"workflow {workflow_id} is not in the store (never stored, or none of its jobs is "
@@ -71,21 +71,21 @@ class WorkflowRun:
 
     def jobs(self) -> list[JobRecord]:
         """All stored jobs of the workflow, including those added at run time, in store order."""
-        return list(all_pages(self.app.job_store, JobFilter(workflow=self.id)))
+        return list(all_pages(self.app._runtime.job_store, JobFilter(workflow=self.id)))
 
     def status(self) -> WorkflowStatus:
         """Each node's state, attempts and times, the progress and the critical path. Reads every
         job once, in pages of 1,000."""
-        return status_of(self.app.job_store, self.plan, self.app.clock.now())
+        return status_of(self.app._runtime.job_store, self.plan, self.app._runtime.clock.now())
 
     def states(self) -> dict[str, JobState]:
         """The state of each node, by its name; UNKNOWN for one that is past its retention."""
-        known = {job.id: job.state for job in jobs_of(self.app.job_store, self.id)}
+        known = {job.id: job.state for job in jobs_of(self.app._runtime.job_store, self.id)}
         return {node.name: known.get(node.id, JobState.UNKNOWN) for node in self.plan.nodes}
 
     def is_finished(self) -> bool:
         """Whether all of the workflow's jobs have ended."""
-        return not has_jobs(self.app.job_store, self.id, UNFINISHED)
+        return not has_jobs(self.app._runtime.job_store, self.id, UNFINISHED)
 
     def pause(self, *, reason: str = "", by: str | None = None) -> bool:
         """Stop starting the workflow's jobs until `resume`. Return false if it is already paused or
@@ -99,15 +99,19 @@ class WorkflowRun:
         >>> run.pause(reason="wrong prices")
         True
         """
-        check_workflow_pauses(self.app.store_name, self.app.job_store.capabilities)
+        check_workflow_pauses(
+            self.app._runtime.store_name, self.app._runtime.job_store.capabilities
+        )
         reason = note("reason", reason)
-        return self.app.job_store.pause_workflow(self.id, by=author(by), reason=reason)
+        return self.app._runtime.job_store.pause_workflow(self.id, by=author(by), reason=reason)
 
     def resume(self) -> bool:
         """Resume the workflow; its jobs keep their queue positions. Return false if it was not
         paused."""
-        check_workflow_pauses(self.app.store_name, self.app.job_store.capabilities)
-        return self.app.job_store.resume_workflow(self.id)
+        check_workflow_pauses(
+            self.app._runtime.store_name, self.app._runtime.job_store.capabilities
+        )
+        return self.app._runtime.job_store.resume_workflow(self.id)
 
     def cancel(self, *, terminate: bool = False, by: str | None = None) -> int:
         """Revoke all unfinished jobs. Return the count."""
@@ -133,7 +137,9 @@ class WorkflowRun:
                 )
         wanted = {names[name] for name in nodes}
         revival = plan_revival(
-            self.app.job_store, self.id, lambda job: not nodes or origin_of(job.id) in wanted
+            self.app._runtime.job_store,
+            self.id,
+            lambda job: not nodes or origin_of(job.id) in wanted,
         )
         if revival.obstacle and not nodes:
             raise ConfigError(

@@ -278,7 +278,7 @@ def test_health_is_the_same_for_a_route_and_the_command(app):
     printed = CliRunner().invoke(cli, ["workers", "health"])
     assert (printed.exit_code, json.loads(printed.output)["queues"]["email"]["ready"]) == (0, 1)
 
-    app.deny_transport("the store is down")
+    app._runtime.deny_transport("the store is down")
     assert asyncio.run(plugin.health()).error == "the store is down"
     assert CliRunner().invoke(cli, ["workers", "health"]).exit_code == 1
 

@@ -164,7 +164,7 @@ def job_on_a_full_server(url, call, **options):
     ):
         with closing(from_url(url, clock=SystemClock())) as store:
             (delivery,) = store.reserve(wanted(queues=["default"]))
-        context = TaskContext(app, delivery, load(delivery.envelope), clock=app.clock)
+        context = TaskContext(app, delivery, load(delivery.envelope), clock=app._runtime.clock)
 
         def run():
             active_context.set(context)

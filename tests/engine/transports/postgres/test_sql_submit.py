@@ -98,7 +98,7 @@ def test_the_job_is_the_one_that_python_submits(app, connection, run_worker, is_
     if not is_declared:
         assert app.result(ids[0]).record.queue == "undeclared.t0"
         declare(app, run_worker)
-    assert timestamp_of(ids[0]) == pytest.approx(app.clock.now(), abs=PATIENCE)
+    assert timestamp_of(ids[0]) == pytest.approx(app._runtime.clock.now(), abs=PATIENCE)
     for task, job in zip(tasks, map(app.result, ids), strict=True):
         from_sql = comparable(job)
         job.revoke()
@@ -159,7 +159,7 @@ def test_early_calls_keep_their_order_and_are_not_overtaken(app, connection):
     )
     assert "no worker has declared the task t" in warnings[0]
     app.transport.maintain()
-    app.transport.declare_tasks(lambda: declarations_of(app))
+    app.transport.declare_tasks(lambda: declarations_of(app._runtime))
     submit(connection, "t", args=[70])
     drain(app)
     assert ran == list(range(71))
@@ -225,7 +225,7 @@ def test_early_calls_can_be_rescheduled_and_other_jobs_are_kept(app, connection,
     declare(app, run_worker)
     drain(app)
     assert (ran, stray.record.dead_reason) == (list(range(8)), "submit_refused")
-    assert jobs[-1].record.visible_at == pytest.approx(app.clock.now() + 86_400, abs=3600)
+    assert jobs[-1].record.visible_at == pytest.approx(app._runtime.clock.now() + 86_400, abs=3600)
 
 
 def test_bad_input_is_refused(app, connection):

@@ -67,6 +67,6 @@ def test_an_outbox_takes_part(url):
     with App(Config(transport="memory://", outbox=url)) as app:
         task = app.task(name="confirm")(lambda: None)
         commit_in_two_phases(url, lambda own: task.call().submit(connection=own))
-        assert all(outbox.table.lacks_wakeups() for outbox in app._outboxes)
+        assert all(outbox.table.lacks_wakeups() for outbox in app._runtime.outboxes)
     with closing(psycopg.connect(url)) as connection:
         assert connection.execute("SELECT count(*) FROM taskmq.outbox").fetchone() == (1,)

@@ -341,7 +341,7 @@ def test_scans_page_newest_first(url, stores, state):
 def test_limits_are_refused_at_submit_and_at_worker_start(url, stores):
     with pytest.raises(ConfigError, match=r"concurrency limit.*without Lua"):
         stores(url).enqueue([job(), job(limits=(Limit("concurrency", "x", 1),))])
-    for use in (lambda app: app.tasks["t"].delay(), App.check_needs):
+    for use in (lambda app: app.tasks["t"].delay(), lambda app: app._runtime.check_needs()):
         with closing(App(Config.from_env({}, transport=url))) as app:
             app.task(name="t", rate_limit="1/s")(lambda: None)
             with pytest.raises(ConfigError, match=r"rate.limit.*Lua"):

@@ -20,31 +20,29 @@ if TYPE_CHECKING:
     from taskmq.model.remote_control import RemoteControl
     from taskmq.records import JobRecord
 
-__all__ = ["OperatorPorts"]
+__all__ = ["CeleryOperatorPorts"]
 
 logger = logging.getLogger("taskmq.web")
 
 
-class OperatorPorts:
-    """A base class of `celery._bridge.engine_app.CeleryEngine`."""
+class CeleryOperatorPorts:
+    """Implements `taskmq.admin.operator_ports.OperatorPorts`."""
 
-    _celery_app: Celery
-    _has_imported_tasks = False
+    def __init__(self, app: Celery) -> None:
+        self._celery_app = app
+        self._has_imported_tasks = False
 
     def external_schedules(self) -> ExternalSchedules:
-        """See `taskmq.admin.schedules.HasExternalSchedules`."""
         from celery._bridge.control.beat_entries import BeatEntries
 
         return BeatEntries(self._with_tasks())
 
     def remote_control(self) -> RemoteControl:
-        """See `taskmq.model.remote_control.HasRemoteControl`."""
         from taskmq_celery.wire.monitoring.control import CeleryControl
 
         return CeleryControl(self._celery_app)
 
     def report_revoked(self, job_ids: list[str], *, terminate: bool) -> None:
-        """See `taskmq.admin.control.ReportsRevocations`."""
         from celery._bridge.control.revocation import report_revoked
 
         try:
@@ -53,29 +51,24 @@ class OperatorPorts:
             raise TransportUnavailable(str(error)) from error
 
     def task_names(self) -> list[str]:
-        """See `taskmq.model.job_sending.Sender`."""
         return list(self._with_tasks().tasks)
 
     def send_job(self, job: NewJob) -> str:
-        """See `taskmq.model.job_sending.Sender`."""
         from celery._bridge.control.job_sending import send_job
 
         return send_job(self._with_tasks(), job)
 
     def backend_record(self, job_id: str) -> JobRecord | None:
-        """See `taskmq.admin.backend_results.HasBackendRecords`."""
         from celery._bridge.results.backend_states import backend_record
 
         return backend_record(self._celery_app, job_id)
 
     def backend_state(self, job: JobRecord) -> Mapping[str, Any] | None:
-        """See `taskmq.admin.progress.ResultBackend`."""
         from celery._bridge.results.backend_states import backend_state
 
         return backend_state(self._celery_app, job)
 
     def declared_function(self, task: str) -> Callable[..., Any] | None:
-        """See `taskmq.masking.parameters.DeclaredFunctions`."""
         found = self._celery_app.tasks.get(task) or self._with_tasks().tasks.get(task)
         return None if found is None else cast("Callable[..., Any]", found.run)
 

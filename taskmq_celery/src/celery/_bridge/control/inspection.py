@@ -182,7 +182,7 @@ class Inspection:
         return self._worker.children() or (os.getpid(),)
 
     def _waiting(self, record: JobRecord) -> ReceivedJob | None:
-        now = self._engine.clock.now()
+        now = self._engine._runtime.clock.now()
         if record.state not in DELAYED or record.visible_at <= now:
             return None
         if is_indefinite(record.visible_at, now):  # it waits for a signal or for children
@@ -198,6 +198,6 @@ class Inspection:
             return None
         if envelope.unique is not None:  # a merge changes the due time only in the store
             envelope = replace(envelope, eta=None)
-        elif envelope.eta is not None and envelope.eta > self._engine.clock.now():
+        elif envelope.eta is not None and envelope.eta > self._engine._runtime.clock.now():
             eta = envelope.eta  # the store's due time can be a round trip later
         return ReceivedJob(self._engine, delivery, envelope, self._worker.name, eta=eta)

@@ -23,7 +23,7 @@ PROTOCOL_HEADERS = frozenset({*DEFAULTS, *IN_ENVELOPE, PROPERTIES, RETRIES})
 
 
 def send_job(app: Celery, job: NewJob) -> str:
-    """See `taskmq.model.job_sending.Sender`."""
+    """See `OperatorPorts.send_job`."""
     options = {} if job.original is None else _options_of(job.original)
     if job.queue:
         options["queue"] = job.queue

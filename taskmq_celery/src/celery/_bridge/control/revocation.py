@@ -55,7 +55,7 @@ def revoke(
     if terminate:
         _request_signal(app, job_ids, signum)
     with translated():
-        store = engine_for(app).job_store
+        store = engine_for(app)._runtime.job_store
         done = through_pauses(app.conf, lambda: store.revoke(job_ids, terminate=terminate))
     report_revoked(app, list(compress(job_ids, done)), terminate=terminate)
     if known_capabilities(store).steps:

@@ -105,7 +105,7 @@ class TakenJobs:
             return Nack(received.delivery, detail=f"its result cannot be read: {error!r}")
         if meta.get("status") == "FAILURE" and isinstance(meta["result"], BaseException):
             envelope = load(received.delivery.envelope)
-            failure = self._engine._front_end.failure_of(meta["result"], envelope)
+            failure = self._engine._runtime.front_end.failure_of(meta["result"], envelope)
             return DeadLetter(received.delivery, "error", failure)
         payload: Payload | None = None
         if meta.get("status") == "SUCCESS" and received.keeps_result:

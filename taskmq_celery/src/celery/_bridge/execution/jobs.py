@@ -102,7 +102,7 @@ class CeleryJob(taskmq.Task[..., Any]):
             ctx.is_interrupted = False  # the tracer has recorded this outcome, so it stands
             raise
         except SystemExit as error:
-            if ctx.is_interrupted or (ctx.app.child_index is not None and ctx.cancelled):
+            if ctx.is_interrupted or (ctx._runtime.child_index is not None and ctx.cancelled):
                 raise  # terminated; the worker reports it
             ending = self._exited(task, ctx, error)
             if isinstance(ending, BaseException):
@@ -117,7 +117,7 @@ class CeleryJob(taskmq.Task[..., Any]):
         """The ending of a task that raised ``SystemExit`` before it had one."""
         code = error.code if isinstance(error.code, int) else int(error.code is not None)
         reruns = task.retry_on_worker_lost or (task.acks_late and task.reject_on_worker_lost)
-        if reruns and ctx.app.child_index is not None:
+        if reruns and ctx._runtime.child_index is not None:
             from taskmq.pools.forking import flush_standard_streams
 
             flush_standard_streams()
@@ -153,7 +153,7 @@ class CeleryJob(taskmq.Task[..., Any]):
         if lost is not None and state is JobState.QUEUED:  # `report_lost` logs the last one
             logger.error(RAISED, lost)
         if state is JobState.REVOKED and not ctx.is_reclaimed:
-            front_end = ctx.app._front_end
+            front_end = ctx._runtime.front_end
             signum = None if ctx.id in self._late else front_end.termination_signal(ctx.delivery)
             self._late.discard(ctx.id)
             from celery.worker.task_reporting import report_revoked
@@ -170,7 +170,7 @@ class CeleryJob(taskmq.Task[..., Any]):
 
 def _act_on_exit(ctx: taskmq.TaskContext, error: SystemExit) -> bool:
     """End a prefork child after this job, or stop the worker. Returns whether the worker stops."""
-    if ctx.app.child_index is None:
+    if ctx._runtime.child_index is None:
         from celery.worker.task_reporting import stop_for_exit
 
         return bool(stop_for_exit(error, ctx.app.config.pool))

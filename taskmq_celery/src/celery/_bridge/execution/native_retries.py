@@ -69,7 +69,7 @@ def retry_envelope(app: Celery, ctx: TaskContext, request: Context, retry: Signa
     if "expires" in changed:
         fields["expires_at"] = app.amqp.instant(options.get("expires"), now)
     elif stored.expires_at is not None:
-        fields["expires_at"] = with_stored_expiry(ctx.app, stored).expires_at
+        fields["expires_at"] = with_stored_expiry(ctx._runtime, stored).expires_at
     if changed & {"time_limit", "soft_time_limit"}:
         headers["timelimit"] = [options.get("time_limit"), options.get("soft_time_limit")]
         fields["hard_timeout"], fields["timeout"] = limits(headers["timelimit"])
@@ -84,8 +84,8 @@ def retry_envelope(app: Celery, ctx: TaskContext, request: Context, retry: Signa
     if envelope.queue != stored.queue and stored.workflow and not has_steps(app.conf, ctx):
         envelope = with_queue(app, replace(envelope, queue=stored.queue), envelope.queue)
     if "args" in fields:
-        envelope = with_current_limits(ctx.app, stored, envelope)
-    return ctx.app.seal_envelope(envelope)
+        envelope = with_current_limits(ctx._runtime, stored, envelope)
+    return ctx._runtime.seal_envelope(envelope)
 
 
 def _headers(

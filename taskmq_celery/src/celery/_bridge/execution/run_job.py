@@ -218,7 +218,11 @@ def _result_slot(ctx: TaskContext, *, is_observed: bool) -> ResultSlot | None:
     engine: Any = ctx.app
     writer = getattr(engine, "result_writer", None)
     headers, stores_result = ctx.envelope.headers, ctx.envelope.store_result
-    if writer is None or engine.offload is not None or not (stores_result or TRANSIENT in headers):
+    if (
+        writer is None
+        or ctx._runtime.offload is not None
+        or not (stores_result or TRANSIENT in headers)
+    ):
         return None
     is_transient = MESSAGE in headers or TRANSIENT in headers
     may_wait = engine.runs_in_parallel and not is_observed
@@ -270,7 +274,7 @@ class TracedRun(msgspec.Struct):
         if self.is_observed and traced.info is None:
             traced = traced._replace(retstr=saferepr(traced.retval, self.task.resultrepr_maxsize))
         self.kept = traced
-        send = self.ctx.app.keep_outcome
+        send = self.ctx._runtime.keep_outcome
         if send is None:
             return
         from celery.worker.task_reporting import end_message

@@ -19,6 +19,7 @@ from celery.local import PromiseProxy
 from taskmq import App, Call, Config, ConfigError, Result, Task, Transport
 from taskmq.client.front_end import AfterCommit, FrontEnd
 from taskmq.client.function_tasks import is_defined_again
+from taskmq.client.runtime import Runtime
 from taskmq.errors import TransportUnavailable
 from taskmq.events import EventSink
 from taskmq.schedule import Schedule
@@ -46,6 +47,29 @@ class BrokerUnavailable(TransportUnavailable, OperationalError):
     """An outage error that both converted and unconverted callers catch."""
 
 
+class _NativeTasksRuntime(Runtime):
+    """Has the settings and the store of the Celery app's engine."""
+
+    app: EngineApp
+
+    @property
+    def config(self) -> Config:
+        celery_app = self.app.celery_app
+        return self._defaults if celery_app is None else engine_for(celery_app).config
+
+    @config.setter
+    def config(self, config: Config) -> None:
+        self._defaults = config
+
+    @property
+    def transport(self) -> Transport:
+        return engine_for(self.app.celery_app).transport
+
+    @property
+    def store_name(self) -> str:
+        return engine_for(self.app.celery_app)._runtime.store_name
+
+
 class _NativeTasksFrontEnd(FrontEnd):
     """Signals go through the Celery app's engine, which has the jobs."""
 
@@ -61,13 +85,13 @@ class _NativeTasksFrontEnd(FrontEnd):
         return conf
 
     def add_signal(self, job_id: str, document: str, data: bytes) -> bool:
-        return engine_for(self.app.celery_app)._front_end.add_signal(job_id, document, data)
+        return engine_for(self.app.celery_app)._runtime.front_end.add_signal(job_id, document, data)
 
     def has_finished(self, job_id: str, job: JobRecord | None) -> bool:
-        return engine_for(self.app.celery_app)._front_end.has_finished(job_id, job)
+        return engine_for(self.app.celery_app)._runtime.front_end.has_finished(job_id, job)
 
     def signal_transaction(self) -> AfterCommit | None:
-        return engine_for(self.app.celery_app)._front_end.signal_transaction()
+        return engine_for(self.app.celery_app)._runtime.front_end.signal_transaction()
 
 
 class EngineApp(App):
@@ -79,28 +103,13 @@ class EngineApp(App):
     """
 
     celery_app: Any = None
+    _runtime_class = _NativeTasksRuntime
     _front_end_class = _NativeTasksFrontEnd
 
     def __init__(self, celery_app: Celery) -> None:
         super().__init__(Config())
         self.celery_app = celery_app
         self.add_codec(JsonCodec())
-
-    @property
-    def config(self) -> Config:
-        return self._defaults if self.celery_app is None else engine_for(self.celery_app).config
-
-    @config.setter
-    def config(self, config: Config) -> None:
-        self._defaults = config
-
-    @property
-    def transport(self) -> Transport:
-        return engine_for(self.celery_app).transport
-
-    @property
-    def store_name(self) -> str:
-        return engine_for(self.celery_app).store_name
 
     def wrap_transport(self, wrapper: object) -> None:
         """Refused: the Celery app's worker would never read the added source."""
@@ -113,7 +122,7 @@ class EngineApp(App):
         """An `OtelEventSink` traces Celery's tasks as well as the native ones."""
         otel = sys.modules.get("taskmq.observability.otel")
         if otel is not None and isinstance(sink, otel.OtelEventSink):
-            self.emitter.add(sink)
+            self._runtime.emitter.add(sink)
             from celery._bridge.tracing import trace_celery_app
 
             trace_celery_app(self, sink.tracer)
@@ -171,13 +180,13 @@ class EngineApp(App):
         self, calls: Sequence[Call[R]], *, connection: object | None = None
     ) -> list[Result[R]]:
         """Jobs that travel as Celery messages are published one by one, not atomically."""
-        calls = self.before_submit([self._routed(call) for call in calls])
+        calls = self._runtime.before_submit([self._routed(call) for call in calls])
         try:
             results = self._send(calls, connection)
         except BaseException as error:
-            self.middleware.on_submit_error(calls, error)
+            self._runtime.middleware.on_submit_error(calls, error)
             raise
-        self.middleware.after_submit(calls, [each.id for each in results])
+        self._runtime.middleware.after_submit(calls, [each.id for each in results])
         return results
 
     def _routed(self, call: Call[R]) -> Call[R]:
@@ -199,7 +208,7 @@ class EngineApp(App):
 
     def for_store(self, calls: Sequence[Call[R]]) -> list[Call[R]]:
         """Route calls and pass them through the middleware, for a caller that stores them."""
-        routed = self.before_submit([self._routed(call) for call in calls])
+        routed = self._runtime.before_submit([self._routed(call) for call in calls])
         return [self._for_store(call) for call in routed]
 
     def _publish(self, call: Call[R]) -> Result[R]:

@@ -114,7 +114,11 @@ class CeleryMethods(Task[..., Any]):
         if not self._is_hosted():
             return self.delay(*args, **kwargs)
         app = self._taskmq_app()
-        if app.middleware.wraps_submits or app.routing.active or self.policy.router is not None:
+        if (
+            app._runtime.middleware.wraps_submits
+            or app.routing.active
+            or self.policy.router is not None
+        ):
             result = app.submit(self.call(*args, **kwargs))
             if isinstance(result, CeleryResult):
                 return result.async_result

@@ -51,7 +51,7 @@ class CeleryContext(TaskContext):
             yields=0,
             lease_until=0.0,
         )
-        super().__init__(app, delivery, envelope, worker=request.hostname, clock=app.clock)
+        super().__init__(app, delivery, envelope, worker=request.hostname, clock=app._runtime.clock)
         self._job = job
 
     def __getattr__(self, name: str) -> Any:

@@ -51,7 +51,10 @@ class CeleryJobs:
 
     def prepare(self) -> None:
         self.celery.finalize()
-        if self._app.config.transport.startswith("amqp") and self._reader not in self._app.hooks:
+        if (
+            self._app.config.transport.startswith("amqp")
+            and self._reader not in self._app._runtime.hooks
+        ):
             self._app.add_hook(self._reader)
         if JsonCodec.name not in self._app.codecs:
             self._app.add_codec(JsonCodec())
@@ -72,7 +75,7 @@ class CeleryJobs:
         return last_runs(self._app, beat_file)
 
     def _register(self, task: Task[..., Any]) -> Any:
-        publisher = self._app._front_end.outcome_publisher
+        publisher = self._app._runtime.front_end.outcome_publisher
         is_observed = publisher is not None and publisher.has_observers(task)
         return register_counterpart(self.celery, task, is_observed=is_observed)
 
@@ -83,7 +86,7 @@ class CeleryJobs:
             if task.name not in self.celery.tasks:
                 self._register(task)
         engine = engine_for(self.celery)
-        engine.child_index = self._app.child_index
+        engine._runtime.child_index = self._app._runtime.child_index
         job = engine.tasks.find(envelope.task)
         return None if job is None else _InEngine(job, engine, self.celery.tasks.get(job.name))
 

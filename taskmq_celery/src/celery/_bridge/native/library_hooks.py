@@ -60,11 +60,11 @@ class LibrarySignals(WorkerHook):
     def on_child_start(self, app: App) -> None:
         if (native := logging.getLogger(TASK_LOGGER)).handlers:
             task_logger.parent = native  # The project's task log also covers libraries' tasks.
-        if app.child_index is not None:
+        if app._runtime.child_index is not None:
             signals.worker_process_init.send(sender=None)
 
     def on_child_stop(self, app: App) -> None:
-        if app.child_index is not None:
+        if app._runtime.child_index is not None:
             signals.worker_process_shutdown.send(sender=None, pid=os.getpid(), exitcode=0)
 
 

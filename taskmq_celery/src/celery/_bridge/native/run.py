@@ -105,7 +105,7 @@ class NativeRun:
             active_context.reset(token)
 
     def _call(self, context: CeleryContext, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
-        task, middleware = self._task, context.app.middleware
+        task, middleware = self._task, context._runtime.middleware
         if middleware.wraps_runs:
             self._run = Run(context, task, list(args), dict(kwargs))
             result = (middleware.arun if task._taskmq_spec.is_async else middleware.run)(
@@ -193,7 +193,7 @@ class NativeRun:
             call_hook(self._task, hook, context, outcome)
             if self._run is not None:
                 self._run.error = None if state is JobState.SUCCEEDED else outcome
-                context.app.middleware.after_run(self._run, state)
+                context._runtime.middleware.after_run(self._run, state)
             call_hook(self._task, "after_return", context, state)
 
         request = self._celery_task.request

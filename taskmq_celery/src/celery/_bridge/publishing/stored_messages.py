@@ -114,7 +114,9 @@ def queue_under_limits(
     limits, fair = limits_of_call(call, envelope.queue, None)
     headers = {**envelope.headers, REQUEUED: envelope.headers.get(REQUEUED, 0) + 1, LIMITED: 1}
     limited = replace(envelope, limits=limits, fair=fair, eta=None, headers=headers)
-    raise RetryJob("limits", delay=0.0, envelope=ctx.app.seal_envelope(limited), unlimited=True)
+    raise RetryJob(
+        "limits", delay=0.0, envelope=ctx._runtime.seal_envelope(limited), unlimited=True
+    )
 
 
 def _free_id(app: Celery, task_id: str, headers: Mapping[str, Any]) -> None:
@@ -137,7 +139,7 @@ def next_attempt(app: Celery, ctx: TaskContext, message: BrokerMessage, queue: s
     """A retry's message as the new envelope of the running job."""
     envelope, old = _job(app, message, queue, ctx.id).envelope, ctx.envelope
     envelope = replace(envelope, workflow=old.workflow, enqueued_at=old.enqueued_at)
-    return ctx.app.seal_envelope(envelope)
+    return ctx._runtime.seal_envelope(envelope)
 
 
 def _job(
@@ -164,7 +166,7 @@ def _sealed(app: Celery, envelope: Envelope, priority: object) -> Sealed:
         result_ttl=max(envelope.result_ttl, MIN_STEP_TTL),
         headers={**envelope.headers, STORED: True},
     )
-    return engine_for(app).seal_envelope(_with_limits(app, envelope))
+    return engine_for(app)._runtime.seal_envelope(_with_limits(app, envelope))
 
 
 def _with_limits(app: Celery, envelope: Envelope) -> Envelope:

@@ -85,7 +85,7 @@ def job_template(engine: CeleryEngine, message: Message) -> taskmq.Call[Any]:
     """A template for `from_template`: this message's job without its id and arguments."""
     call = call_for(engine, message)
     options = dataclasses.replace(call.with_, id=None)
-    return engine.prepared(taskmq.Call(call.task, with_=options))
+    return engine._runtime.prepared(taskmq.Call(call.task, with_=options))
 
 
 def from_template(

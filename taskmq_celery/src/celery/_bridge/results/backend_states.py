@@ -35,7 +35,7 @@ STATES = {
 
 
 def backend_state(app: Celery, job: JobRecord) -> Mapping[str, Any] | None:
-    """See `taskmq.admin.progress.ResultBackend`."""
+    """See `OperatorPorts.backend_state`."""
     task_id = job.id
     with suppress(MessageError):
         task_id = load(job.envelope).headers.get(ID, task_id)
@@ -43,7 +43,7 @@ def backend_state(app: Celery, job: JobRecord) -> Mapping[str, Any] | None:
 
 
 def backend_record(app: Celery, task_id: str) -> JobRecord | None:
-    """See `taskmq.admin.backend_results.HasBackendRecords`.
+    """See `OperatorPorts.backend_record`.
 
     The arguments that ``result_extended`` stores are left out: the backend does not say which of
     them the sender hid.

@@ -98,7 +98,7 @@ def ended_among(app: Celery, task_ids: Sequence[Any]) -> dict[str, dict[str, Any
 def _ended(app: Celery, ids: list[str], engine: CeleryEngine) -> dict[str, dict[str, Any]]:
     from .meta import ended_metas
 
-    return ended_metas(app, ids, engine.job_store.get(ids))
+    return ended_metas(app, ids, engine._runtime.job_store.get(ids))
 
 
 def preferred(backend: Any, record: dict[str, Any], ended: dict[str, Any]) -> dict[str, Any]:

@@ -39,7 +39,7 @@ def meta(app: Celery, task_id: str) -> dict[str, Any]:
     """The result record of a task, as it is now."""
     with translated():
         engine = engine_for(app)
-        return meta_of(app, engine, task_id, engine.job_store.get([task_id])[0])
+        return meta_of(app, engine, task_id, engine._runtime.job_store.get([task_id])[0])
 
 
 def ended_among(app: Celery, task_ids: Sequence[str]) -> dict[str, dict[str, Any]]:
@@ -51,7 +51,7 @@ def ended_jobs(app: Celery, task_ids: Sequence[str]) -> dict[str, dict[str, Any]
     """`ended_among`, but it raises for an outage, and reads only the state of an unfinished job.
     It also has ``None`` for each task whose outcome the engine will not provide."""
     with translated():
-        store = engine_for(app).job_store
+        store = engine_for(app)._runtime.job_store
         pairs = zip(task_ids, states_of(store, task_ids), strict=True)
         ended = [task_id for task_id, job in pairs if job is None or job.state in TERMINAL]
         metas = ended_metas(app, ended, store.get(ended)) if ended else {}
@@ -61,7 +61,7 @@ def ended_jobs(app: Celery, task_ids: Sequence[str]) -> dict[str, dict[str, Any]
 def ended_without_values(app: Celery, task_ids: Sequence[str]) -> dict[str, dict[str, Any] | None]:
     """`ended_among`, with ``None`` for each success, whose result is not fetched."""
     with translated():
-        records = states_of(engine_for(app).job_store, task_ids)
+        records = states_of(engine_for(app)._runtime.job_store, task_ids)
         found: dict[str, dict[str, Any] | None] = {**ended_metas(app, task_ids, records)}
     unsure = []
     for task_id, record in zip(task_ids, records, strict=True):
@@ -77,7 +77,7 @@ def state_without_value(app: Celery, task_id: str) -> str | None:
     """The state of a task that is unfinished or has succeeded, if that needs no result."""
     with translated():
         engine = engine_for(app)
-        (record,) = states_of(engine.job_store, [task_id])
+        (record,) = states_of(engine._runtime.job_store, [task_id])
     if record is None or record.state not in TERMINAL:
         return str(meta_of(app, engine, task_id, record)["status"])
     is_success = record.state is JobState.SUCCEEDED and not _may_be_ignored(app, record)
@@ -125,7 +125,7 @@ def records_of(app: Celery, task_ids: Sequence[Any]) -> Sequence[JobRecord | Non
         return nothing
     try:
         with translated():
-            return engine_for(app).job_store.get(task_ids)
+            return engine_for(app)._runtime.job_store.get(task_ids)
     except (ConfigError, OperationalError, TransportError) as error:
         logger.debug("Cannot look up tasks %s in the engine: %r", task_ids, error)
         return nothing

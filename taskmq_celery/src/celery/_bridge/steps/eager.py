@@ -45,7 +45,7 @@ class EagerContext(TaskContext):
 
     def _start_run(self, job: EagerJob) -> None:
         transactions = self.transactions  # the first run has begun before this call
-        super().__init__(job, job.delivery, job.envelope, worker="eager", clock=job.clock)
+        super().__init__(job, job.delivery, job.envelope, worker="eager", clock=job._runtime.clock)
         self.transactions = transactions
 
     @property

@@ -141,7 +141,7 @@ class EagerJob(App):
             return True
         found = self._reserve()
         if not found and self._delay < INDEFINITELY / 2:
-            self._skipping.skip_to(self.clock.now() + self._delay)
+            self._skipping.skip_to(self._runtime.clock.now() + self._delay)
             found = self._reserve()
         if found:
             self.delivery, self._delay = found[0], None
@@ -179,7 +179,7 @@ class SuspendedResult(EagerResult):
         if self.ready():
             super().signal(name, value)
             return
-        send_signal(self._job, self.id, name, value, key=key)
+        send_signal(self._job._runtime, self.id, name, value, key=key)
         latest = self._proceed()
         self._result, self._state, self._traceback = latest.result, latest.state, latest.traceback
         if isinstance(latest, SuspendedResult):

@@ -47,12 +47,12 @@ class CeleryJournal(Journal):
             content_type = envelope.headers[BODY][0]
             codec = codec_name(registry.type_to_name.get(content_type, content_type))
         try:
-            payload = encode_value(self.app, what, value, codec=codec)
+            payload = encode_value(self.runtime, what, value, codec=codec)
         except EncodeError:
             if hint is None:
                 raise
-            payload = encode_value(self.app, what, value, hint=hint)  # such as a dataclass
-        return within_limit(self.app, self.context.id, what, payload)
+            payload = encode_value(self.runtime, what, value, hint=hint)  # such as a dataclass
+        return within_limit(self.runtime, self.context.id, what, payload)
 
 
 class WorkerJournal(CeleryJournal):

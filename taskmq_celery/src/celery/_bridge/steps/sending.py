@@ -27,7 +27,7 @@ def signal_task(
         engine = engine_for(app)
         check_store(engine.transport, f"signal {name!r} needs")
         try:
-            send_signal(engine, task_id, name, value, key=key, connection=connection)
+            send_signal(engine._runtime, task_id, name, value, key=key, connection=connection)
         except (JobFinished, UnknownJob):
             if not has_finished(app, task_id):
                 raise

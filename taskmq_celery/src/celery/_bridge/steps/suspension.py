@@ -86,7 +86,7 @@ def without_ended_expiry(context: TaskContext, retry: Sealed) -> Sealed:
     """A retry's new envelope repeats the task's expiry, which its first step has ended."""
     if retry.envelope.expires_at is None or not _has_documents(context, ignored=(SIGNAL, OUTCOME)):
         return retry
-    return context.app.seal_envelope(replace(retry.envelope, expires_at=None))
+    return context._runtime.seal_envelope(replace(retry.envelope, expires_at=None))
 
 
 def _has_documents(context: TaskContext, *, ignored: tuple[str, ...]) -> bool:

@@ -48,12 +48,16 @@ class AsgiIntegration(Middleware, WorkerHook, ABC):
     def attach(self) -> None:
         """Add this to the app. It replaces an earlier one, since app factories run repeatedly."""
         app = self.app
-        for earlier in list(app.middleware):
+        for earlier in list(app._runtime.middleware):
             if type(earlier) is type(self):
-                app.middleware.remove(earlier)
-        app.hooks[:] = [hook for hook in app.hooks if type(hook) is not type(self)]
-        if not any(isinstance(each, PropagateTrace) for each in app.middleware):
-            app.middleware.prepend(PropagateTrace())  # OpenTelemetry's middleware continues it.
+                app._runtime.middleware.remove(earlier)
+        app._runtime.hooks[:] = [
+            hook for hook in app._runtime.hooks if type(hook) is not type(self)
+        ]
+        if not any(isinstance(each, PropagateTrace) for each in app._runtime.middleware):
+            app._runtime.middleware.prepend(
+                PropagateTrace()
+            )  # OpenTelemetry's middleware continues it.
         app.add_hook(self)
         app.add_middleware(self)
 
@@ -61,20 +65,23 @@ class AsgiIntegration(Middleware, WorkerHook, ABC):
     def serving(self) -> Iterator[None]:
         """Enter this in the application's lifespan: jobs in this process then use its loop."""
         self.app.load()
-        if self not in self.app.hooks:
+        if self not in self.app._runtime.hooks:
             self.attach()
         self.read_annotations_again()
-        previous, self.app.host_loop = self.app.host_loop, asyncio.get_running_loop()
+        previous, self.app._runtime.host_loop = (
+            self.app._runtime.host_loop,
+            asyncio.get_running_loop(),
+        )
         try:
             yield
         finally:
-            self.app.host_loop = previous
+            self.app._runtime.host_loop = previous
 
     def read_annotations_again(self) -> None:
         """Annotations may name things that did not exist yet when a task was declared."""
         self._plans.clear()
         for task in self.app.tasks:
-            find_injected(task, self.app)
+            find_injected(task, self.app._runtime)
 
     def plan_of(self, task: Task[..., Any]) -> Plan:
         plan = self._plans.get(task)
@@ -85,7 +92,7 @@ class AsgiIntegration(Middleware, WorkerHook, ABC):
     # -- middleware --------------------------------------------------------------------------
 
     def provide(self, task: Task[..., Any], stack: ExitStack) -> Mapping[str, Any]:
-        return self.plan_of(task).resolve(stack, self.app.host_loop)
+        return self.plan_of(task).resolve(stack, self.app._runtime.host_loop)
 
     async def aprovide(self, task: Task[..., Any], stack: AsyncExitStack) -> Mapping[str, Any]:
         return await self.plan_of(task).aresolve(stack)
@@ -101,7 +108,9 @@ class AsgiIntegration(Middleware, WorkerHook, ABC):
         return [self._web_app]
 
     def lifespan(self, app: App) -> AbstractAsyncContextManager[object] | None:
-        is_started = app.host_loop is not None  # by a web server or test client in this process
+        is_started = (
+            app._runtime.host_loop is not None
+        )  # by a web server or test client in this process
         return None if is_started else self._worker_lifespan()
 
     @asynccontextmanager

@@ -63,7 +63,9 @@ def check_outbox(databases: Collection[str] | None = None, **_: Any) -> list[Any
     aliases: list[str] = []
     with suppress(ConfigError):  # `check_settings` reports it.
         app = get_app()
-        if app.is_atomic and not (app.is_eager or app.config.transport.startswith("memory:")):
+        if app.is_atomic and not (
+            app._runtime.is_eager or app.config.transport.startswith("memory:")
+        ):
             aliases = [each.table.alias for each in app._tables.in_use]
     aliases = [each for each in aliases if databases is None or each in databases]
     return [checks.Error(missing_table(x), id="taskmq.E003") for x in aliases if _lacks_table(x)]

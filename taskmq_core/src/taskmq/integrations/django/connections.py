@@ -30,7 +30,7 @@ def manage_connections(app: App) -> None:
     """
     engines = [each.get("ENGINE", "dummy") for each in settings.DATABASES.values()]
     has_database = any(not each.endswith("dummy") for each in engines)
-    if has_database and not any(isinstance(each, _Connections) for each in app.hooks):
+    if has_database and not any(isinstance(each, _Connections) for each in app._runtime.hooks):
         upkeep = _Connections()
         app.add_middleware(upkeep)
         app.add_hook(upkeep)
@@ -48,7 +48,7 @@ class _Connections(Middleware, WorkerHook):
     @contextmanager
     def around_run(self, run: Run) -> Iterator[None]:
         """A plain task that starts an event loop keeps asgiref's own thread, as under Celery."""
-        if run.context.app.is_eager:  # An eager job uses its caller's connections.
+        if run.context._runtime.is_eager:  # An eager job uses its caller's connections.
             yield
             return
         _close_old()
@@ -88,10 +88,14 @@ class ClosingConnections(Middleware):
     def after_run(self, run: Run, state: JobState) -> None:
         call_hook(run.task, "after_return", run.context, state)  # It may use the database.
         app = run.context.app
-        if not app.is_eager and not run.task._taskmq_spec.runs_coroutine and not run.killed:
+        if (
+            not app._runtime.is_eager
+            and not run.task._taskmq_spec.runs_coroutine
+            and not run.killed
+        ):
             for connection in _idle_connections():
                 connection.close()
-                if app.send_to_worker is not None:
+                if app._runtime.send_to_worker is not None:
                     _close_pool(connection)
 
 

@@ -18,6 +18,7 @@ from django.utils import asyncio as async_checks
 
 from _taskmq_first_use import once
 from taskmq.app import App
+from taskmq.client.runtime import Runtime
 from taskmq.execution.frameworks import Framework
 from taskmq.support.django_private import replace_loop_check
 from taskmq.support.event_loops import captured, running_loop
@@ -42,7 +43,7 @@ _thread = _ThisThread()
 
 def async_scope(app: App) -> AbstractAsyncContextManager[None]:
     """The threads for the ORM calls of a job or a hook. An eager job uses its caller's."""
-    has_own = not app.is_eager or borrowed().waiting_caller() is not None
+    has_own = not app._runtime.is_eager or borrowed().waiting_caller() is not None
     return JobScope(app) if has_own else nullcontext()
 
 
@@ -63,14 +64,14 @@ class DjangoFramework(Framework):
             _callers_connections.reset(token)
         return outcome()
 
-    def around_async_hook(self, app: App) -> AbstractAsyncContextManager[None]:
-        return async_scope(app)
+    def around_async_hook(self, runtime: Runtime) -> AbstractAsyncContextManager[None]:
+        return async_scope(runtime.app)
 
     def awaiting_connections(self) -> AbstractAsyncContextManager[None]:
         return _idle_caller() if _callers_connections.get() else nullcontext()
 
     @contextmanager
-    def around_plain_hook(self, app: App) -> Iterator[None]:
+    def around_plain_hook(self, runtime: Runtime) -> Iterator[None]:
         """The hook stays in the loop's thread, because it may use the loop. Like any of its other
         calls, a query blocks the loop."""
         is_allowed = _thread.is_in_hook or os.environ.get("DJANGO_ALLOW_ASYNC_UNSAFE")
@@ -80,7 +81,11 @@ class DjangoFramework(Framework):
         _allow_orm_in_hooks()
         _thread.is_in_hook = True
         try:
-            with _shared(callers) if (callers := _callers_connections.get()) else _borrowed(app):
+            with (
+                _shared(callers)
+                if (callers := _callers_connections.get())
+                else _borrowed(runtime.app)
+            ):
                 yield
         finally:
             _thread.is_in_hook = False

@@ -26,8 +26,9 @@ from taskmq.client.front_end import AfterCommit, FrontEnd
 from taskmq.client.function_tasks import TaskBase
 from taskmq.client.prepared_submit import PreparedSubmit
 from taskmq.client.routing import Router
+from taskmq.client.runtime import Runtime
 from taskmq.errors import TransportError
-from taskmq.lazy_app import LazyApp
+from taskmq.lazy_app import LazyApp, LazyRuntime
 from taskmq.model import aliases
 from taskmq.outbox import Outbox
 from taskmq.result import Result
@@ -52,11 +53,50 @@ R = TypeVar("R")
 logger = logging.getLogger("taskmq.django")
 
 
+class _DjangoRuntime(LazyRuntime):
+    """Gives each test its own store, and adds the outbox tables of the project's databases."""
+
+    app: DjangoApp
+    _store_of_test: tuple[Transport, object] | None = None
+
+    def follow_test_run(self) -> None:
+        """Django announces neither a test run nor a test, so each use of the store checks."""
+        app = self.app
+        if app._is_under_test != app._should_isolate():
+            with app._reading:
+                if app._has_read_settings:
+                    app._follow_settings()
+        if self._store_of_test is not None:
+            store, test = self._store_of_test
+            # A worker that outlives a test must keep its store.
+            if store is self.opened_store and test != current_test() and not store.workers():
+                app.close()
+
+    @property
+    def transport(self) -> Transport:
+        self.follow_test_run()
+        is_new, store = self.opened_store is None, super().transport
+        if is_new and self.app._is_under_test and self.config.transport == MEMORY:
+            is_ours = not self.is_eager and self.app._read_config().transport != MEMORY
+            self._store_of_test = (store, current_test()) if is_ours else None
+        return store
+
+    def loop_session(self) -> LoopSession | None:
+        self.follow_test_run()
+        return super().loop_session()
+
+    @property
+    def outboxes(self) -> list[Outbox]:
+        app = self.app
+        has_tables = app.is_atomic and apps.apps_ready and app._has_shared_store()
+        return [*super().outboxes, *(app._tables.in_use if has_tables else ())]
+
+
 class _DjangoFrontEnd(FrontEnd):
     app: DjangoApp
 
     def implicit_connection(self) -> object | None:
-        self.app._follow_test_run()
+        self.app._runtime.follow_test_run()
         transactions = self.app._followed_transactions()
         return self.app._connection_for(transactions) if transactions else None
 
@@ -100,6 +140,7 @@ class DjangoApp(LazyApp):
     >>> app = DjangoApp(lambda: Config(transport=settings.TASKMQ_URL))
     """
 
+    _runtime_class: ClassVar[type[Runtime]] = _DjangoRuntime
     _front_end_class: ClassVar[type[FrontEnd]] = _DjangoFrontEnd
     _isolates_tests: ClassVar[bool] = True
 
@@ -117,7 +158,6 @@ class DjangoApp(LazyApp):
     ) -> None:
         self._read_test_fields = test
         self._is_under_test = False
-        self._store_of_test: tuple[Transport, object] | None = None
         super().__init__(config, include=include, router=router, schedules=schedules, base=base)
         self._discovers = discover
         self.is_atomic = atomic
@@ -146,33 +186,8 @@ class DjangoApp(LazyApp):
             config = self._read_config()
         return config.with_default_timezone(_time_zone())
 
-    def _follow_test_run(self) -> None:
-        """Django announces neither a test run nor a test, so each use of the store checks."""
-        if self._is_under_test != self._should_isolate():
-            with self._reading:
-                if self._has_read_settings:
-                    self._follow_settings()
-        if self._store_of_test is not None:
-            store, test = self._store_of_test
-            # A worker that outlives a test must keep its store.
-            if store is self._transport and test != current_test() and not store.workers():
-                self.close()
-
-    @property
-    def transport(self) -> Transport:
-        self._follow_test_run()
-        is_new, store = self._transport is None, super().transport
-        if is_new and self._is_under_test and self.config.transport == MEMORY:
-            is_ours = not self.is_eager and self._read_config().transport != MEMORY
-            self._store_of_test = (store, current_test()) if is_ours else None
-        return store
-
-    def _loop_session(self) -> LoopSession | None:
-        self._follow_test_run()
-        return super()._loop_session()
-
     def load(self) -> None:
-        self._follow_test_run()
+        self._runtime.follow_test_run()
         super().load()
         with self._reading:
             if apps.ready and not self._is_extended:
@@ -218,7 +233,7 @@ class DjangoApp(LazyApp):
 
     @loop_safe  # a coroutine with a transaction submits in that transaction's thread
     def submit(self, call: Call[R], *, connection: object | None = None) -> Result[R]:
-        self._follow_test_run()
+        self._runtime.follow_test_run()
         if connection is not None or self._followed_transactions():
             return self.submit_many([call], connection=connection)[0]
         return super().submit(call)
@@ -227,7 +242,7 @@ class DjangoApp(LazyApp):
     def submit_many(
         self, calls: Sequence[Call[R]], *, connection: object | None = None
     ) -> list[Result[R]]:
-        self._follow_test_run()
+        self._runtime.follow_test_run()
         if connection is None and (transactions := self._followed_transactions()):
             connection = self._connection_for(transactions)
             if connection is None:
@@ -259,7 +274,7 @@ class DjangoApp(LazyApp):
         return self._tables.submit_in(transactions) if self._has_shared_store() else None
 
     def _has_shared_store(self) -> bool:
-        return not self.is_eager and known_capabilities(self.transport).shared
+        return not self._runtime.is_eager and known_capabilities(self.transport).shared
 
     @property
     def _tables(self) -> DjangoOutboxes:
@@ -269,17 +284,12 @@ class DjangoApp(LazyApp):
                     self._known_tables = DjangoOutboxes(self.config, lambda: self.transport)
         return self._known_tables
 
-    @property
-    def _outboxes(self) -> list[Outbox]:
-        has_tables = self.is_atomic and apps.apps_ready and self._has_shared_store()
-        return [*super()._outboxes, *(self._tables.in_use if has_tables else ())]
-
     def _submit_after_commit(
         self, calls: Sequence[Call[R]], transactions: Sequence[Any]
     ) -> list[Result[R]]:
         """For an eager app or a memory store, whose jobs end with the process anyway, and for a
         database that cannot hold the table."""
-        prepared = PreparedSubmit(self, calls)
+        prepared = PreparedSubmit(self._runtime, calls)
         ids = [job.envelope.id for job in prepared.sealed]
         results = [Result(self, x, call.task) for x, call in zip(ids, prepared.calls, strict=True)]
 
@@ -287,11 +297,11 @@ class DjangoApp(LazyApp):
             stored = prepared.store()
             _update_handles(calls, results, dict(zip(ids, stored, strict=True)))
             try:
-                aliases.save(self.job_store, prepared.sealed, stored)
+                aliases.save(self._runtime.job_store, prepared.sealed, stored)
             except TransportError as error:  # The jobs are stored, so the request must not fail.
                 logger.warning("the ids of merged calls will not lead to their jobs: %s", error)
-            if self._eager is not None:
-                self._eager.run(self.transport)
+            if self._runtime.eager is not None:
+                self._runtime.eager.run(self.transport)
 
         after_commit(transactions, store)
         return results

@@ -82,5 +82,5 @@ def _configured_app() -> DjangoApp:
         test=_test_settings,
     )
     # A new child process cannot import the project's modules before Django is set up.
-    app._front_end.child_factory = lambda: (ENTRY_POINT, None)
+    app._runtime.front_end.child_factory = lambda: (ENTRY_POINT, None)
     return app

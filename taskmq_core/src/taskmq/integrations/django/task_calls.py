@@ -52,7 +52,7 @@ def normalized(value: Any) -> Any:
 
 
 class CallBuilder:
-    """Builds the calls of one task. Those with the same options share an `App.prepared` call."""
+    """Builds the calls of one task. Those with the same options share a `Runtime.prepared` call."""
 
     def __init__(self, task: Task[..., Any]) -> None:
         self._task = task
@@ -62,14 +62,14 @@ class CallBuilder:
         """Raises `ConfigError` for an invalid queue name."""
         app, key = self._task.app, (request.backend, request.priority, queue)
         # Middleware could change shared headers in place.
-        if request.run_after is not None or app.middleware.wraps_submits:
+        if request.run_after is not None or app._runtime.middleware.wraps_submits:
             template = self._template(request, queue, now)
         elif (known := self._templates.get(key)) is not None and known[0] is app.config:
             template = known[1]
         else:
             if len(self._templates) >= MAX_TEMPLATES:
                 self._templates.clear()
-            template = app.prepared(self._template(request, queue, now))
+            template = app._runtime.prepared(self._template(request, queue, now))
             self._templates[key] = app.config, template
         return replace(template, args=tuple(request.args), kwargs=dict(request.kwargs))
 

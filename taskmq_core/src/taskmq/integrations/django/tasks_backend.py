@@ -98,7 +98,7 @@ class TaskmqBackend(BaseTaskBackend):  # type: ignore[misc]  # Django has no typ
     def enqueue(self, task: Task, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         """Store a job and return its ``TaskResult``. In ``atomic()``, it waits for the commit."""
         app = self.taskmq_app
-        now = app.clock.now()
+        now = app._runtime.clock.now()
         request, call = self._prepare(app, task, args, kwargs, now)
         result = new_result(task, request, call.submit().id, now)
         if may_be_in_transaction() and (transactions := app._followed_transactions()):
@@ -111,14 +111,16 @@ class TaskmqBackend(BaseTaskBackend):  # type: ignore[misc]  # Django has no typ
         """`enqueue` for async callers. It follows the transaction of ``sync_to_async``'s thread."""
         app, session, prepared = self.taskmq_app, None, None
         with suppress(SynchronousOnlyOperation):  # A lazy argument or setting runs a query.
-            if (session := app._loop_session()) and not self._needs_sync_thread(app):
-                now = app.clock.now()
+            if (session := app._runtime.loop_session()) and not self._needs_sync_thread(app):
+                now = app._runtime.clock.now()
                 prepared = self._prepare(app, task, args, kwargs, now)
         if not (session and prepared and are_loop_safe(prepared[1].task.submit_call)):
             return await super().aenqueue(task, args, kwargs)
         request, call = prepared
         # In an outage, each request waits in its own thread, not in line for a shared one.
-        job = await submit_on_loop(app, session, call, lambda function: sync_to_async(function)())
+        job = await submit_on_loop(
+            app._runtime, session, call, lambda function: sync_to_async(function)()
+        )
         result = new_result(task, request, job.id, now)
         self._announce(result)
         return result
@@ -128,7 +130,7 @@ class TaskmqBackend(BaseTaskBackend):  # type: ignore[misc]  # Django has no typ
         That code may rely on the thread's connections."""
         return (
             not are_loop_safe(self.enqueue)
-            or runs_blocking_code(app, None)
+            or runs_blocking_code(app._runtime, None)
             or ENQUEUED.may_block()
             or may_be_in_transaction()
         )
@@ -178,7 +180,7 @@ class TaskmqBackend(BaseTaskBackend):  # type: ignore[misc]  # Django has no typ
             identifier("the id", result_id)
         except ConfigError:
             raise TaskResultDoesNotExist(result_id) from None
-        (record,) = self.taskmq_app.job_store.get([result_id])
+        (record,) = self.taskmq_app._runtime.job_store.get([result_id])
         if record is None:
             raise TaskResultDoesNotExist(result_id)
         return record

@@ -24,7 +24,7 @@ class _WorkerThread(WorkerHook):
 
     def __init__(self, app: App) -> None:
         config = app.config.replace(pool="asyncio", autoscale=None)
-        log_jobs(app.emitter)
+        log_jobs(app._runtime.emitter)
         self.worker = Worker(app, config=config, hook=self)
         self.ready: Future[None] = Future()
         self.ready.set_running_or_notify_cancel()

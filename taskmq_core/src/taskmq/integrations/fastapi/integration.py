@@ -88,7 +88,7 @@ class FastAPIIntegration(AsgiIntegration):
         """Around the application's lifespan, in a web server or a worker."""
         self._shared.state = state
         with self.serving(), self._startup:
-            if self.in_worker or self._run_worker or self.app.is_eager:
+            if self.in_worker or self._run_worker or self.app._runtime.is_eager:
                 self._collect_lifespan_values()
             try:
                 yield
@@ -99,7 +99,7 @@ class FastAPIIntegration(AsgiIntegration):
     def worker(self) -> AbstractAsyncContextManager[None]:
         """Inside the application's lifespan."""
         self._startup.close()
-        if self._run_worker and not self.in_worker and not self.app.is_eager:
+        if self._run_worker and not self.in_worker and not self.app._runtime.is_eager:
             from .in_process_worker import in_process_worker  # a producer needs no worker code
 
             return in_process_worker(self.app)

@@ -28,5 +28,5 @@ def taskmq_command(words: tuple[str, ...]) -> None:
     path = click.get_current_context().ensure_object(ScriptInfo).app_import_path
     if path is not None:
         os.environ["FLASK_APP"] = path  # A spawned child process calls the factory again.
-    current_app.extensions["taskmq"]._front_end.child_factory = lambda: (ENTRY_POINT, None)
+    current_app.extensions["taskmq"]._runtime.front_end.child_factory = lambda: (ENTRY_POINT, None)
     sys.exit(run_command(ENTRY_POINT, words))

@@ -15,6 +15,7 @@ from taskmq import App, Config, ConfigError, Middleware
 from taskmq.client.front_end import FrontEnd
 from taskmq.client.function_tasks import TaskBase
 from taskmq.client.routing import Routing
+from taskmq.client.runtime import Runtime
 from taskmq.codec import Codec
 from taskmq.hooks import WorkerHook
 from taskmq.integrations.app_settings import AppSettings, read_settings
@@ -29,6 +30,21 @@ __all__ = ["TaskMQ"]
 T = TypeVar("T")
 
 NOT_INITIALIZED = "the TaskMQ extension has no Flask app yet: call init_app(app) first"
+
+
+class _FlaskRuntime(Runtime):
+    app: TaskMQ
+
+    @property
+    def transport(self) -> Transport:
+        """The store of the latest `init_app`. Raises `ConfigError` in an app with another one."""
+        flask_app = self.app.flask_app
+        if self.app._stores[flask_app] != self.config.transport:
+            raise ConfigError(
+                f"a later init_app() replaced the store of the Flask app {flask_app.name!r}: "
+                "apps with different stores each need their own TaskMQ()"
+            )
+        return super().transport
 
 
 class _FlaskFrontEnd(FrontEnd):
@@ -48,6 +64,7 @@ class TaskMQ(App):
     ...     return app
     """
 
+    _runtime_class = _FlaskRuntime
     _front_end_class = _FlaskFrontEnd
 
     def __init__(
@@ -91,16 +108,6 @@ class TaskMQ(App):
             raise ConfigError(NOT_INITIALIZED)
         return self._flask
 
-    @property
-    def transport(self) -> Transport:
-        """The store of the latest `init_app`. Raises `ConfigError` in an app with another one."""
-        if self._stores[self.flask_app] != self.config.transport:
-            raise ConfigError(
-                f"a later init_app() replaced the store of the Flask app {self.flask_app.name!r}: "
-                "apps with different stores each need their own TaskMQ()"
-            )
-        return super().transport
-
     def load(self) -> None:
         if self._flask is None:
             raise ConfigError(f"{NOT_INITIALIZED}, or use `flask taskmq` with an app factory")
@@ -134,18 +141,17 @@ class TaskMQ(App):
 
     def _apply(self, settings: AppSettings) -> None:
         previous, self._settings = self._settings, settings
-        self.close()
-        vars(self).pop("store_name", None)
+        runtime = self._runtime
         is_new_format = settings.config.serializer != previous.config.serializer
         if is_new_format:
-            del self.codecs
-        self._configure(settings.config)
+            del runtime.codecs
+        runtime.reconfigure(settings.config)
         for register in self._codec_registrations if is_new_format else ():
             register()
         has_task_routers = any(task.policy.router is not None for task in self.tasks)
-        self.routing = Routing(settings.router)
-        self.routing.active |= has_task_routers
-        self.schedules = []
+        runtime.routing = Routing(settings.router)
+        runtime.routing.active |= has_task_routers
+        runtime.schedules = []
         super().schedule(*self._added_schedules, *settings.schedules)
 
 

@@ -43,7 +43,7 @@ def health_of(app: App) -> QueueHealth:
         paused = {each.queue for each in app.paused()}
     except TransportError as error:
         return QueueHealth(healthy=False, queues={}, error=without_passwords(str(error)))
-    now = app.clock.now()
+    now = app._runtime.clock.now()
     consumed = [queue for each in workers if not each.is_stale(now) for queue in each.queues]
 
     def status(found: QueueStats) -> QueueStatus:

@@ -85,6 +85,6 @@ def _trace_jobs_like_requests(web: Litestar, app: App) -> None:
             from taskmq.observability.otel import OtelEventSink  # needs the otel extra
             from taskmq.observability.tracing_middleware import RunTracing
 
-            if not any(isinstance(each, RunTracing) for each in app.middleware):
+            if not any(isinstance(each, RunTracing) for each in app._runtime.middleware):
                 provider = cast("Any", plugin).config.tracer_provider
                 app.add_sink(OtelEventSink(provider and provider.get_tracer("taskmq")))

@@ -92,7 +92,7 @@ class DeadLetterReporter:
             scrub_client()
             scope.clear_breadcrumbs()
             scope.add_event_processor(
-                partial(describe_job, details, [MaskedEnvelope(self._app, data)])
+                partial(describe_job, details, [MaskedEnvelope(self._app._runtime, data)])
             )
             error: Exception = WorkerLost(failure.message)
             if job.reason != LOST:

@@ -43,9 +43,9 @@ def attach(app: App) -> bool:
     if active_integration() is None:
         return False
     with _attaching:
-        if not any(isinstance(each, SentryMiddleware) for each in app.middleware):
+        if not any(isinstance(each, SentryMiddleware) for each in app._runtime.middleware):
             app.add_middleware(SentryMiddleware())
-            app._front_end.report_endings = _dead_letter_reporter(app)
+            app._runtime.front_end.report_endings = _dead_letter_reporter(app)
         scrub_client()
     ignore_logger(logs.logger.name)  # it logs the same failures, without their local variables
     return True
@@ -109,7 +109,7 @@ class SentryMiddleware(Middleware):
             stack.enter_context(use_isolation_scope(attempt.isolation))
             stack.enter_context(use_scope(attempt.current))
             capture_unhandled(error, in_batch=batch_policy_of(run.task) is not None)
-        if run.context.app.send_to_worker is not None:
+        if run.context._runtime.send_to_worker is not None:
             _flush_child(run.context)
 
 
@@ -162,7 +162,7 @@ def _dead_letter_reporter(app: App) -> Callable[[Sequence[Settlement | Dropped]]
     def report(endings: Sequence[Settlement | Dropped]) -> None:
         from .dead_letters import DeadLetterReporter
 
-        app._front_end.report_endings = DeadLetterReporter(app)
-        app._front_end.report_endings(endings)
+        app._runtime.front_end.report_endings = DeadLetterReporter(app)
+        app._runtime.front_end.report_endings(endings)
 
     return report

@@ -95,7 +95,7 @@ class Child:
         self._exit_reason = ""
         self._terminated = self._is_interrupted = False
         self._soft_limit = SoftLimit(
-            settings.app._front_end.soft_limit_error, is_final=settings.has_final_timeouts
+            settings.runtime.front_end.soft_limit_error, is_final=settings.has_final_timeouts
         )
         self._sending = threading.RLock()  # a signal handler may log during a send
         self._executor: Executor
@@ -105,12 +105,12 @@ class Child:
             self._socket.setblocking(True)
             self._install_signal_handlers()
             self._initialize()
-            app, hooks = self._settings.app, self._settings.hooks
+            runtime, hooks = self._settings.runtime, self._settings.hooks
             try:
-                call_start_hooks(hooks, "on_child_start", app)
+                call_start_hooks(hooks, "on_child_start", runtime.app)
             except ConfigError as error:
                 report_broken(self._socket.fileno(), str(error))
-            lifespans = Lifespans(app, hooks)
+            lifespans = Lifespans(runtime, hooks)
             try:
                 lifespans.start()
             except ConfigError as error:
@@ -121,7 +121,7 @@ class Child:
                     self._run_jobs()
                 self._flush()  # The last job's outcome must not wait for the shutdown.
             lifespans.stop(self._settings.config.shutdown_timeout)
-            call_hooks(hooks, lambda hook: hook.on_child_stop(app))
+            call_hooks(hooks, lambda hook: hook.on_child_stop(runtime.app))
             flush_agents()
             if not self._exit_reason:  # nothing waits to replace this child
                 wait_for_threads()
@@ -161,28 +161,28 @@ class Child:
         self._on_control(0, None)  # handle commands that arrived before the handler was set
 
     def _initialize(self) -> None:
-        settings, app = self._settings, self._settings.app
-        app.host_loop = None  # The parent's loop does not survive a fork.
-        app.emitter.redirect(self if settings.events else None)
-        app.send_to_worker = lambda message: self._send_now(JobMessage(message))
-        app.keep_outcome = self._keep_outcome
+        settings, runtime = self._settings, self._settings.runtime
+        runtime.host_loop = None  # The parent's loop does not survive a fork.
+        runtime.emitter.redirect(self if settings.events else None)
+        runtime.send_to_worker = lambda message: self._send_now(JobMessage(message))
+        runtime.keep_outcome = self._keep_outcome
         if not settings.shared:
-            app.save_progress = lambda report: self._send_now(ProgressUpdate(report))
-            app.deny_transport(
+            runtime.save_progress = lambda report: self._send_now(ProgressUpdate(report))
+            runtime.deny_transport(
                 f"{settings.config.transport} is local to the worker's process: a task "
                 f"in a child of the "
                 "processes pool cannot reach it (use a store that processes can share)"
             )
-        self._executor = executor_class(app)(
-            app,
+        self._executor = executor_class(runtime)(
+            runtime,
             worker=settings.worker,
             extend=self._still_held,
             interrupt=self._soft_limit,
-            dedup=Dedup(app, lease=settings.config.lease, closes=False),
+            dedup=Dedup(runtime, lease=settings.config.lease, closes=False),
         )
         self._executor.refuse(
             unsuitable_tasks(
-                app,
+                runtime,
                 settings.config.pool,
                 runs_coroutines=False,
                 reaches_store=settings.shared,
@@ -314,7 +314,7 @@ class Child:
         """As in Celery, ``revoke(signal="SIGUSR1")`` raises the soft time limit's error."""
         if self._terminated and self._running is not None:
             self._terminated = False
-            raise self._settings.app._front_end.soft_limit_error("the job was revoked")
+            raise self._settings.runtime.front_end.soft_limit_error("the job was revoked")
 
     def _on_control(self, number: int, frame: FrameType | None) -> None:
         while True:
@@ -329,7 +329,7 @@ class Child:
     def _handle_command(self, command: int, seq: int, value: int) -> None:
         work = self._running
         if command == Command.SET_INDEX:
-            self._settings.app.child_index = value
+            self._settings.runtime.child_index = value
         elif command == Command.STOPPING:
             self._is_stopping = True
         elif command == Command.INTERRUPT:

@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from taskmq import logs
-from taskmq.app import App
 from taskmq.client import adoption
+from taskmq.client.runtime import Runtime
 from taskmq.config import Config
 from taskmq.errors import ConfigError
 from taskmq.hooks import WorkerHook, call_start_hooks, hooks_of
@@ -26,7 +26,7 @@ __all__ = ["ChildSettings", "hello_for", "load_settings", "spec_of"]
 class ChildSettings:
     """The settings that all children of a worker share."""
 
-    app: App
+    runtime: Runtime
     config: Config
     worker: str
     hooks: Sequence[WorkerHook]
@@ -38,7 +38,7 @@ class ChildSettings:
 
     def before_fork(self) -> None:
         """Raises `ConfigError`."""
-        call_start_hooks(self.hooks, "before_fork", self.app)
+        call_start_hooks(self.hooks, "before_fork", self.runtime.app)
 
 
 def spec_of(app: object, skip: Collection[str] = ()) -> str:
@@ -73,8 +73,8 @@ def _importable(name: str) -> str:
 
 def hello_for(settings: ChildSettings) -> Hello:
     """Build the first message for a new process. Raises `ConfigError`."""
-    factory = settings.app._front_end.child_factory
-    spec, argument = factory() if factory else (spec_of(settings.app), None)
+    factory = settings.runtime.front_end.child_factory
+    spec, argument = factory() if factory else (spec_of(settings.runtime.app), None)
     return Hello(
         spec=spec,
         factory_argument=argument,
@@ -89,7 +89,7 @@ def hello_for(settings: ChildSettings) -> Hello:
         has_final_timeouts=settings.has_final_timeouts,
         imports=[
             spec_of(each).partition(":")[0]
-            for hook in settings.app.hooks
+            for hook in settings.runtime.hooks
             for each in hook.child_objects()
         ],
     )
@@ -103,20 +103,21 @@ def load_settings(hello: Hello) -> ChildSettings:
     app = getattr(importlib.import_module(module), attribute)
     if hello.factory_argument is not None:
         app = app(hello.factory_argument)
+    runtime: Runtime = app._runtime
     for name in hello.imports:
         importlib.import_module(name)
-    app.load_plugins(*hello.config.plugins)
-    if "otel" in (hello.config.events, app.config.events):  # --events may have changed it
-        app.write_events(hello.config.events)
+    runtime.plugins.load(*hello.config.plugins)
+    if "otel" in (hello.config.events, runtime.config.events):  # --events may have changed it
+        runtime.write_events(hello.config.events)
     app.load()
     if hello.factory_argument is None:  # a factory sets up logging itself
         log_format = hello.config.log_format
-        file = logs.LogFile(hello.log_file, lambda: app.child_index) if hello.log_file else None
+        file = logs.LogFile(hello.log_file, lambda: runtime.child_index) if hello.log_file else None
         logs.configure(
             hello.log_level, format=log_format, stream=sys.stderr, hooks=hooks_of(app), file=file
         )
     return ChildSettings(
-        app=app,
+        runtime=runtime,
         config=hello.config,
         worker=hello.worker,
         hooks=hooks_of(app),

@@ -75,7 +75,7 @@ class ProcessPool:
         """The jobs running in the children, by id."""
         self.is_suspended = False
         """Whether to run no children until a delivery is pending."""
-        self._setting, self._app = setting, setting.app
+        self._setting, self._runtime = setting, setting.runtime
         self._failure: Exception | None = None
         self._lock = threading.Lock()
         self._changed = threading.Condition(self._lock)
@@ -95,17 +95,17 @@ class ProcessPool:
 
     def prepare(self) -> None:
         """Start the fork server, before the worker starts its threads. Raises `ConfigError`."""
-        setting, app, children = self._setting, self._app, self._children
+        setting, runtime, children = self._setting, self._runtime, self._children
         self._child_settings = ChildSettings(
-            app=app,
+            runtime=runtime,
             config=setting.config,
             worker=setting.worker,
             hooks=setting.hooks,
-            events=app.emitter.active,
-            shared=app.transport.capabilities.shared,
+            events=runtime.emitter.active,
+            shared=runtime.transport.capabilities.shared,
             has_final_timeouts=setting.has_final_timeouts,
         )
-        default = app._front_end.default_start_method
+        default = runtime.front_end.default_start_method
         wanted = setting.config.start_method or (default() if default else None)
         self._method = choose_method(wanted)
         # First, so that it does not inherit the descriptors below.
@@ -117,15 +117,15 @@ class ProcessPool:
             children,
             self._dispatcher,
             self._selector,
-            overlap=app._front_end.overlaps_children,
+            overlap=runtime.front_end.overlaps_children,
             renewals=self._renewals,
         )
         self._terminator = Terminator(
             children,
             self._dispatcher,
             self._respawner.kill,
-            app._front_end.hard_limit_grace,
-            app._front_end.kills_after_sigterm,
+            runtime.front_end.hard_limit_grace,
+            runtime.front_end.kills_after_sigterm,
             setting.has_final_timeouts,
         )
         self._replies = ReplyReader(
@@ -150,7 +150,7 @@ class ProcessPool:
         if not self._is_prepared:
             self.prepare()
         self._done = done
-        executor = executor_class(self._app)(self._app, worker=self._setting.worker)
+        executor = executor_class(self._runtime)(self._runtime, worker=self._setting.worker)
         self._hooks = HookThread(executor, self._setting.hooks, done)
         self._replies.hooks = self._terminator.hooks = self._hooks
         self._selector.register(self._wakeup_reader, selectors.EVENT_READ)
@@ -171,7 +171,7 @@ class ProcessPool:
             return True
         starting = [c for c in self._children.values() if c.number <= self.slots and not c.ready]
         return self._replies.was_ready and not (
-            starting and self._app._front_end.waits_for_all_children
+            starting and self._runtime.front_end.waits_for_all_children
         )
 
     def turn(self) -> None:
@@ -260,7 +260,7 @@ class ProcessPool:
     def terminate(self, job_id: str) -> None:
         """Kill the child that runs this job, whose outcome is then `taskmq.transport.Revoke`."""
         if (job := self.remote.get(job_id)) is not None:
-            signum = self._app._front_end.termination_signal(job.delivery)
+            signum = self._runtime.front_end.termination_signal(job.delivery)
             with self._changing():
                 self._terminator.terminate(job_id, signum or signal.SIGKILL)
 
@@ -270,7 +270,7 @@ class ProcessPool:
             for child in self._children.values():
                 child.retire_reason = "the pool is restarted"
                 self._dispatcher.retire(child)
-            if self._app._front_end.restarts_fork_server:
+            if self._runtime.front_end.restarts_fork_server:
                 self._restart_context = copy_context()
 
     def abort(self) -> list[Delivery]:
@@ -336,7 +336,7 @@ class ProcessPool:
                 else:
                     self._serve(key.data, mask)
             self._terminator.enforce_deadlines()
-            if self._app._front_end.kills_jobs_without_lease:
+            if self._runtime.front_end.kills_jobs_without_lease:
                 self._terminator.kill_jobs_without_lease()
             if self._signals.due_at is not None and time.monotonic() >= self._signals.due_at:
                 self._signals.forward()
@@ -391,7 +391,7 @@ class ProcessPool:
         """Pass the children's events to the sinks."""
         if self._replies.events:
             events, self._replies.events = self._replies.events, []
-            self._app.emitter.emit(*events)
+            self._runtime.emitter.emit(*events)
 
     def _timeout(self) -> float | None:
         now = time.monotonic()
@@ -424,7 +424,7 @@ class ProcessPool:
                 child.pid = message.pid
                 child.channel.close_child_fds()
                 if child.number > self._initial_slots:
-                    self._terminator.limit_start(child, self._app._front_end.child_start_timeout)
+                    self._terminator.limit_start(child, self._runtime.front_end.child_start_timeout)
             elif isinstance(message, Signalled):
                 self._signals.receive(message.signum)
             else:
@@ -462,7 +462,7 @@ class ProcessPool:
         if not child.exit_reason and child.killed_for is None:
             self._respawner.record_crash(child, exited, was_ready=self._replies.was_ready)
         elif not self._stopping and (reason := child.replacement_reason):
-            pool_logger = logging.getLogger(self._app._front_end.pool_logger)
+            pool_logger = logging.getLogger(self._runtime.front_end.pool_logger)
             pool_logger.info("replacing child %d: %s", child.pid, reason)
         self._emit_events()  # a job's start event must precede its outcome
         for number in list(child.outstanding):
@@ -477,7 +477,7 @@ class ProcessPool:
     def _restart_fork_server(self, server: ForkServerClient, error: ForkServerLost) -> None:
         """Kill its children, whose exits can no longer be observed, and start a new fork server."""
         self._respawner.close(server)
-        survives = self._app._front_end.survives_fork_server or self._setting.is_stopping()
+        survives = self._runtime.front_end.survives_fork_server or self._setting.is_stopping()
         if server.was_killed and not survives:
             logger.critical("the parent of the pool's children got SIGKILL; killing the worker too")
             os.kill(os.getpid(), signal.SIGKILL)

@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable
 from functools import partial
 
-from taskmq.app import App
+from taskmq.client.runtime import Runtime
 from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError, WorkerLost
 from taskmq.events import Event
@@ -79,7 +79,7 @@ class ReplyReader:
         self._selector = selector
         self._changed = changed
         self._running = running
-        self._app = setting.app
+        self._runtime = setting.runtime
         self._keep_log = setting.keep_log
         self._on_job_start = setting.on_job_start
         self._wake = wake
@@ -96,7 +96,9 @@ class ReplyReader:
             if isinstance(report, Started):
                 child.current, child.job_started_at = report.seq, report.at
                 if self._on_job_start is not None:
-                    _announce_start(self._app, self._on_job_start, child.outstanding[report.seq])
+                    _announce_start(
+                        self._runtime, self._on_job_start, child.outstanding[report.seq]
+                    )
             elif isinstance(report, Ended):
                 delivery = child.take(report.seq)
                 child.current = 0
@@ -128,14 +130,14 @@ class ReplyReader:
                 if self._keep_log is not None and report.seq in child.outstanding:
                     self._keep_log(child.outstanding[report.seq], report.line)
             elif isinstance(report, ProgressUpdate):
-                self._app.save_progress(report.report)
+                self._runtime.save_progress(report.report)
             else:
                 self._handle_status(child, report)
         self.update_running(child)
 
     def settle_lost(self, child: ChildState, number: int, exited: ChildExited) -> None:
         """Settle a delivery that the child had started when it exited."""
-        runtime = time.monotonic() - child.job_started_at if number == child.current else 0.0
+        elapsed = time.monotonic() - child.job_started_at if number == child.current else 0.0
         delivery = child.take(number)
         lost = WorkerLost(f"child {child.pid} {describe_exit(exited.status)}")
         if number == child.current and (kept := child.take_kept()) is not None:
@@ -144,20 +146,20 @@ class ReplyReader:
                 "job %s keeps the outcome that it had before: %s", delivery.job_id, cause
             )
             if child.killed_for == ABORTED:
-                self.kept_at_abort.append(Outcome(settlement, runtime))
+                self.kept_at_abort.append(Outcome(settlement, elapsed))
                 return
             if kept.message:
                 self.hooks.child_message(delivery, kept.message)
-            self.hooks.settle(delivery, cause, runtime, settlement)
+            self.hooks.settle(delivery, cause, elapsed, settlement)
         elif child.killed_for == ABORTED:
             self.aborted.append(delivery)
         elif child.killed_for is None:
-            self.hooks.settle(delivery, lost, runtime)
+            self.hooks.settle(delivery, lost, elapsed)
         elif child.cause is not None and child.killed_for == number:
             logger.warning("job %s was killed: %s", delivery.job_id, child.cause)
-            self.hooks.settle(delivery, child.cause, runtime)
+            self.hooks.settle(delivery, child.cause, elapsed)
         elif is_at_most_once(delivery.envelope):
-            self.outcomes.append(Outcome(Nack(delivery, detail="its process was ended"), runtime))
+            self.outcomes.append(Outcome(Nack(delivery, detail="its process was ended"), elapsed))
         else:  # the job is not at fault, so it runs again immediately
             self.outcomes.append(Outcome(Defer(delivery, 0.0)))
 
@@ -187,7 +189,7 @@ class ReplyReader:
             self._crash_backoff.reset()
 
     def _record_start(self, child: ChildState, delivery: Delivery) -> None:
-        started_at = self._app.clock.now() - (time.monotonic() - child.job_started_at)
+        started_at = self._runtime.clock.now() - (time.monotonic() - child.job_started_at)
         for index, each in enumerate(jobs_of([delivery])):
             # No reference back to the job: a cycle would keep its arguments until a collection.
             on_cancel = partial(self._cancel, child, child.current, index)
@@ -201,19 +203,21 @@ class ReplyReader:
 
 def _batch_outcome(batch: BatchDelivery, report: Ended) -> BatchOutcome:
     jobs = [
-        Outcome(settlement_of(verdict, job), runtime)
-        for job, (verdict, runtime) in zip(batch.jobs, report.jobs, strict=True)
+        Outcome(settlement_of(verdict, job), elapsed)
+        for job, (verdict, elapsed) in zip(batch.jobs, report.jobs, strict=True)
     ]
     return BatchOutcome(Release(batch), report.runtime, None, jobs)
 
 
-def _announce_start(app: App, on_job_start: Callable[[str], None], delivery: Delivery) -> None:
+def _announce_start(
+    runtime: Runtime, on_job_start: Callable[[str], None], delivery: Delivery
+) -> None:
     """A child reports a start before it finds that the job is malformed, unknown or expired."""
     for job in jobs_of([delivery]):
         try:
             envelope = load(job.envelope)
         except MessageError:
             continue
-        is_expired = envelope.expires_at is not None and envelope.expires_at <= app.clock.now()
-        if not is_expired and app.tasks.find(envelope.task) is not None:
+        is_expired = envelope.expires_at is not None and envelope.expires_at <= runtime.clock.now()
+        if not is_expired and runtime.tasks.find(envelope.task) is not None:
             on_job_start(envelope.task)

@@ -111,8 +111,8 @@ class CoroutinePool(SlotPool):
 
     def __init__(self, slots: int, setting: Setting, behaviour: TaskBehaviour) -> None:
         super().__init__(slots, behaviour)
-        self._executor = setting.executor or Executor(setting.app, worker=setting.worker)
-        self._loop = SteppedLoop(setting.app.clock)
+        self._executor = setting.executor or Executor(setting.runtime, worker=setting.worker)
+        self._loop = SteppedLoop(setting.runtime.clock)
         self._running: list[SteppedTask] = []
 
     def running(self) -> list[Delivery]:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from typing import Any
 
 from taskmq.app import App
+from taskmq.client.runtime import Runtime
 from taskmq.config import Config, QueueConfig
 from taskmq.envelope import Sealed
 from taskmq.pools import Pool, Setting, SoloPool
@@ -34,14 +35,15 @@ REVOKE_IN_SLOT_CHANCE = 0.05
 PERIODIC_CHANCE = 0.5
 
 
-class SeededApp(App):
-    """Accepts sealed jobs in place of calls, so that their ids come from the seed."""
-
+class _SeededRuntime(Runtime):
     def seal(self, call: Any, now: float) -> Sealed:
         return call if isinstance(call, Sealed) else super().seal(call, now)
 
-    def seal_many(self, calls: Sequence[Any], now: float) -> list[Sealed]:
-        return [self.seal(call, now) for call in calls]
+
+class SeededApp(App):
+    """Accepts sealed jobs in place of calls, so that their ids come from the seed."""
+
+    _runtime_class = _SeededRuntime
 
 
 class Fleet:

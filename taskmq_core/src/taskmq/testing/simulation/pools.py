@@ -143,9 +143,9 @@ class ProcessPool(SlotPool):
         super().__init__(slots, behaviour)
         self._remote: dict[str, ChildJob] = {}
         self._running: list[ChildJob] = []
-        self._clock = setting.app.clock
-        self._child = Executor(setting.app, worker=setting.worker)
-        self._parent = Executor(setting.app, worker=setting.worker)
+        self._clock = setting.runtime.clock
+        self._child = Executor(setting.runtime, worker=setting.worker)
+        self._parent = Executor(setting.runtime, worker=setting.worker)
 
     @property
     def remote(self) -> Mapping[str, RunningJob]:

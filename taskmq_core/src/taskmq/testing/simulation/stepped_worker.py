@@ -55,7 +55,7 @@ class SteppedWorker:
     def start(self, *, listen: bool) -> None:
         """Start and register the worker, once the app has its tasks. Raises `TransportError`."""
         self._session = Session(
-            self._app,
+            self._app._runtime,
             self._app.config,
             name=self.name,
             queues=self.queues,

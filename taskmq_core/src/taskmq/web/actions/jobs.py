@@ -67,14 +67,14 @@ def signal(context: Context, fields: Fields, user: str) -> Outcome:
     text = fields.values.get("value_json", "")
     has_text = text.strip() if isinstance(text, str) else fields.text("value_json")
     value = fields.parsed("value_json", "the value") if has_text else fields.values.get("value")
-    refuse_plaintext(context.app)
+    refuse_plaintext(context.app._runtime)
     context.app.result(job_id).signal(name, value, key=fields.text("key") or None)
     return Outcome(f"Sent the signal {name}.", 1)
 
 
 def run_now(context: Context, fields: Fields, user: str) -> Outcome:
     app = context.app
-    if reason := run_delayed(app.transport, fields.required("id"), app.clock.now()):
+    if reason := run_delayed(app.transport, fields.required("id"), app._runtime.clock.now()):
         return Outcome(f"Nothing was changed: the job {reason}.", 0)
     return Outcome("The job is ready to run.", 1)
 
@@ -109,7 +109,7 @@ def _run_again(context: Context, jobs: Mapping[str, JobRecord | None]) -> Outcom
 
 def _submit(context: Context, job: NewJob) -> new_jobs.Submitted:
     """The new job has a page at once, also where only a worker's event would name it."""
-    submitted, now = new_jobs.submit(context.app, job), context.app.clock.now()
+    submitted, now = new_jobs.submit(context.app, job), context.app._runtime.clock.now()
     if (monitor := context.job_monitor) is not None:
         monitor.state.add_job_event(
             JobEvent(kind="sent", job_id=submitted.id, at=now, task=job.task, queue=job.queue or "")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from taskmq.admin.control import BATCH, ReportsRevocations, note
+from taskmq.admin.control import BATCH, note
 from taskmq.records import JobRecord
 from taskmq.states import JobState
 from taskmq.support.slices import pages_of
@@ -68,7 +68,7 @@ def _empty_around_suspended(context: Context, queue: str, suspended: int, user: 
 def _revoke_delayed(context: Context, queue: str, user: str) -> int:
     """A Celery task that a worker has put aside is revoked first, or its caller and its chord would
     wait for ever."""
-    if not isinstance(context.app, ReportsRevocations):
+    if context.app._runtime.operator_ports is None:
         return 0
     delayed = all_matches(context, Fields({"queue": queue, "state": "delayed"}), lambda _: True)
     pages = pages_of([job.id for job in delayed.jobs], BATCH)

@@ -14,7 +14,7 @@ __all__ = ["reschedule"]
 
 
 def reschedule(context: Context, fields: Fields, user: str) -> Outcome:
-    job, now = context.app.result(fields.required("id")), context.app.clock.now()
+    job, now = context.app.result(fields.required("id")), context.app._runtime.clock.now()
     if (eta := fields.when("eta")) is None:
         raise ConfigError("eta is missing")
     due_at = max(now, instant("eta", eta, now))

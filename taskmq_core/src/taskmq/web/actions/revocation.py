@@ -81,7 +81,7 @@ def revoke_jobs(context: Context, jobs: Selection, user: str, *, terminate: bool
         ids = revoke_stored(context, ids, user, terminate=terminate)
         head = f"Revoked {counted(len(ids), 'job')}."
         if messages and context.sampler.monitor is not None:
-            ended = {"state": JobState.REVOKED, "finished_at": context.app.clock.now()}
+            ended = {"state": JobState.REVOKED, "finished_at": context.app._runtime.clock.now()}
             context.sampler.monitor.state.remember([replace(job, **ended) for job in messages])
             remarks.append(STAYS_IN_QUEUE)
     else:
@@ -119,7 +119,10 @@ def revoke_stored(context: Context, ids: list[str], user: str, *, terminate: boo
         job_id
         for page in pages_of(ids, BATCH)
         for job_id in compress(
-            page, revoke_ids(app.transport, page, terminate=terminate, by=by, app=app)
+            page,
+            revoke_ids(
+                app.transport, page, terminate=terminate, by=by, ports=app._runtime.operator_ports
+            ),
         )
     ]
 

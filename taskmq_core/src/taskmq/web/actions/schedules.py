@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 
-from taskmq.admin.schedules import external_schedules
 from taskmq.errors import ConfigError, UnknownSchedule
 from taskmq.scheduler import Schedules
 from taskmq.web.context import Context, Fields
@@ -34,7 +33,7 @@ def _run(context: Context, name: str) -> str:
     try:
         return Schedules(context.app).run(name)
     except UnknownSchedule:
-        for external in external_schedules(context.app):
+        for external in context.app._runtime.external_schedules():
             with suppress(UnknownSchedule):
                 return external.run(name)
             for real_name, shown in context.data.schedules(external).items():
@@ -50,7 +49,9 @@ def _stored_schedule(context: Context, fields: Fields) -> Iterator[str]:
     try:
         yield name
     except UnknownSchedule:
-        listed = (each for source in external_schedules(context.app) for each in source.all())
+        listed = (
+            each for source in context.app._runtime.external_schedules() for each in source.all()
+        )
         if any(each.name == name for each in listed):
             raise ConfigError(
                 f"schedule {name!r} is not in the store: change it in beat_schedule or in "

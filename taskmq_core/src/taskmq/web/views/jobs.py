@@ -72,7 +72,7 @@ def job(context: Context, fields: Fields) -> dict[str, Any]:
     found, is_stored = result.job, result.source == "store"
     redaction = data.redaction(found)
     shown = redaction.with_errors()
-    now = context.app.clock.now()
+    now = context.app._runtime.clock.now()
     if is_stored:
         queues = context.sampler.snapshot().queues
         situation = situation_of(store, shown, now, queues)
@@ -135,7 +135,7 @@ def dead_letters(context: Context, fields: Fields) -> dict[str, Any]:
     groups: dict[tuple[str, str], list[JobRecord]] = {}
     for letter in letters:
         groups.setdefault((letter.task, error_kind(letter)), []).append(letter)
-    blocked = blocked_by_letters(context.app.transport, letters, context.app.clock.now())
+    blocked = blocked_by_letters(context.app.transport, letters, context.app._runtime.clock.now())
     return {
         "groups": [
             {

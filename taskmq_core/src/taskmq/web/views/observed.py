@@ -6,8 +6,8 @@ from typing import Any
 
 from msgspec.structs import asdict
 
-from taskmq.admin.backend_results import ONLY_IN_BACKEND
 from taskmq.admin.diagnosis import Finding, format_duration
+from taskmq.admin.operator_ports import ONLY_IN_BACKEND
 from taskmq.model.scans import JobScan
 from taskmq.records import JobRecord
 from taskmq.states import JobState

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from taskmq.admin.schedules import ExternalSchedule, external_schedules
+from taskmq.admin.schedules import ExternalSchedule
 from taskmq.scheduler import ScheduleInfo, Schedules
 from taskmq.web.context import Context, Fields
 
@@ -15,7 +15,7 @@ UPCOMING = 3
 
 def schedules(context: Context, fields: Fields) -> dict[str, Any]:
     rows = [_stored(context, info) for info in Schedules(context.app).all()]
-    for external in external_schedules(context.app):
+    for external in context.app._runtime.external_schedules():
         rows += map(_external, context.data.schedules(external).values())
     return {"schedules": rows}
 

@@ -28,7 +28,7 @@ def overview(context: Context, fields: Fields) -> dict[str, Any]:
     if name not in ranges:
         raise ConfigError(f"range must be one of {', '.join(ranges)}, got {name!r}")
     found = queues(context, fields)
-    now = context.app.clock.now()
+    now = context.app._runtime.clock.now()
     live = context.sampler.snapshot().live_workers
     counts = {count: [queue[count] for queue in found["queues"]] for count in COUNTS}
     totals = {count: None if None in each else sum(each) for count, each in counts.items()}
@@ -64,12 +64,14 @@ def queues(context: Context, fields: Fields) -> dict[str, Any]:
         for name in sorted(names)
     ]
     if context.job_monitor is not None:
-        observed.correct_queue_rows(context.job_monitor, rows, snapshot, context.app.clock.now())
+        observed.correct_queue_rows(
+            context.job_monitor, rows, snapshot, context.app._runtime.clock.now()
+        )
     return {"queues": rows, "sampled_at": snapshot.at}
 
 
 def workers(context: Context, fields: Fields) -> dict[str, Any]:
-    now = context.app.clock.now()
+    now = context.app._runtime.clock.now()
     found = context.app.transport.workers()
     rows = {worker.id: _worker_row(worker, now) for worker in found}
     if context.sampler.monitor is not None:

@@ -33,7 +33,7 @@ def history_of(
     context: Context, fields: Fields, name: str | None, *, with_series: bool = True
 ) -> dict[str, Any]:
     """The figures of the range that ``fields`` ask for: of one task, or of all."""
-    store, now = context.history, context.app.clock.now()
+    store, now = context.history, context.app._runtime.clock.now()
     length, sort = fields.text("range") or "24h", fields.text("sort") or SORT_KEYS[0]
     if length not in RANGES:
         raise ConfigError(f"range must be one of {', '.join(RANGES)}, got {length!r}")

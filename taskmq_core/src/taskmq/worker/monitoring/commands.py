@@ -5,10 +5,9 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from taskmq.app import App
+from taskmq.client.runtime import Runtime
 from taskmq.errors import TransportError
 from taskmq.model import worker_commands
-from taskmq.model.remote_control import HasRemoteControl
 from taskmq.records import WorkerRecord
 from taskmq.transport import Transport, keeps_jobs
 from taskmq.worker.inbox import Inbox
@@ -46,9 +45,9 @@ class CommandReader:
 
 
 def command_reader(
-    app: App, inbox: Inbox, resize: Callable[[int], None] | None
+    runtime: Runtime, inbox: Inbox, resize: Callable[[int], None] | None
 ) -> CommandReader | None:
     """``None`` for a Celery app, whose workers have their own remote control."""
-    if isinstance(app, HasRemoteControl) or not keeps_jobs(app.transport):
+    if runtime.operator_ports is not None or not keeps_jobs(runtime.transport):
         return None
-    return CommandReader(app.transport, inbox, resize)
+    return CommandReader(runtime.transport, inbox, resize)

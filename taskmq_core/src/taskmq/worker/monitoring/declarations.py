@@ -6,9 +6,10 @@ import logging
 from collections.abc import Container, Iterable
 from functools import cache
 
-from taskmq.app import App
+from taskmq.admin.queue_control import live_workers
 from taskmq.client.named_calls import MAX_AGE_OF_MISS
 from taskmq.client.pending_rules import hand_over_waiting_jobs
+from taskmq.client.runtime import Runtime
 from taskmq.client.task_declarations import declarations_of, tasks_with_rules
 from taskmq.errors import TransportUnavailable
 from taskmq.masking.declared_parameters import declare_parameters
@@ -33,8 +34,8 @@ class Declarer:
     that had them before.
     """
 
-    def __init__(self, app: App) -> None:
-        self._app = app
+    def __init__(self, runtime: Runtime) -> None:
+        self._runtime = runtime
         self._with_rules: dict[str, bytes] = {}
         self._check_at = self._declared_at = 0.0
         self._new_names: set[str] = set()
@@ -43,29 +44,29 @@ class Declarer:
         """Replace what other workers have declared. Raises `TransportUnavailable`."""
         try:
             self._declare(queues)
-            store = self._app.transport
+            store = self._runtime.transport
             if keeps_jobs(store) and known_capabilities(store).shared:
-                declare_parameters(self._app)
+                declare_parameters(self._runtime)
         except TransportUnavailable:
             raise
         except Exception:  # most programs do not need the declarations
             logger.exception("cannot declare the tasks for submits from SQL or by name")
 
     def _declare(self, queues: Container[str]) -> None:
-        app, store = self._app, self._app.transport
+        runtime, store = self._runtime, self._runtime.transport
         names: set[str] = set()
         theirs: set[str] = set()
-        if app._front_end.has_native_tasks and not app.is_eager:
+        if runtime.front_end.has_native_tasks and not runtime.is_eager:
             found = (each.name for each in store.documents(KIND) if has_rules(each.data))
-            earlier = [name for name in found if name in app.tasks]
+            earlier = [name for name in found if name in runtime.tasks]
             theirs = self._run_elsewhere(earlier, queues)
-            names = {*tasks_with_rules(app), *earlier} - theirs
-            self._new_names, self._declared_at = names - {*earlier}, app.clock.monotonic()
+            names = {*tasks_with_rules(runtime), *earlier} - theirs
+            self._new_names, self._declared_at = names - {*earlier}, runtime.clock.monotonic()
             self._hand_over_waiting_jobs()  # first, so that later calls do not overtake them
 
         @cache
         def current() -> dict[str, bytes]:
-            own = declarations_of(app, names).items()
+            own = declarations_of(runtime, names).items()
             return {name: data for name, data in own if name not in theirs}
 
         if isinstance(store, TaskDeclarations):
@@ -77,16 +78,16 @@ class Declarer:
     def _hand_over_waiting_jobs(self) -> None:
         """Give their rules to the calls that came before the first declaration of their task."""
         for name in self._new_names:
-            hand_over_waiting_jobs(self._app, name)
+            hand_over_waiting_jobs(self._runtime, name)
 
     def _run_elsewhere(self, names: Iterable[str], queues: Container[str]) -> set[str]:
         """The tasks whose queue is not among ``queues``, and has a live worker with the task."""
-        app, default = self._app, self._app.config.default_queue
-        usual = {name: app.routing.usual_queue(app.tasks[name], default) for name in names}
+        runtime, default = self._runtime, self._runtime.config.default_queue
+        usual = {name: runtime.routing.usual_queue(runtime.tasks[name], default) for name in names}
         others = {name: queue for name, queue in usual.items() if queue and queue not in queues}
         return {
             name
-            for worker in (app.workers() if others else ())
+            for worker in (self._workers() if others else ())
             for name in worker.tasks
             if others.get(name) in worker.queues
         }
@@ -94,7 +95,7 @@ class Declarer:
     def restore(self, own: WorkerRecord) -> None:
         """Write the rules back if the store has lost them, or if a worker of another version has
         replaced them and left. Raises `TransportError`."""
-        now = self._app.clock.monotonic()
+        now = self._runtime.clock.monotonic()
         if self._new_names and now > self._declared_at + 2 * MAX_AGE_OF_MISS:
             self._hand_over_waiting_jobs()  # Callers may only now have read the declaration.
             self._new_names = set()
@@ -102,15 +103,18 @@ class Declarer:
             return
         self._check_at = now + sum(map(len, self._with_rules.values())) / CHECKED_BYTES_PER_SECOND
         if outdated := self._outdated():
-            later = (each for each in self._app.workers() if each.started_at > own.started_at)
+            later = (each for each in self._workers() if each.started_at > own.started_at)
             theirs = {name for each in later for name in each.tasks}
             self._write([x for x in outdated if x.expected is None or x.name not in theirs])
 
     def _outdated(self) -> list[DocumentChange]:
-        stored = self._app.transport.documents(KIND, list(self._with_rules))
+        stored = self._runtime.transport.documents(KIND, list(self._with_rules))
         return changes_for(KIND, self._with_rules, {each.name: each for each in stored})
 
     def _write(self, changes: list[DocumentChange]) -> None:
         """A write fails if another worker has just stored the task. The next check decides."""
         if changes:
-            self._app.transport.write(changes)
+            self._runtime.transport.write(changes)
+
+    def _workers(self) -> list[WorkerRecord]:
+        return live_workers(self._runtime.job_store, self._runtime.clock.now())

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from taskmq.admin.process_liveness import mark_of_this_process
-from taskmq.app import App
+from taskmq.client.runtime import Runtime
 from taskmq.clock import SystemClock
 from taskmq.config import Config
 from taskmq.errors import TransportError
@@ -53,7 +53,7 @@ class Heartbeat:
 
     def __init__(
         self,
-        app: App,
+        runtime: Runtime,
         record: WorkerRecord,
         load: Callable[[], tuple[int, int]],
         gate: IdleGate | None = None,
@@ -69,8 +69,8 @@ class Heartbeat:
         self.registered = False
         self.anonymous = False
         """Omit the process mark by which other workers detect that this one has exited."""
-        self._app = app
-        self._declarer = Declarer(app)
+        self._runtime = runtime
+        self._declarer = Declarer(runtime)
         self._load = load
         self._gate = gate
         self._running = running
@@ -84,11 +84,11 @@ class Heartbeat:
 
     def now(self) -> float:
         """The time by the clock that heartbeats use."""
-        return self._app.clock.now()
+        return self._runtime.clock.now()
 
     def register(self) -> None:
         """Register the worker, declare its tasks and unpark their jobs. Raises `TransportError`."""
-        transport = self._app.transport
+        transport = self._runtime.transport
         self._declarer.declare(self.record.queues)
         self._is_due()
         self._write(self._current())
@@ -136,7 +136,7 @@ class Heartbeat:
             if is_due:
                 self._write(record)
                 self._declarer.restore(record)
-            if self._app.emitter.active:
+            if self._runtime.emitter.active:
                 self._emit(record)
         except TransportError as error:
             logger.debug("cannot send a heartbeat: %s", error)
@@ -165,12 +165,12 @@ class Heartbeat:
         """Remove the entry. If the store is unavailable, the entry is left to go stale."""
         self._has_left = True
         try:
-            self._app.transport.deregister(self.record.id)
+            self._runtime.transport.deregister(self.record.id)
         except TransportError as error:
             logger.warning("cannot deregister, the entry will go stale: %s", error)
 
     def _write(self, record: WorkerRecord) -> None:
-        self._app.transport.register(record)
+        self._runtime.transport.register(record)
         self._listed = {(job["id"], job["started_at"]) for job in record.meta.get("jobs", ())}
 
     def _oldest(self) -> list[RunningJob]:
@@ -201,7 +201,7 @@ class Heartbeat:
             self.record,
             meta={**self.record.meta, **{key: value for key, value in current.items() if value}},
             process=None if self.anonymous else self.record.process,
-            heartbeat_at=self._app.clock.now(),
+            heartbeat_at=self._runtime.clock.now(),
             heartbeat_interval=interval,
             running=running,
             processed=processed,
@@ -224,19 +224,19 @@ class Heartbeat:
                 running=stats.running,
                 dead=stats.dead,
             )
-            for stats in self._app.transport.stats(record.queues)
+            for stats in self._runtime.transport.stats(record.queues)
         )
-        self._app.emitter.emit(heartbeat, *depths)
+        self._runtime.emitter.emit(heartbeat, *depths)
 
 
 def describe_worker(
-    app: App, config: Config, *, name: str, queues: tuple[str, ...], slots: int
+    runtime: Runtime, config: Config, *, name: str, queues: tuple[str, ...], slots: int
 ) -> WorkerRecord:
     """The registry entry of a worker that starts now."""
-    now = app.clock.now()
+    now = runtime.clock.now()
     meta: dict[str, bool | float] = {"job_logs": True} if config.job_logs else {}
     # A test that moves the app's clock past a lease expects the reclaim at once.
-    if isinstance(app.clock, SystemClock) and known_capabilities(app.transport).shared:
+    if isinstance(runtime.clock, SystemClock) and known_capabilities(runtime.transport).shared:
         meta[lease_grace.META_KEY] = lease_grace.grace_period(config.lease)
     return WorkerRecord(
         id=name,
@@ -249,6 +249,6 @@ def describe_worker(
         host=socket.gethostname(),
         pid=os.getpid(),
         process=mark_of_this_process(),
-        tasks=tuple(app.tasks.names()),
+        tasks=tuple(runtime.tasks.names()),
         meta=meta,
     )

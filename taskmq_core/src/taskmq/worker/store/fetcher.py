@@ -8,7 +8,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
-from taskmq.app import App
+from taskmq.client.runtime import Runtime
 from taskmq.envelope import Sealed, load, try_load
 from taskmq.errors import (
     MalformedEnvelope,
@@ -74,7 +74,7 @@ class Fetcher:
 
     def __init__(
         self,
-        app: App,
+        runtime: Runtime,
         *,
         worker: str,
         queues: Mapping[str, int],
@@ -92,7 +92,7 @@ class Fetcher:
         self.resume_at = 0.0
         self.stall_detector = StallDetector()
         self.counts = SettlementCounts()
-        self.time_limits = TimeLimits(app._front_end.limits_left_to_workers())
+        self.time_limits = TimeLimits(runtime.front_end.limits_left_to_workers())
         self.rates: Mapping[str, Limit] = {}
         """See `Reservation.rates`."""
         self.aging = aging
@@ -100,11 +100,11 @@ class Fetcher:
         self.has_added_jobs = False
         """Whether the store has got jobs from this worker since the last exchange began."""
         self._hook_jobs: list[Sealed] = []  # not stored yet
-        self._app = app
-        self._transport = app.transport
+        self._runtime = runtime
+        self._transport = runtime.transport
         self._worker = worker
         self._queues = queues
-        quotas = Quotas(app.config.queues)
+        quotas = Quotas(runtime.config.queues)
         self._quotas = quotas if quotas.limits else None
         self._lease = lease
         self._keeper = keeper
@@ -143,7 +143,7 @@ class Fetcher:
         settlements, self.unsent = self.unsent, []
         if len(settlements) > 1:
             settlements, self.unsent = split_by_size(settlements)
-        if max_bytes := self._app.config.keep_arguments:
+        if max_bytes := self._runtime.config.keep_arguments:
             settlements = [with_kept_arguments(each, max_bytes) for each in settlements]
         self.sending, self.has_added_jobs = settlements, False
         if settlements:
@@ -223,7 +223,7 @@ class Fetcher:
             aging=self.aging,
             idle_slots=idle_slots,
             free_slots=free_slots,
-            at_most_once=self._app._front_end.at_most_once_tasks,
+            at_most_once=self._runtime.front_end.at_most_once_tasks,
         )
 
     def _record_settled(
@@ -248,8 +248,8 @@ class Fetcher:
         self.counts.kinds.update(map(type, done))
         if set(map(type, done)) != {Ack}:
             self.queue_hooks_for(done)
-        if self._app._front_end.report_endings is not None:
-            self._app._front_end.report_endings(done)
+        if self._runtime.front_end.report_endings is not None:
+            self._runtime.front_end.report_endings(done)
         if self._on_settled is not None:
             self._on_settled(done)
         if self._on_dropped is not None:
@@ -274,9 +274,9 @@ class Fetcher:
         self._queue_failure_hooks(dropped)
         for job in dropped:
             logger.info("job %s of task %s dropped: %s", job.job_id, job.task, job.reason)
-        if self._app.emitter.active:
-            now = self._app.clock.now()
-            self._app.emitter.emit(
+        if self._runtime.emitter.active:
+            now = self._runtime.clock.now()
+            self._runtime.emitter.emit(
                 *(
                     JobDropped(
                         at=now, job_id=job.job_id, task=job.task, queue=job.queue, reason=job.reason
@@ -284,8 +284,8 @@ class Fetcher:
                     for job in dropped
                 )
             )
-        if self._app._front_end.report_endings is not None:
-            self._app._front_end.report_endings(dropped)
+        if self._runtime.front_end.report_endings is not None:
+            self._runtime.front_end.report_endings(dropped)
         self._notify_dropped(dropped)
 
     def _notify_dropped(self, dropped: Sequence[Dropped]) -> None:
@@ -300,10 +300,10 @@ class Fetcher:
     def _queue_failure_hooks(self, ended: Sequence[Dropped]) -> None:
         """Store the jobs before a delivery starts, which may kill this worker too. After an error,
         the next exchange tries again."""
-        if not (self._app._front_end.has_native_tasks and keeps_jobs(self._transport)):
+        if not (self._runtime.front_end.has_native_tasks and keeps_jobs(self._transport)):
             return
         try:
-            self._hook_jobs += filter(None, (hook_job(self._app, job) for job in ended))
+            self._hook_jobs += filter(None, (hook_job(self._runtime, job) for job in ended))
             if self._hook_jobs:
                 self._transport.enqueue(self._hook_jobs)
                 self._hook_jobs, self.has_added_jobs = [], True
@@ -327,10 +327,10 @@ class Fetcher:
         if self._backoff.failures == 1:
             self._down_since = self._monotonic()
             logger.warning("the store is unavailable, retrying until it recovers: %s", error)
-        if self._app.emitter.active:
-            self._app.emitter.emit(
+        if self._runtime.emitter.active:
+            self._runtime.emitter.emit(
                 TransportFailed(
-                    at=self._app.clock.now(),
+                    at=self._runtime.clock.now(),
                     operation="exchange",
                     error=str(error),
                     retry_in=delay,

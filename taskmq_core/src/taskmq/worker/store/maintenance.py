@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 
-from taskmq.app import App
+from taskmq.client.runtime import Runtime
 from taskmq.errors import TransportError
 from taskmq.model.ids import new_id
 from taskmq.support.stall_detection import LoopPhase
@@ -36,18 +36,18 @@ class Maintenance:
 
     def __init__(
         self,
-        app: App,
+        runtime: Runtime,
         fetcher: Fetcher,
         reconnection: Reconnection,
         monotonic: Callable[[], float],
         idle_interval: float | None,
     ) -> None:
-        self._app = app
+        self._runtime = runtime
         self._fetcher = fetcher
         self._reconnection = reconnection
         self.idle_interval = idle_interval or IDLE_MAINTENANCE_INTERVAL
         self.busy_interval = max(MAINTENANCE_INTERVAL, self.idle_interval / 10)
-        self._documents = OrphanedDocuments(app)
+        self._documents = OrphanedDocuments(runtime)
         self._prune_dead_letters_at = 0.0
         self._prune_plans_at = monotonic() + PLANS_INTERVAL / 6
         self.has_run = False
@@ -61,7 +61,7 @@ class Maintenance:
         if self._reconnection.is_pending:
             self._reconnection.announce()
         try:
-            report = self._app.transport.maintain()
+            report = self._runtime.transport.maintain()
             if report.dropped:
                 self._fetcher.report_dropped(report.dropped)
             self._documents.may_be_orphaned |= report.purged > 0
@@ -81,10 +81,10 @@ class Maintenance:
         return interval
 
     def _prune_dead_letters(self, now: float) -> int:
-        ttl, keep = self._app.config.dead_letter_ttl, self._app.config.max_dead_letters
+        ttl, keep = self._runtime.config.dead_letter_ttl, self._runtime.config.max_dead_letters
         if (ttl is None and keep is None) or now < self._prune_dead_letters_at:
             return 0
-        count = self._app.dead_letters.prune(ttl=ttl, keep=keep)
+        count = self._runtime.dead_letters.prune(ttl=ttl, keep=keep)
         if count:
             logger.info("deleted %d dead letters (dead_letter_ttl, max_dead_letters)", count)
         else:
@@ -99,10 +99,10 @@ class OrphanedDocuments:
     and a worker that has seen no job run or go away does not try.
     """
 
-    def __init__(self, app: App) -> None:
+    def __init__(self, runtime: Runtime) -> None:
         self.may_be_orphaned = True
         """Set it when jobs were deleted."""
-        self._app = app
+        self._runtime = runtime
         self._activity = 0
 
     def prune(self, activity: int, interval: float) -> None:
@@ -110,8 +110,10 @@ class OrphanedDocuments:
         # Imported late, to save memory.
         from taskmq.model import aliases, job_log_pruning, progress, workflow_plans
 
-        store, now = self._app.transport, self._app.clock.now()
-        if not self._app.config.job_logs:  # logs must also go after the setting was switched off
+        store, now = self._runtime.transport, self._runtime.clock.now()
+        if (
+            not self._runtime.config.job_logs
+        ):  # logs must also go after the setting was switched off
             job_log_pruning.prune_leftovers(store, now)
         if not self.may_be_orphaned and activity == self._activity:
             return

@@ -137,7 +137,7 @@ def test_uncommitted_rows_are_not_relayed_by_their_own_thread():
     with transaction.atomic():
         own = note.delay("discarded")
         assert (left.revoke(), own.revoke()) == (True, False)
-        app._outboxes[0].flush()
+        app._runtime.outboxes[0].flush()
         transaction.set_rollback(True)
     work()
     assert (runs, left.state) == ([], "REVOKED")
@@ -149,7 +149,7 @@ def test_a_job_that_two_relays_send_runs_once(options):
         note.call(1).options(**options).submit()
     with left_behind():
         note.call(1).options(**options).submit()
-    outbox = app._outboxes[0]
+    outbox = app._runtime.outboxes[0]
     read_by_slow_relay = outbox.backlog.batches(0, 10)
     work()
     outbox._send(read_by_slow_relay)
@@ -182,7 +182,7 @@ def test_an_open_transaction_does_not_delay_the_relay_of_another():
 
 
 def test_a_running_worker_relays_what_is_left(monkeypatch):
-    monkeypatch.setattr(app._outboxes[0].table, "_sweep_interval", 0.05)
+    monkeypatch.setattr(app._runtime.outboxes[0].table, "_sweep_interval", 0.05)
     worker = Worker(app)
     thread = threading.Thread(target=worker.run)
     thread.start()
@@ -198,7 +198,7 @@ def test_a_running_worker_relays_what_is_left(monkeypatch):
 
 def test_a_look_into_the_outbox_leaves_no_connection_open():
     with in_other_thread() as run:
-        assert run(app._outboxes[0].table.has_waiting) is False
+        assert run(app._runtime.outboxes[0].table.has_waiting) is False
         assert run(lambda: connection.connection) is None
 
 

@@ -205,7 +205,7 @@ def test_aenqueue_needs_no_sync_thread_outside_transactions(hops):
 
     Order.objects.count()
     result = asyncio.run(main())
-    assert len(hops) == (1 if app.store_name == "sqlite://" else 0)
+    assert len(hops) == (1 if app._runtime.store_name == "sqlite://" else 0)
     header = {"backend": "default", "priority": 37, "run_after": None}
     assert load(app.result(result.id).record.envelope).headers == {"django_tasks": header}
     assert finish(result).return_value == 3
@@ -267,7 +267,7 @@ def test_the_projects_code_in_aenqueue_runs_in_the_sync_thread():
         async_to_sync(tasks.add.aenqueue)(1, 2)
     app.add_middleware(noting := Noting())
     async_to_sync(tasks.add.aenqueue)(1, 2)
-    app.middleware.remove(noting)
+    app._runtime.middleware.remove(noting)
     assert threads == [thread_name()] * 3
 
 

@@ -18,4 +18,4 @@ class PeriodicTasksConfig(extension.ExtensionConfig):
     def attach(self, app: App) -> None:
         from .source import PeriodicTaskSource  # Models cannot be imported before Django's setup.
 
-        app.schedule_sources.append(PeriodicTaskSource(app))
+        app._runtime.schedule_sources.append(PeriodicTaskSource(app))

@@ -19,7 +19,7 @@ def default_timezone() -> str:
     if zone := getattr(settings, "CELERY_TIMEZONE", None):
         return str(zone)
     app = adopter()
-    is_native = isinstance(app, DjangoApp) and app._front_end.celery_settings() is None
+    is_native = isinstance(app, DjangoApp) and app._runtime.front_end.celery_settings() is None
     return app.config.timezone if app and is_native else "UTC"
 
 

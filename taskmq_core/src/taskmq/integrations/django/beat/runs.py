@@ -110,7 +110,7 @@ def call_of(app: App, row: PeriodicTask) -> Call[Any]:
     if row.exchange and row.routing_key and not row.queue:
         raise ConfigError("taskmq has no exchanges; set its queue")
     args, kwargs = row.decoded("args"), row.decoded("kwargs")
-    foreign = app._front_end.foreign_task(row.task)
+    foreign = app._runtime.front_end.foreign_task(row.task)
     call = foreign.call(*args, **kwargs) if foreign else app.call(row.task, *args, **kwargs)
     try:
         call.task._taskmq_spec.check(tuple(args), kwargs)

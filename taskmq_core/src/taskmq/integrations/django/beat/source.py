@@ -62,7 +62,8 @@ class PeriodicTaskSource:
             raise
         self._read_at = now if only is None else read_at
         return (
-            min([self._read_at + POLL_INTERVAL, *self._upcoming.values()]) - self._app.clock.now()
+            min([self._read_at + POLL_INTERVAL, *self._upcoming.values()])
+            - self._app._runtime.clock.now()
         )
 
     def all(self) -> list[ExternalSchedule]:

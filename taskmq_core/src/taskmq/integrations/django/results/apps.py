@@ -28,6 +28,6 @@ class TaskResultsConfig(extension.ExtensionConfig):
         recorder = ResultRecorder(app)
         app.add_middleware(recorder)
         app.add_hook(recorder)
-        if app._front_end.outcome_publisher is not None:
-            app._front_end.outcome_publisher.recorders.append(recorder.after_run)
-        app.schedule_sources.append(ResultExpiry(app))
+        if app._runtime.front_end.outcome_publisher is not None:
+            app._runtime.front_end.outcome_publisher.recorders.append(recorder.after_run)
+        app._runtime.schedule_sources.append(ResultExpiry(app))

@@ -82,10 +82,10 @@ class ResultRecorder(Middleware, WorkerHook):
         context = run.context
         if not context.envelope.store_result or context.task in BUILTIN_TASKS:
             return
-        foreign = self._app.foreign if isinstance(self._app, ConvertedApp) else None
+        foreign = self._app._runtime.foreign if isinstance(self._app, ConvertedApp) else None
         if foreign is not None and foreign.task_for(context.envelope):
             return  # Celery's result backend writes the rows of its messages.
-        if self._app.is_eager and not _setting("TASK_STORE_EAGER_RESULT"):
+        if self._app._runtime.is_eager and not _setting("TASK_STORE_EAGER_RESULT"):
             return
         values.update(
             task_name=context.task,
