@@ -154,7 +154,7 @@ class TaskSpec:
         return self.is_async if self.find_is_async is None else self.find_is_async()
 
     @cached_property
-    def is_bare(self) -> bool:
+    def is_awaited_directly(self) -> bool:
         """Whether an event loop awaits `body` itself, without injection or another form."""
         return self.injection is None and self.on_loop is None
 

@@ -30,7 +30,7 @@ class _Timeout:
         if self._timer is not None:
             self._timer.cancel()
 
-    def explain(self, error: BaseException) -> BaseException:
+    def root_cause(self, error: BaseException) -> BaseException:
         if not (self._has_expired and isinstance(error, asyncio.CancelledError)):
             return error
         cause = SoftTimeLimit(f"timeout of {self._seconds:g} s is over")
@@ -51,6 +51,6 @@ async def await_within_timeout(
         timeout.hold(context)
         return await spec.body(*args, **kwargs)
     except asyncio.CancelledError as error:
-        raise timeout.explain(error) from None
+        raise timeout.root_cause(error) from None
     finally:
         timeout.release()

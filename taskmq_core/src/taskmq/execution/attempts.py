@@ -51,7 +51,7 @@ class Interrupter(Protocol):
     def release(self) -> None:
         """The body has ended."""
 
-    def explain(self, error: BaseException) -> BaseException:
+    def root_cause(self, error: BaseException) -> BaseException:
         """Translate an error from the body into the cause of the cancellation, if there was one."""
 
 

@@ -112,7 +112,7 @@ class BatchExecutor(Executor):
         if type(batch) is not BatchDelivery:
             return await super()._perform(attempt, caller)
         ended: list[Outcome] = []
-        attempts = await caller.block(self._admit_jobs, batch, ended)
+        attempts = await caller.call_blocking(self._admit_jobs, batch, ended)
         if any(self.lease_left(each.delivery) <= 0 for each in attempts):
             ended += [Outcome(Release(each.delivery)) for each in attempts]
             attempts = []
@@ -127,13 +127,15 @@ class BatchExecutor(Executor):
         started, error = self._clock.monotonic(), None
         try:
             with _active(call):
-                returned = caller.around(self._middleware, first.run, context, is_batch=True)
+                returned = caller.call_with_middleware(
+                    self._middleware, first.run, context, is_batch=True
+                )
                 if caller.awaits or first.started.spec.is_async:
-                    await caller.finish(returned, context)
+                    await caller.await_result(returned, context)
         except KeyboardInterrupt:
             raise
         except BaseException as raised:
-            error = signal_in(caller.explain(raised))
+            error = signal_in(caller.root_cause(raised))
         elapsed = self._clock.monotonic() - started
         if not caller.awaits:
             self.check_time_limits(context, elapsed)
@@ -180,7 +182,7 @@ class BatchExecutor(Executor):
         except KeyboardInterrupt:
             raise
         except BaseException as error:
-            settlement = await self._settle(job, caller.explain(error), caller)
+            settlement = await self._settle(job, caller.root_cause(error), caller)
             ended.append(await self._end(started, settlement, 0.0, caller))
             return None
         finally:

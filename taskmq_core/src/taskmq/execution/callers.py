@@ -32,31 +32,31 @@ Interrupt = Callable[[float], AbstractContextManager[None]]
 class Caller(Protocol):
     context_class: ClassVar[type[TaskContext]]
     awaits: ClassVar[bool]
-    """Whether every body returns something for `finish`. Otherwise only an async one does."""
+    """Whether every body returns something for `await_result`. Otherwise only an async one does."""
 
     def body(self, spec: TaskSpec, context: TaskContext) -> Callable[..., Any]:
         """The task's body, with its injected values and its timeout."""
 
-    def around(
+    def call_with_middleware(
         self, chain: MiddlewareChain, run: Run, context: TaskContext, *, is_batch: bool = False
     ) -> Any:
         """Call `body` inside the middleware, which its timeout does not interrupt."""
 
-    def finish(
-        self, returned: Any, context: TaskContext, *, is_bare: bool = False
+    def await_result(
+        self, returned: Any, context: TaskContext, *, is_task_body: bool = False
     ) -> Awaitable[Any]:
-        """The value of a coroutine from `body` or `around`. ``is_bare`` says that it is the task's
-        own, with no injection or middleware around it."""
+        """Await a coroutine from `body` or `call_with_middleware`. With ``is_task_body``, no
+        injection or middleware is around it, so a timeout or revocation may cancel all of it."""
 
-    def explain(self, error: BaseException) -> BaseException:
-        """See `Interrupter.explain`."""
+    def root_cause(self, error: BaseException) -> BaseException:
+        """See `Interrupter.root_cause`."""
 
     async def before_start(self, job: Started) -> None: ...
 
     async def hook(self, job: Started, name: str, value: object) -> None:
         """Call a hook that follows the body. Its errors are logged."""
 
-    async def block(self, function: Callable[..., T], *args: Any) -> T:
+    async def call_blocking(self, function: Callable[..., T], *args: Any) -> T:
         """Call one of the engine's own functions, which may wait for a server."""
 
 
@@ -89,7 +89,7 @@ class ThreadCaller:
             return partial(call_injected, spec.injection, limit or nullcontext())
         return spec.body if limit is None else partial(call_within, limit, spec.body)
 
-    def around(
+    def call_with_middleware(
         self, chain: MiddlewareChain, run: Run, context: TaskContext, *, is_batch: bool = False
     ) -> Any:
         spec = run.task._taskmq_spec
@@ -97,10 +97,12 @@ class ThreadCaller:
             return (chain.around_async if is_batch else chain.arun)(run, self.body(spec, context))
         return (chain.around if is_batch else chain.run)(run, self.body(spec, context))
 
-    async def finish(self, returned: Any, context: TaskContext, *, is_bare: bool = False) -> Any:
+    async def await_result(
+        self, returned: Any, context: TaskContext, *, is_task_body: bool = False
+    ) -> Any:
         return run_to_completion(returned, context._runtime)
 
-    def explain(self, error: BaseException) -> BaseException:
+    def root_cause(self, error: BaseException) -> BaseException:
         return error
 
     async def before_start(self, job: Started) -> None:
@@ -109,7 +111,7 @@ class ThreadCaller:
     async def hook(self, job: Started, name: str, value: object) -> None:
         call_hook(job.attempt.task, name, job.context, value)
 
-    async def block(self, function: Callable[..., T], *args: Any) -> T:
+    async def call_blocking(self, function: Callable[..., T], *args: Any) -> T:
         return function(*args)
 
 
@@ -140,7 +142,9 @@ class LoopCaller(msgspec.Struct):
 
     def body(self, spec: TaskSpec, context: TaskContext) -> Callable[..., Any]:
         if spec.on_loop is not None:
-            return partial(spec.on_loop.run, partial(self.finish, context=context, is_bare=True))
+            return partial(
+                spec.on_loop.run, partial(self.await_result, context=context, is_task_body=True)
+            )
         if self.interrupter is None:
             return _async_body(spec, context)
         if spec.injection is not None:
@@ -148,33 +152,35 @@ class LoopCaller(msgspec.Struct):
             return partial(await_injected, spec.injection, own, self.interrupter)
         return spec.body
 
-    def around(
+    def call_with_middleware(
         self, chain: MiddlewareChain, run: Run, context: TaskContext, *, is_batch: bool = False
     ) -> Any:
         spec = run.task._taskmq_spec
         body = self.body(spec, context)
 
         def call(*args: Any, **kwargs: Any) -> Awaitable[Any]:
-            return self.finish(body(*args, **kwargs), context, is_bare=True)
+            return self.await_result(body(*args, **kwargs), context, is_task_body=True)
 
-        return (chain.around_async if is_batch else chain.arun)(run, call if spec.is_bare else body)
+        return (chain.around_async if is_batch else chain.arun)(
+            run, call if spec.is_awaited_directly else body
+        )
 
-    def finish(
-        self, returned: Any, context: TaskContext, *, is_bare: bool = False
+    def await_result(
+        self, returned: Any, context: TaskContext, *, is_task_body: bool = False
     ) -> Awaitable[Any]:
-        # What is not bare holds the interrupter itself, for a part of its time.
-        if is_bare and self.interrupter is not None and isinstance(context, CoroutineContext):
+        # A wrapper around the body arms the interrupter itself, only while the body runs.
+        if is_task_body and self.interrupter is not None and isinstance(context, CoroutineContext):
             return _interruptible(self.interrupter, context, returned)
         awaitable: Awaitable[Any] = returned
         return awaitable
 
-    def explain(self, error: BaseException) -> BaseException:
-        return error if self.interrupter is None else self.interrupter.explain(error)
+    def root_cause(self, error: BaseException) -> BaseException:
+        return error if self.interrupter is None else self.interrupter.root_cause(error)
 
     async def before_start(self, job: Started) -> None:
         coroutine = await start_on_loop(job.attempt.task.before_start, job.context)
         if coroutine is not None:
-            await self.finish(coroutine, job.context, is_bare=True)
+            await self.await_result(coroutine, job.context, is_task_body=True)
 
     async def hook(self, job: Started, name: str, value: object) -> None:
         task, context, form = job.attempt.task, job.context, job.spec.on_loop
@@ -183,7 +189,7 @@ class LoopCaller(msgspec.Struct):
         elif name in job.spec.hooks:
             await form.call_hook(context, partial(call_hook, task, name, context, value))
 
-    async def block(self, function: Callable[..., T], *args: Any) -> T:
+    async def call_blocking(self, function: Callable[..., T], *args: Any) -> T:
         return await in_thread(function, *args)
 
 

@@ -172,7 +172,7 @@ class Executor:
     async def _perform(self, attempt: Attempt, caller: Caller) -> Outcome:
         delivery, envelope = attempt.delivery, attempt.envelope
         if envelope.dedup is not None and self.lease_left(delivery) > 0:
-            refused = await caller.block(self._admission.claim, delivery, envelope)
+            refused = await caller.call_blocking(self._admission.claim, delivery, envelope)
             if refused is not None:
                 return refused
         if self.lease_left(delivery) <= 0:  # checked last, because the steps before it may block
@@ -186,21 +186,21 @@ class Executor:
                 self._runtime.front_end.announce_run(job.run)
                 await caller.before_start(job)
             if job.run is not None and job.has_middleware:
-                result = caller.around(self._middleware, job.run, context)
+                result = caller.call_with_middleware(self._middleware, job.run, context)
             else:
                 result = caller.body(spec, context)(*attempt.args, **attempt.kwargs)
             if caller.awaits or spec.is_async:
-                is_bare = spec.is_bare and not job.has_middleware
-                result = await caller.finish(result, context, is_bare=is_bare)
+                is_task_body = spec.is_awaited_directly and not job.has_middleware
+                result = await caller.await_result(result, context, is_task_body=is_task_body)
             settlement = await self._returned(job, result, caller)
         except KeyboardInterrupt:
             raise  # from the terminal, not from the task
         except BaseException as error:
             if _is_signature_mismatch(error, attempt):
                 if envelope.dedup is not None:
-                    await caller.block(self._dedup.give_up, delivery, envelope)
+                    await caller.call_blocking(self._dedup.give_up, delivery, envelope)
                 return self._admission.park(delivery, "arguments_do_not_fit", envelope)
-            settlement = await self._raised(job, caller.explain(error), caller)
+            settlement = await self._raised(job, caller.root_cause(error), caller)
         finally:
             elapsed = self._clock.monotonic() - started
             active_context.reset(token)
@@ -258,7 +258,7 @@ class Executor:
         )
         offload = self._offload
         if offload and isinstance(settlement, Ack) and offload.is_large(settlement.result):
-            settlement = await caller.block(self._offload_result, settlement, envelope)
+            settlement = await caller.call_blocking(self._offload_result, settlement, envelope)
         if job.run is not None:
             job.run.result = result
             if context.delayed_hooks or job.is_published:
@@ -277,7 +277,7 @@ class Executor:
             error = caught_retry(context) or error
         context.endings.clear()
         if context.journal is not None:
-            error = await caller.block(context.journal.close, error)
+            error = await caller.call_blocking(context.journal.close, error)
         settlement = self._outcomes.on_raise(
             error, attempt.delivery, attempt.envelope, task, context, job.run
         )
@@ -292,7 +292,7 @@ class Executor:
     ) -> None:
         """Make the outcome readable if the app asks for that, and then call its hooks."""
         if job.is_published and self._publisher is not None:
-            await caller.block(self._publisher.publish, run, settlement)
+            await caller.call_blocking(self._publisher.publish, run, settlement)
         hooks, job.context.delayed_hooks = job.context.delayed_hooks, None
         for name, value in hooks or ():
             await caller.hook(job, name, value)
@@ -304,7 +304,7 @@ class Executor:
         delivery, envelope, context = job.attempt.delivery, job.attempt.envelope, job.context
         if envelope.dedup is not None:
             close = partial(self._dedup.close, settlement, envelope, lost=context.is_reclaimed)
-            await caller.block(close)
+            await caller.call_blocking(close)
         # A job that is released from its batch runs again at once, alone.
         reported = Defer(delivery, 0.0) if type(settlement) is Release else settlement
         if job.run is not None:
@@ -375,7 +375,8 @@ class Executor:
         task = self._admission.task_of(envelope)
         if task is None:
             return Outcome(Nack(delivery, detail=str(cause)), elapsed)
-        if isinstance(cause, WorkerLost) and 0 < delivery.reclaims >= envelope.max_deliveries - 1:
+        is_last_delivery = delivery.reclaims + 1 >= envelope.max_deliveries
+        if isinstance(cause, WorkerLost) and delivery.reclaims and is_last_delivery:
             delivery = self._with_current_reclaims(delivery)
         context = TaskContext(
             self._runtime.app, delivery, envelope, worker=self._worker, clock=self._clock

@@ -56,7 +56,7 @@ async def await_injected(
         cause = error
         if interrupter is not None:
             interrupter.release()
-            cause = interrupter.explain(error)
+            cause = interrupter.root_cause(error)
         with _seen_by_teardown(cause) as seen:
             await stack.__aexit__(*seen)
         raise

@@ -67,7 +67,7 @@ class CoroutineCanceller:
         if self._timer is not None:
             self._timer.cancel()
 
-    def explain(self, error: BaseException) -> BaseException:
+    def root_cause(self, error: BaseException) -> BaseException:
         if not isinstance(error, asyncio.CancelledError) or self._cause is None:
             return error
         self.ended_by = self._cause
