@@ -7,13 +7,12 @@ from collections.abc import Callable
 
 import msgspec
 import pytest
-from tests.waiting import PATIENCE, wait_for
+from tests.waiting import PATIENCE
 
 from taskmq import App, Config, Task
 from taskmq.errors import ConfigError
 from taskmq.execution.executor import Outcome
 from taskmq.pools import Pool, SoloPool, ThreadPool, make_pool
-from taskmq.pools.threads import CONFIRMED_SCORE, MAX_TRIAL_INTERVAL, SHORT, ShortJobDetector
 from taskmq.transport import Ack, Delivery
 from taskmq.worker import Worker
 
@@ -49,11 +48,6 @@ class Finished:
         self.ids.append(outcome.settlement.delivery.job_id)
         if len(self.ids) >= self._expected:
             self.all.set()
-
-    def expect(self, more: int) -> None:
-        """After those that were expected first."""
-        self._expected += more
-        self.all.clear()
 
 
 def ack(delivery: Delivery) -> Outcome:
@@ -179,29 +173,6 @@ def test_stop_reports_whether_jobs_are_still_running() -> None:
     assert pool.stop(PATIENCE)
 
 
-def warmed_up(slots: int, execute: Callable[[Delivery], Outcome]) -> tuple[ThreadPool, Finished]:
-    """A pool that has run so many short jobs that it expects more of them."""
-    pool, done = ThreadPool(slots), Finished(CONFIRMED_SCORE)
-    pool.start(execute, done)
-    for delivery in deliveries(CONFIRMED_SCORE):
-        pool.submit([delivery])
-    assert done.all.wait(PATIENCE)
-    return pool, done
-
-
-def test_one_slot_is_woken_for_short_jobs(monkeypatch: pytest.MonkeyPatch) -> None:
-    pool, done = warmed_up(8, ack)
-    roused: list[int] = []
-    monkeypatch.setattr(pool, "_wake", roused.append)
-    done.expect(100)  # the overseer may begin at once
-    pool.submit(deliveries(100))
-    assert roused == [1]
-    monkeypatch.undo()
-    pool._wake(1)
-    assert done.all.wait(PATIENCE)
-    assert pool.stop(PATIENCE)
-
-
 def test_short_jobs_do_not_wait_behind_a_long_one_while_slots_are_idle() -> None:
     release = threading.Event()
 
@@ -210,34 +181,13 @@ def test_short_jobs_do_not_wait_behind_a_long_one_while_slots_are_idle() -> None
             assert release.wait(PATIENCE)
         return ack(delivery)
 
-    pool, done = warmed_up(2, execute)
-    done.expect(3)
+    pool, done = ThreadPool(2), Finished(3)
+    pool.start(execute, done)
     pool.submit([msgspec.structs.replace(FIRST, job_id="long"), *deliveries(3)])
     assert done.all.wait(PATIENCE / 2)
     release.set()
     assert pool.stop(PATIENCE)
-    assert done.ids[CONFIRMED_SCORE:] == ["0", "1", "2", "long"]
-
-
-def test_when_jobs_turn_out_short_one_slot_is_enough() -> None:
-    """All are at work by then, and fall asleep though something waits."""
-    together = threading.Barrier(4)
-
-    def execute(delivery: Delivery) -> Outcome:
-        if delivery.job_id == "together":
-            together.wait(PATIENCE)
-        elif pool.unstarted() and len(pool._idle) == 3:
-            alone.set()
-            pool.withdraw()
-        return ack(delivery)
-
-    pool, alone, done = ThreadPool(4), threading.Event(), Finished(0)
-    pool.submit([msgspec.structs.replace(FIRST, job_id="together")] * 4)
-    pool.submit([FIRST] * 200_000)
-    pool.start(execute, done)
-    wait_for(lambda: not pool.unstarted())
-    assert alone.is_set()
-    assert pool.stop(PATIENCE)
+    assert done.ids == ["0", "1", "2", "long"]
 
 
 def test_another_slot_takes_over_when_the_active_one_runs_a_long_job() -> None:
@@ -249,48 +199,14 @@ def test_another_slot_takes_over_when_the_active_one_runs_a_long_job() -> None:
             assert release.wait(PATIENCE)
         return ack(delivery)
 
-    pool, done = warmed_up(4, execute)
-    done.expect(600)
+    pool, done = ThreadPool(4), Finished(600)
+    pool.start(execute, done)
     long = [msgspec.structs.replace(FIRST, job_id=f"long {number}") for number in range(3)]
     short = deliveries(600)
     pool.submit([*long[:1], *short[:200], *long[1:2], *short[200:400], *long[2:], *short[400:]])
     assert done.all.wait(PATIENCE / 2)
     release.set()
     assert pool.stop(PATIENCE)
-
-
-def observed(brevity: ShortJobDetector, count: int, runtime: float, awake: int) -> bool:
-    for _ in range(count):
-        brevity.observe(runtime, awake)
-    return brevity.is_certain
-
-
-def test_short_jobs_are_detected_despite_thread_contention() -> None:
-    assert observed(ShortJobDetector(), CONFIRMED_SCORE, SHORT * 4, awake=8)
-    assert not observed(ShortJobDetector(), 10 * CONFIRMED_SCORE, SHORT * 4, awake=1)
-
-
-def test_one_slow_job_does_not_reset_short_job_detection() -> None:
-    brevity = ShortJobDetector()
-    observed(brevity, 2 * CONFIRMED_SCORE, 0.0, awake=1)
-    assert observed(brevity, 1, 1.0, awake=1)
-
-
-def test_single_slot_trials_back_off_for_io_bound_jobs() -> None:
-    """Jobs of which one slot alone would do few."""
-    brevity, alone, together = ShortJobDetector(), 0, 0
-    for _ in range(100_000):
-        if brevity.is_certain:
-            brevity.observe(3 * SHORT, awake=1)
-            alone += 1
-        else:
-            brevity.observe(3 * SHORT, awake=8)
-            together += 1
-    assert alone < together / 500
-    observed(brevity, MAX_TRIAL_INTERVAL, 0.0, awake=8)
-    assert observed(brevity, CONFIRMED_SCORE, 0.0, awake=1)
-    observed(brevity, 3, 1.0, awake=1)
-    assert observed(brevity, 2 * CONFIRMED_SCORE, 0.0, awake=8)  # it had been worth the trial
 
 
 def test_slots_have_names() -> None:

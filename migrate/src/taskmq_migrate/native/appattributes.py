@@ -25,6 +25,6 @@ OF_APPS = OF_CELERY_APP | frozenset(
     dead_letters default_worker_queues discover include is_atomic load load_plugins outbox pause
     paused plugins purge queue_length queues register register_codec result resume revoke
     revoke_jobs revoked routing schedule schedules send_to_worker spool submit submit_many transport
-    workers wrap_transport
+    ajobs jobs workers wrap_transport
     """.split()  # noqa: SIM905  # one name a line would be hard to scan
 )

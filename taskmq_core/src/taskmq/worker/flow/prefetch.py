@@ -14,7 +14,6 @@ from __future__ import annotations
 import math
 
 from taskmq.hooks import MOST_HELD
-from taskmq.pools.threads import SHORT
 
 __all__ = ["BATCH_WAIT", "HORIZON", "Prefetch"]
 
@@ -30,6 +29,8 @@ during the exchange and delays it again, so this is twice what a slow machine ne
 """
 JOB_OVERHEAD = 20e-6
 """The worker's own overhead per job, in seconds, on a slow machine."""
+SHORT = 50e-6
+"""Seconds: waking a thread takes about as long as a job that is shorter."""
 WEIGHT = 0.02
 """The weight of one job in the moving average of runtimes. It is small, so one long job among short
 ones does not release them all. Slots that run a long job are counted separately.
