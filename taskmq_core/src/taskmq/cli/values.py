@@ -10,7 +10,7 @@ from taskmq.codec import BUILT_IN, ENCRYPTED, SKIPPED, Payload
 from taskmq.model.exact_numbers import load_input
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.support.text import counted, shortened
-from taskmq.support.units import parse_duration, refuse_unix_time
+from taskmq.support.units import parse_seconds_or_time, refuse_unix_time
 
 __all__ = ["counted", "parse_instant", "parse_json", "parse_value", "payload_text", "shorten"]
 
@@ -40,16 +40,12 @@ def parse_instant(option: str, text: str | None) -> float | datetime.datetime | 
         return None
     refuse_unix_time(option, text)
     try:
-        return parse_duration(text)
-    except ValueError:
-        pass
-    try:
-        moment = datetime.datetime.fromisoformat(text.replace("Z", "+00:00"))
+        moment = parse_seconds_or_time(text)
     except ValueError:
         raise ConfigError(
             f"{option} must be seconds or a time such as 2030-01-31T09:00:00Z, got {text!r}"
         ) from None
-    if moment.tzinfo is None:
+    if isinstance(moment, datetime.datetime) and moment.tzinfo is None:
         raise ConfigError(f"{option}={text} has no time zone; add Z or an offset such as +02:00")
     return moment
 

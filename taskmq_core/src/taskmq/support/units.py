@@ -22,6 +22,7 @@ __all__ = [
     "initially",
     "parse_duration",
     "parse_past_instant",
+    "parse_seconds_or_time",
     "parse_size",
     "parse_when",
     "refuse_unix_time",
@@ -146,6 +147,14 @@ def parse_past_instant(
     return when.timestamp() if isinstance(when, datetime.datetime) else now - when
 
 
+def parse_seconds_or_time(text: str) -> float | datetime.datetime:
+    """A duration, or an ISO 8601 time with or without an offset. Raises ``ValueError``."""
+    try:
+        return parse_duration(text)
+    except ValueError:
+        return datetime.datetime.fromisoformat(text.replace("Z", "+00:00"))
+
+
 def parse_when(
     name: str, text: str, zone: datetime.tzinfo, duration: str = "a delay"
 ) -> float | datetime.datetime:
@@ -153,14 +162,10 @@ def parse_when(
     which calls the seconds ``duration``."""
     refuse_unix_time(name, text, duration)
     try:
-        return parse_duration(text)
-    except ValueError:
-        pass
-    try:
-        moment = datetime.datetime.fromisoformat(text.replace("Z", "+00:00"))
+        when = parse_seconds_or_time(text)
     except ValueError:
         raise ConfigError(
             f"{name} must be a time such as 2030-01-31T09:00 or {duration} such as 15m, "
             f"got {text!r}"
         ) from None
-    return moment.replace(tzinfo=moment.tzinfo or zone)
+    return when.replace(tzinfo=when.tzinfo or zone) if isinstance(when, datetime.datetime) else when

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from taskmq.envelope import Envelope, Sealed
+from taskmq.envelope import Envelope, Sealed, has_keys
 
 __all__ = ["all_plain", "is_unconstrained"]
 
@@ -12,13 +12,7 @@ __all__ = ["all_plain", "is_unconstrained"]
 def is_unconstrained(sealed: Sealed) -> bool:
     """Whether a job has no key of any kind and no limits, and its queue has no capacity."""
     envelope = sealed.envelope
-    return not (
-        envelope.key is not None
-        or envelope.unique is not None
-        or envelope.limits
-        or envelope.fair is not None
-        or sealed.capacity is not None
-    )
+    return sealed.capacity is None and envelope.fair is None and not has_keys(envelope)
 
 
 def all_plain(batch: Iterable[Sealed], is_plain: Callable[[Sealed], bool]) -> bool:
