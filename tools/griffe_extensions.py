@@ -28,7 +28,7 @@ class PlainAttributes(griffe.Extension):
 
     def on_attribute_instance(self, *, attr: griffe.Attribute, **kwargs: Any) -> None:
         value = attr.value
-        if isinstance(value, griffe.ExprCall) and str(value.function) == "initially":
+        if isinstance(value, griffe.ExprCall) and str(value.function) in ("initially", "option"):
             attr.value = value.arguments[0]
         elif attr.labels == {"instance-attribute"}:
             attr.value = None

@@ -22,7 +22,7 @@ def test_every_public_name_is_on_a_page() -> None:
 
 
 def test_the_table_of_task_options_has_every_option() -> None:
-    rows = re.findall(r"^ *\| (`.*?) \|", TaskPolicy.__doc__, re.MULTILINE)
+    rows = re.findall(r"^ *\| (`.*?) \|", (FOLDER / "tasks.md").read_text(), re.MULTILINE)
     named = re.findall(r"`(\w+)`", " ".join(rows))
     assert sorted(named) == sorted(field.name for field in dataclasses.fields(TaskPolicy))
 

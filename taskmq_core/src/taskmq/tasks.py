@@ -30,9 +30,11 @@ from .context import TaskContext, current_task
 from .durations import Duration
 from .errors import ConfigError, TaskNotBound
 from .model.policy import TaskPolicy
+from .model.task_options import TASK_OPTIONS
 from .support.celery_words import explain_attributes
 from .support.overrides import are_loop_safe, loop_safe
 from .support.to_thread import submit_in_thread
+from .support.units import to_seconds
 from .task_spec import DEFAULT_METHODS, HOOKS, SUBMIT_OPTIONS, TaskSpec
 
 if TYPE_CHECKING:
@@ -42,6 +44,7 @@ if TYPE_CHECKING:
     from .client.routing import Router
     from .envelope import AckPolicy
     from .model.limits import Rate, RateScope, UniqueUntil
+    from .model.task_options import PolicyOptions
     from .result import Result
     from .retry import Retry
     from .states import JobState
@@ -51,6 +54,7 @@ __all__ = [
     "CoroutineTask",
     "FunctionTask",
     "Task",
+    "option_values",
     "options_of_class",
     "task_name",
 ]
@@ -58,7 +62,6 @@ __all__ = [
 P = ParamSpec("P")
 R = TypeVar("R")
 
-POLICY = tuple(TaskPolicy.__dataclass_fields__)
 NONE_GIVEN = (None,) * 7
 
 
@@ -87,9 +90,9 @@ class Task(Generic[P, R]):
     """A task. ``@app.task`` makes one from a function; or subclass this and define ``run``.
 
     Calling a task runs it as a plain function, and `delay` submits a job. A subclass sets options
-    as class attributes. It can also be the base of function tasks, ``@app.task(base=Reporting)``,
-    which inherit its hooks and options. If a base defines ``run``, that wraps each function and
-    must call ``super().run(*args, **kwargs)``.
+    as class attributes, or as keywords: ``class Send(Task, queue="email")``. It can also be the
+    base of function tasks, ``@app.task(base=Reporting)``, which inherit its hooks and options. If a
+    base defines ``run``, that wraps each function and must call ``super().run(*args, **kwargs)``.
 
     One instance serves all jobs of its task in a process, from several threads, so keep per-job
     state in local variables.
@@ -100,6 +103,7 @@ class Task(Generic[P, R]):
     """
 
     name: str = ""
+    # Do not add an option here: users' subclasses may already use its name.
     queue: ClassVar[str | None] = None
     priority: ClassVar[int] = 0
     retry: ClassVar[Retry | str | None] = None
@@ -139,10 +143,16 @@ class Task(Generic[P, R]):
     _extra_options: ClassVar[tuple[str, ...]] = ()
     """The attributes of a base class that the decorator of a function can set."""
 
+    def __init_subclass__(cls, **options: Unpack[PolicyOptions]) -> None:
+        others: dict[str, object] = dict(options)
+        for name in ATTRIBUTES.keys() & others:
+            setattr(cls, ATTRIBUTES[name], others.pop(name))
+        super().__init_subclass__(**others)
+
     def __init__(self) -> None:
         if not self.name:
             self.name = task_name(type(self))
-        self._taskmq_options = {name: getattr(self, name) for name in POLICY}
+        self._taskmq_options = option_values(self)
         """The values from which `policy` was built."""
         self.policy = TaskPolicy(**self._taskmq_options)
         self._app: App | None = None
@@ -260,7 +270,7 @@ class Task(Generic[P, R]):
                 queue=queue,
                 eta=eta,
                 expires=expires,
-                timeout=timeout,
+                timeout=to_seconds("timeout", timeout),
                 priority=priority,
                 key=key,
                 headers=headers,
@@ -372,6 +382,15 @@ class Task(Generic[P, R]):
         return f"<task {self.name}>"
 
 
+POLICY = tuple(name for name in TaskPolicy.__dataclass_fields__ if name in vars(Task))
+"""The options that are also attributes of a task."""
+ATTRIBUTES = {
+    name: name if name in POLICY else f"_taskmq_option_{name}"
+    for name in TaskPolicy.__dataclass_fields__
+}
+"""The attribute in which a task class holds each option."""
+for _name in ATTRIBUTES.keys() - POLICY:
+    setattr(Task, ATTRIBUTES[_name], TASK_OPTIONS[_name].default)
 DEFAULT_METHODS.update(vars(Task)[name] for name in ("run", *HOOKS))
 
 
@@ -385,10 +404,15 @@ def _refuse_collisions(task: Task[..., Any], args: Sequence[Any], options: Seque
             )
 
 
+def option_values(owner: object) -> dict[str, Any]:
+    """The arguments of `TaskPolicy` that a task or a task class holds."""
+    return {name: getattr(owner, each) for name, each in ATTRIBUTES.items()}
+
+
 def options_of_class(kind: type) -> frozenset[str]:
     """The fields of the policy that a task class or its bases override."""
-    bases = [vars(base) for base in kind.__mro__ if base is not Task]
-    return frozenset(name for base in bases for name in POLICY if name in base)
+    own = {name for base in kind.__mro__ if base is not Task for name in vars(base)}
+    return frozenset(name for name, each in ATTRIBUTES.items() if each in own)
 
 
 class FunctionTask(Task[P, R]):

@@ -10,10 +10,7 @@ from taskmq.model.policy import TaskPolicy
 
 pytestmark = pytest.mark.unit
 
-NEED_A_KEY = {
-    *("ordered", "hold_on_dead_letter", "unique_until"),
-    *("debounce", "debounce_max_wait", "dedup_ttl"),
-}
+NEED_A_KEY = {"dedup_ttl"}
 """These apply only together with a key, which makes the job a native one."""
 APPLIED_BY_THE_TASK = {"convert", "router"}
 

@@ -10,20 +10,7 @@ from taskmq.support.validation import nearest
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.mode import broker_of, is_signed, named_store, wire_choice
 
-__all__ = ["OPTIONS", "check_store", "has_options", "policy_options"]
-
-OPTIONS = (
-    "unique",
-    "unique_until",
-    "debounce",
-    "debounce_max_wait",
-    "rate_limit",
-    "rate_scope",
-    "rate_key",
-    "concurrency_key",
-    "concurrency_limit",
-    "fair_key",
-)
+__all__ = ["check_store", "has_options", "policy_options"]
 
 
 class CeleryTask(Protocol):
@@ -54,9 +41,12 @@ def policy_options(task: CeleryTask) -> dict[str, Any]:
 
 
 def _known(given: Mapping[str, object]) -> dict[str, Any]:
+    from taskmq.model.task_options import TASK_OPTIONS  # as above
+
+    known = [name for name, each in TASK_OPTIONS.items() if each.opt_in]
     for name in given:
-        if name not in OPTIONS:
-            hint = nearest(str(name), OPTIONS) or f"; the options are {', '.join(OPTIONS)}"
+        if name not in known:
+            hint = nearest(str(name), known) or f"; the options are {', '.join(known)}"
             raise ConfigError(f"no option {name!r}{hint}")
     return dict(given)
 

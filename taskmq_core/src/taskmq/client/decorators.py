@@ -6,6 +6,7 @@ from collections.abc import Callable, Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, Concatenate, Literal, ParamSpec, Protocol, TypeVar, overload
 
 from taskmq.context import TaskContext
+from taskmq.model.routes import Router
 from taskmq.model.task_options import PolicyOptions
 from taskmq.states import JobState
 from taskmq.tasks import CoroutineTask, FunctionTask
@@ -35,6 +36,7 @@ class TaskOptions(PolicyOptions, total=False):
     of that name, including the task itself. ``celery`` holds options of Celery's decorator, and
     needs a Celery app."""
 
+    router: Router | None
     serializer: str | None
     celery: Mapping[str, Any]
     before_start: Callable[[Any, TaskContext], object]

@@ -30,6 +30,7 @@ from taskmq.model.key_scopes import check_scope, with_scoped_keys
 from taskmq.model.options import FROM_READY
 from taskmq.model.payload_references import OFFLOADED
 from taskmq.model.task_limits import depends_on_arguments
+from taskmq.model.task_options import TASK_OPTIONS
 from taskmq.model.value_checks import UNANNOTATED_ARGUMENTS, UNKNOWN_PARAMETERS, ArgumentCheck
 
 from .job_limits import dedup_of, limits_of_call
@@ -47,6 +48,7 @@ Send = Callable[[Envelope], Envelope]
 """Moves large arguments to the payload store."""
 MAX_PATTERNS = 1000
 """The size of the pattern cache. It is bounded because programs can generate task names."""
+STORED = [(name, each.setting) for name, each in TASK_OPTIONS.items() if each.stored]
 
 
 class EnvelopeBuilder:
@@ -289,20 +291,11 @@ class EnvelopeBuilder:
             id="",
             task=task.name,
             queue=queue,
-            priority=_or(options.priority, policy.priority),
             eta=eta,
             expires_at=expires_at,
-            timeout=_or(options.timeout, _or(policy.timeout, config.task_timeout)),
-            hard_timeout=_or(
-                options.hard_timeout, _or(policy.hard_timeout, config.task_hard_timeout)
-            ),
-            ack=options.ack or policy.ack,
             max_attempts=options.max_attempts,
-            max_deliveries=options.max_deliveries or policy.max_deliveries,
             key=options.key,
             key_ttl=_or(options.key_ttl, config.key_ttl),
-            store_result=_or(options.store_result, _or(policy.store_result, config.store_results)),
-            result_ttl=_or(options.result_ttl, _or(policy.result_ttl, config.result_ttl)),
             after=tuple(map(Dependency, options.after or ())),
             run_if=call.run_if,
             takes_results=_takes_results(call),
@@ -313,10 +306,10 @@ class EnvelopeBuilder:
             unique=unique,
             dedup=dedup,
             dedup_ttl=DAY if dedup is None else self._dedup_ttl(call),
-            compression=policy.compression,
             trace=dict(options.trace) if options.trace else {},
             headers=headers,
             pending_rules=call.pending_rules,
+            **_stored_options(call, config),
         )
         if call.unscoped_headers:
             check_scope(pattern, call.unscoped_headers, call.scope_headers)
@@ -364,6 +357,20 @@ def _is_cacheable(pattern: Pattern) -> bool:
         and envelope.expires_at is None
         and not depends_on_arguments(pattern.policy)
     )
+
+
+def _stored_options(call: Call[Any], config: Config) -> dict[str, Any]:
+    """The envelope fields that copy an option: the call's value, or the task's, or the app's."""
+    options, policy, found = call.with_, call.task.policy, {}
+    for name, setting in STORED:
+        value = getattr(options, name, None)
+        if value is None:
+            value = getattr(policy, name)
+        if value is None and setting is not None:
+            value = getattr(config, setting)
+        if value is not None:
+            found[name] = value
+    return found
 
 
 def _or(value: T | None, default: T) -> T:

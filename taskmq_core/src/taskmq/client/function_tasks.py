@@ -13,7 +13,14 @@ from taskmq.errors import ConfigError
 from taskmq.model.policy import TaskPolicy
 from taskmq.support.celery_words import suggestion
 from taskmq.task_spec import HOOKS
-from taskmq.tasks import POLICY, CoroutineTask, FunctionTask, Task, options_of_class, task_name
+from taskmq.tasks import (
+    CoroutineTask,
+    FunctionTask,
+    Task,
+    option_values,
+    options_of_class,
+    task_name,
+)
 
 __all__ = ["TaskBase", "apply_default_base", "is_defined_again", "task_of"]
 
@@ -47,7 +54,7 @@ def task_of(
         _check(base, function)
         if not _takes_any_arguments(base.__init__):
             _refuse_constructor(base)
-        options = {each: getattr(base, each) for each in POLICY} | options
+        options = option_values(base) | options
         extra = {each: options.pop(each) for each in base._extra_options if each in options}
         kind = type(base.__name__, (base, kind), {"__module__": base.__module__, **extra})
     made = kind(function, name=name, policy=_policy(options), bind=bind)

@@ -20,6 +20,7 @@ from taskmq.errors import ConfigError, DecodeError
 from taskmq.model.declarations import DEFAULT_QUEUE, copy_id, jobs_with_pending_rules
 from taskmq.model.key_scopes import split_scope
 from taskmq.model.limits import ordered_limit
+from taskmq.model.task_options import TASK_OPTIONS
 from taskmq.records import JobRecord
 from taskmq.states import JobState
 from taskmq.support.slices import pages_of
@@ -44,12 +45,8 @@ if TYPE_CHECKING:
 __all__ = ["hand_over", "hand_over_waiting_jobs", "with_arguments", "with_rules"]
 
 FIELDS = {
-    "priority": "priority",
-    "timeout": "timeout",
-    "hard_timeout": "hard_timeout",
+    **{name: name for name, each in TASK_OPTIONS.items() if each.by_name and each.stored},
     "expires": "expires_at",
-    "ack": "ack",
-    "max_deliveries": "max_deliveries",
 }
 """The options that a call can override, with their fields in the envelope."""
 KEY_TTL = 30 * DAY

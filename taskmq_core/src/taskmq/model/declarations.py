@@ -16,6 +16,7 @@ from taskmq.states import JobState
 from taskmq.transport import JobStore
 
 from .limits import Capacity, Limit, Rate
+from .task_options import TASK_OPTIONS
 
 __all__ = [
     "DECLARED_OPTIONS",
@@ -40,17 +41,12 @@ DEFAULT_QUEUE = "default"
 """A task in this queue has declared none, so the caller's ``default_queue`` applies."""
 
 RULE_OPTIONS = {
-    "concurrency_key": ("concurrency_key", "concurrency_limit", "ordered", "hold_on_dead_letter"),
-    "rate_key": ("rate_key", "rate_limit"),
-    "fair_key": ("fair_key",),
-    "unique": ("unique", "unique_until", "debounce", "debounce_max_wait"),
-    "dedup": ("dedup", "dedup_ttl"),
+    key: tuple(name for name, each in TASK_OPTIONS.items() if each.rule == key)
+    for key, option in TASK_OPTIONS.items()
+    if option.rule == key
 }
 """The options of a task that belong to each kind of key."""
-DECLARED_OPTIONS = (
-    *(name for names in RULE_OPTIONS.values() for name in names),
-    *("priority", "timeout", "hard_timeout", "expires", "ack", "max_deliveries"),
-)
+DECLARED_OPTIONS = tuple(name for name, each in TASK_OPTIONS.items() if each.by_name or each.rule)
 """The options that a call by name gets. Its encoding and result are the caller's choice."""
 
 

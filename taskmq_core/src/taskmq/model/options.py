@@ -7,27 +7,17 @@ import time
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields, replace
 from operator import attrgetter
-from typing import Any, Literal, Protocol, TypeAlias, TypedDict, Union, get_args, runtime_checkable
+from typing import Any, Literal, Protocol, TypeAlias, Union, get_args, runtime_checkable
 
 from taskmq.durations import Duration
 from taskmq.envelope import AckPolicy
 from taskmq.errors import ConfigError
+from taskmq.support import validation
 from taskmq.support.celery_words import suggestion
-from taskmq.support.units import OptionalSeconds, initially, to_seconds
-from taskmq.support.validation import (
-    Check,
-    boolean,
-    count,
-    identifier,
-    name_of,
-    not_negative,
-    number,
-    one_of,
-    positive,
-    priority,
-    text,
-    text_map,
-)
+from taskmq.support.units import OptionalSeconds, to_seconds
+from taskmq.support.validation import count, identifier, number, one_of, positive, text, text_map
+
+from .task_options import SharedFields, SharedOptions, check_values, option, options_of
 
 __all__ = [
     "DURATIONS",
@@ -42,11 +32,6 @@ __all__ = [
 
 When = Union[float, str, datetime.timedelta, datetime.datetime]  # noqa: UP007  # evaluated on 3.10
 """A duration from now, or an instant (a timezone-aware datetime)."""
-
-DURATIONS = frozenset(
-    ("eta", "expires", "timeout", "hard_timeout", "key_ttl", "result_ttl", "dedup_ttl")
-)
-"""The options that take a duration."""
 
 YEAR = 365 * 86_400
 TEN_YEARS = 10 * YEAR
@@ -68,6 +53,10 @@ def instant(name: str, when: When, now: float) -> float:
     if isinstance(when, bool) or not isinstance(when, (int, float)):
         raise ConfigError(f"{name} must be a duration or an aware datetime, got {when!r}")
     return now + number(name, when)
+
+
+def _parsed(name: str, value: object) -> object:
+    return to_seconds(name, value) if isinstance(value, str) else value
 
 
 def _when(name: str, value: Any) -> None:
@@ -116,41 +105,11 @@ def _job_ids(given: object) -> tuple[str, ...]:
     return tuple(dict.fromkeys(job_id for each in given for job_id in _job_ids(each)))
 
 
-_CHECKS: tuple[tuple[str, Check], ...] = (
-    ("queue", name_of),
-    ("eta", _when),
-    ("expires", _when),
-    ("timeout", positive),
-    ("hard_timeout", positive),
-    ("priority", priority),
-    ("key", text),
-    ("key_ttl", positive),
-    ("headers", _headers),
-    ("ack", one_of(*get_args(AckPolicy))),
-    ("max_attempts", count),
-    ("max_deliveries", count),
-    ("store_result", boolean),
-    ("result_ttl", not_negative),
-    ("codec", name_of),
-    ("id", identifier),
-    ("trace", text_map),
-    ("rate_key", text),
-    ("concurrency_key", text),
-    ("fair_key", text),
-    ("unique", _unique),
-    ("dedup", text),
-    ("dedup_ttl", positive),
-)
-
-
-class CallOptions(TypedDict, total=False):
+class CallOptions(SharedOptions, total=False):
     """The keywords of ``.options()``. `Options` describes them, and a test keeps the two equal."""
 
-    queue: str | None
     eta: When | None
     expires: When | None
-    timeout: Duration | None
-    hard_timeout: Duration | None
     priority: int | None
     key: str | None
     key_ttl: Duration | None
@@ -158,9 +117,6 @@ class CallOptions(TypedDict, total=False):
     ack: AckPolicy | None
     max_attempts: int | None
     max_deliveries: int | None
-    store_result: bool | None
-    result_ttl: Duration | None
-    codec: str | None
     id: str | None
     trace: Mapping[str, str] | None
     rate_key: str | None
@@ -168,48 +124,40 @@ class CallOptions(TypedDict, total=False):
     fair_key: str | None
     unique: str | Literal[False] | None
     dedup: str | None
-    dedup_ttl: Duration | None
     after: EarlierJobs | None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class Options:
+class Options(SharedFields):
     """The options of one job: the keywords of ``task.options(...)``. ``None`` keeps the task's
     value (`TaskPolicy`). Raises `ConfigError` for a value that is out of range."""
 
-    queue: str | None = None
-    eta: When | None = None
+    eta: When | None = option(None, _when, convert=_parsed)
     """The earliest start: a duration from now, such as ``"5m"``, or an aware datetime."""
-    expires: When | None = None
+    expires: When | None = option(None, _when, convert=_parsed)
     """The job is dropped if it has not started by then."""
-    timeout: OptionalSeconds = initially(None)
-    hard_timeout: OptionalSeconds = initially(None)
-    priority: int | None = None
-    key: str | None = None
+    priority: int | None = option(None, validation.priority)
+    key: str | None = option(None, text)
     """Idempotency key: within ``key_ttl``, at most one job is created for it."""
-    key_ttl: OptionalSeconds = initially(None)
-    headers: Mapping[str, Any] | None = None
-    ack: AckPolicy | None = None
-    max_attempts: int | None = None
+    key_ttl: OptionalSeconds = option(None, positive, convert=to_seconds)
+    headers: Mapping[str, Any] | None = option(None, _headers)
+    ack: AckPolicy | None = option(None, one_of(*get_args(AckPolicy)))
+    max_attempts: int | None = option(None, count)
     """Overrides ``max_attempts`` of the task's `Retry`, or of the default one. 1 disables
     retries."""
-    max_deliveries: int | None = None
-    store_result: bool | None = None
-    result_ttl: OptionalSeconds = initially(None)
-    codec: str | None = None
-    id: str | None = None
+    max_deliveries: int | None = option(None, count)
+    id: str | None = option(None, identifier)
     """The job's id, for callers that make their own."""
-    trace: Mapping[str, str] | None = None
-    rate_key: str | None = None
+    trace: Mapping[str, str] | None = option(None, text_map)
+    rate_key: str | None = option(None, text)
     """A literal key that replaces the task's template, as are ``concurrency_key`` and
     ``fair_key``."""
-    concurrency_key: str | None = None
-    fair_key: str | None = None
-    unique: str | Literal[False] | None = None
+    concurrency_key: str | None = option(None, text)
+    fair_key: str | None = option(None, text)
+    unique: str | Literal[False] | None = option(None, _unique)
     """A literal unique key, or ``False`` to store the job whatever the task's ``unique`` says."""
-    dedup: str | None = None
+    dedup: str | None = option(None, text)
     """A literal dedup key: the job is skipped if another job with this key ran or is running."""
-    dedup_ttl: OptionalSeconds = initially(None)
     after: tuple[str, ...] | None = None
     """Jobs that were submitted earlier, and have to succeed first. Give their handles or ids."""
 
@@ -218,14 +166,7 @@ class Options:
             object.__setattr__(self, "after", _job_ids(self.after) or None)
             if self.id in (self.after or ()):
                 raise ConfigError(f"job {self.id} cannot wait for itself: remove it from after")
-        for (name, check), value in zip(_CHECKS, _checked_values(self), strict=True):
-            if value is None:
-                continue
-            units = str if check is _when else (str, datetime.timedelta)
-            if name in DURATIONS and isinstance(value, units):
-                value = to_seconds(name, value)
-                object.__setattr__(self, name, value)
-            check(name, value)
+        check_values(self, zip(_CHECKED.items(), _checked_values(self), strict=True))
 
     @classmethod
     def of(cls, options: Mapping[str, Any]) -> Options:
@@ -251,6 +192,11 @@ def _check_names(names: Iterable[str]) -> None:
             raise ConfigError(f"no option {name!r}{suggestion('option', name, OPTION_NAMES)}")
 
 
-_checked_values = attrgetter(*(name for name, _ in _CHECKS))
+_CHECKED = options_of(Options)
+_checked_values = attrgetter(*_CHECKED)
+DURATIONS = frozenset(
+    name for name, each in _CHECKED.items() if each.convert in (to_seconds, _parsed)
+)
+"""The options that take a duration."""
 OPTION_NAMES = frozenset(f.name for f in fields(Options))
 NO_OPTIONS = Options()

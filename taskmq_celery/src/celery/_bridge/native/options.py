@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import dataclasses
 import datetime
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from taskmq import ConfigError
 from taskmq.call import Call, Options
 from taskmq.model.policy import TaskPolicy
+from taskmq.model.task_options import TASK_OPTIONS
 from taskmq_celery.wire.mode import broker_of
 
 if TYPE_CHECKING:
@@ -25,18 +27,9 @@ RENAMED = {
 }
 IN_MESSAGES = frozenset({*RENAMED, "eta", "expires", "priority", "store_result", "trace"})
 """The options of a job that a Celery message can carry."""
-STORE_POLICY = (
-    "rate_key",
-    "concurrency_key",
-    "concurrency_limit",
-    "fair_key",
-    "unique",
-    "dedup",
-    "codec",
-    "result_ttl",
-)
-"""The parts of a task's policy that only a native job can carry."""
-DEFAULT_POLICY = TaskPolicy()
+_store_policy = attrgetter(*(name for name, each in TASK_OPTIONS.items() if each.needs_store))
+"""Reads the parts of a task's policy that only a native job can carry."""
+NO_STORE_POLICY = _store_policy(TaskPolicy())
 
 
 def task_options(app: Celery, policy: TaskPolicy) -> dict[str, Any]:
@@ -66,11 +59,8 @@ def task_options(app: Celery, policy: TaskPolicy) -> dict[str, Any]:
 
 def policy_needs_store(policy: TaskPolicy) -> bool:
     """Whether a task's jobs must be native ones, because a message cannot carry its policy."""
-    return (
-        any(getattr(policy, name) is not None for name in STORE_POLICY)
-        or (policy.rate_limit is not None and policy.rate_scope == "fleet")
-        or policy.max_deliveries != DEFAULT_POLICY.max_deliveries
-    )
+    has_fleet_rate = policy.rate_limit is not None and policy.rate_scope == "fleet"
+    return has_fleet_rate or _store_policy(policy) != NO_STORE_POLICY
 
 
 def needs_store(call: Call[Any]) -> bool:
