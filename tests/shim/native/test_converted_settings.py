@@ -9,6 +9,7 @@ import pytest
 from kombu import Queue
 from kombu.common import Broadcast
 
+from _taskmq_releases.settings import NEW_NAMES, OLD_NAMES, SETTINGS, WITHOUT_DEFAULT
 from celery import Celery
 from celery.schedules import crontab, schedule
 from taskmq import ConfigError
@@ -16,7 +17,7 @@ from taskmq.compat import ConvertedApp, celery_result, celery_submit, setting_na
 from taskmq.schedule import cron, every
 from taskmq.testing import worker_for
 from taskmq.transports.redis.options import parse
-from taskmq_celery.configuration.catalog import SETTINGS, WITHOUT_DEFAULT
+from taskmq_migrate.analysis.settingnames import OLD_TO_NEW
 from taskmq_migrate.native import settings as codemod
 
 
@@ -43,7 +44,11 @@ def test_defaults_and_old_names_are_celerys():
         setting_names.HONOURED
     )
     known = {old: name for old, name in setting_names.NEW_NAMES.items() if name in SETTINGS}
-    assert {SETTINGS[name].old_name: name for name in known.values()} == known
+    assert {OLD_NAMES[name]: name for name in known.values()} == known
+
+
+def test_the_codemod_knows_the_old_names_of_the_table():
+    assert OLD_TO_NEW == NEW_NAMES
 
 
 def test_the_codemod_marks_what_the_app_refuses():

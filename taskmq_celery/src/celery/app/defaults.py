@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, ClassVar, NamedTuple
 
+from _taskmq_releases.settings import LOG_FORMAT, NEW_NAMES, OLD_NAMES, SETTINGS, TASK_LOG_FORMAT
 from celery.utils.serialization import strtobool as strtobool
-from taskmq_celery.configuration.catalog import LOG_FORMAT, NEW_NAMES, SETTINGS, TASK_LOG_FORMAT
 
 __all__ = ("NAMESPACES", "Option", "find", "flatten")
 
@@ -63,12 +63,12 @@ class searchresult(NamedTuple):  # noqa: N801  # Celery's name
 SETTING_KEYS = set(SETTINGS)
 DEFAULTS: dict[str, Any] = {name: setting.default for name, setting in SETTINGS.items()}
 OPTIONS = {
-    name: Option(setting.default, type=setting.kind, old={setting.old_name.lower()})
+    name: Option(setting.default, type=setting.kind, old={OLD_NAMES[name].lower()})
     for name, setting in SETTINGS.items()
 }
-_TO_OLD_KEY = {name: setting.old_name for name, setting in SETTINGS.items()}
+_TO_OLD_KEY = dict(OLD_NAMES)
 _TO_NEW_KEY = dict(NEW_NAMES)
-_OLD_DEFAULTS = {setting.old_name: setting.default for setting in SETTINGS.values()}
+_OLD_DEFAULTS = {OLD_NAMES[name]: default for name, default in DEFAULTS.items()}
 _OLD_SETTING_KEYS = frozenset(_OLD_DEFAULTS)
 
 

@@ -19,10 +19,10 @@ from typing import TYPE_CHECKING, Any
 from _taskmq_first_use import SetupLock
 from _taskmq_releases import SETTING, VARIABLE, Choice, follows_5_6
 from _taskmq_releases.lookup import NOT_FOUND, WrittenSettings, namespace_prefix
+from _taskmq_releases.settings import NEW_NAMES, OLD_NAMES, SETTINGS, WITHOUT_DEFAULT
 from celery._bridge.app.redact import MASK, sanitize_url, without_secrets
 from celery._bridge.app.url_passwords import with_escaped_passwords
 from celery.utils.imports import appstr
-from taskmq_celery.configuration.catalog import NEW_NAMES, SETTINGS, WITHOUT_DEFAULT
 
 from .defaults import find, searchresult
 
@@ -57,12 +57,11 @@ class Source:
 
     def spellings(self, name: str) -> list[str]:
         """The names under which this source may have a setting."""
-        setting = SETTINGS.get(name)
         written = [name] if not self.prefix else []
         if self.prefix:
             written.append(self.prefix + (name.upper() if self.prefix.isupper() else name))
-        if setting is not None:
-            written.append(setting.old_name)
+        if name in OLD_NAMES:
+            written.append(OLD_NAMES[name])
         elif self.prefix and name == "TIME_ZONE":  # Django's own, outside the namespace
             written.append(name)
         elif name == SETTING:  # Django's settings and Celery 3's have only upper-case names
@@ -532,8 +531,7 @@ def _old_key_to_new(key: str) -> str | None:
 
 def _new_key_to_old(key: str) -> str | None:
     """The old name of a setting, from the new one."""
-    setting = SETTINGS.get(key)
-    return None if setting is None else setting.old_name
+    return OLD_NAMES.get(key)
 
 
 def bugreport(app: Celery) -> str:

@@ -9,6 +9,7 @@ from typing import Any
 
 from kombu.exceptions import OperationalError
 
+from _taskmq_releases.settings import SETTINGS
 from celery import Celery, states
 from celery.app.task import Task as CeleryTask
 from celery.backends.base import DisabledBackend
@@ -20,7 +21,6 @@ from taskmq.envelope import load
 from taskmq.errors import MessageError, TransportUnavailable
 from taskmq.records import JobRecord
 from taskmq_celery.codec import PREFIX
-from taskmq_celery.configuration.catalog import SETTINGS
 from taskmq_celery.wire.mode import broker_of
 
 from .drain import CeleryJobs, is_celery_job
