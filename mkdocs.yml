@@ -24,9 +24,8 @@ plugins:
           options:
             docstring_style: null
             extensions: [tools/griffe_extensions.py]
-            filters: public
+            filters: ["!."] # A member is shown only if its page lists it.
             group_by_category: false
-            inherited_members: true
             line_length: 76
             members_order: source
             merge_init_into_class: true

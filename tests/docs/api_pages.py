@@ -19,22 +19,17 @@ def shown_objects() -> dict[str, object]:
     for page in sorted(FOLDER.glob("*.md")):
         for path, options in ENTRY.findall(page.read_text()):
             chosen = MEMBERS.search(options)
-            members = re.findall(r"\w+", chosen[1] or "") if chosen else None
+            members = re.findall(r"\w+", chosen[1] or "") if chosen else []
             found.update(_with_members(path, pkgutil.resolve_name(path), members))
     return found
 
 
-def _with_members(
-    path: str, owner: object, members: list[str] | None = None
-) -> Iterator[tuple[str, object]]:
+def _with_members(path: str, owner: object, members: list[str]) -> Iterator[tuple[str, object]]:
     yield path, owner
-    if isinstance(owner, ModuleType):
-        for name in owner.__all__ if members is None else members:
-            yield from _with_members(f"{path}.{name}", getattr(owner, name))
-    elif isinstance(owner, type):
-        for name in vars(owner) if members is None else members:
-            if not name.startswith("_"):  # An attribute of instances is not on the class.
-                yield f"{path}.{name}", getattr(owner, name, None)
+    for name in members:
+        # An attribute of instances is not on the class.
+        is_there = isinstance(owner, ModuleType) or hasattr(owner, name)
+        yield f"{path}.{name}", getattr(owner, name) if is_there else None
 
 
 def examples() -> dict[str, str]:

@@ -1,16 +1,18 @@
 """The API pages show every public name, and the examples in their docstrings run and render."""
 
 import dataclasses
+import inspect
 import os
+import pkgutil
 import re
 import subprocess
 import sys
 
 import pytest
-from tests.docs.api_pages import FOLDER, examples, shown_objects
+from tests.docs.api_pages import ENTRY, FOLDER, MEMBERS, examples, shown_objects
 
 import taskmq
-from taskmq.model.policy import TaskPolicy
+from taskmq import TaskPolicy
 
 TOP = FOLDER.parents[2]
 
@@ -19,6 +21,18 @@ def test_every_public_name_is_on_a_page() -> None:
     shown = {id(each) for each in shown_objects().values()}
     names = set(taskmq.__all__) - {"__version__"}
     assert {name for name in names if id(getattr(taskmq, name)) not in shown} == set()
+
+
+def test_every_class_and_module_lists_its_members() -> None:
+    pages = "".join(page.read_text() for page in FOLDER.glob("*.md"))
+    unlisted = {
+        path: pkgutil.resolve_name(path)
+        for path, options in ENTRY.findall(pages)
+        if not MEMBERS.search(options)
+    }
+    assert [
+        path for path, each in unlisted.items() if inspect.isclass(each) or inspect.ismodule(each)
+    ] == []
 
 
 def test_the_table_of_task_options_has_every_option() -> None:

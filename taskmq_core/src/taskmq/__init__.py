@@ -38,9 +38,10 @@ from .errors import (
 if TYPE_CHECKING:
     from contextlib import ExitStack as _ExitStack
 
+    from .admin.dead_letters import DeadLetterBox
     from .app import App, task
     from .batching import batch, current_batch
-    from .call import Call
+    from .call import Call, Options, TaskWithOptions
     from .client.store_access import EagerMode as _EagerMode
     from .clock import Clock
     from .config import Config, QueueConfig
@@ -52,33 +53,40 @@ if TYPE_CHECKING:
     from .middleware import Middleware, Run
     from .model.forwarding import StoreWrapper
     from .model.limits import Rate
+    from .model.policy import TaskPolicy
     from .model.progress import Progress
+    from .records import Failure, JobRecord
     from .result import Result, TaskHandle
     from .retry import Retry
-    from .states import JobState
+    from .states import TRANSITIONS, JobState
     from .steps.methods import Signal
     from .tasks import Task
     from .transport import Transport
 
 __all__ = [
     "INJECTED",
+    "TRANSITIONS",
     "App",
     "Call",
     "Clock",
     "Config",
     "ConfigError",
+    "DeadLetterBox",
     "Dependency",
     "Duration",
     "Envelope",
+    "Failure",
     "HardTimeLimit",
     "IdempotencyConflict",
     "JobExpired",
     "JobFinished",
+    "JobRecord",
     "JobRevoked",
     "JobSkipped",
     "JobState",
     "MessageTooLarge",
     "Middleware",
+    "Options",
     "Progress",
     "QueueConfig",
     "Rate",
@@ -96,6 +104,8 @@ __all__ = [
     "Task",
     "TaskContext",
     "TaskHandle",
+    "TaskPolicy",
+    "TaskWithOptions",
     "TaskmqError",
     "Transport",
     "TransportError",
@@ -130,9 +140,10 @@ _extension_points.EAGER_MODE.append(_start_eager_mode)
 _extension_points.SCHEDULER.append(_embed_scheduler)
 
 _EXPORTS = {
+    "admin.dead_letters": ("DeadLetterBox",),
     "app": ("App", "task"),
     "batching": ("batch", "current_batch"),
-    "call": ("Call",),
+    "call": ("Call", "Options", "TaskWithOptions"),
     "clock": ("Clock",),
     "config": ("Config", "QueueConfig"),
     "context": ("TaskContext", "current_app", "current_task"),
@@ -142,10 +153,12 @@ _EXPORTS = {
     "middleware": ("Middleware", "Run"),
     "model.forwarding": ("StoreWrapper",),
     "model.limits": ("Rate",),
+    "model.policy": ("TaskPolicy",),
     "model.progress": ("Progress",),
+    "records": ("Failure", "JobRecord"),
     "result": ("Result", "TaskHandle"),
     "retry": ("Retry",),
-    "states": ("JobState",),
+    "states": ("TRANSITIONS", "JobState"),
     "steps.methods": ("Signal",),
     "tasks": ("Task",),
     "transport": ("Transport",),

@@ -123,7 +123,7 @@ Rules that all stores follow:
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any, Protocol, cast, runtime_checkable
+from typing import TYPE_CHECKING, Any, Protocol, cast, runtime_checkable
 
 import msgspec
 
@@ -163,6 +163,31 @@ from .records import (
     WorkerRecord,
 )
 
+if TYPE_CHECKING:
+    from .model.transfer import (
+        Deadlines,
+        EdgeSnapshot,
+        Evicting,
+        Exportable,
+        Exporter,
+        Importable,
+        Importer,
+        JobSnapshot,
+        KeySnapshot,
+        LeaseSnapshot,
+        RateSnapshot,
+        TurnSnapshot,
+    )
+else:
+
+    def __getattr__(name):
+        if name not in __all__:
+            raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
+        from .model import transfer  # only a store that can be moved needs it
+
+        return getattr(transfer, name)
+
+
 __all__ = [
     "MAX_BATCH_BYTES",
     "MAX_POSITION",
@@ -175,15 +200,27 @@ __all__ = [
     "Checkpoints",
     "DeadLetter",
     "DeadLetters",
+    "Deadlines",
     "Defer",
     "Delegate",
     "Delivery",
+    "Document",
+    "DocumentChange",
     "Documents",
+    "EdgeSnapshot",
     "Enqueued",
+    "Evicting",
     "Exchange",
     "Expire",
+    "Exportable",
+    "Exporter",
+    "Importable",
+    "Importer",
+    "JobSnapshot",
     "JobStore",
+    "KeySnapshot",
     "KnowsCapabilities",
+    "LeaseSnapshot",
     "LeaseStatus",
     "Listener",
     "MayLackStore",
@@ -195,6 +232,7 @@ __all__ = [
     "Producer",
     "QueueControl",
     "QueuePositions",
+    "RateSnapshot",
     "Release",
     "ReopenSpec",
     "Reopenable",
@@ -212,6 +250,7 @@ __all__ = [
     "TransactionalDocuments",
     "TransactionalProducer",
     "Transport",
+    "TurnSnapshot",
     "UniqueLookup",
     "WorkerQueues",
     "WorkerRegistry",
