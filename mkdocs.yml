@@ -26,6 +26,7 @@ plugins:
             extensions: [tools/griffe_extensions.py]
             filters: ["!."] # A member is shown only if its page lists it.
             group_by_category: false
+            inherited_members: true
             line_length: 76
             members_order: source
             merge_init_into_class: true

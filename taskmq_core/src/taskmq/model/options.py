@@ -17,7 +17,7 @@ from taskmq.support.celery_words import suggestion
 from taskmq.support.units import OptionalSeconds, to_seconds
 from taskmq.support.validation import count, identifier, number, one_of, positive, text, text_map
 
-from .task_options import SharedFields, SharedOptions, check_values, option, options_of
+from .task_options import SharedFields, SharedOptions, option, options_of
 
 __all__ = [
     "DURATIONS",
@@ -166,7 +166,9 @@ class Options(SharedFields):
             object.__setattr__(self, "after", _job_ids(self.after) or None)
             if self.id in (self.after or ()):
                 raise ConfigError(f"job {self.id} cannot wait for itself: remove it from after")
-        check_values(self, zip(_CHECKED.items(), _checked_values(self), strict=True))
+        for name, value in zip(_CHECKED, _checked_values(self), strict=True):
+            if value is not None:
+                _CHECKED[name].accept(self, name, value)
 
     @classmethod
     def of(cls, options: Mapping[str, Any]) -> Options:

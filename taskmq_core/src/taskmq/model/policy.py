@@ -8,7 +8,7 @@ from taskmq.errors import ConfigError
 from taskmq.support.validation import limits_in_order
 
 from .routes import Router, check_router
-from .task_options import TASK_OPTIONS, TaskFields, check_values
+from .task_options import TASK_OPTIONS, TaskFields
 
 __all__ = ["TaskPolicy"]
 
@@ -24,7 +24,9 @@ class TaskPolicy(TaskFields):
     router: Router | None = field(default=None, hash=False)
 
     def __post_init__(self) -> None:
-        check_values(self, ((each, getattr(self, each[0])) for each in TASK_OPTIONS.items()))
+        for name, option in TASK_OPTIONS.items():
+            if (value := getattr(self, name)) is not option.default:
+                option.accept(self, name, value)
         if self.router is not None:
             check_router("router", self.router)
         limits_in_order(self.timeout, self.hard_timeout)

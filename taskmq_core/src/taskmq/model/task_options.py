@@ -7,7 +7,7 @@ the type of its converted value.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, fields
 from typing import Any, NamedTuple, TypedDict, get_args
 
@@ -28,7 +28,6 @@ __all__ = [
     "SharedFields",
     "SharedOptions",
     "TaskFields",
-    "check_values",
     "option",
     "options_of",
 ]
@@ -55,6 +54,14 @@ class Option(NamedTuple):
     opt_in: bool = False
     """A Celery task can set it in ``taskmq={...}``."""
 
+    def accept(self, owner: object, name: str, value: object) -> None:
+        """Check a field of a frozen dataclass, and set it to its converted value."""
+        if self.convert is not None:
+            value = self.convert(name, value)
+            object.__setattr__(owner, name, value)
+        if self.check is not None:
+            self.check(name, value)
+
 
 def option(default: object, check: Check | None = None, **traits: Any) -> Any:
     """A dataclass field for an option. ``traits`` are the other fields of `Option`."""
@@ -64,18 +71,6 @@ def option(default: object, check: Check | None = None, **traits: Any) -> Any:
 def options_of(kind: type[SharedFields]) -> dict[str, Option]:
     """The options of a dataclass, by name."""
     return {each.name: each.metadata[Option] for each in fields(kind) if each.metadata}
-
-
-def check_values(owner: object, values: Iterable[tuple[tuple[str, Option], object]]) -> None:
-    """Check the values of a frozen dataclass's options, and set them to their converted form."""
-    for (name, declared), value in values:
-        if value is declared.default:
-            continue
-        if declared.convert is not None:
-            value = declared.convert(name, value)
-            object.__setattr__(owner, name, value)
-        if declared.check is not None:
-            declared.check(name, value)
 
 
 def _retry(name: str, value: object) -> Retry | None:
