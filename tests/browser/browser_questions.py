@@ -59,7 +59,7 @@ class Site:
         head, options = (CELERY, "shared=False") if self.is_celery else (NATIVE, "")
         (folder / "shop.py").write_text(head.format(url=url) + TASKS.format(options=options))
         self.app = runpy.run_path(str(folder / "shop.py"))["app"]
-        self.engine = self.app.__taskmq_app__() if self.is_celery else self.app
+        self.engine = self.app._taskmq_engine() if self.is_celery else self.app
 
     def send(self, task, *args):
         return self.app.tasks[f"shop.{task}"].delay(*args).id

@@ -31,12 +31,13 @@ __all__ = [
     "batch_policy_of",
     "current_batch",
     "current_jobs",
+    "declared_batch_policy",
 ]
 
 T = TypeVar("T")
 R = TypeVar("R")
 
-POLICY_ATTRIBUTE = "__taskmq_batch__"
+_POLICY = "_taskmq_batch_policy"
 """Set on the decorated function. `functools.wraps` copies it to further decorators."""
 
 
@@ -120,7 +121,7 @@ def batch(
         signature = _item_signature(function)
         is_async = inspect.iscoroutinefunction(function)
         wrapper = functools.wraps(function)((_awaiting if is_async else _calling)(function))
-        vars(wrapper).update({"__signature__": signature, POLICY_ATTRIBUTE: policy})
+        vars(wrapper).update({"__signature__": signature, _POLICY: policy})
         return wrapper
 
     return decorate
@@ -151,7 +152,12 @@ def current_jobs(context: TaskContext) -> Sequence[TaskContext]:
 
 def batch_policy_of(task: Task[..., Any]) -> BatchPolicy | None:
     """The task's batch policy, or ``None`` if it is not a batch task."""
-    policy = getattr(task._taskmq_spec.function, POLICY_ATTRIBUTE, None)
+    return declared_batch_policy(task._taskmq_spec.function)
+
+
+def declared_batch_policy(function: object) -> BatchPolicy | None:
+    """The policy that `batch` has given a function, under any further decorators."""
+    policy = getattr(function, _POLICY, None)
     return policy if isinstance(policy, BatchPolicy) else None
 
 

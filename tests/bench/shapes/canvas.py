@@ -37,7 +37,7 @@ def run(cell: Cell, size: int, url: str, begin: Callable[[], None]) -> None:
     if cell.ending == "revoked":
         ids = list(_ids_of(result))
         app.control.revoke(ids)
-        if not hasattr(app, "__taskmq_app__"):  # Celery's busy solo worker hears no broadcast
+        if not hasattr(app, "_taskmq_engine"):  # Celery's busy solo worker hears no broadcast
             celery.worker.state.revoked.update(ids)
     released.set()
     if cell.ending != "success":
@@ -63,7 +63,7 @@ def _outcome(result):
 def _replay(app: Celery) -> None:
     from taskmq.records import JobFilter
 
-    store = app.__taskmq_app__().transport
+    store = app._taskmq_engine().transport
     store.replay([job.id for job in store.find(JobFilter(dead=True, limit=10**6))], {})
 
 

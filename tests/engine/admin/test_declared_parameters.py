@@ -82,5 +82,5 @@ def test_a_damaged_declaration_hides_the_values(app, url, shown):
 def test_a_celery_worker_declares_its_tasks_too(url, shown):
     with Celery(broker=url, set_as_current=False) as celery:
         celery.task(name="create_user", shared=False)(create_user).delay(*CALL[:2], "")
-        Worker(celery.__taskmq_app__(), queues=["other"]).run_until_idle(60)
+        Worker(celery._taskmq_engine(), queues=["other"]).run_until_idle(60)
         assert shown("jobs") == ["annabel"]

@@ -46,7 +46,7 @@ def test_pages_mask_the_items_by_name_and_by_the_hook(app, name, monkeypatch):
 
 def test_a_map_inside_the_arguments_is_masked_there_and_in_errors(app):
     work = {"task": "celery.map", "args": [], "kwargs": {"task": {"task": "login"}, "it": [SECRET]}}
-    job = Redaction.of_call(app.__taskmq_app__(), None, "verify", [work], {})
+    job = Redaction.of_call(app._taskmq_engine(), None, "verify", [work], {})
     assert job.argument("args")[0]["kwargs"]["it"] == ["***"]
     assert job.text("error", f"refused {SECRET}") == "refused ***"
 
@@ -58,7 +58,7 @@ def test_items_that_an_event_has_only_as_text_are_all_masked(app):
         v=1, id="a", task="celery.starmap", queue="q", codec=TEXT, args=args, kwargs=kwargs
     )
     job = Redaction.of_envelope(
-        app.__taskmq_app__(), None, envelope.task, msgspec.json.encode(envelope)
+        app._taskmq_engine(), None, envelope.task, msgspec.json.encode(envelope)
     )
     assert job.printed("kwargs", text) == "{'task': login(), 'it': '***'}"
     assert job.text("error", f"refused {SECRET}") == "refused ***"

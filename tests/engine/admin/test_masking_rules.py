@@ -214,7 +214,7 @@ def test_an_edit_keeps_hidden_only_what_the_sender_hid(redis_url, edit, text, sh
     with Celery("shop", broker=redis_url, set_as_current=False) as celery:
         pay = celery.task(name="pay", shared=False)(lambda n, card: None)
         job = pay.apply_async(kwargs={"n": 1, "card": SECRET}, kwargsrepr=text)
-        app = celery.__taskmq_app__()
+        app = celery._taskmq_engine()
         bury(app, "celery")
         assert edit(app, job.id, {"n": 2, "card": "***" if text else SECRET})
         assert stored(app, job.id)["kwargs"] == {"n": 2, "card": SECRET}
@@ -230,4 +230,4 @@ def test_periodic_tasks_without_names_are_masked_and_can_still_be_run(tmp_path):
             names = [each["name"] for each in client.get("/api/schedules").json()["schedules"]]
             assert names == ["login('ada', '***')", "login('ada', '***') #2"]
             job_id = client.post("/api/schedules/run", json={"name": names[1]}).json()["job"]
-        assert stored(celery.__taskmq_app__(), job_id)["args"] == ["ada", "second"]
+        assert stored(celery._taskmq_engine(), job_id)["args"] == ["ada", "second"]

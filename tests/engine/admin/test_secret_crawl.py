@@ -164,7 +164,7 @@ def test_a_celery_app_shows_the_secret_nowhere(broker, request, tmp_path, capsys
             chain(pay.s("ada"), login.s(SECRET), pay.s(card=SECRET).set(**hidden)).delay(),
         ]
         app.add_periodic_task(60, login.s("ada", SECRET))
-        engine = app.__taskmq_app__()
+        engine = app._taskmq_engine()
         wanted = Reservation(queues={"celery": 1}, worker="w", lease=60, limit=2)
         failure = describe(OSError(f"refused {SECRET}"))
         taken = engine.transport.reserve(wanted)

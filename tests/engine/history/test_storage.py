@@ -170,7 +170,7 @@ def test_a_small_redis_keeps_fewer_names_and_all_counts(start_service, client):
         if is_native
         else Celery(broker=server.url, set_as_current=False)
     ) as app:
-        store = (app if is_native else app.__taskmq_app__()).transport
+        store = (app if is_native else app._taskmq_engine()).transport
         writer = HistoryWriter(store)
         for number in range(100):
             writer.add(NOW, f"t{number}", "q", Figures(succeeded=1))

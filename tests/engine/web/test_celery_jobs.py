@@ -56,7 +56,7 @@ def test_run_now_overrides_the_eta_of_a_celery_message(redis_url, start, tmp_pat
     app = start(redis_url, redis_url, "solo")
     (tmp_path / "finish").touch()
     result = app.tasks["export"].apply_async(["1234"], countdown=3600)
-    stored = app.__taskmq_app__().result(result.id)
+    stored = app._taskmq_engine().result(result.id)
     wait_until(lambda: stored.state == "QUEUED", "the worker has stored the message", 60)
     assert main(["--transport", redis_url, "reschedule", result.id, "--eta", "1m"]) != 0
     assert "Celery message, which cannot be rescheduled" in capsys.readouterr().err
@@ -109,7 +109,7 @@ def test_a_running_task_shows_its_worker_progress_and_log(
 def test_redis_without_lua_keeps_logs_for_a_day(redis_without_lua_url, start, tmp_path):
     app = start(redis_without_lua_url, "rpc://", "threads")
     task_id = app.send_task("export", kwargs={"pin": "s3cret"}).id
-    store = app.__taskmq_app__().transport
+    store = app._taskmq_engine().transport
     wait_until(lambda: len(job_logs.load(store, task_id).lines) == 3, "the log", 20)
     for hours, count in ((2, 3), (26, 0)):
         job_log_pruning.prune(store, time.time() + hours * 3600)
@@ -121,7 +121,7 @@ def started_task(stack, tmp_path, **settings):
     app = stack.enter_context(Celery(broker=broker, set_as_current=False, **settings))
     task_id = app.send_task("t", ignore_result=True).id
     wanted = Reservation(worker="w", queues={"celery": 1}, limit=1, lease=60)
-    app.__taskmq_app__().transport.reserve(wanted)
+    app._taskmq_engine().transport.reserve(wanted)
     return app, task_id
 
 
@@ -153,4 +153,4 @@ def test_a_bad_log_setting_is_named(stack):
     app = stack.enter_context(Celery(broker="memory://", set_as_current=False))
     app.conf.taskmq_job_log_bytes = "lots"
     with pytest.raises(ConfigError, match="TASKMQ_JOB_LOG_BYTES must be a size"):
-        app.__taskmq_app__()
+        app._taskmq_engine()

@@ -95,7 +95,7 @@ def test_messages_in_redis_come_first_and_newest_first(
     app = stack.enter_context(Celery(broker=redis_url, **settings))
     add = app.task(name="shop.add", shared=False)(lambda n: n)
     ids = [add.delay(f"n{n}.").id for n in range(waiting + 5)]
-    store = app.__taskmq_app__().transport
+    store = app._taskmq_engine().transport
     store.reserve(Reservation(worker="w", queues={"celery": 1}, limit=5, lease=60))
     client = dashboard(app)
     assert all_ids(client) == all_ids(client, task="ADD") == ids[::-1]

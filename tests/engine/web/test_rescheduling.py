@@ -91,7 +91,7 @@ def test_the_command_moves_a_job(url, make_app, capsys):
 @pytest.mark.parametrize(("broker", "reason"), [("redis", "Celery message"), ("rabbitmq", "store")])
 def test_a_message_in_a_broker_is_refused(request, broker, reason):
     with Celery(broker=request.getfixturevalue(f"{broker}_url"), set_as_current=False) as celery:
-        job = celery.__taskmq_app__().result(celery.send_task("remind", countdown=60).id)
+        job = celery._taskmq_engine().result(celery.send_task("remind", countdown=60).id)
         with pytest.raises(ConfigError, match=reason):
             job.reschedule(5)
 

@@ -237,7 +237,7 @@ def test_importing_celery_loads_nothing_else() -> None:
 def test_creating_an_app_does_not_load_the_engine() -> None:
     code = (
         "import sys\nfrom celery import Celery\napp = Celery('x')\n"
-        "@app.task\ndef f(): ...\nprint('taskmq' in sys.modules)"
+        "@app.task\ndef f(): ...\nprint(bool({'taskmq.app', 'taskmq.codec'} & set(sys.modules)))"
     )
     run = subprocess.run(
         [sys.executable, "-c", code], capture_output=True, text=True, timeout=30, check=True

@@ -115,7 +115,7 @@ def test_messages_and_jobs_share_a_connection_which_closes_with_the_app(server, 
         app.send_task("add")
         (own,) = connections() - of_kombu
         if opens_store:
-            app.__taskmq_app__().transport.get(["unknown"])
+            app._taskmq_engine().transport.get(["unknown"])
         assert connections() - of_kombu == {own}
     wait_for(lambda: own not in connections())
 

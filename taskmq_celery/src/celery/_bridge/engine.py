@@ -79,8 +79,8 @@ def engine_for(app: Celery, **changes: Any) -> CeleryEngine:
         with app._finalize_mutex:
             if app._engine is built:
                 app._engine = build(app, built, _memory_stores)
-            built = app._engine
-    engine: CeleryEngine = built.engine
+            built = app._engine or built
+    engine = built.engine
     if changes:
         engine = engine.for_worker(**changes)
         built.workers.add(engine)

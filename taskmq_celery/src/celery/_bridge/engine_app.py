@@ -14,15 +14,14 @@ from kombu.serialization import registry
 from msgspec.structs import replace
 
 import taskmq
-from _taskmq_first_use import cached_property, driver_imports
+from _taskmq_first_use import driver_imports
 from celery._bridge.app.operator_ports import OperatorPorts
 from celery._bridge.app.task_decorators import check_decorators
 from celery.local import Proxy
 from taskmq import errors
-from taskmq.codec import Payload
 from taskmq.model.key_scopes import undeclared_headers
 from taskmq.steps.methods import STEP_TASKS
-from taskmq_celery.codec import StoredResult, codec_name, kombu_codecs
+from taskmq_celery.codec import codec_name, kombu_codecs
 from taskmq_celery.configuration.checks import check_settings
 from taskmq_celery.configuration.engine_config import native_config
 from taskmq_celery.configuration.task_options import check_store, has_options
@@ -42,6 +41,7 @@ from .front_end import CeleryFrontEnd
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
+    from taskmq_celery.wire.redis.result_writer import ResultWriter
 
 __all__ = ["CeleryEngine", "build_engine"]
 
@@ -56,18 +56,16 @@ class CeleryEngine(AppWithCeleryJobs, OperatorPorts):
         app: Celery,
         config: taskmq.Config,
         transport: taskmq.Transport | None,
-        result_writer: Any = None,
+        result_writer: ResultWriter | None = None,
     ) -> None:
         super().__init__(app, config, transport)
         self.result_writer = result_writer
-        """The `wire.redis.result_writer.ResultWriter` inside the transport, if there is one."""
         self.celery_conf = conf = app.conf
         serializer = registry.type_to_name.get(conf.result_serializer, conf.result_serializer)
         self.result_codec = (
             codec_name(serializer) if conf.value_set_for("result_serializer") else None
         )
-        """The codec of ``result_serializer``, if that is set."""
-        if (native := vars(app).get("engine")) is not None:
+        if (native := app._native_app) is not None:
             self.hooks, self.emitter = list(native.hooks), native.emitter
         for codec in kombu_codecs(conf, conf.accept_content).values():
             self.add_codec(codec)
@@ -87,11 +85,6 @@ class CeleryEngine(AppWithCeleryJobs, OperatorPorts):
             for name, each in list(self._celery_app._tasks.items()):
                 check_decorators(name, each.run)
 
-    @cached_property
-    def runs_in_parallel(self) -> bool:
-        """Whether a worker can start a task before the previous one is settled."""
-        return self.config.concurrency > 1 and self.config.pool != "solo"
-
     def for_worker(self, **changes: Any) -> CeleryEngine:
         """A new engine on the same store, with these fields of `taskmq.Config` changed."""
         app = self._celery_app
@@ -106,23 +99,13 @@ class CeleryEngine(AppWithCeleryJobs, OperatorPorts):
     def scoped(self, call: taskmq.Call[Any]) -> taskmq.Call[Any]:
         """A Celery task's call with the ``scope_headers`` of ``app.engine``'s middleware. If it
         can be merged, sealing it refuses a custom header that no middleware has named."""
-        native: taskmq.App = vars(self._celery_app).get("engine") or self
+        native = self._celery_app._native_app or self
         call = native.middleware.scoped(call)
         if call.with_.unique is False:
             return call
         custom = custom_headers(call.with_.headers or {})
         unscoped = undeclared_headers(custom, native.middleware.trace_headers)
         return replace(call, unscoped_headers=unscoped)
-
-    def stored_result(self, payload: Payload) -> StoredResult:
-        """Decode a result together with its children. Raises `taskmq.errors.DecodeError`."""
-        codec = self._result_codecs.get(payload.codec)
-        if codec is None:  # this codec stores no children
-            return StoredResult(self.codecs.decode(payload), [])
-        try:
-            return codec.decode_with_children(payload.data)
-        except Exception as error:
-            raise errors.DecodeError(f"{payload.codec} cannot read a result: {error}") from error
 
     def before_submit(self, calls: Sequence[taskmq.Call[Any]]) -> Sequence[taskmq.Call[Any]]:
         if calls and calls[-1].task.name in STEP_TASKS:  # with the children of `ctx.run`
@@ -160,8 +143,7 @@ def build_engine(app: Celery, before: Built | None, memory_stores: MemoryStores)
     if in_memory and transport is None:
         transport = memory_stores.get((os.getpid(), config.transport))
     if transport is None:
-        transport = _open_transport(app, mode)
-        writer = getattr(transport, "result_writer", None)
+        transport, writer = _open_transport(app, mode)
     engine = CeleryEngine(app, config, transport, writer)
     opened = engine.transport  # opens the store, while no other thread can
     if in_memory:
@@ -174,16 +156,18 @@ def build_engine(app: Celery, before: Built | None, memory_stores: MemoryStores)
     return Built(*key, engine, workers, connection, mode, is_provisional)
 
 
-def _open_transport(app: Celery, mode: Mode) -> taskmq.Transport | None:
-    """The transport over Celery's queues; ``None`` for a store that the engine opens by URL."""
+def _open_transport(app: Celery, mode: Mode) -> tuple[taskmq.Transport | None, ResultWriter | None]:
+    """The transport over Celery's queues, and its result writer if it has one. There is no
+    transport for a store that the engine opens by URL."""
     if not mode.has_celery_queues:
-        return None
+        return None, None
     if mode.has_lua_intake:  # each package needs its broker's client library
         with driver_imports:
             from taskmq_celery.wire.redis.transport import open_transport
 
-        return open_transport(app)
+        wire = open_transport(app)
+        return wire, wire.result_writer
     with driver_imports:
         from taskmq_celery.wire.broker.combined import BrokerTransport
 
-    return BrokerTransport(app)
+    return BrokerTransport(app), None

@@ -22,6 +22,7 @@ from taskmq_celery.message import (
 )
 
 from .execution.jobs import CeleryJob
+from .native.context import CeleryContext
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
@@ -100,7 +101,7 @@ class CeleryFrontEnd(FrontEnd):
     @staticmethod
     def soft_limit_error(text: str) -> Exception:
         """Celery's soft time limit exception, which has no arguments."""
-        is_native = hasattr(current_task(None), "celery_request")
+        is_native = isinstance(current_task(None), CeleryContext)
         error: Exception = NativeSoftTimeLimit() if is_native else SoftTimeLimitExceeded()
         return error
 

@@ -9,7 +9,7 @@ import sys
 import threading
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from opentelemetry import context, propagate, trace
 from opentelemetry.context import Context
@@ -22,7 +22,7 @@ from taskmq import App, Call, current_task
 from taskmq.envelope import load
 from taskmq.errors import HardTimeLimit
 from taskmq.execution.executor import Outcome
-from taskmq.hooks import Worker, WorkerHook
+from taskmq.hooks import WorkerHook
 from taskmq.masking.output import MaskedCall, MaskedEnvelope, MaskedJob
 from taskmq.observability.otel import FlushSpans
 from taskmq.observability.spans import (
@@ -34,6 +34,9 @@ from taskmq.observability.spans import (
 from taskmq.observability.tracing_middleware import SubmitTracing
 from taskmq.transport import DeadLetter, Delegate, Nack, RetryLater, Settlement
 from taskmq_celery.execution.received_job import ReceivedJob
+
+if TYPE_CHECKING:
+    from taskmq.worker import Worker
 
 __all__ = ["trace_celery_app"]
 

@@ -21,6 +21,7 @@ from kombu.utils.uuid import uuid
 from _taskmq_first_use import SetupLock, cached_property
 from celery import _providers
 from celery._bridge.app.connections import Connected
+from celery._bridge.app.engine_access import HasEngine
 from celery._bridge.publishing.early_subscriptions import EarlySubscriptions
 from celery._bridge.publishing.reply_queues import reply_queue_name
 from celery._state import (
@@ -50,7 +51,6 @@ from .utils import DEPRECATED, Settings, appstr
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
 
-    from celery._bridge.engine import EngineBuilder
     from celery.backends.base import Backend
     from celery.canvas import Signature
 
@@ -72,7 +72,7 @@ REDIS_BACKENDS = (
 )
 
 
-class Celery(Configured, Connected, Declared, Sending, Subscriptable):
+class Celery(Configured, Connected, Declared, HasEngine, Sending, Subscriptable):
     """An application: its configuration, its tasks, and how to call and run them.
 
     >>> app = Celery("proj", broker="sqlite:///jobs.db", backend="rpc://", include=["proj.tasks"])
@@ -147,7 +147,7 @@ class Celery(Configured, Connected, Declared, Sending, Subscriptable):
         self._pending: deque[PromiseProxy] = deque()
         self._discoveries: list[Callable[[], None]] = []
         self._tasks = self._registry(tasks)
-        self._engine: Any = None
+        self._engine = None
         self._on_rejected: Callable[[Any, Exception], None] | None = None
         """Set by a worker: called with each broker message that is not a valid task."""
         self._eventers: dict[str, Any] = {}  # each worker's event sender, by hostname
@@ -381,33 +381,7 @@ class Celery(Configured, Connected, Declared, Sending, Subscriptable):
         """Whether the app's time zone is UTC."""
         return self.timezone == timezone.utc
 
-    # -- the engine, results and control -----------------------------------------------------
-
-    @cached_property
-    def engine(self) -> Any:
-        """The app's native API, a ``taskmq.App``: ``@app.engine.task`` makes a native task."""
-        from celery._bridge.native.app import EngineApp
-
-        return EngineApp(self)
-
-    def __taskmq_run__(self, command: str, arguments: Any) -> int:
-        """``taskmq worker -A proj:app`` and ``taskmq beat``."""
-        from celery._bridge.native.commands import run_celery_app
-
-        return int(run_celery_app(self, command, arguments))
-
-    def __taskmq_app__(self) -> Any:
-        """The engine app, for ``taskmq status -A proj:app`` and the other store commands."""
-        from celery._bridge.engine import engine_for
-
-        return engine_for(self)
-
-    @staticmethod
-    def _taskmq_engine_builder() -> EngineBuilder:
-        """The function with which `engine_for` builds this app's engine."""
-        from celery._bridge.engine_app import build_engine  # loads the engine
-
-        return build_engine
+    # -- signatures, results and control -----------------------------------------------------
 
     def signature(self, *args: Any, **kwargs: Any) -> Signature:
         """A signature bound to this app."""

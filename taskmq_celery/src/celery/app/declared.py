@@ -22,6 +22,8 @@ from .registry import TaskRegistry
 from .task import Header
 
 if TYPE_CHECKING:
+    from celery._bridge.engine import Built
+
     from . import task as tasks_module
     from .base import Celery
     from .utils import Settings
@@ -39,7 +41,7 @@ class Declared:
     task_cls: Any = "celery.app.task:Task"
     on_after_finalize: Signal
     subclass_with_self: Callable[..., type]
-    _engine: Any
+    _engine: Built | None
     _finalize_mutex: SetupLock
     _finalizing_pid: int | None = None
     _pending: deque[PromiseProxy]

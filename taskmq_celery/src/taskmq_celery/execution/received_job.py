@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from taskmq.envelope import Envelope
 from taskmq.model.dependency_inputs import inject
@@ -13,6 +13,10 @@ from taskmq_celery.wire.messages import decode_body
 
 from .request_fields import is_given_as_list, message_parts, request_dict
 from .request_state import GIVEN_AS_LIST, as_given
+
+if TYPE_CHECKING:
+    from taskmq import App
+    from taskmq_celery.engine_base import EngineBase
 
 __all__ = ["ANNOUNCED_HEADER", "ReceivedJob"]
 
@@ -28,7 +32,7 @@ class ReceivedJob:
 
     def __init__(
         self,
-        app: Any,
+        app: App,
         delivery: Delivery,
         envelope: Envelope,
         worker: str,
@@ -37,7 +41,7 @@ class ReceivedJob:
     ) -> None:
         """``eta`` overrides the due time that the caller gave."""
         self.delivery = delivery
-        self._app = app
+        self._app = cast("EngineBase", app)
         self._envelope = envelope
         self._eta = eta
         self._worker = worker

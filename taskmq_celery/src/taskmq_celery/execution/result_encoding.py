@@ -6,7 +6,7 @@ The settlement can also carry the result backend's record from the task's proces
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
 from kombu.exceptions import EncodeError
@@ -14,6 +14,9 @@ from kombu.exceptions import EncodeError
 from taskmq import TaskContext, errors
 from taskmq.codec import FINITE, Payload
 from taskmq_celery.codec import IGNORED, JsonCodec, StoredResult, codec_name
+
+if TYPE_CHECKING:
+    from taskmq_celery.engine_base import EngineBase
 
 __all__ = [
     "CARRIER",
@@ -47,7 +50,7 @@ class ResultEncoder:
         self, ctx: TaskContext, *, ignored: bool, is_optional: Callable[[], bool] = lambda: False
     ) -> None:
         self._is_optional = is_optional
-        self._engine: Any = ctx.app
+        self._engine = cast("EngineBase", ctx.app)
         self._envelope = envelope = ctx.envelope
         self._is_wanted = envelope.feeds or (envelope.store_result and not ignored)
         self._checked: Payload | None = None

@@ -15,6 +15,7 @@ from types import ModuleType
 from typing import Any
 
 from taskmq import App, Config, ConfigError, TaskmqError
+from taskmq.frontend import FrontEndApp
 from taskmq.plugins import entry_points
 from taskmq.support.environment import variable_value
 from taskmq.support.urls import normalized
@@ -51,14 +52,11 @@ def open_app(arguments: argparse.Namespace, *, any_front_end: bool = False) -> A
 
 
 def run_front_end(command: str, arguments: argparse.Namespace) -> int | None:
-    """Run ``worker`` or ``beat`` for an app that starts its own (``__taskmq_run__``), such as a
-    Celery app, and return the exit code. ``None`` for any other app."""
+    """Run ``worker`` or ``beat`` for a `FrontEndApp`, such as a Celery app, and return the exit
+    code. ``None`` for any other app."""
     spec = "" if arguments.transport or getattr(arguments, "loaded_app", None) else _spec(arguments)
     found = find_object(spec) if spec else None
-    if not hasattr(type(found), "__taskmq_run__"):
-        return None
-    front_end: Any = found
-    return int(front_end.__taskmq_run__(command, arguments))
+    return found._taskmq_run(command, arguments) if isinstance(found, FrontEndApp) else None
 
 
 def open_store(arguments: argparse.Namespace) -> App:
@@ -115,12 +113,12 @@ def load_app(spec: str, *, any_front_end: bool = False) -> App:
     """The `App` at ``module:attribute``; see `find_object` for shorter forms.
 
     The current directory is on the path, as it is for ``python -m``. Raises `ConfigError` that
-    says what is missing, or where the module's own code failed. ``any_front_end`` also accepts an
-    object that has an engine behind it (``__taskmq_app__()``), such as a Celery app.
+    says what is missing, or where the module's own code failed. ``any_front_end`` also accepts a
+    `FrontEndApp`, such as a Celery app.
     """
     found = find_object(spec)
-    if any_front_end and hasattr(type(found), "__taskmq_app__"):
-        found = found.__taskmq_app__()
+    if any_front_end and isinstance(found, FrontEndApp):
+        found = found._taskmq_engine()
     if isinstance(found, App):
         return found
     name, _, path = spec.partition(":")
@@ -180,7 +178,7 @@ def _app_in(module: Any) -> Any:
 
 def _is_app(value: object) -> bool:
     # `isinstance` would evaluate lazy objects, such as Django's settings.
-    return issubclass(type(value), App) or hasattr(type(value), "__taskmq_app__")
+    return issubclass(type(value), (App, FrontEndApp))
 
 
 @contextmanager

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -11,7 +12,7 @@ from taskmq.call import Call
 from taskmq.context import TaskContext, current_task
 from taskmq.envelope import Envelope
 from taskmq.errors import SoftTimeLimit, StepError
-from taskmq.execution.foreign_jobs import ForeignJobs, celery_jobs
+from taskmq.execution.foreign_jobs import ForeignJobs
 from taskmq.middleware import Run
 from taskmq.model.failures import describe
 from taskmq.model.ordered_children import as_children
@@ -29,7 +30,7 @@ if TYPE_CHECKING:
     from taskmq.execution.outcome_publisher import OutcomePublisher
     from taskmq.steps.journal import Journal
 
-__all__ = ["AfterCommit", "FrontEnd", "front_end_class_of"]
+__all__ = ["AfterCommit", "FrontEnd", "celery_jobs", "front_end_class_of"]
 
 AfterCommit = Callable[[Callable[[], object]], None]
 """Has its argument called once the caller's transaction has committed."""
@@ -288,3 +289,20 @@ def front_end_class_of(kind: type[App]) -> type[FrontEnd]:
     )
     bases = tuple(one for one in named if not any(one in other.__mro__[1:] for other in named))
     return bases[0] if len(bases) == 1 else type(f"{kind.__name__}FrontEnd", bases, {})
+
+
+def celery_jobs(app: App) -> ForeignJobs[Task[..., Any]] | None:
+    """Celery's jobs for ``app``; ``None``, with a warning, if the package is not installed."""
+    from importlib.metadata import entry_points  # slow to import, and rarely needed
+
+    try:
+        provider = entry_points(group="taskmq.foreign_jobs")["celery"].load()
+        jobs: ForeignJobs[Task[..., Any]] = provider(app)
+    except (KeyError, ImportError) as error:
+        logging.getLogger("taskmq.worker").warning(
+            "drain_celery is set, but taskmq's celery package cannot be imported (%s). Celery "
+            "messages stay in their queues: install the package, or remove the setting",
+            error,
+        )
+        return None
+    return jobs

@@ -13,12 +13,12 @@ from _taskmq_first_use import cached_property
 from taskmq.call import Call
 from taskmq.client.adoption import set_adopter
 from taskmq.client.binding import is_free_for
-from taskmq.client.front_end import FrontEnd
+from taskmq.client.front_end import FrontEnd, celery_jobs
 from taskmq.client.function_tasks import TaskBase, apply_default_base, is_defined_again
 from taskmq.context import TaskContext
 from taskmq.envelope import Envelope
 from taskmq.errors import ConfigError
-from taskmq.execution.foreign_jobs import ForeignJobs, celery_jobs
+from taskmq.execution.foreign_jobs import ForeignJobs
 from taskmq.execution.outcome_publisher import OutcomePublisher
 from taskmq.lazy_app import LazyApp
 from taskmq.model import termination_signals

@@ -18,15 +18,18 @@ import weakref
 from collections.abc import Callable, Hashable
 from functools import partial
 from types import MethodType
-from typing import Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from taskmq._extension_points import LOAD_HOOKS
 from taskmq.app import App
-from taskmq.hooks import PROCESS_HOOKS, Worker, WorkerHook, WorkerReport
+from taskmq.hooks import PROCESS_HOOKS, WorkerHook
 from taskmq.logs import LogFile
 from taskmq.support.log_file import for_process
 
 from .task_logging import TASK_LOGGER
+
+if TYPE_CHECKING:
+    from taskmq.worker import Worker, WorkerReport
 
 __all__ = [
     "Signal",

@@ -2,21 +2,14 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Protocol, TypeVar
 
 if TYPE_CHECKING:
     from taskmq.envelope import Envelope
     from taskmq.transport import Transport
 
-__all__ = ["ForeignJobs", "celery_jobs"]
-
-logger = logging.getLogger("taskmq.worker")
-
-PROVIDERS = "taskmq.foreign_jobs"
-"""Entry points that take an app and return its `ForeignJobs`."""
-
+__all__ = ["ForeignJobs"]
 
 T_co = TypeVar("T_co", covariant=True)
 
@@ -35,19 +28,3 @@ class ForeignJobs(Protocol[T_co]):
 
     def last_runs(self, beat_file: str) -> Mapping[str, float]:
         """When the front end's scheduler last ran the app's schedules, as epoch seconds by name."""
-
-
-def celery_jobs(app: object) -> ForeignJobs[Any] | None:
-    """Celery's jobs for ``app``; ``None``, with a warning, if the package is not installed."""
-    from importlib.metadata import entry_points  # slow to import, and rarely needed
-
-    try:
-        jobs: ForeignJobs[Any] = entry_points(group=PROVIDERS)["celery"].load()(app)
-    except (KeyError, ImportError) as error:
-        logger.warning(
-            "drain_celery is set, but taskmq's celery package cannot be imported (%s). Celery "
-            "messages stay in their queues: install the package, or remove the setting",
-            error,
-        )
-        return None
-    return jobs

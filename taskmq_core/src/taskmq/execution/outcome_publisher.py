@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from taskmq.envelope import Envelope, try_load
 from taskmq.errors import TransportError
-from taskmq.hooks import Worker, WorkerHook
+from taskmq.hooks import WorkerHook
 from taskmq.middleware import Run
 from taskmq.model import early_outcomes
 from taskmq.records import JobRecord
@@ -85,10 +85,10 @@ class OutcomePublisher(WorkerHook):
         """The jobs, with the outcomes that any process has published."""
         return early_outcomes.read(self._app.job_store, job_ids)
 
-    def on_ready(self, worker: Worker) -> None:
+    def on_ready(self, worker: object) -> None:
         self._is_used = any(map(self.has_observers, self._app.tasks))
 
-    def on_settled(self, worker: Worker, settlements: Sequence[Settlement]) -> None:
+    def on_settled(self, worker: object, settlements: Sequence[Settlement]) -> None:
         if not self._is_used:
             return
         if published := [each.delivery for each in settlements if self._was_published(each)]:

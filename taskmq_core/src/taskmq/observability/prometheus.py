@@ -7,7 +7,7 @@ import logging
 import os
 import socket
 from collections.abc import Awaitable, Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 from wsgiref.simple_server import WSGIServer
 
 from prometheus_client import CollectorRegistry, start_http_server
@@ -15,13 +15,15 @@ from prometheus_client.exposition import choose_encoder
 
 from taskmq.app import App
 from taskmq.errors import ConfigError
-from taskmq.hooks import Worker
 from taskmq.support.supervision import watch
 from taskmq.support.to_thread import in_thread
 from taskmq.support.validation import parse_address
 
 from .store_metrics import StoreCollector
 from .worker_metrics import WorkerMetrics
+
+if TYPE_CHECKING:
+    from taskmq.worker import Worker
 
 __all__ = ["MetricsServer", "StoreCollector", "WorkerMetrics", "store_metrics_app"]
 

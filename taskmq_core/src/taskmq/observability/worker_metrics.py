@@ -7,7 +7,7 @@ import threading
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from typing import Any
+from typing import TYPE_CHECKING
 
 from prometheus_client.core import (
     CounterMetricFamily,
@@ -18,7 +18,7 @@ from prometheus_client.core import (
 
 from taskmq.execution.executor import Outcome, never_ran
 from taskmq.execution.timings import Times, add_times, headers_of
-from taskmq.hooks import Worker, WorkerHook
+from taskmq.hooks import WorkerHook
 from taskmq.records import Dropped
 from taskmq.steps.methods import STEP_TASKS
 from taskmq.transport import (
@@ -34,6 +34,9 @@ from taskmq.transport import (
 )
 
 from .labels import MAX_QUEUES, OTHER, BoundedLabel
+
+if TYPE_CHECKING:
+    from taskmq.worker import Worker, WorkerReport
 
 __all__ = ["WorkerMetrics"]
 
@@ -93,7 +96,7 @@ class WorkerMetrics(WorkerHook):
     def on_start(self, worker: Worker) -> None:
         self._workers = [*self._workers, worker]
 
-    def on_stop(self, worker: Worker, report: Any) -> None:
+    def on_stop(self, worker: Worker, report: WorkerReport) -> None:
         self._workers = [each for each in self._workers if each is not worker]
 
     def on_outcomes(self, worker: Worker, outcomes: Sequence[Outcome]) -> None:

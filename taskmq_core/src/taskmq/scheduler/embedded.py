@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 
 from taskmq.app import App
-from taskmq.hooks import Worker, WorkerHook, WorkerReport, call_hooks, hooks_of
+from taskmq.hooks import WorkerHook, call_hooks, hooks_of
 
 from .runner import Scheduler
 
@@ -29,12 +29,12 @@ class EmbeddedScheduler(WorkerHook):
     def __init__(self, app: App, program: str = "", celery_beat_file: str | None = None) -> None:
         self._scheduler = Scheduler(app, program=program, celery_beat_file=celery_beat_file)
 
-    def on_ready(self, worker: Worker) -> None:
+    def on_ready(self, worker: object) -> None:
         announce(self._scheduler.app)
         # Start only now: a forking pool must fork while the process has a single thread.
         self._scheduler.start()
 
-    def on_stop(self, worker: Worker, report: WorkerReport) -> None:
+    def on_stop(self, worker: object, report: object) -> None:
         self.close()
 
     def stop(self) -> None:

@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
 from functools import partial
-from typing import Any, Literal, Protocol
+from typing import Any, Literal
 
 from taskmq.app import App
 from taskmq.client.optional_stores import make_outbox
@@ -26,6 +26,7 @@ from taskmq.durations import Duration
 from taskmq.errors import ConfigError, TransportUnavailable, UnknownTask
 from taskmq.execution.eager import EagerRunner, SkippingClock
 from taskmq.execution.frameworks import DEFAULT, framework_of
+from taskmq.frontend import FrontEndApp
 from taskmq.records import JobFilter, JobRecord
 from taskmq.scheduler import Scheduler
 from taskmq.support.event_loops import LoopThread, running_loop
@@ -52,15 +53,9 @@ WORKER_NUMBERS = itertools.count(1)
 MAX_LISTED_JOBS = 1_000_000
 
 
-class HasEngine(Protocol):
-    """An app of another API, such as Celery's."""
-
-    def __taskmq_app__(self) -> App: ...
-
-
 @contextmanager
 def worker_for(
-    app: App | HasEngine,
+    app: App | FrontEndApp,
     *,
     pool: Literal["solo", "threads", "asyncio"] | None = None,
     concurrency: int | None = None,
@@ -86,7 +81,7 @@ def worker_for(
 
     ``app`` can be a Celery app. The worker then runs its Celery tasks and its native ones.
     """
-    app = app if isinstance(app, App) else app.__taskmq_app__()
+    app = app if isinstance(app, App) else app._taskmq_engine()
     app.load()
     config = app.config.replace(
         pool=pool or "solo",

@@ -21,6 +21,7 @@ from starlette.routing import BaseRoute, Match, Route, Router
 
 from taskmq import errors
 from taskmq.app import App
+from taskmq.frontend import FrontEndApp
 from taskmq.masking.redaction import load_hook
 from taskmq.model.event_source import event_source_of
 from taskmq.support.text import shortened
@@ -121,7 +122,7 @@ def context_of(
     app: object, actions: frozenset[str], *, read_only: bool, redact: Redact | None
 ) -> Context:
     """The state of one dashboard. Raises `ConfigError`."""
-    engine = getattr(app, "__taskmq_app__", lambda: app)()
+    engine = app._taskmq_engine() if isinstance(app, FrontEndApp) else app
     if not isinstance(engine, App):
         raise errors.ConfigError(f"expected a taskmq.App or a Celery app, got {app!r}")
     sampler = Sampler(engine, _monitor_of(engine, read_only=read_only))

@@ -22,6 +22,7 @@ from starlette.responses import Response
 from taskmq.app import App
 from taskmq.client.adoption import adopter
 from taskmq.errors import ConfigError
+from taskmq.frontend import FrontEndApp
 from taskmq.integrations.django.permissions import ACT, VIEW, create_after_migrate
 from taskmq.integrations.django.project import active_app
 
@@ -57,7 +58,7 @@ def dashboard_urls(
         raise ConfigError(f"remove permissions=False, and grant your staff {VIEW} or {ACT}")
     if app is None and adopter() is None and not hasattr(settings, "TASKMQ"):
         raise ConfigError("settings.TASKMQ is not set: pass your app, as in dashboard_urls(app)")
-    if not (app is None or isinstance(app, App) or hasattr(app, "__taskmq_app__")):
+    if not (app is None or isinstance(app, (App, FrontEndApp))):
         raise ConfigError(f"expected a taskmq.App or a Celery app, got {app!r}")
     create_after_migrate()  # migrate's system checks import the URLs
     options = _Options(read_only, allow_submit, redact)

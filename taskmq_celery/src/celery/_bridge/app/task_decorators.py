@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 
 from taskmq import ConfigError
-from taskmq.batching import POLICY_ATTRIBUTE
+from taskmq.batching import declared_batch_policy
 
 __all__ = ["check_decorators"]
 
@@ -17,7 +17,7 @@ logger = logging.getLogger("celery.worker.request")
 
 def check_decorators(name: str, run: Callable[..., object]) -> None:
     """Warn of ``@batch``. Raises `ConfigError` for Django's ``atomic`` on an ``async def``."""
-    if hasattr(run, POLICY_ATTRIBUTE):
+    if declared_batch_policy(run) is not None:
         logger.warning("Task %s gets one item per call: batches need a taskmq.App", name)
     if inspect.iscoroutinefunction(inspect.unwrap(run)) and any(map(_is_atomic, _captured(run))):
         raise ConfigError(

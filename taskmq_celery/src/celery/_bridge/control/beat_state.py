@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
 
@@ -27,6 +27,7 @@ from .beat_digests import EntryDigests
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
+    from taskmq_celery.wire.broker.combined import BrokerTransport
 
 __all__ = ["LastRuns", "Run", "stored_runs"]
 
@@ -78,7 +79,7 @@ class LastRuns:
         self._digests = EntryDigests(app)
         self._log: BeatLog | None = None
         if not mode_of(app).has_store:
-            transport: Any = engine_for(app).transport
+            transport = cast("BrokerTransport", engine_for(app).transport)
             self._log = BeatLog(transport.queues.admin)
 
     @property

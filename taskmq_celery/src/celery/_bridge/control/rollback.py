@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 from kombu.exceptions import EncodeError
 
@@ -33,6 +33,7 @@ from .revocation import UNFINISHED
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
+    from taskmq_celery.wire.broker.combined import BrokerTransport
 
 __all__ = ["Report", "roll_back"]
 
@@ -73,7 +74,7 @@ def roll_back(app: Celery, *, dry_run: bool = False) -> Report:
         stores = broker.job_stores(app)
     if not dry_run:
         if mode.has_kombu_consumer:
-            _reclaim_messages(engine_for(app).transport)
+            _reclaim_messages(cast("BrokerTransport", engine_for(app).transport))
         for store in stores:
             _reclaim(store)
         if mode.has_lua_intake:
@@ -88,7 +89,7 @@ def roll_back(app: Celery, *, dry_run: bool = False) -> Report:
     return report
 
 
-def _reclaim_messages(transport: Any) -> None:
+def _reclaim_messages(transport: BrokerTransport) -> None:
     with transport.queues.admin.driver() as driver:
         if live := driver.reclaim():
             raise TaskmqError(

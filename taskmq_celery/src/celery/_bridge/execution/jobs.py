@@ -19,6 +19,7 @@ from taskmq import JobState, current_task, errors
 from taskmq.client.binding import bind
 from taskmq.model.deliveries import ReleaseInPlace
 from taskmq_celery.configuration.task_options import has_options, policy_options
+from taskmq_celery.engine_base import EngineBase
 from taskmq_celery.execution.rate_limits import rate_of_task
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.worker_lost import lost_error
@@ -229,7 +230,7 @@ class AwaitResultJob(taskmq.Task[..., Any]):
         return await_result(self._celery_app, current_task(), name, task_id, since)
 
 
-class AppWithCeleryJobs(taskmq.App):
+class AppWithCeleryJobs(EngineBase):
     """An app that has a `CeleryJob` for each task of a Celery app."""
 
     def __init__(

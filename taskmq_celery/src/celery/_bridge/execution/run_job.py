@@ -24,7 +24,7 @@ import pickle
 from collections.abc import Iterable
 from functools import partial
 from traceback import format_exception
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
 import msgspec
 from billiard.einfo import ExceptionWithTraceback
@@ -89,6 +89,7 @@ from .successors import Successors
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
+    from taskmq_celery.engine_base import EngineBase
 
 __all__ = [
     "MEMBER_TASK",
@@ -215,8 +216,8 @@ def job_steps(
 def _result_slot(ctx: TaskContext, *, is_observed: bool) -> ResultSlot | None:
     """The slot for a batched result, if batching applies. A worker with one slot writes at once,
     because a task may rely on its predecessor's stored result."""
-    engine: Any = ctx.app
-    writer = getattr(engine, "result_writer", None)
+    engine = cast("EngineBase", ctx.app)
+    writer = engine.result_writer
     headers, stores_result = ctx.envelope.headers, ctx.envelope.store_result
     if writer is None or engine.offload is not None or not (stores_result or TRANSIENT in headers):
         return None

@@ -78,17 +78,17 @@ class EngineApp(App):
     the first job.
     """
 
-    celery_app: Any = None
+    _is_set_up = False
     _front_end_class = _NativeTasksFrontEnd
 
     def __init__(self, celery_app: Celery) -> None:
         super().__init__(Config())
-        self.celery_app = celery_app
+        self.celery_app, self._is_set_up = celery_app, True
         self.add_codec(JsonCodec())
 
     @property
     def config(self) -> Config:
-        return self._defaults if self.celery_app is None else engine_for(self.celery_app).config
+        return engine_for(self.celery_app).config if self._is_set_up else self._defaults
 
     @config.setter
     def config(self, config: Config) -> None:

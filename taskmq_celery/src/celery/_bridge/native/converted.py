@@ -15,7 +15,7 @@ from celery.backends.base import DisabledBackend
 from taskmq import App, Call, ConfigError
 from taskmq.compat import ConvertedApp, celery_schedules
 from taskmq.compat.broker import store_url
-from taskmq.compat.celery_messages import StoredOutcome
+from taskmq.compat.celery_messages import CeleryMessages, StoredOutcome
 from taskmq.envelope import load
 from taskmq.errors import MessageError, TransportUnavailable
 from taskmq.records import JobRecord
@@ -43,8 +43,8 @@ def celery_jobs(app: App) -> CeleryJobs:
     return ConvertedMessages(app) if isinstance(app, ConvertedApp) else CeleryJobs.of(app)
 
 
-class ConvertedMessages(CeleryJobs, ProvidesCurrentApp):
-    """The engine's `CeleryMessages`. It reads no setting before its first use."""
+class ConvertedMessages(CeleryJobs, CeleryMessages, ProvidesCurrentApp):
+    """A converted app's Celery messages. It reads no setting before its first use."""
 
     def __init__(self, app: ConvertedApp) -> None:
         tasks = NativeTasksToo()

@@ -9,6 +9,7 @@ from celery._bridge.engine import engine_for
 from taskmq import App, Envelope, JobState, Task, TaskContext, Transport
 from taskmq.context import active_context, current_task
 from taskmq.errors import HardTimeLimit, WorkerLost
+from taskmq.execution.foreign_jobs import ForeignJobs
 from taskmq.execution.task_hooks import call_in_thread
 from taskmq_celery.codec import PREFIX, JsonCodec
 from taskmq_celery.message import MESSAGE
@@ -24,8 +25,8 @@ def is_celery_job(envelope: Envelope) -> bool:
     return MESSAGE in envelope.headers or envelope.codec.startswith(PREFIX)
 
 
-class CeleryJobs:
-    """The engine's `ForeignJobs`: a private Celery app with a counterpart of each native task."""
+class CeleryJobs(ForeignJobs[Task[..., Any]]):
+    """A private Celery app with a counterpart of each native task."""
 
     def __init__(self, app: App, celery: Celery) -> None:
         self._app = app

@@ -54,7 +54,7 @@ def placeholder(app: Celery, engine: App, given: object) -> Call[Any] | None:
 
 def result_type_of(app: Celery, task: str) -> object:
     """See `FrontEnd.child_result_type`. Only the app's native tasks have one."""
-    native = vars(app).get("engine")
+    native = app._native_app
     return native and native._front_end.child_result_type(task)
 
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from celery import bootsteps
 from celery._bridge.engine import engine_for
@@ -12,6 +12,10 @@ from taskmq_celery.wire.mode import broker_of
 
 from .broker_link import BrokerLink
 from .mingle import Mingle
+
+if TYPE_CHECKING:
+    from taskmq_celery.wire.broker.combined import BrokerTransport
+    from taskmq_celery.wire.redis.transport import RedisWire
 
 __all__ = ("Tasks",)
 
@@ -38,14 +42,15 @@ class Tasks(bootsteps.StartStopStep):
             c._is_receiving = lambda: True  # the engine notices an outage by itself
         if not broker.has_celery_queues or getattr(c.controller, "runs", False) is not True:
             return
-        transport: Any = engine_for(c.app).transport
         if broker.has_lua_intake:
-            transport.intake.on_outage = partial(stop_if_out_of_retries, c)
-            transport.limit_prefetch(
+            wire = cast("RedisWire", engine_for(c.app).transport)
+            wire.intake.on_outage = partial(stop_if_out_of_retries, c)
+            wire.limit_prefetch(
                 lambda: int(c.controller.concurrency), c.controller.chosen_multiplier()
             )
-            c.controller.on_queues_changed = transport.cancelled.update
+            c.controller.on_queues_changed = wire.cancelled.update
             return
+        transport = cast("BrokerTransport", engine_for(c.app).transport)
         consumer = transport.queues.consume(c.hostname, BrokerLink(c))
         c._queue_consumer, c._is_receiving = consumer, lambda: consumer.is_receiving
         # A job store delivers without the broker, so its worker does not wait for long.

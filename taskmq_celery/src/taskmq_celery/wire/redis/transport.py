@@ -40,7 +40,7 @@ __all__ = ["RedisWire", "has_declared_queues", "open_if_declared", "open_lists",
 MESSAGES_FIRST = "Messages that no worker has taken come first, and their queues take turns."
 
 
-def open_transport(app: CeleryApp) -> Transport:
+def open_transport(app: CeleryApp) -> RedisWire:
     """Connects on first use. Raises `taskmq.ConfigError`."""
     return RedisWire(app, store_options(app), client_of(app))
 
