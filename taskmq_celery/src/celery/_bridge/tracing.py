@@ -21,9 +21,9 @@ from celery._bridge.native.options import needs_store
 from taskmq import App, Call, current_task
 from taskmq.envelope import load
 from taskmq.errors import HardTimeLimit
-from taskmq.execution.executor import Outcome
 from taskmq.hooks import WorkerHook
 from taskmq.masking.output import MaskedCall, MaskedEnvelope, MaskedJob
+from taskmq.model.deliveries import Outcome
 from taskmq.observability.otel import FlushSpans
 from taskmq.observability.spans import (
     job_attributes,

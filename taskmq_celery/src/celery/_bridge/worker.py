@@ -17,12 +17,12 @@ from celery._bridge.control.inspection import Inspection
 from celery._bridge.execution.custom_strategies import TakenJobs
 from taskmq import App, Config, Rate
 from taskmq.errors import ConfigError, TransportError
-from taskmq.hooks import MOST_HELD
+from taskmq.hooks import MOST_HELD, WorkerHook
 from taskmq.pools.green import LIBRARIES, is_patched
 from taskmq.pools.thread_interrupts import WAKE_SIGNALS, interrupt_threads
 from taskmq.support.environment import variable_value
 from taskmq.support.start_method import start_method_of_billiard
-from taskmq.worker import Worker, WorkerHook, WorkerReport
+from taskmq.worker import Worker, WorkerReport
 from taskmq_celery.configuration.switches import is_on
 from taskmq_celery.configuration.worker_rates import tasks_with_native_rates
 from taskmq_celery.message import limits
@@ -75,9 +75,9 @@ GREEN_LEASE = {"lease": 900.0}
 
 def spec_of(app: Celery, skip: Collection[str] = ()) -> str:
     """How a spawned child finds an app; see `taskmq.pools.processes.child_settings.spec_of`."""
-    from taskmq.pools.processes import child_settings  # slow to import
+    from taskmq.frontend import processes  # slow to import
 
-    return child_settings.spec_of(app, skip)
+    return processes.spec_of(app, skip)
 
 
 def lacks_patches(pool: str) -> bool:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from taskmq.integrations import pyinstaller
+from taskmq.frontend import pyinstaller
 
 __all__ = ["hook_dirs"]
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import wraps
 from typing import TypeVar, cast
 
-from taskmq.client import decorators
+import taskmq
 from taskmq.client.adoption import adopter
 
 from .app import ConvertedApp
@@ -31,6 +31,6 @@ def _with_default_app(decorator: F) -> F:
     return cast("F", task)
 
 
-task = _with_default_app(decorators.task)
+task = _with_default_app(taskmq.task)
 """`taskmq.task`, whose tasks have `CeleryMethods` before the project's app exists. Until then they
 belong to a default app without settings, like Celery's shared tasks."""

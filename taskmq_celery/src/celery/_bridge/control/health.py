@@ -18,6 +18,6 @@ def serving(
     path: Path | None, port: str | None, health: Callable[[], Health]
 ) -> AbstractContextManager[None]:
     """Answer probes during the block. Raises `taskmq.ConfigError` if an address is in use."""
-    from taskmq.cli import probe  # loads socketserver
+    from taskmq.frontend import commands  # loads socketserver
 
-    return probe.serving(path, port, health)
+    return commands.serving(path, port, health)

@@ -20,7 +20,7 @@ from celery.exceptions import ChordError, NotRegistered, TaskError, TaskRevokedE
 from taskmq import JobState
 from taskmq.envelope import Envelope, load
 from taskmq.errors import MessageError
-from taskmq.execution.builtin_tasks import COLLECT
+from taskmq.model.workflow_plans import COLLECT
 from taskmq.records import JobRecord
 from taskmq.states import TERMINAL
 from taskmq_celery.codec import IGNORED, StoredResult

@@ -1,0 +1,5 @@
+"""django-celery-beat's rows. They need Django."""
+
+from taskmq.integrations.django.schedule_rows import IN_ADMIN, installed_rows
+
+__all__ = ["IN_ADMIN", "installed_rows"]

@@ -1,0 +1,5 @@
+"""Parts of the processes pool. They load multiprocessing."""
+
+from taskmq.pools.processes.child_settings import spec_of
+
+__all__ = ["spec_of"]

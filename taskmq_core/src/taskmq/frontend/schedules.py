@@ -1,0 +1,6 @@
+"""Lead a scheduler, and show another scheduler's entries."""
+
+from taskmq.admin.schedules import ExternalSchedule, ExternalSchedules
+from taskmq.scheduler import leader
+
+__all__ = ["ExternalSchedule", "ExternalSchedules", "leader"]

@@ -1,0 +1,23 @@
+"""Spans of jobs, with their secrets masked. They need OpenTelemetry."""
+
+from taskmq.masking.output import MaskedCall, MaskedEnvelope, MaskedJob
+from taskmq.observability.otel import FlushSpans
+from taskmq.observability.spans import (
+    job_attributes,
+    record_error,
+    start_consumer_span,
+    start_producer_span,
+)
+from taskmq.observability.tracing_middleware import SubmitTracing
+
+__all__ = [
+    "FlushSpans",
+    "MaskedCall",
+    "MaskedEnvelope",
+    "MaskedJob",
+    "SubmitTracing",
+    "job_attributes",
+    "record_error",
+    "start_consumer_span",
+    "start_producer_span",
+]
