@@ -62,7 +62,6 @@ CHORD_DONE_TTL = 24 * 3600
 
 GREEN_CONNECTIONS = 32
 """Connections that the greenlets of a worker share, unless ``redis_max_connections`` is set."""
-UNLIMITED = 2**31
 CLAIM_POLL = 0.1
 
 STORE_RESULT_LUA = read_text("celery.backends", "lua/store_result.lua")
@@ -646,6 +645,8 @@ class SentinelBackend(RedisBackend):
         name = self._transport_options.get("master_name", None)
         given = {key: value for key, value in params.items() if value is not None}
         if self.app._is_green_worker:  # all greenlets share it, and this pool cannot make one wait
+            from taskmq.transports.redis.connections import UNLIMITED  # needs redis-py
+
             given["max_connections"] = UNLIMITED
         return sentinel.master_for(
             service_name=name, redis_class=self._get_client(), **given

@@ -44,11 +44,10 @@ def _options(app: CeleryApp) -> Options:
 
 def stranded_jobs(redis: Pipelines, options: Options, queues: list[str]) -> list[str]:
     """A warning if processes that run Lua have stored jobs for these queues."""
-    prefix = f"{options.key_prefix}{{{options.namespace}}}:"
     count = 0
     with suppress(ResponseError):  # an ACL may hide the keys
         for queue in queues:
-            sizes = [("ZCARD", f"{prefix}{state}:{queue}") for state in UNFINISHED]
+            sizes = [("ZCARD", f"{options.prefix}{state}:{queue}") for state in UNFINISHED]
             count += sum(redis.atomically(sizes) or ())
     if not count:
         return []

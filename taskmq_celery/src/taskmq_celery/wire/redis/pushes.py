@@ -39,6 +39,7 @@ __all__ = ["identity_of", "push_command", "pushing_once", "send_commands"]
 
 logger = logging.getLogger("taskmq.redis")
 
+STORE_PREFIX = Options().prefix
 PUSH = f"""if redis.call('GET', KEYS[2]) == ARGV[2] then return end
 redis.call('LPUSH', KEYS[1], ARGV[1])
 redis.pcall('SET', KEYS[2], ARGV[2], 'EX', {RECEIPT_TTL})"""
@@ -58,7 +59,7 @@ def identity_of(key: str, message: Mapping[str, Any]) -> Identity:
 
 
 def _receipt_key(prefix: str, receipt: Receipt) -> str:
-    return f"{prefix}{{{Options.namespace}}}:{receipt.name}"
+    return prefix + STORE_PREFIX + receipt.name
 
 
 _Wait = ReplicaWait | None
@@ -103,7 +104,7 @@ class _Pusher:
         self.pool, self._prefix = channel.pool, channel.global_keyprefix or ""
         self._methods = [self._by_script, self._by_transaction][0 if publish.may_use_lua else 1 :]
         self._has_tried_multi = False
-        keys = f"{self._prefix}{{{Options.namespace}}}:"
+        keys = self._prefix + STORE_PREFIX
         self._connections = _following_primary(self.pool, f"{keys}none")
         timeout = float(channel.socket_timeout or Options.timeout)
         self._reply_limit = None if channel.socket_timeout else timeout

@@ -75,7 +75,7 @@ class DeadlineConnection(FollowsPrimary, _Base):  # type: ignore[misc]  # see _B
     def __init__(self, *, options: Options, is_consumer: bool, **settings: Any) -> None:
         self.store_options, self.is_consumer = options, is_consumer
         self.sentinels = sentinels_of(options)
-        self.probe_key = f"{options.key_prefix}{{{options.namespace}}}:none"
+        self.probe_key = f"{options.prefix}none"
         self.is_established = False
         self.current_timeout = options.timeout
         self.has_replied = False

@@ -55,7 +55,7 @@ def _run(options: Options, sentinels: Sentinels, watch: Watch, old: Address) -> 
     try:
         with closing(ServerLink(options)) as new:
             forwarder = _Forwarder(_OldPrimary(checkout(pool)), new, watch)
-            forwarder.compare(f"{options.key_prefix}{{{options.namespace}}}:forwarder:")
+            forwarder.compare(f"{options.prefix}forwarder:")
             while time.monotonic() < ends_at and sentinels.has_replaced(old, is_consumer=False):
                 forwarder.step()
     except FAILURES as error:

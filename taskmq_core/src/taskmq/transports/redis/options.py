@@ -87,6 +87,11 @@ class Options:
     """The import path of a class that gives each new connection its login."""
 
     @property
+    def prefix(self) -> str:
+        """The start of every key of the store."""
+        return f"{self.key_prefix}{{{self.namespace}}}:"
+
+    @property
     def where(self) -> str:
         """The server's address for messages, without a password."""
         if self.unix_socket is not None:

@@ -94,7 +94,7 @@ class Server:
         self.namespace = options.namespace
         self.max_batch = options.max_batch
         self.uses_tls = any(each.tls for each in (options, *options.alternates))
-        self.prefix = f"{options.key_prefix}{{{options.namespace}}}:"
+        self.prefix = options.prefix
         self._key = self.name("jobs")
         # A key that never exists. While a cluster migrates the slot, it refuses any script that
         # names a missing key. That is what we want: some of the other keys may have moved already.

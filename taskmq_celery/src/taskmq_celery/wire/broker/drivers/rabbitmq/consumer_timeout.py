@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from typing import Any
 
 from amqp.exceptions import ConsumerCancelled
 
+from taskmq import ConfigError
 from taskmq_celery.celery_app import CeleryApp
 from taskmq_celery.wire.broker.drivers.base import logger
-from taskmq_celery.wire.broker.options import seconds_option
 
 from .queue_arguments import argument
 
@@ -38,12 +39,23 @@ def timed_out_channel(error: Exception) -> int | None:
     return int(found[1]) if found else None
 
 
+def _seconds(value: Any) -> float:
+    with suppress(TypeError, ValueError):
+        if float(value) > 0:
+            return float(value)
+    raise ConfigError(
+        "broker_transport_options['consumer_timeout'] must be a positive number of seconds, "
+        f"got {value!r}"
+    )
+
+
 class ConsumerTimeout:
     """The configured value, until the server shows its own."""
 
     def __init__(self, app: CeleryApp) -> None:
-        self._is_configured = "consumer_timeout" in (app.conf.broker_transport_options or {})
-        self._configured = seconds_option(app.conf, "consumer_timeout", DEFAULT)
+        options = app.conf.broker_transport_options or {}
+        self._is_configured = "consumer_timeout" in options
+        self._configured = _seconds(options.get("consumer_timeout", DEFAULT))
         self._learned: float | None = None
         self._cancelled_at_age = 0
 
