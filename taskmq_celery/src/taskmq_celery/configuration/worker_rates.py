@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import taskmq
 from taskmq import Rate
 from taskmq.model.limits import rate_of
 from taskmq_celery.celery_app import CeleryApp
@@ -16,7 +17,7 @@ RATE_OPTIONS = frozenset({"rate_limit", "rate_scope", "rate_key"})
 
 def has_fleet_rate(task: object) -> bool:
     """Whether the store enforces the task's rate, for all workers together."""
-    if (native := getattr(task, "native", None)) is not None and hasattr(native, "policy"):
+    if (native := getattr(task, "native", None)) is not None and isinstance(native, taskmq.Task):
         return native.policy.rate_limit is not None and native.policy.rate_scope == "fleet"
     if not (has_options(task) and _has_rate_option(task)):
         return False

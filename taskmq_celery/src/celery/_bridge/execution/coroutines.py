@@ -16,6 +16,8 @@ from contextvars import ContextVar
 from types import CoroutineType
 from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, TypeVar
 
+import taskmq
+
 if TYPE_CHECKING:
     from asyncio import AbstractEventLoop
 
@@ -103,8 +105,8 @@ def leave_loop() -> Steps:
 
 def is_async_task(task: Any) -> bool:
     """Whether the body of a Celery task is ``async def``, under any decorators."""
-    if (native := getattr(task, "native", None)) is not None and hasattr(native, "_taskmq_spec"):
-        return bool(native._taskmq_spec.is_async)
+    if (native := getattr(task, "native", None)) is not None and isinstance(native, taskmq.Task):
+        return native._taskmq_spec.is_async
     is_async = inspect.iscoroutinefunction
     return any(is_async(inspect.unwrap(each, stop=is_async)) for each in (task.run, task.__call__))
 
