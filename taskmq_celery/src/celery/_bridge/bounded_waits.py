@@ -1,6 +1,6 @@
 """The engine's waits that keep a time limit."""
 
-from taskmq.execution.interruption import UNWIND_GRACE
+from taskmq.frontend.workers import UNWIND_GRACE
 from taskmq.support.bounded_waits import (
     Wakeup,
     call_or_abandon,

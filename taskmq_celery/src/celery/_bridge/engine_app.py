@@ -19,8 +19,8 @@ from celery._bridge.app.operator_ports import OperatorPorts
 from celery._bridge.app.task_decorators import check_decorators
 from celery.local import Proxy
 from taskmq import errors
+from taskmq.frontend.tasks import STEP_TASKS
 from taskmq.model.key_scopes import undeclared_headers
-from taskmq.steps.methods import STEP_TASKS
 from taskmq_celery.codec import codec_name, kombu_codecs
 from taskmq_celery.configuration.checks import check_settings
 from taskmq_celery.configuration.engine_config import native_config

@@ -12,8 +12,8 @@ from billiard.exceptions import SoftTimeLimitExceeded
 import taskmq
 from _taskmq_releases import Choice, follows_5_6
 from taskmq import current_task, errors
-from taskmq.client.front_end import AfterCommit, FrontEnd
 from taskmq.envelope import Envelope
+from taskmq.frontend.tasks import AfterCommit, FrontEnd
 from taskmq.records import Failure, JobRecord, Loss
 from taskmq.transport import Delivery
 from taskmq_celery.encoded_failures import encode_failure, hiding_serializer
@@ -26,7 +26,7 @@ from .native.context import CeleryContext
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
-    from taskmq.steps.journal import Journal
+    from taskmq.frontend.steps import Journal
 
     from .engine_app import CeleryEngine
 
@@ -123,7 +123,7 @@ class CeleryFrontEnd(FrontEnd):
         return is_over(self._celery_app, job_id, job)
 
     def signal_transaction(self) -> AfterCommit | None:
-        from taskmq.transactions.watch import atomic_block
+        from taskmq.frontend.steps import atomic_block
 
         return atomic_block()
 

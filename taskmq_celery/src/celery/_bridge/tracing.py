@@ -21,22 +21,24 @@ from celery._bridge.native.options import needs_store
 from taskmq import App, Call, current_task
 from taskmq.envelope import load
 from taskmq.errors import HardTimeLimit
-from taskmq.hooks import WorkerHook
-from taskmq.masking.output import MaskedCall, MaskedEnvelope, MaskedJob
-from taskmq.model.deliveries import Outcome
-from taskmq.observability.otel import FlushSpans
-from taskmq.observability.spans import (
+from taskmq.frontend.tracing import (
+    FlushSpans,
+    MaskedCall,
+    MaskedEnvelope,
+    MaskedJob,
+    SubmitTracing,
     job_attributes,
     record_error,
     start_consumer_span,
     start_producer_span,
 )
-from taskmq.observability.tracing_middleware import SubmitTracing
+from taskmq.hooks import WorkerHook
+from taskmq.model.deliveries import Outcome
 from taskmq.transport import DeadLetter, Delegate, Nack, RetryLater, Settlement
 from taskmq_celery.execution.received_job import ReceivedJob
 
 if TYPE_CHECKING:
-    from taskmq.worker import Worker
+    from taskmq.frontend.workers import Worker
 
 __all__ = ["trace_celery_app"]
 

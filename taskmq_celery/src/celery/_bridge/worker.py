@@ -17,12 +17,17 @@ from celery._bridge.control.inspection import Inspection
 from celery._bridge.execution.custom_strategies import TakenJobs
 from taskmq import App, Config, Rate
 from taskmq.errors import ConfigError, TransportError
+from taskmq.frontend.workers import (
+    LIBRARIES,
+    WAKE_SIGNALS,
+    Worker,
+    WorkerReport,
+    interrupt_threads,
+    is_patched,
+)
 from taskmq.hooks import MOST_HELD, WorkerHook
-from taskmq.pools.green import LIBRARIES, is_patched
-from taskmq.pools.thread_interrupts import WAKE_SIGNALS, interrupt_threads
 from taskmq.support.environment import variable_value
 from taskmq.support.start_method import start_method_of_billiard
-from taskmq.worker import Worker, WorkerReport
 from taskmq_celery.configuration.switches import is_on
 from taskmq_celery.configuration.worker_rates import tasks_with_native_rates
 from taskmq_celery.message import limits

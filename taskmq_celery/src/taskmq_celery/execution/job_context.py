@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any, TypeVar
 
-from taskmq.context import active_context
+from taskmq.frontend.tasks import active_context
 
 __all__ = ["with_job_context"]
 

@@ -1,6 +1,6 @@
 """The names of the internal tasks."""
 
-from taskmq.execution.builtin_tasks import BUILTIN_TASKS
+from taskmq.frontend.tasks import BUILTIN_TASKS
 from taskmq_celery.message import AWAIT_RESULT_TASK, ERRBACKS_TASK, MEMBER_TASK
 
 __all__ = ["OWN_TASKS"]

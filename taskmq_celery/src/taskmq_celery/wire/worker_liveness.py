@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 
 from taskmq import Transport
-from taskmq.admin.process_liveness import has_ended, mark_of_this_process
+from taskmq.frontend.admin import has_ended, mark_of_this_process
 from taskmq.records import WorkerRecord
 
 __all__ = ["is_gone", "is_local", "reclaim_from_gone"]

@@ -6,9 +6,9 @@ import weakref
 from collections.abc import Callable
 from typing import TYPE_CHECKING, TypeGuard
 
-from taskmq.app import App
-from taskmq.client.adoption import adopter
+from taskmq import App
 from taskmq.errors import ConfigError
+from taskmq.frontend.tasks import adopter
 
 if TYPE_CHECKING:
     from .app import ConvertedApp

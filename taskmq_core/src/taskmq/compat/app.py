@@ -10,24 +10,28 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, ClassVar, TypeVar, cast
 
 from _taskmq_first_use import cached_property
+from taskmq import Result, TaskContext
+from taskmq import Task as NativeTask
 from taskmq.call import Call
-from taskmq.client.adoption import set_adopter
-from taskmq.client.binding import is_free_for
-from taskmq.client.front_end import FrontEnd, celery_jobs
-from taskmq.client.function_tasks import TaskBase, apply_default_base, is_defined_again
-from taskmq.context import TaskContext
 from taskmq.envelope import Envelope
 from taskmq.errors import ConfigError
-from taskmq.execution.foreign_jobs import ForeignJobs
-from taskmq.execution.outcome_publisher import OutcomePublisher
+from taskmq.frontend.eager import OutcomePublisher
+from taskmq.frontend.tasks import (
+    ForeignJobs,
+    FrontEnd,
+    FunctionTask,
+    TaskBase,
+    apply_default_base,
+    celery_jobs,
+    is_defined_again,
+    is_free_for,
+    set_adopter,
+)
 from taskmq.lazy_app import LazyApp
 from taskmq.model import termination_signals
 from taskmq.records import Failure
-from taskmq.result import Result
 from taskmq.schedule import Schedule
 from taskmq.support.start_method import start_method_of_billiard
-from taskmq.tasks import FunctionTask
-from taskmq.tasks import Task as NativeTask
 from taskmq.transport import Delivery, Transport
 
 from . import all_apps

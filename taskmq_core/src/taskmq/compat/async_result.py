@@ -7,12 +7,11 @@ from contextlib import suppress
 from typing import Any
 
 from _taskmq_first_use import cached_property
-from taskmq.app import App
-from taskmq.client.chain_result import ChainResult
+from taskmq import App, Result
 from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError
-from taskmq.result import Result
-from taskmq.workflow import GroupResult
+from taskmq.frontend.tasks import ChainResult
+from taskmq.frontend.workflows import GroupResult
 
 from . import all_apps
 from .control import request_signal

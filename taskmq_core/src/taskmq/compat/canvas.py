@@ -10,8 +10,7 @@ from typing import Any, TypeVar, cast
 from _taskmq_releases import Choice, follows_5_6
 from taskmq.call import Call
 from taskmq.errors import TaskNotBound
-from taskmq.workflow import Chain, Chord, Group, chain
-from taskmq.workflow.composition import Composition, Step
+from taskmq.frontend.workflows import Chain, Chord, Composition, Group, Step, chain
 
 __all__ = ["celery_chain", "celery_options"]
 

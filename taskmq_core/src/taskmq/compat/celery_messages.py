@@ -5,13 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple, Protocol
 
-from taskmq.app import App
+from taskmq import App, Result, Task
 from taskmq.call import Call
-from taskmq.client.binding import bind
-from taskmq.execution.foreign_jobs import ForeignJobs
+from taskmq.frontend.tasks import ForeignJobs, FunctionTask, bind
 from taskmq.records import JobRecord
-from taskmq.result import Result
-from taskmq.tasks import FunctionTask, Task
 
 __all__ = ["CeleryMessages", "ForeignTask", "StoredOutcome"]
 

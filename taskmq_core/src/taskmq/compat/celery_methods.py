@@ -7,11 +7,10 @@ from collections.abc import Callable
 from functools import cache, partial
 from typing import TYPE_CHECKING, Any, cast
 
-from taskmq.context import TaskContext
+from taskmq import Task, TaskContext
 from taskmq.errors import ConfigError
-from taskmq.execution.changed_arguments import changed_envelope
+from taskmq.frontend.running import changed_envelope
 from taskmq.retry import Retry
-from taskmq.tasks import Task
 
 from . import direct_calls
 from .async_result import AsyncResult, EagerResult, view_of

@@ -7,9 +7,9 @@ import signal
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 
-from taskmq.admin.diagnosis import is_indefinite
 from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError
+from taskmq.frontend.admin import is_indefinite
 from taskmq.model import termination_signals
 from taskmq.model.worker_names import node_of
 from taskmq.records import JobFilter, JobRecord, WorkerRecord
@@ -18,7 +18,7 @@ from taskmq.states import JobState
 from .usage_warnings import warn_of_form
 
 if TYPE_CHECKING:
-    from taskmq.app import App
+    from taskmq import App
 
 __all__ = ["CeleryControl", "CeleryInspect", "celery_ping", "request_signal"]
 

@@ -7,12 +7,12 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, NamedTuple, cast
 
-from taskmq.context import TaskContext, active_context
+from taskmq import Task, TaskContext
 from taskmq.durations import Duration
 from taskmq.envelope import VERSION, Envelope
 from taskmq.errors import RetryJob, StepError, TaskmqError
-from taskmq.steps.journal import Journal
-from taskmq.tasks import Task
+from taskmq.frontend.steps import Journal
+from taskmq.frontend.tasks import active_context
 from taskmq.transport import Delivery
 
 __all__ = [

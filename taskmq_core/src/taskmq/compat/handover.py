@@ -7,12 +7,11 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from taskmq.app import App
+from taskmq import App, Result
 from taskmq.durations import Duration
 from taskmq.model import workflow_plans
 from taskmq.model.progress import Progress
 from taskmq.records import JobRecord
-from taskmq.result import Result
 from taskmq.states import JobState
 from taskmq.support.to_thread import in_thread
 from taskmq.transport import keeps_jobs

@@ -6,16 +6,13 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, ClassVar
 
-from taskmq.app import App
+from taskmq import App, Middleware, Result, Run, TaskContext
 from taskmq.call import Call
-from taskmq.client.front_end import FrontEnd
 from taskmq.config import Config
-from taskmq.context import TaskContext
 from taskmq.errors import JobRevoked
-from taskmq.execution.eager import LEASE, WORKER
-from taskmq.middleware import Middleware, Run
+from taskmq.frontend.eager import LEASE, WORKER
+from taskmq.frontend.tasks import FrontEnd
 from taskmq.model.failures import describe
-from taskmq.result import Result
 from taskmq.states import JobState
 from taskmq.transport import Reservation, RetryLater, Transport
 

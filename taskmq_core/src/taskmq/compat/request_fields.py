@@ -6,8 +6,8 @@ import datetime
 from collections.abc import Callable
 from typing import Any
 
-from taskmq.context import TaskContext
-from taskmq.execution.eager import WORKER as EAGER_WORKER
+from taskmq import TaskContext
+from taskmq.frontend.eager import WORKER as EAGER_WORKER
 from taskmq.model.worker_names import node_of
 
 from .direct_calls import arguments_of, is_empty

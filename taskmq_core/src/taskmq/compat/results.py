@@ -7,13 +7,12 @@ import time
 from collections.abc import Iterator
 from typing import Any, Generic, TypeVar
 
-from taskmq.app import App
+from taskmq import App, Result
 from taskmq.errors import JobRevoked, JobSkipped, ResultError, ResultTimeout, UnknownJob, WorkerLost
+from taskmq.frontend.workflows import GroupResult
 from taskmq.model.worker_names import node_of
 from taskmq.records import JobRecord
-from taskmq.result import Result
 from taskmq.states import TERMINAL, JobState
-from taskmq.workflow import GroupResult
 
 from .all_apps import is_converted
 from .exceptions import RETRY_SIGNAL, from_meta, rebuild

@@ -6,10 +6,9 @@ import dataclasses
 from typing import TYPE_CHECKING, Any
 
 from _taskmq_releases import Choice, follows_5_6
-from taskmq.app import App
+from taskmq import App, Task
 from taskmq.call import Call, Options
-from taskmq.client.named_calls import NamedTask
-from taskmq.tasks import Task
+from taskmq.frontend.tasks import NamedTask
 
 from .async_result import AsyncResult, view_of
 from .call_options import native_options

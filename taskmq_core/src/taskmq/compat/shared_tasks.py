@@ -7,7 +7,7 @@ from functools import wraps
 from typing import TypeVar, cast
 
 import taskmq
-from taskmq.client.adoption import adopter
+from taskmq.frontend.tasks import adopter
 
 from .app import ConvertedApp
 

@@ -8,15 +8,13 @@ from functools import partial
 from traceback import format_exception
 from typing import Any, TypeVar
 
-from taskmq.app import App
+from taskmq import App, Middleware, Run, Task
 from taskmq.call import Call
 from taskmq.errors import RetryJob
-from taskmq.execution.builtin_tasks import BUILTIN_TASKS
-from taskmq.execution.task_hooks import call_handling, call_hook
-from taskmq.middleware import Middleware, Run
+from taskmq.frontend.running import call_handling, call_hook
+from taskmq.frontend.tasks import BUILTIN_TASKS
 from taskmq.states import JobState
 from taskmq.support.validation import one_of
-from taskmq.tasks import Task
 
 from .all_apps import for_all_apps
 from .retries import Retry

@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from taskmq.errors import ConfigError
-from taskmq.workflow.composition import Step, StepSource
+from taskmq.frontend.workflows import Step, StepSource
 
 from .call_options import native_options
 

@@ -11,10 +11,9 @@ from typing import Any, ClassVar
 from msgspec.structs import replace
 
 from _taskmq_signatures import signature_of
+from taskmq import Result, Task
 from taskmq.call import Call
 from taskmq.errors import ConfigError, TaskmqError
-from taskmq.result import Result
-from taskmq.tasks import Task
 
 from .app import ConvertedApp
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from typing import TypeVar
 
-from taskmq.admin.dead_letters import bury_with_logs
+from taskmq import Result
 from taskmq.call import Call
 from taskmq.errors import IdempotencyConflict
+from taskmq.frontend.admin import bury_with_logs
 from taskmq.model import progress
-from taskmq.result import Result
 
 __all__ = ["celery_submit", "delete_finished"]
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 import logging
 from typing import Any
 
-from taskmq.context import current_task
-from taskmq.tasks import Task
+from taskmq import Task, current_task
 
 __all__ = ["TASK_LOGGER", "TaskFormatter", "get_current_task", "get_task_logger"]
 

@@ -6,12 +6,12 @@ import os
 from typing import Any
 
 from _taskmq_releases import Choice, follows_5_6
-from taskmq.context import TaskContext, active_context
+from taskmq import Task, TaskContext
 from taskmq.envelope import load
 from taskmq.errors import ConfigError
+from taskmq.frontend.tasks import active_context
 from taskmq.model.worker_names import node_of
 from taskmq.states import JobState
-from taskmq.tasks import Task
 
 from .direct_calls import delivery_of, is_empty, request_of
 from .exceptions import as_meta

@@ -6,8 +6,8 @@ import logging
 import os
 import sys
 
-from taskmq.app import App
-from taskmq.client.adoption import adopter
+from taskmq import App
+from taskmq.frontend.tasks import adopter
 from taskmq.support.celery_words import WORDS
 
 from .all_apps import is_converted

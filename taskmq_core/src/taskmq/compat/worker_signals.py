@@ -20,16 +20,16 @@ from functools import partial
 from types import MethodType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from taskmq._extension_points import LOAD_HOOKS
-from taskmq.app import App
+from taskmq import App
+from taskmq.frontend.logs import LogFile
+from taskmq.frontend.tasks import LOAD_HOOKS
 from taskmq.hooks import PROCESS_HOOKS, WorkerHook
-from taskmq.logs import LogFile
 from taskmq.support.log_file import for_process
 
 from .task_logging import TASK_LOGGER
 
 if TYPE_CHECKING:
-    from taskmq.worker import Worker, WorkerReport
+    from taskmq.frontend.workers import Worker, WorkerReport
 
 __all__ = [
     "Signal",

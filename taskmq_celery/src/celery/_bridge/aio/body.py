@@ -15,7 +15,7 @@ from billiard.exceptions import SoftTimeLimitExceeded
 from celery._state import _task_stack
 from celery.utils.task_stacks import use_context
 from taskmq import errors
-from taskmq.pools.cancellation import call_soon
+from taskmq.frontend.aio import call_soon
 
 __all__ = ["Body", "Ending", "portable_context", "run_on_loop"]
 

@@ -15,7 +15,7 @@ from celery._bridge.execution.jobs import CeleryJob
 from celery._bridge.execution.run_job import new_tracer
 from celery.app import trace
 from taskmq import JobState, Task, TaskContext, current_task, errors
-from taskmq.execution.outcomes import Killed
+from taskmq.frontend.running import Killed
 
 from .loop_policy import LoopPolicy
 from .task_run import TaskRun

@@ -6,8 +6,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable
 
-from taskmq.pools.cancellation import call_soon
-from taskmq.pools.helper_threads import HelperThreads
+from taskmq.frontend.aio import HelperThreads, call_soon
 
 from .body import Ending
 

@@ -20,8 +20,8 @@ from celery._bridge.execution.coroutines import Steps, current_run
 from celery.utils.task_stacks import use_context
 from taskmq import TaskContext
 from taskmq.errors import HardTimeLimit
-from taskmq.execution.interruption import UNWIND_GRACE
-from taskmq.execution.outcomes import Killed
+from taskmq.frontend.running import Killed
+from taskmq.frontend.workers import UNWIND_GRACE
 
 from .body import Body, Ending
 from .loop_policy import LoopPolicy

@@ -10,7 +10,7 @@ import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 
-from taskmq.pools.cancellation import call_soon
+from taskmq.frontend.aio import call_soon
 from taskmq.support.supervision import SupervisedThread
 
 __all__ = ["warning_of_blocks"]

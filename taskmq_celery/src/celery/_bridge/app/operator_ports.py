@@ -15,7 +15,7 @@ from taskmq.errors import TransportUnavailable
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
-    from taskmq.admin.schedules import ExternalSchedules
+    from taskmq.frontend.schedules import ExternalSchedules
     from taskmq.model.job_sending import NewJob
     from taskmq.model.remote_control import RemoteControl
     from taskmq.records import JobRecord

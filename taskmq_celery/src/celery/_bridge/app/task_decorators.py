@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 
 from taskmq import ConfigError
-from taskmq.batching import declared_batch_policy
+from taskmq.frontend.tasks import declared_batch_policy
 
 __all__ = ["check_decorators"]
 

@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING, Any
 
 from kombu.exceptions import OperationalError
 
-from taskmq.admin.schedules import ExternalSchedule
 from taskmq.errors import TransportUnavailable, UnknownSchedule
+from taskmq.frontend.schedules import ExternalSchedule
 from taskmq_celery.wire.mode import mode_of
 
 from . import django_entries

@@ -14,7 +14,7 @@ from celery._bridge.engine import engine_for
 from taskmq import ConfigError, Transport
 from taskmq.clock import SystemClock
 from taskmq.errors import TransportError
-from taskmq.scheduler import leader
+from taskmq.frontend.schedules import leader
 from taskmq_celery.configuration.switches import is_on
 from taskmq_celery.wire.mode import broker_of, named_store
 

@@ -8,8 +8,8 @@ from typing import Any, NamedTuple
 
 from kombu.utils.json import loads
 
-from taskmq.admin.schedules import ExternalSchedule
 from taskmq.errors import ConfigError
+from taskmq.frontend.schedules import ExternalSchedule
 
 from .next_runs import next_run_after
 
@@ -47,13 +47,13 @@ def entry_named(name: str) -> Entry | None:
 def _rows(**wanted: str) -> list[Any]:
     if "django_celery_beat.models" not in sys.modules:
         return []
-    from taskmq.integrations.django.schedule_rows import installed_rows
+    from taskmq.frontend.django_beat import installed_rows
 
     return installed_rows(**wanted)
 
 
 def _described(row: Any) -> ExternalSchedule:
-    from taskmq.integrations.django.schedule_rows import IN_ADMIN
+    from taskmq.frontend.django_beat import IN_ADMIN
 
     state, detail, due = "beat" if row.enabled else "inactive", IN_ADMIN, None
     last = row.last_run_at and _aware(row.last_run_at)

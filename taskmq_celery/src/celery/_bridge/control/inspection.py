@@ -13,12 +13,12 @@ from msgspec.structs import replace
 from celery._bridge.engine import translated
 from celery._bridge.steps.suspension import is_broker_message
 from taskmq import JobState
-from taskmq.admin.diagnosis import is_indefinite
 from taskmq.envelope import load
 from taskmq.errors import ConfigError, MessageError
+from taskmq.frontend.admin import is_indefinite
+from taskmq.frontend.workers import Health, Worker
 from taskmq.records import JobFilter, JobRecord
 from taskmq.transport import Delivery, prefetched
-from taskmq.worker import Health, Worker
 from taskmq_celery.execution.own_tasks import OWN_TASKS
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_fields import delivery_of

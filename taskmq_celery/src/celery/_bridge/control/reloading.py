@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NoReturn
 
-from taskmq.cli.reload import is_supervised, own_command, was_restarted
+from taskmq.frontend.commands import is_supervised, own_command, was_restarted
 
 __all__ = ["become_supervisor", "is_supervised", "was_restarted"]
 

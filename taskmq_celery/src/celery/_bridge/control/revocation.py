@@ -19,9 +19,9 @@ from celery._bridge.results.custom_states import SIGNALS
 from celery._bridge.results.records import records_of
 from celery._bridge.steps.signals import continuing_jobs
 from taskmq import JobState
-from taskmq.admin.revoked_jobs import release_revoked
 from taskmq.envelope import load
 from taskmq.errors import MessageError, TransportError
+from taskmq.frontend.admin import release_revoked
 from taskmq.model import step_records
 from taskmq.records import JobFilter, JobRecord
 from taskmq.transport import known_capabilities

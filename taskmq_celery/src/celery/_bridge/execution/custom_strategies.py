@@ -12,9 +12,9 @@ from taskmq import App
 from taskmq.codec import Payload
 from taskmq.envelope import load
 from taskmq.errors import EncodeError
+from taskmq.frontend.workers import Worker
 from taskmq.model.failures import describe
 from taskmq.transport import Ack, DeadLetter, Nack, Release, Settlement
-from taskmq.worker import Worker
 from taskmq_celery.execution.received_job import ReceivedJob
 
 if TYPE_CHECKING:

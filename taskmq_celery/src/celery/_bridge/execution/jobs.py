@@ -16,7 +16,7 @@ from _taskmq_signatures import signature_of
 from celery._bridge.execution.coroutines import Steps, is_async_task, leave_loop, run_steps
 from celery._bridge.steps.suspension import has_steps
 from taskmq import JobState, current_task, errors
-from taskmq.client.binding import bind
+from taskmq.frontend.tasks import bind
 from taskmq.model.deliveries import ReleaseInPlace
 from taskmq_celery.configuration.task_options import has_options, policy_options
 from taskmq_celery.engine_base import EngineBase
@@ -119,7 +119,7 @@ class CeleryJob(taskmq.Task[..., Any]):
         code = error.code if isinstance(error.code, int) else int(error.code is not None)
         reruns = task.retry_on_worker_lost or (task.acks_late and task.reject_on_worker_lost)
         if reruns and ctx.app.child_index is not None:
-            from taskmq.pools.forking import flush_standard_streams
+            from taskmq.frontend.workers import flush_standard_streams
 
             flush_standard_streams()
             os._exit(code)  # the worker counts it as any other lost child

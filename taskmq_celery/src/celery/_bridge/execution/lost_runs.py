@@ -20,7 +20,7 @@ from celery.worker.custom_requests import pickleable_info
 from celery.worker.eventloop import on_hub
 from celery.worker.task_reporting import report_end, report_lost
 from taskmq import TaskContext, errors
-from taskmq.execution.outcomes import NULL
+from taskmq.frontend.running import NULL
 from taskmq_celery.execution.received_job import ReceivedJob
 from taskmq_celery.execution.request_state import JOB
 from taskmq_celery.execution.result_encoding import ResultEncoder

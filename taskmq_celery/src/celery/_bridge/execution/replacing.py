@@ -22,7 +22,7 @@ from celery.canvas.route import check_chords, counts_chords
 from celery.canvas.walking import all_tasks, has_chord, last_tasks
 from celery.exceptions import Ignore, ImproperlyConfigured
 from taskmq import current_task
-from taskmq.context import active_context
+from taskmq.frontend.tasks import active_context
 from taskmq_celery.execution.request_state import ADDITIONS, FOLLOWS, JOB
 from taskmq_celery.graph.signatures import Place
 from taskmq_celery.message import ROUTES, Member, task_id_of

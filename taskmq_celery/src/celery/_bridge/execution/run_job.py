@@ -43,7 +43,7 @@ from celery.utils.saferepr import saferepr
 from taskmq import TaskContext, errors
 from taskmq.call import Call, Extension, Options, Replacement
 from taskmq.errors import RejectJob, RetryJob
-from taskmq.execution.outcomes import Killed
+from taskmq.frontend.running import Killed
 from taskmq.model.failures import type_of
 from taskmq.model.ids import new_id
 from taskmq_celery.execution.received_job import ReceivedJob

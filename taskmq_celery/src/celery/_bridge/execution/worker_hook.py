@@ -22,10 +22,10 @@ from celery.worker.task_reporting import announce_dropped, receive_report, repor
 from taskmq import App
 from taskmq.envelope import load
 from taskmq.errors import MessageError
+from taskmq.frontend.workers import Worker
 from taskmq.hooks import MOST_HELD
 from taskmq.records import Dropped
 from taskmq.transport import Ack, DeadLetter, Delivery, Nack, Release, Settlement
-from taskmq.worker import Worker
 from taskmq_celery.execution.own_tasks import OWN_TASKS
 from taskmq_celery.execution.received_job import ANNOUNCED_HEADER, ReceivedJob
 from taskmq_celery.message import ID, MESSAGE, RETRIES, REVOKED_HEADER

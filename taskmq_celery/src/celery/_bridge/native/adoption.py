@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from celery import _state
 from taskmq import Task
-from taskmq.client.adoption import unowned
+from taskmq.frontend.tasks import unowned
 
 from .celery_methods import add_celery_methods
 from .counterpart import register_counterpart

@@ -17,10 +17,9 @@ from celery._bridge.publishing.merged_calls import call_to_repeat
 from celery._state import connect_on_app_finalize
 from celery.local import PromiseProxy
 from taskmq import App, Call, Config, ConfigError, Result, Task, Transport
-from taskmq.client.front_end import AfterCommit, FrontEnd
-from taskmq.client.function_tasks import is_defined_again
 from taskmq.errors import TransportUnavailable
 from taskmq.events import EventSink
+from taskmq.frontend.tasks import AfterCommit, FrontEnd, is_defined_again
 from taskmq.schedule import Schedule
 from taskmq_celery.codec import JsonCodec
 from taskmq_celery.configuration.engine_config import is_wanted

@@ -13,8 +13,8 @@ from taskmq_celery.wire.reconnecting import connect_unless
 if TYPE_CHECKING:
     from celery.app.base import Celery
     from taskmq import Transport
+    from taskmq.frontend.workers import Worker
     from taskmq.transport import Delivery
-    from taskmq.worker import Worker
     from taskmq_celery.wire.broker.transport import QueueTransport
 
 __all__ = ["BrokerReader"]

@@ -10,10 +10,7 @@ from celery._state import get_current_app, note_task_options
 from celery.app.task import Context
 from celery.app.task import Task as CeleryTask
 from taskmq import App, Task
-from taskmq.client.adoption import find_app
-from taskmq.context import active_context
-from taskmq.task_spec import HOOKS
-from taskmq.tasks import POLICY
+from taskmq.frontend.tasks import HOOKS, POLICY, active_context, find_app
 
 from .context import CeleryContext
 from .counterpart import counterpart_of, name_in

@@ -131,7 +131,7 @@ def run_native_app(app: App, spec: str, command: str, given: Mapping[str, Any]) 
         argv += _native_arguments(name, value)
     if command == "worker" and not given.get("beat"):
         argv.append("--no-scheduler")
-    from taskmq.cli.main import main
+    from taskmq.frontend.commands import main
 
     return int(main(argv))
 
@@ -142,7 +142,7 @@ def _native_arguments(name: str, value: Any) -> list[str]:
     if name in NATIVE_FLAGS:
         return [f"{NATIVE_FLAGS[name]}={value}"]
     if name == "scheduler":
-        from taskmq.cli.celery_options import check_scheduler
+        from taskmq.frontend.commands import check_scheduler
 
         check_scheduler(value)
         return []

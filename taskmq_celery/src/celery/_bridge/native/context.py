@@ -5,14 +5,13 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from taskmq import App, Envelope, TaskContext
-from taskmq.context import active_context
 from taskmq.envelope import VERSION
 from taskmq.errors import StepError
+from taskmq.frontend.tasks import active_context
 from taskmq.transport import Delivery
 
 if TYPE_CHECKING:
-    from taskmq.steps.journal import Journal
-    from taskmq.transactions.base import Transaction
+    from taskmq.frontend.steps import Journal, Transaction
 
 __all__ = ["CeleryContext"]
 

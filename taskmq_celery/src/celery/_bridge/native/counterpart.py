@@ -9,8 +9,7 @@ from typing import TYPE_CHECKING, Any
 from celery._bridge.execution.tracer import call_native_hooks
 from celery.app.task import Task as CeleryTask
 from taskmq import Task
-from taskmq.batching import batch_policy_of
-from taskmq.client.adoption import check_arguments
+from taskmq.frontend.tasks import batch_policy_of, check_arguments
 
 from .body import Body
 from .options import native_options, policy_needs_store, task_options

@@ -9,7 +9,7 @@ from celery import states
 from celery.backends.base import BaseBackend
 from celery.backends.django_chords import locked_counter
 from celery.result import result_from_tuple
-from taskmq.integrations.django.results.models import ChordCounter, GroupResult, TaskResult
+from taskmq.frontend.django_results import ChordCounter, GroupResult, TaskResult
 
 __all__ = ["RowBackend"]
 

@@ -6,11 +6,10 @@ from typing import Any
 
 from celery import Celery
 from celery._bridge.engine import engine_for
-from taskmq import App, Envelope, JobState, Task, TaskContext, Transport
-from taskmq.context import active_context, current_task
+from taskmq import App, Envelope, JobState, Task, TaskContext, Transport, current_task
 from taskmq.errors import HardTimeLimit, WorkerLost
-from taskmq.execution.foreign_jobs import ForeignJobs
-from taskmq.execution.task_hooks import call_in_thread
+from taskmq.frontend.running import call_in_thread
+from taskmq.frontend.tasks import ForeignJobs, active_context
 from taskmq_celery.codec import PREFIX, JsonCodec
 from taskmq_celery.message import MESSAGE
 

@@ -13,10 +13,9 @@ from celery.app.registry import TaskRegistry
 from celery.app.task import Task as CeleryTask
 from celery.utils.log import task_logger
 from taskmq import App, Task
-from taskmq.client.binding import bind
-from taskmq.client.function_tasks import task_of
 from taskmq.compat import ConvertedApp
 from taskmq.compat.task_logging import TASK_LOGGER
+from taskmq.frontend.tasks import bind, task_of
 from taskmq.hooks import WorkerHook
 
 __all__ = ["LibrarySignals", "NativeTasksToo", "within_default_base"]

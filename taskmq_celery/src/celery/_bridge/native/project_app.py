@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from taskmq.client.adoption import adopter
 from taskmq.compat import ConvertedApp
+from taskmq.frontend.tasks import adopter
 
 if TYPE_CHECKING:
     from celery.app.base import Celery

@@ -14,7 +14,7 @@ from taskmq_celery.wire.mode import broker_of
 
 if TYPE_CHECKING:
     from celery.app.base import Celery
-    from taskmq.worker import Worker, WorkerReport
+    from taskmq.frontend.workers import Worker, WorkerReport
 
 __all__ = ["RemoteRevocations"]
 

@@ -7,9 +7,9 @@ from typing import Any
 from celery import exceptions
 from celery._bridge.results.pickled_values import stores_pickles
 from taskmq import App, JobState, Result, Task
-from taskmq.client.result_watcher import timed_out, unreachable
 from taskmq.durations import Duration
 from taskmq.errors import DecodeError
+from taskmq.frontend.tasks import timed_out, unreachable
 from taskmq.model.failures import describe
 from taskmq.model.progress import Progress
 from taskmq.records import JobRecord

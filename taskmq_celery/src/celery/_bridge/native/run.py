@@ -12,13 +12,11 @@ from celery import exceptions
 from celery._bridge.execution.coroutines import run_body
 from celery._bridge.results.pickled_values import is_only_pickled
 from celery._bridge.steps.suspension import checking_steps
-from taskmq import ConfigError, JobState, Task
+from taskmq import ConfigError, JobState, Run, Task
 from taskmq.call import Extension, Replacement
-from taskmq.context import active_context
 from taskmq.errors import RejectJob, RetryJob
-from taskmq.execution.endings import resolve_ending, signal_in
-from taskmq.execution.task_hooks import call_hook, call_in_thread
-from taskmq.middleware import Run
+from taskmq.frontend.running import call_hook, call_in_thread, resolve_ending, signal_in
+from taskmq.frontend.tasks import active_context
 from taskmq.model.unstarted_results import LAZY_TYPES, refuse_unstarted
 from taskmq.retry import DEFAULT_RETRY
 from taskmq_celery.execution.request_state import ADDITIONS, JOB, NATIVE_HOOKS

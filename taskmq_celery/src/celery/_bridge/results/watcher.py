@@ -20,7 +20,7 @@ from kombu.exceptions import OperationalError
 from celery import _state, states
 from celery.exceptions import TimeoutError
 from celery.result.polling import FIRST_PAUSE
-from taskmq.client.result_watcher import WaiterThread
+from taskmq.frontend.tasks import WaiterThread
 
 from . import fallback
 from .retries import is_outage

@@ -11,8 +11,8 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 
 from taskmq import TaskContext
-from taskmq.context import active_context
 from taskmq.errors import JobSuspended
+from taskmq.frontend.tasks import active_context
 
 if TYPE_CHECKING:
     from .eager_job import EagerJob

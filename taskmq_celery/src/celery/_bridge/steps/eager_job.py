@@ -13,19 +13,17 @@ from celery._bridge.native.values import encode_arguments
 from celery.result import EagerResult
 from taskmq import App, Call, Config, TaskContext
 from taskmq.call import Options
-from taskmq.client.front_end import FrontEnd
 from taskmq.clock import SystemClock
 from taskmq.envelope import load
 from taskmq.errors import JobSuspended, StepError
-from taskmq.execution.eager import LEASE, SkippingClock
+from taskmq.frontend.eager import LEASE, SkippingClock
+from taskmq.frontend.steps import Journal, send_signal
+from taskmq.frontend.tasks import DELIVER_OUTCOME, FrontEnd
 from taskmq.model import step_records
 from taskmq.model.deliveries import INDEFINITELY
 from taskmq.model.step_records import ChildOutcome
 from taskmq.records import Loss
 from taskmq.states import JobState
-from taskmq.steps.journal import Journal
-from taskmq.steps.methods import DELIVER_OUTCOME
-from taskmq.steps.signals import send_signal
 from taskmq.transport import Defer, Delivery, Reservation, checkpoints_of
 from taskmq_celery.codec import codec_name, kombu_codecs
 from taskmq_celery.configuration.engine_config import MAX_MESSAGE_BYTES, restarts_after_steps

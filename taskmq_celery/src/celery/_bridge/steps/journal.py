@@ -11,9 +11,8 @@ from kombu.serialization import registry
 from taskmq import ConfigError, TaskContext, Transport
 from taskmq.codec import Payload
 from taskmq.errors import EncodeError, TransportUnavailable
+from taskmq.frontend.steps import Journal, encode_value, within_limit
 from taskmq.model.step_records import Records
-from taskmq.steps.journal import Journal
-from taskmq.steps.values import encode_value, within_limit
 from taskmq.transport import known_capabilities
 from taskmq_celery.codec import codec_name
 from taskmq_celery.execution.request_fields import message_parts

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from celery._state import get_current_task
 from taskmq import TaskContext
-from taskmq.context import active_context
 from taskmq.envelope import Envelope, Sealed
 from taskmq.errors import JobSuspended, RejectJob, TransportError
-from taskmq.execution.outcomes import Killed
+from taskmq.frontend.running import Killed
+from taskmq.frontend.tasks import active_context
 from taskmq.model.deliveries import ReleaseInPlace
 from taskmq.model.documents import job_kind
 from taskmq.model.step_records import OUTCOME, SIGNAL

@@ -2,7 +2,7 @@
 
 from PyInstaller.utils.hooks import collect_entry_point
 
-from taskmq.integrations.pyinstaller import data_files, modules
+from taskmq.frontend.pyinstaller import data_files, modules
 
 hiddenimports = ["taskmq", *modules("celery"), *modules("taskmq_celery")]
 datas = [*data_files("celery"), *data_files("taskmq_celery")]

@@ -26,7 +26,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from taskmq.admin.process_liveness import has_ended, mark_of_this_process
+from taskmq.frontend.admin import has_ended, mark_of_this_process
 from taskmq.records import ProcessMark
 from taskmq.support.private_folder import list_private, write_private
 

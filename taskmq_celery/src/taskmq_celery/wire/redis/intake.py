@@ -10,10 +10,10 @@ import msgspec
 from kombu.utils.scheduling import cycle_by_name
 from msgspec.structs import replace
 
-from taskmq.admin.steps import was_run_now
 from taskmq.codec import Payload
 from taskmq.envelope import DAY, Envelope, load
 from taskmq.errors import MessageError, TransportError
+from taskmq.frontend.admin import was_run_now
 from taskmq.model.deliveries import is_full
 from taskmq.model.failures import describe
 from taskmq.model.forwarding import ForwardingTransport, with_fields
