@@ -42,6 +42,7 @@ if TYPE_CHECKING:
     from .app import App, task
     from .batching import batch, current_batch
     from .call import Call, Options, TaskWithOptions
+    from .client.runtime import Runtime as _Runtime
     from .client.store_access import EagerMode as _EagerMode
     from .clock import Clock
     from .config import Config, QueueConfig

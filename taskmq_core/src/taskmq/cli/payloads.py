@@ -31,8 +31,8 @@ def collect(arguments: argparse.Namespace) -> int:
             f"{app._runtime.store_name} is local to this process: it would know none of the jobs"
         )
     if not arguments.dry_run:
-        payloads, store = app._runtime.offload.store, app._runtime.store_name
-        question = f"Delete the payloads in {payloads!r} of jobs that {store} does not know?"
+        payloads, name = app._runtime.offload.store, app._runtime.store_name
+        question = f"Delete the payloads in {payloads!r} of jobs that {name} does not know?"
         confirm(arguments, question, "this permanently deletes payloads")
     report = sweep(
         store,

@@ -6,8 +6,8 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from pathlib import Path
 
+from taskmq.frontend.workers import Health
 from taskmq.support.stall_detection import MAX_STORE_CALL, STORE_TIMEOUT, STUCK_AFTER
-from taskmq.worker.monitoring.health import Health
 
 __all__ = ["MAX_STORE_CALL", "STARTING", "STORE_TIMEOUT", "STUCK_AFTER", "Health", "serving"]
 
@@ -18,6 +18,6 @@ def serving(
     path: Path | None, port: str | None, health: Callable[[], Health]
 ) -> AbstractContextManager[None]:
     """Answer probes during the block. Raises `taskmq.ConfigError` if an address is in use."""
-    from taskmq.cli import probe  # loads socketserver
+    from taskmq.frontend import commands  # loads socketserver
 
-    return probe.serving(path, port, health)
+    return commands.serving(path, port, health)

@@ -17,11 +17,9 @@ from celery._bridge.publishing.merged_calls import call_to_repeat
 from celery._state import connect_on_app_finalize
 from celery.local import PromiseProxy
 from taskmq import App, Call, Config, ConfigError, Result, Task, Transport
-from taskmq.client.front_end import AfterCommit, FrontEnd
-from taskmq.client.function_tasks import is_defined_again
-from taskmq.client.runtime import Runtime
 from taskmq.errors import TransportUnavailable
 from taskmq.events import EventSink
+from taskmq.frontend.tasks import AfterCommit, FrontEnd, Runtime, is_defined_again
 from taskmq.schedule import Schedule
 from taskmq_celery.codec import JsonCodec
 from taskmq_celery.configuration.engine_config import is_wanted
@@ -54,8 +52,7 @@ class _NativeTasksRuntime(Runtime):
 
     @property
     def config(self) -> Config:
-        celery_app = self.app.celery_app
-        return self._defaults if celery_app is None else engine_for(celery_app).config
+        return engine_for(self.app.celery_app).config if self.app._is_set_up else self._defaults
 
     @config.setter
     def config(self, config: Config) -> None:
@@ -102,13 +99,13 @@ class EngineApp(App):
     the first job.
     """
 
-    celery_app: Any = None
+    _is_set_up = False
     _runtime_class = _NativeTasksRuntime
     _front_end_class = _NativeTasksFrontEnd
 
     def __init__(self, celery_app: Celery) -> None:
         super().__init__(Config())
-        self.celery_app = celery_app
+        self.celery_app, self._is_set_up = celery_app, True
         self.add_codec(JsonCodec())
 
     def wrap_transport(self, wrapper: object) -> None:
